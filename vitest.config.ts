@@ -11,7 +11,7 @@ const LONG = "test/**/*.long.test.ts";
 const PROCESSES = "test/e2e/**/*.test.ts";
 const BROWSER = "test/browser/**/*.test.ts";
 const CLUSTERS = [
-  "test/embed*.test.ts",
+  "test/embed/running/*.test.ts",
   "test/services/**/*.test.ts",
   "test/placement/*.test.ts",
   "test/placement/etcd/**/*.test.ts",

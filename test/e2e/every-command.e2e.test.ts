@@ -69,7 +69,7 @@ const CALLS: Readonly<Record<string, (real: Real) => Call>> = {
 
 /** They serve until they are stopped: this test needs the first, the others have files of their own. */
 const SERVERS = ["start", "cluster", "demo"];
-/** One needs a store with users, which this one would then ask of all others, one nodes with many groups: see test/cli/token and test/embed-groups. */
+/** One needs a store with users, the other nodes with many groups: see test/cli/token.test.ts and test/embed/running/groups.test.ts. */
 const ELSEWHERE = ["token login", "leader balance"];
 
 const program = createProgram({ line: () => {}, bytes: () => {}, note: () => {} }, () => {});

@@ -5,11 +5,11 @@ import { cpSync, mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
-import { newConfState } from "../src/core/messages.js";
-import { HostIdentities } from "../src/embed/host/host-identities.js";
-import { membershipOf } from "../src/node/membership/membership.js";
-import { SILENT } from "../src/node/options.js";
-import { ManualClock } from "./support/node-clock.js";
+import { newConfState } from "../../src/core/messages.js";
+import { HostIdentities } from "../../src/embed/host/host-identities.js";
+import { membershipOf } from "../../src/node/membership/membership.js";
+import { SILENT } from "../../src/node/options.js";
+import { ManualClock } from "../support/node-clock.js";
 
 const MEMBERS = membershipOf(newConfState({ voters: [1n, 2n] }), 1n, new Map());
 const LONG_MS = 20_000;

@@ -8,12 +8,12 @@ import { join } from "node:path";
 import { Code, ConnectError, createClient } from "@connectrpc/connect";
 import { createConnectTransport } from "@connectrpc/connect-node";
 import { expect, onTestFinished, test } from "vitest";
-import { startRaftHost } from "../src/embed/host/start-raft-host.js";
-import { PlacementCenterService, RaftAdminService, RaftMetricsService } from "../src/gen/service_pb.js";
-import { createToken, tokenLines } from "../src/services/access/access-tokens.js";
-import { GROUP_HEADER } from "../src/transport/headers.js";
-import { temporaryFolder } from "./services/nodes.js";
-import { TextStateMachine } from "./support/text-state-machine.js";
+import { startRaftHost } from "../../../src/embed/host/start-raft-host.js";
+import { PlacementCenterService, RaftAdminService, RaftMetricsService } from "../../../src/gen/service_pb.js";
+import { createToken, tokenLines } from "../../../src/services/access/access-tokens.js";
+import { GROUP_HEADER } from "../../../src/transport/headers.js";
+import { temporaryFolder } from "../../services/nodes.js";
+import { TextStateMachine } from "../../support/text-state-machine.js";
 
 type Version = "1.1" | "2";
 

@@ -6,13 +6,13 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { createClient } from "@connectrpc/connect";
 import { expect, onTestFinished, test } from "vitest";
-import type { EmbedOptions } from "../src/embed/embed-options.js";
-import { embedRaftNode } from "../src/embed/embed-raft-node.js";
-import { RaftAdminService } from "../src/gen/service_pb.js";
-import { NodeRemoved } from "../src/node/errors.js";
-import { freePorts } from "./placement/cluster.js";
-import { onceAllAnswer, refusalOf, transportTo } from "./services/nodes.js";
-import { TextStateMachine } from "./support/text-state-machine.js";
+import type { EmbedOptions } from "../../../src/embed/embed-options.js";
+import { embedRaftNode } from "../../../src/embed/embed-raft-node.js";
+import { RaftAdminService } from "../../../src/gen/service_pb.js";
+import { NodeRemoved } from "../../../src/node/errors.js";
+import { freePorts } from "../../placement/cluster.js";
+import { onceAllAnswer, refusalOf, transportTo } from "../../services/nodes.js";
+import { TextStateMachine } from "../../support/text-state-machine.js";
 
 function temporaryFolder(): string {
   const dir = mkdtempSync(join(tmpdir(), "raft-node-recovery-"));

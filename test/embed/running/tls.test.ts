@@ -10,23 +10,23 @@ import { connect } from "node:tls";
 import { create } from "@bufbuild/protobuf";
 import { Code, ConnectError, createClient } from "@connectrpc/connect";
 import { describe, expect, onTestFinished, test } from "vitest";
-import { ExpiryWarnings } from "../src/embed/certificate-expiry.js";
-import type { EmbedOptions } from "../src/embed/embed-options.js";
-import { embedRaftNode } from "../src/embed/embed-raft-node.js";
-import { clientsAddressAt } from "../src/embed/host/addresses.js";
-import { ConnectDialer } from "../src/embed/peer-dialer.js";
-import { Certificates, requireLoopback, TlsConfigInvalid, type TlsOptions } from "../src/embed/tls.js";
+import { ExpiryWarnings } from "../../../src/embed/certificate-expiry.js";
+import type { EmbedOptions } from "../../../src/embed/embed-options.js";
+import { embedRaftNode } from "../../../src/embed/embed-raft-node.js";
+import { clientsAddressAt } from "../../../src/embed/host/addresses.js";
+import { ConnectDialer } from "../../../src/embed/peer-dialer.js";
+import { Certificates, requireLoopback, TlsConfigInvalid, type TlsOptions } from "../../../src/embed/tls.js";
 import {
   PlacementCenterService,
   RaftMetricsService,
   SendRaftMessageRequestSchema,
-} from "../src/gen/service_pb.js";
-import { PlacementClient } from "../src/placement/client/client.js";
-import { freePorts, TestCluster } from "./placement/cluster.js";
-import { ManualClock } from "./support/node-clock.js";
-import { TextStateMachine } from "./support/text-state-machine.js";
-import { createAuthority, type Identity } from "./transport/support/certificates.js";
-import { RecordingLogger } from "./transport/support/doubles.js";
+} from "../../../src/gen/service_pb.js";
+import { PlacementClient } from "../../../src/placement/client/client.js";
+import { freePorts, TestCluster } from "../../placement/cluster.js";
+import { ManualClock } from "../../support/node-clock.js";
+import { TextStateMachine } from "../../support/text-state-machine.js";
+import { createAuthority, type Identity } from "../../transport/support/certificates.js";
+import { RecordingLogger } from "../../transport/support/doubles.js";
 
 const authority = createAuthority("the cluster's authority");
 const otherAuthority = createAuthority("another authority");

@@ -5,10 +5,10 @@ import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
-import { newConfState } from "../src/core/messages.js";
-import { MemberIdentities } from "../src/embed/member-identities.js";
-import { type Membership, membershipOf } from "../src/node/membership/membership.js";
-import { SILENT } from "../src/node/options.js";
+import { newConfState } from "../../src/core/messages.js";
+import { MemberIdentities } from "../../src/embed/member-identities.js";
+import { type Membership, membershipOf } from "../../src/node/membership/membership.js";
+import { SILENT } from "../../src/node/options.js";
 
 function temporaryFolder(): string {
   const dir = mkdtempSync(join(tmpdir(), "raft-node-stores-"));

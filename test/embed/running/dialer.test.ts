@@ -5,13 +5,13 @@ import { type AddressInfo, connect, createServer as createProxy, type Socket } f
 import { createClient, type HandlerContext, type Transport } from "@connectrpc/connect";
 import { connectNodeAdapter } from "@connectrpc/connect-node";
 import { describe, expect, onTestFinished, test } from "vitest";
-import { ConnectDialer } from "../src/embed/peer-dialer.js";
-import { KvService } from "../src/gen/service_pb.js";
-import { SILENT } from "../src/node/options.js";
-import { callUnary } from "../src/services/unary.js";
-import { transportLimits } from "../src/transport/limits.js";
-import { listenHttp2 } from "../src/transport/listeners/http2-server.js";
-import { freePorts } from "./support/ports.js";
+import { ConnectDialer } from "../../../src/embed/peer-dialer.js";
+import { KvService } from "../../../src/gen/service_pb.js";
+import { SILENT } from "../../../src/node/options.js";
+import { callUnary } from "../../../src/services/unary.js";
+import { transportLimits } from "../../../src/transport/limits.js";
+import { listenHttp2 } from "../../../src/transport/listeners/http2-server.js";
+import { freePorts } from "../../support/ports.js";
 
 test("calls go one by one to servers that serve no exchange", async () => {
   const paths: string[] = [];

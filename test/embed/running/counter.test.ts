@@ -1,8 +1,8 @@
 // The example of an embedder that the README shows, started on real disks.
 
 import { expect, onTestFinished, test } from "vitest";
-import { startCounter } from "../examples/counter.js";
-import { addressesFor, temporaryFolder } from "./services/nodes.js";
+import { startCounter } from "../../../examples/counter.js";
+import { addressesFor, temporaryFolder } from "../../services/nodes.js";
 
 const deadlineMs = 20_000;
 

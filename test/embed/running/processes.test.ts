@@ -5,21 +5,27 @@ import { readFileSync } from "node:fs";
 import type { DescMethod, DescMethodStreaming, DescMethodUnary } from "@bufbuild/protobuf";
 import { createClient, type Transport } from "@connectrpc/connect";
 import { expect, onTestFinished, test, vi } from "vitest";
-import type { GroupOptions } from "../src/embed/group/group-options.js";
-import { DuplicateNodeDetector } from "../src/embed/host/duplicate-node-detector.js";
-import { LeaderBalance } from "../src/embed/host/groups/leader-balance.js";
-import type { RaftHostOptions } from "../src/embed/host/raft-host.js";
-import { startRaftHost } from "../src/embed/host/start-raft-host.js";
+import type { GroupOptions } from "../../../src/embed/group/group-options.js";
+import { DuplicateNodeDetector } from "../../../src/embed/host/duplicate-node-detector.js";
+import { LeaderBalance } from "../../../src/embed/host/groups/leader-balance.js";
+import type { RaftHostOptions } from "../../../src/embed/host/raft-host.js";
+import { startRaftHost } from "../../../src/embed/host/start-raft-host.js";
 import {
   AccessService,
   RaftAdminService,
   RaftHostService,
   RaftMetricsService,
-} from "../src/gen/service_pb.js";
-import { errorDetail } from "../src/services/connect-errors.js";
-import { GROUP_HEADER } from "../src/transport/headers.js";
-import { addressesFor, PROTOCOLS, type TestAddress, temporaryFolder, transportTo } from "./services/nodes.js";
-import { TextStateMachine } from "./support/text-state-machine.js";
+} from "../../../src/gen/service_pb.js";
+import { errorDetail } from "../../../src/services/connect-errors.js";
+import { GROUP_HEADER } from "../../../src/transport/headers.js";
+import {
+  addressesFor,
+  PROTOCOLS,
+  type TestAddress,
+  temporaryFolder,
+  transportTo,
+} from "../../services/nodes.js";
+import { TextStateMachine } from "../../support/text-state-machine.js";
 
 const SHARD: GroupOptions<TextStateMachine> = { stateMachine: () => new TextStateMachine() };
 
@@ -96,7 +102,7 @@ test("a process tells of itself the same, whichever group is asked for, and whoe
   for (const { host } of [one, two]) await host.createGroup({ id: 7, members: [one.at, two.at] });
   await one.host.group(7)?.write("word", { deadlineMs: 20_000 });
   const metrics = createClient(RaftMetricsService, transportTo(one.at));
-  const { version } = JSON.parse(readFileSync(new URL("../package.json", import.meta.url), "utf8"));
+  const { version } = JSON.parse(readFileSync(new URL("../../../package.json", import.meta.url), "utf8"));
   const [own, ofGroup] = [
     await metrics.metrics({}),
     await metrics.metrics({}, { headers: { [GROUP_HEADER]: "7" } }),

@@ -1,11 +1,11 @@
 // What many groups log: each line says which group it is about, and a thousand of them do not say the same thing a thousand times.
 
 import { expect, test } from "vitest";
-import { GroupLoggers } from "../src/embed/group/group-logger.js";
-import { SILENT } from "../src/node/options.js";
-import type { Logger } from "../src/node/ports.js";
-import { collectGarbage } from "./support/garbage.js";
-import { ManualClock } from "./support/node-clock.js";
+import { GroupLoggers } from "../../src/embed/group/group-logger.js";
+import { SILENT } from "../../src/node/options.js";
+import type { Logger } from "../../src/node/ports.js";
+import { collectGarbage } from "../support/garbage.js";
+import { ManualClock } from "../support/node-clock.js";
 
 test("names the group, and holds back what all groups say at once", async () => {
   const lines: string[] = [];

@@ -4,8 +4,8 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, onTestFinished, test, vi } from "vitest";
-import { PlacementClient } from "../src/placement/client/client.js";
-import { type PlacementCenter, startPlacementCenter } from "../src/placement/server.js";
+import { PlacementClient } from "../../../src/placement/client/client.js";
+import { type PlacementCenter, startPlacementCenter } from "../../../src/placement/server.js";
 
 async function start(dataDir: string): Promise<PlacementCenter> {
   const center = await startPlacementCenter({

@@ -6,14 +6,14 @@ import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { Code, ConnectError, createClient, createRouterTransport } from "@connectrpc/connect";
 import { describe, expect, onTestFinished, test } from "vitest";
-import { embedRaftNode } from "../src/embed/embed-raft-node.js";
-import type { EmbeddedNode } from "../src/embed/embedded-node.js";
-import { StateCalls } from "../src/embed/group/state-calls.js";
-import { PlacementCenterService } from "../src/gen/service_pb.js";
-import { RaftNodeError } from "../src/node/errors.js";
-import { MemoryStateMachine } from "../src/node/memory-state-machine.js";
-import { createToken, tokenLines } from "../src/services/access/access-tokens.js";
-import { LeaderCalls } from "../src/services/leader/leader-calls.js";
+import { embedRaftNode } from "../../../src/embed/embed-raft-node.js";
+import type { EmbeddedNode } from "../../../src/embed/embedded-node.js";
+import { StateCalls } from "../../../src/embed/group/state-calls.js";
+import { PlacementCenterService } from "../../../src/gen/service_pb.js";
+import { RaftNodeError } from "../../../src/node/errors.js";
+import { MemoryStateMachine } from "../../../src/node/memory-state-machine.js";
+import { createToken, tokenLines } from "../../../src/services/access/access-tokens.js";
+import { LeaderCalls } from "../../../src/services/leader/leader-calls.js";
 import {
   addressesFor,
   leaderOf,
@@ -21,11 +21,11 @@ import {
   startWords,
   temporaryFolder,
   transportTo,
-} from "./services/nodes.js";
-import { ManualClock } from "./support/node-clock.js";
-import { Group } from "./support/node-harness.js";
-import { Tally } from "./support/tally.js";
-import type { TextStateMachine } from "./support/text-state-machine.js";
+} from "../../services/nodes.js";
+import { ManualClock } from "../../support/node-clock.js";
+import { Group } from "../../support/node-harness.js";
+import { Tally } from "../../support/tally.js";
+import type { TextStateMachine } from "../../support/text-state-machine.js";
 
 const deadlineMs = 20_000;
 

@@ -6,8 +6,8 @@ import { createServer } from "node:http2";
 import { createClient } from "@connectrpc/connect";
 import { connectNodeAdapter } from "@connectrpc/connect-node";
 import { expect, onTestFinished, test } from "vitest";
-import { Health, HealthCheckResponse_ServingStatus } from "../src/gen/grpc/health/v1/health_pb.js";
-import { ServerReflection } from "../src/gen/grpc/reflection/v1/reflection_pb.js";
+import { Health, HealthCheckResponse_ServingStatus } from "../../../src/gen/grpc/health/v1/health_pb.js";
+import { ServerReflection } from "../../../src/gen/grpc/reflection/v1/reflection_pb.js";
 import {
   adminRoutes,
   ConnectDialer,
@@ -22,8 +22,8 @@ import {
   Readiness,
   reflectionRoutes,
   systemClock,
-} from "../src/index.js";
-import { PROTOCOLS, startGroup, transportTo } from "./services/nodes.js";
+} from "../../../src/index.js";
+import { PROTOCOLS, startGroup, transportTo } from "../../services/nodes.js";
 
 test.each(PROTOCOLS)("every service answers on a router of the embedder's own, over %s", async (protocol) => {
   const { leader, members } = await startGroup(1);

@@ -1,9 +1,9 @@
 // The example of many groups, started on real disks: three processes' worth of it, asked over HTTP.
 
 import { expect, onTestFinished, test } from "vitest";
-import { startLogService } from "../examples/log-service.js";
-import { addressesFor, temporaryFolder } from "./services/nodes.js";
-import { freePorts } from "./support/ports.js";
+import { startLogService } from "../../../examples/log-service.js";
+import { addressesFor, temporaryFolder } from "../../services/nodes.js";
+import { freePorts } from "../../support/ports.js";
 
 test("records are found on every process, by partition and offset, also after a restart", async () => {
   const folder = temporaryFolder();

@@ -1,13 +1,13 @@
 // What is opened with `await using` is closed at the end of its block, whatever it is, and leaves nothing open.
 
 import { expect, test } from "vitest";
-import { startCounter } from "../examples/counter.js";
-import { PlacementClient, startPlacementCenter, startRaftHost } from "../src/index.js";
-import { MemoryPlacementCenter } from "../src/placement/memory-center.js";
+import { startCounter } from "../../../examples/counter.js";
+import { PlacementClient, startPlacementCenter, startRaftHost } from "../../../src/index.js";
+import { MemoryPlacementCenter } from "../../../src/placement/memory-center.js";
 
-import { addressesFor, temporaryFolder } from "./services/nodes.js";
-import { openFiles } from "./support/open-files.js";
-import { TextStateMachine } from "./support/text-state-machine.js";
+import { addressesFor, temporaryFolder } from "../../services/nodes.js";
+import { openFiles } from "../../support/open-files.js";
+import { TextStateMachine } from "../../support/text-state-machine.js";
 
 /** How many timers, ports and connections keep this process alive. */
 function openHandles(): Readonly<Record<string, number>> {

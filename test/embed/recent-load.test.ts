@@ -1,10 +1,10 @@
 // What a node remembers of its load, second by second of a clock that the test turns.
 
 import { expect, test } from "vitest";
-import type { ProgressStatus } from "../src/core/status.js";
-import { RecentLoad } from "../src/embed/group/recent-load.js";
-import { NodeMetrics } from "../src/node/metrics.js";
-import { ManualClock } from "../src/testing/manual-clock.js";
+import type { ProgressStatus } from "../../src/core/status.js";
+import { RecentLoad } from "../../src/embed/group/recent-load.js";
+import { NodeMetrics } from "../../src/node/metrics.js";
+import { ManualClock } from "../../src/testing/manual-clock.js";
 
 function progressOf(matched: bigint, at: number): ProgressStatus {
   return {

@@ -1,9 +1,9 @@
 // Two processes that run as one node are noticed; restarts, and requests that were late on their way, are not taken for that.
 
 import { expect, test } from "vitest";
-import { DuplicateNodeDetector } from "../src/embed/host/duplicate-node-detector.js";
-import { SILENT } from "../src/node/options.js";
-import { ManualClock } from "./support/node-clock.js";
+import { DuplicateNodeDetector } from "../../src/embed/host/duplicate-node-detector.js";
+import { SILENT } from "../../src/node/options.js";
+import { ManualClock } from "../support/node-clock.js";
 
 function watch() {
   const clock = new ManualClock();

@@ -4,10 +4,10 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, describe, expect, test } from "vitest";
-import { gatherSettings } from "../src/cli/config/configuration.js";
-import { decodeText, readPemSync, readTextFile } from "../src/embed/text-file.js";
-import { createToken, parseTokens, tokenLines } from "../src/services/access/access-tokens.js";
-import { runInProcess } from "./cli/recorded-output.js";
+import { gatherSettings } from "../../../src/cli/config/configuration.js";
+import { decodeText, readPemSync, readTextFile } from "../../../src/embed/text-file.js";
+import { createToken, parseTokens, tokenLines } from "../../../src/services/access/access-tokens.js";
+import { runInProcess } from "../../cli/recorded-output.js";
 
 const folder = mkdtempSync(join(tmpdir(), "raft-node-text-"));
 afterAll(() => rmSync(folder, { recursive: true, force: true }));

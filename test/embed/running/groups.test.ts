@@ -5,23 +5,23 @@ import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { createClient } from "@connectrpc/connect";
 import { describe, expect, onTestFinished, test } from "vitest";
-import { embedRaftNode } from "../src/embed/embed-raft-node.js";
-import type { GroupOptions } from "../src/embed/group/group-options.js";
-import type { RaftHost, RaftHostOptions } from "../src/embed/host/raft-host.js";
-import { startRaftHost } from "../src/embed/host/start-raft-host.js";
-import { GroupState, RaftHostService, RaftMetricsService } from "../src/gen/service_pb.js";
-import { SILENT } from "../src/node/options.js";
-import type { Command } from "../src/node/ports.js";
-import { GROUP_HEADER } from "../src/transport/headers.js";
-import { runInProcess } from "./cli/recorded-output.js";
+import { embedRaftNode } from "../../../src/embed/embed-raft-node.js";
+import type { GroupOptions } from "../../../src/embed/group/group-options.js";
+import type { RaftHost, RaftHostOptions } from "../../../src/embed/host/raft-host.js";
+import { startRaftHost } from "../../../src/embed/host/start-raft-host.js";
+import { GroupState, RaftHostService, RaftMetricsService } from "../../../src/gen/service_pb.js";
+import { SILENT } from "../../../src/node/options.js";
+import type { Command } from "../../../src/node/ports.js";
+import { GROUP_HEADER } from "../../../src/transport/headers.js";
+import { runInProcess } from "../../cli/recorded-output.js";
 import {
   addressesFor,
   onceAllAnswer,
   type TestAddress,
   temporaryFolder,
   transportTo,
-} from "./services/nodes.js";
-import { BlockedTextStateMachine, TextStateMachine } from "./support/text-state-machine.js";
+} from "../../services/nodes.js";
+import { BlockedTextStateMachine, TextStateMachine } from "../../support/text-state-machine.js";
 
 /** Cannot bear one word. */
 class FailingTextStateMachine extends TextStateMachine {

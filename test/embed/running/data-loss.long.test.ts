@@ -5,12 +5,12 @@ import { cpSync, mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
-import type { EmbedOptions } from "../src/embed/embed-options.js";
-import { embedRaftNode } from "../src/embed/embed-raft-node.js";
-import type { EmbeddedNode } from "../src/embed/embedded-node.js";
-import { DataLossDetected } from "../src/node/errors.js";
-import { freePorts } from "./placement/cluster.js";
-import { TextStateMachine } from "./support/text-state-machine.js";
+import type { EmbedOptions } from "../../../src/embed/embed-options.js";
+import { embedRaftNode } from "../../../src/embed/embed-raft-node.js";
+import type { EmbeddedNode } from "../../../src/embed/embedded-node.js";
+import { DataLossDetected } from "../../../src/node/errors.js";
+import { freePorts } from "../../placement/cluster.js";
+import { TextStateMachine } from "../../support/text-state-machine.js";
 
 type Node = EmbeddedNode<TextStateMachine>;
 const PATIENCE = { deadlineMs: 20_000 };
