@@ -12,18 +12,18 @@ import { Leadership } from "./leadership.js";
 import { Applier } from "./loop/applier.js";
 import { ApplyHandler } from "./loop/apply-handler.js";
 import { CoreFeed } from "./loop/core-feed.js";
+import { Delays } from "./loop/delays.js";
 import { Inbox } from "./loop/inbox.js";
 import { MessageGate } from "./loop/message-gate.js";
 import { NodeInbox } from "./loop/peer-inbox.js";
 import { ReadyLoop } from "./loop/ready-loop.js";
-import { SlownessMonitor } from "./loop/slowness-monitor.js";
 import { Ticker } from "./loop/ticker.js";
 import { type Membership, wasRemoved } from "./membership/membership.js";
 import { Peers } from "./membership/peers.js";
 import { NodeMetrics } from "./metrics.js";
 import type { NodeContext } from "./node-context.js";
 import { completeCompaction, maxTicksAtOnce, type RaftNodeOptions } from "./options.js";
-import type { Cancel, Clock, Logger, PeerInbox, PeerTransport, Snapshot, SpaceState } from "./ports.js";
+import type { Clock, Logger, PeerInbox, PeerTransport, Snapshot, SpaceState } from "./ports.js";
 import { AutomaticTransfer } from "./requests/automatic-transfer.js";
 import { type CallErrorOf, Calls } from "./requests/calls.js";
 import { alreadyStopped, nodeStopped, notLeader, notMember } from "./requests/request-errors.js";
@@ -32,10 +32,8 @@ import { type NodeSettings, nodeSettings } from "./settings.js";
 import { Sleep } from "./sleep/sleep.js";
 import { installBody, openBody, restoreFrom } from "./snapshots/snapshot-bodies.js";
 import { Snapshotting } from "./snapshots/snapshotting.js";
+import { SpaceMonitor } from "./space-monitor.js";
 import type { NodeRole, NodeState } from "./status.js";
-
-/** While space is short. */
-const COMPACT_STATE_EVERY_MS = 60_000;
 
 export class Runtime implements NodeContext {
   readonly settings: NodeSettings;
@@ -57,21 +55,16 @@ export class Runtime implements NodeContext {
   readonly #leadership: Leadership;
   readonly #applied = new ApplyHandler(this, () => this.#loop.run());
   readonly #transport: PeerTransport;
-  readonly #automaticTransfer: AutomaticTransfer;
-  readonly #appendMonitor: SlownessMonitor;
-  readonly #applyMonitor: SlownessMonitor;
+  readonly #delays: Delays;
   readonly #applier: Applier;
   readonly #ticker: Ticker;
   readonly #loop: ReadyLoop;
   readonly #sleep: Sleep | undefined;
   readonly #feed: CoreFeed;
-  readonly #unwatchSpace: Cancel | undefined;
+  readonly #spaceMonitor: SpaceMonitor;
   #resolveFatal: (error: Error) => void = () => {};
   #closing: Promise<void> | undefined;
   #error: Error | undefined;
-  /** As it was told last. */
-  #space: SpaceState = "ok";
-  #compactStateFromMs = 0;
   #scheduled = false;
   /** Nothing is taken in, sent or acknowledged any more. */
   #ended = false;
@@ -85,7 +78,6 @@ export class Runtime implements NodeContext {
     this.clock = clock;
     this.logger = logger;
     this.#node = new RawNode(config, this.#coreStorage());
-    this.#node.deferElections(this.space !== "ok");
     this.#leadership = new Leadership(this, this.#node);
     this.fatal = new Promise((resolve) => {
       this.#resolveFatal = resolve;
@@ -103,21 +95,12 @@ export class Runtime implements NodeContext {
       liveness: options.liveness,
     });
     this.requests = this.#makeRequests();
-    this.#automaticTransfer = new AutomaticTransfer(this, this.requests.transfers);
-    this.#appendMonitor = this.#watchSlow(
-      "slowAppends",
-      limits.slowAppendMs,
-      "slow disk: a write to the log",
-    );
-    this.#applyMonitor = this.#watchSlow(
-      "slowApplies",
-      limits.slowApplyMs,
-      "slow state machine: a call of apply",
-    );
+    const automaticTransfer = new AutomaticTransfer(this, this.requests.transfers);
+    this.#delays = new Delays(this, automaticTransfer);
     this.#applier = this.#makeApplier();
     this.snapshotting = this.#makeSnapshotting();
     this.#ticker = this.#makeTicker();
-    this.#unwatchSpace = options.log.space?.watch((state) => this.#spaceChecked(state));
+    this.#spaceMonitor = new SpaceMonitor(this, this.#node, automaticTransfer);
     this.#transport = options.transport(this.#makePeerInbox());
     this.#loop = this.#makeLoop();
     this.#sleep = this.#makeSleep();
@@ -291,7 +274,7 @@ export class Runtime implements NodeContext {
     this.#ended = true;
     this.#sleep?.halt();
     this.#ticker.stop();
-    this.#unwatchSpace?.();
+    this.#spaceMonitor.stop();
     this.#loop.halt();
     this.peers.close();
     const halted = this.#applier.halt();
@@ -347,15 +330,6 @@ export class Runtime implements NodeContext {
     });
   }
 
-  #watchSlow(counter: "slowAppends" | "slowApplies", slowMs: number, what: string): SlownessMonitor {
-    return new SlownessMonitor({
-      clock: this.clock,
-      slowMs,
-      count: () => this.metrics.count(counter),
-      report: (durationMs, state) => this.logger.warn({ durationMs }, `${what} ${state}`),
-    });
-  }
-
   #makeTicker(): Ticker {
     const { clock, tickIntervalMs, config } = this.settings;
     return new Ticker({
@@ -363,7 +337,7 @@ export class Runtime implements NodeContext {
       tickIntervalMs,
       maxTicksAtOnce: maxTicksAtOnce(config),
       wake: () => this.wake(),
-      stalled: (stalledMs, skippedTicks) => this.#stalled(stalledMs, skippedTicks),
+      stalled: (stalledMs, skippedTicks) => this.#delays.stalled(stalledMs, skippedTicks),
     });
   }
 
@@ -388,7 +362,7 @@ export class Runtime implements NodeContext {
       restore: (snapshot, body) => restoreFrom(snapshot, body, stateMachine),
       observer: this.#applied,
       maxBatchEntries: this.settings.limits.maxApplyBatchEntries,
-      applyMonitor: this.#applyMonitor,
+      applyMonitor: this.#delays.applies,
     });
   }
 
@@ -423,7 +397,7 @@ export class Runtime implements NodeContext {
       applier: this.#applier,
       reads: this.requests.reads,
       maxInFlight: this.settings.limits.maxReadysInFlight,
-      appendMonitor: this.#appendMonitor,
+      appendMonitor: this.#delays.appends,
       isTransferringLeadership: () => this.requests.transfers.underWay,
       isEligibleAsLeader: () => this.space === "ok" && !this.isLeaving,
       isAwaited: () => this.options.isAwaited?.() ?? true,
@@ -465,12 +439,7 @@ export class Runtime implements NodeContext {
   #turn(): void {
     this.#scheduled = false;
     if (this.#ended) return;
-    // At least once a tick.
-    const appendingForMs = this.#appendMonitor.check();
-    this.#applyMonitor.check();
-    // A leader that is gone would be replaced after as long.
-    if (appendingForMs >= this.settings.electionTimeoutMs)
-      this.#automaticTransfer.consider("a disk write of this node hangs");
+    this.#delays.check();
     try {
       this.#loop.beginTurn();
       if (this.#loop.hasRoom) this.#feed.feed();
@@ -478,43 +447,5 @@ export class Runtime implements NodeContext {
     } catch (error) {
       this.fail(error);
     }
-  }
-
-  #spaceChecked(state: SpaceState): void {
-    this.snapshotting.spaceChecked(state, this.options.log.space);
-    if (state !== "ok") {
-      this.#automaticTransfer.consider("this node has no disk space for writes");
-      this.#compactState();
-    }
-    // Also when it is as it was told last: at the start, nothing was told yet.
-    this.#node.deferElections(state !== "ok");
-    if (state === this.#space) return;
-    this.#space = state;
-    if (state === "ok") this.logger.info({}, "disk space for the log is free again: writes are accepted");
-    else
-      this.logger.error(
-        { state, ...this.options.log.space?.figures },
-        "disk space for the log is running out, so writes are refused: free disk space or raise the quota of the log",
-      );
-    this.events.emit("space", { state });
-  }
-
-  /** What was deleted from the state is free in its own files only: without this, the disk would stay full. */
-  #compactState(): void {
-    const nowMs = this.clock.nowMs();
-    if (nowMs < this.#compactStateFromMs) return;
-    this.#compactStateFromMs = nowMs + COMPACT_STATE_EVERY_MS;
-    this.options.stateMachine.compactFile?.().catch((error: unknown) => {
-      this.logger.warn({ error }, "the files of the state machine could not be compacted");
-    });
-  }
-
-  #stalled(stalledMs: number, skippedTicks: number): void {
-    this.metrics.count("stalls");
-    this.metrics.count("skippedTicks", skippedTicks);
-    // A short one is nothing to tell an operator about.
-    if (skippedTicks > 0)
-      this.logger.warn({ stalledMs, skippedTicks }, "the event loop was blocked, and ticks were skipped");
-    this.events.emit("stall", { stalledMs, skippedTicks });
   }
 }

@@ -1,0 +1,48 @@
+// What holds a node up: a slow disk, a slow state machine, a blocked event loop. Each is counted and logged.
+
+import type { AutomaticTransfer } from "../requests/automatic-transfer.js";
+import type { Runtime } from "../runtime.js";
+import { SlownessMonitor } from "./slowness-monitor.js";
+
+export class Delays {
+  readonly appends: SlownessMonitor;
+  readonly applies: SlownessMonitor;
+
+  constructor(
+    private readonly runtime: Pick<Runtime, "clock" | "events" | "logger" | "metrics" | "settings">,
+    private readonly automaticTransfer: AutomaticTransfer,
+  ) {
+    const { slowAppendMs, slowApplyMs } = runtime.settings.limits;
+    this.appends = this.#monitor("slowAppends", slowAppendMs, "slow disk: a write to the log");
+    this.applies = this.#monitor("slowApplies", slowApplyMs, "slow state machine: a call of apply");
+  }
+
+  /** To be called at least once a tick. */
+  check(): void {
+    const appendingForMs = this.appends.check();
+    this.applies.check();
+    // A leader that is gone would be replaced after as long.
+    if (appendingForMs >= this.runtime.settings.electionTimeoutMs)
+      this.automaticTransfer.consider("a disk write of this node hangs");
+  }
+
+  stalled(stalledMs: number, skippedTicks: number): void {
+    const { events, logger, metrics } = this.runtime;
+    metrics.count("stalls");
+    metrics.count("skippedTicks", skippedTicks);
+    // A short one is nothing to tell an operator about.
+    if (skippedTicks > 0)
+      logger.warn({ stalledMs, skippedTicks }, "the event loop was blocked, and ticks were skipped");
+    events.emit("stall", { stalledMs, skippedTicks });
+  }
+
+  #monitor(counter: "slowAppends" | "slowApplies", slowMs: number, what: string): SlownessMonitor {
+    const { clock, logger, metrics } = this.runtime;
+    return new SlownessMonitor({
+      clock,
+      slowMs,
+      count: () => metrics.count(counter),
+      report: (durationMs, state) => logger.warn({ durationMs }, `${what} ${state}`),
+    });
+  }
+}
