@@ -26,10 +26,10 @@ function logPlain(logger: Logger, level: keyof Logger, fields: object, message: 
   }
 }
 
-/** The same error, and with all that it says for `JSON.stringify`, which knows no errors. */
+/** The same error, and with all that it says for `JSON.stringify`, which knows no errors. `type` is its class, as pino calls it. */
 function printable(error: unknown): unknown {
   if (!(error instanceof Error) || "toJSON" in error) return error;
   const { name, message, stack, cause } = error;
-  const json = () => toJson({ ...error, name, message, stack, cause });
+  const json = () => toJson({ type: error.constructor.name, ...error, name, message, stack, cause });
   return Object.create(error, { toJSON: { value: json } });
 }

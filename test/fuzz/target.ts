@@ -115,7 +115,7 @@ export class Target {
    */
   async check(mayHaveChanged = false): Promise<void> {
     if (this.#exit !== undefined) {
-      if (this.#isAlone || !this.#believesToHaveForgotten()) {
+      if (this.#isAlone || !this.#reportsDataLoss()) {
         throw new TargetFailed(`the process ended: ${this.#exit}; its log is ${this.logFile}`);
       }
       rmSync(this.dataDir, { recursive: true });
@@ -138,8 +138,10 @@ export class Target {
   }
 
   /** A member may say that this node acknowledged what it does not have; then it must not go on. */
-  #believesToHaveForgotten(): boolean {
-    return readFileSync(this.logFile, "utf8").slice(-LOG_END_CHARACTERS).includes('"name":"MemoryLost"');
+  #reportsDataLoss(): boolean {
+    return readFileSync(this.logFile, "utf8")
+      .slice(-LOG_END_CHARACTERS)
+      .includes('"type":"DataLossDetected"');
   }
 
   #probe(): Promise<number | undefined> {

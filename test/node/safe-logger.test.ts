@@ -1,6 +1,7 @@
 // Loggers of programs: whatever they do with a line, the node goes on, and the line is there if it can be.
 
 import { expect, test } from "vitest";
+import { DataLossDetected } from "../../src/node/errors.js";
 import { SILENT } from "../../src/node/options.js";
 import type { Logger } from "../../src/node/ports.js";
 import { safeLogger } from "../../src/node/safe-logger.js";
@@ -45,4 +46,13 @@ test("an error says in JSON what it says, and why, and stays the error that it i
   const seen: unknown[] = [];
   safeLogger({ ...SILENT, warn: (fields) => seen.push(fields) }).warn({ error }, "told");
   expect(seen).toEqual([{ error: expect.any(TypeError) }]);
+});
+
+test("an error whose class was renamed is logged under both names", () => {
+  const { logger, lines } = loggerOf(() => {});
+  logger.error({ error: new DataLossDetected(2n, "its log is shorter than it was") }, "told");
+  const [line = ""] = lines;
+  expect(JSON.parse(line.slice("error told ".length))).toMatchObject({
+    error: { type: "DataLossDetected", name: "MemoryLost" },
+  });
 });
