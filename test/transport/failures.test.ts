@@ -359,7 +359,7 @@ describe("while a peer does not answer", () => {
     let calls = 0;
     const port = await serverThat((stream) => {
       calls += 1;
-      if (calls === 1) setTimeout(() => stream.close(2), 20);
+      if (calls === 1) stream.once("data", () => stream.close(2));
       else answerCalls(stream);
     });
     pointAt(one, port);

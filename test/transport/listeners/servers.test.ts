@@ -66,7 +66,7 @@ async function http2(shutdownGraceMs = 50): Promise<Http2Listener> {
   return listener;
 }
 
-/** Writes text to a TCP connection and answers with all that comes back until it is closed. */
+/** Writes text to a TCP connection and answers with all that comes back until the server closes it. */
 async function rawExchange(port: number, text: string): Promise<string> {
   const socket = connect(port, "127.0.0.1");
   socket.on("error", () => {});
@@ -75,7 +75,6 @@ async function rawExchange(port: number, text: string): Promise<string> {
   socket.on("data", (chunk) => {
     answer += chunk.toString("latin1");
   });
-  setTimeout(() => socket.end(), 100);
   await once(socket, "close");
   return answer;
 }
