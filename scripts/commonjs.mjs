@@ -11,8 +11,8 @@ const BUNDLE = "dist/commonjs.cjs";
 const MODULE_ONLY = /^(p-queue|p-timeout|eventemitter3)$/;
 
 /**
- * Jest gives each test file globals of its own: errors of Node.js itself are no `Error` there. Modules that look for files of the package
- * lie in folders of dist/.
+ * Jest gives each test file globals of its own: errors of Node.js itself are no `Error` there. The module that looks for the package's
+ * files lies one folder below dist/.
  */
 const HEAD = `"use strict";
 const { types } = require("node:util");

@@ -6,7 +6,6 @@ export * from "./client.js";
 export * from "./core/index.js";
 export type { AccessOptions, StoreRules } from "./embed/access.js";
 export type { CertificateExpiry } from "./embed/certificate-expiry.js";
-export type { ConsoleMode } from "./embed/console-files.js";
 export type { EmbedOptions, HttpGateway } from "./embed/embed-options.js";
 export { embedRaftNode } from "./embed/embed-raft-node.js";
 export type {
@@ -31,11 +30,12 @@ export type {
   RaftHostOptions,
 } from "./embed/host/raft-host.js";
 export { startRaftHost } from "./embed/host/start-raft-host.js";
+export type { ConsoleMode } from "./embed/http/console-files.js";
+export type { ProbePages } from "./embed/http/operator-http.js";
+export type { WebFiles } from "./embed/http/web-files.js";
 export type { AddressOption, IdOption, MembersOption } from "./embed/node-options.js";
-export type { ProbePages } from "./embed/operator-http.js";
 export { ConnectDialer, type ConnectDialerOptions, type DialledRpcView } from "./embed/peer-dialer.js";
 export type { TlsOptions } from "./embed/tls.js";
-export type { WebFiles } from "./embed/web-files.js";
 export {
   type MembershipContext,
   MembershipContextSchema,

@@ -2,8 +2,8 @@
 
 import { X509Certificate } from "node:crypto";
 import { statSync } from "node:fs";
+import { readPemSync, readTextFileSync } from "../embed/files/text-file.js";
 import { ConnectDialer } from "../embed/peer-dialer.js";
-import { readPemSync, readTextFileSync } from "../embed/text-file.js";
 import { type ClientTls, clientTls, TlsConfigInvalid } from "../embed/tls.js";
 import { PlacementClient } from "../placement/client/client.js";
 import { authorizationHeader } from "../placement/client/credentials.js";

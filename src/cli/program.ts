@@ -2,7 +2,7 @@
 // exit status.
 
 import { Command, CommanderError } from "commander";
-import { packageVersion } from "../embed/package-version.js";
+import { packageVersion } from "../embed/package-files.js";
 import { benchCommand } from "./commands/bench.js";
 import { clusterCommand } from "./commands/cluster.js";
 import { compactCommand } from "./commands/compact.js";

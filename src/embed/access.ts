@@ -23,8 +23,8 @@ import { type CallGuard, guardedCall, shownWith } from "../transport/calls/call-
 import { type Connection, isLoopback } from "../transport/calls/connection.js";
 import { connectionOfRequest, type NodeRequest } from "../transport/calls/request-handler.js";
 import { messageOf } from "../util/thrown.js";
+import { WatchedFile } from "./files/watched-file.js";
 import { isLoopbackHost, type TlsOptions } from "./tls.js";
-import { WatchedFile } from "./watched-file.js";
 
 /** Who may do what; see docs/security.md. */
 export interface AccessOptions {

@@ -4,9 +4,9 @@ import type { StateMachine } from "../node/ports.js";
 import type { GatewayPaths } from "../transport/calls/json-gateway.js";
 import type { GroupOptions, SoleGroupOptions } from "./group/group-options.js";
 import type { HostOptions } from "./host/host-options.js";
+import type { ProbePages } from "./http/operator-http.js";
+import type { WebFiles } from "./http/web-files.js";
 import type { MembersOption } from "./node-options.js";
-import type { ProbePages } from "./operator-http.js";
-import type { WebFiles } from "./web-files.js";
 
 /** `log`, `snapshots` and the state machine's folder are made in `dataDir`. */
 export interface EmbedOptions<M extends StateMachine>

@@ -9,8 +9,8 @@ import { HostedGroups } from "./host/groups/hosted-groups.js";
 import { prepareProcess, reloads } from "./host/host-process.js";
 import { openListeners } from "./host/listeners.js";
 import { peerRoutes } from "./host/peer-routes.js";
+import { operatorHandler, pagesOf } from "./http/operator-http.js";
 import { checkNodeOptions } from "./node-options.js";
-import { operatorHandler, pagesOf } from "./operator-http.js";
 
 /**
  * Starts a node.

@@ -8,7 +8,7 @@ import { type LogIndex, maxOf, type NodeId, sortedIds, type Term } from "../core
 import { type Membership, memberIds } from "../node/membership/membership.js";
 import type { Logger } from "../node/ports.js";
 import { REBUILD_REMEDY, StorageFault } from "../storage/storage-fault.js";
-import { DurableTextFile } from "./durable-text-file.js";
+import { DurableTextFile } from "./files/durable-text-file.js";
 
 interface StoreIdentity {
   /** Random, made with the folder. */

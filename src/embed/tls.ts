@@ -8,8 +8,8 @@ import type { Cancel, Clock, Logger } from "../node/ports.js";
 import { formatAddress, type HostAndPort } from "../services/address.js";
 import { messageOf } from "../util/thrown.js";
 import { type CertificateExpiry, ExpiryWarnings, expiryOf } from "./certificate-expiry.js";
-import { Reloader } from "./reloader.js";
-import { readPem } from "./text-file.js";
+import { Reloader } from "./files/reloader.js";
+import { readPem } from "./files/text-file.js";
 
 /**
  * TLS that must not be used as it is configured; the message is a sentence for operators. The `cause` is what is wrong with a file, which

@@ -3,7 +3,7 @@
 import { defined } from "../core/defined.js";
 import type { NodeId } from "../core/types.js";
 import type { AccessOptions } from "../embed/access.js";
-import { CONSOLE_MODES, type ConsoleMode } from "../embed/console-files.js";
+import { CONSOLE_MODES, type ConsoleMode } from "../embed/http/console-files.js";
 import {
   type AddressOption,
   checkMembers,

@@ -1,10 +1,10 @@
 // A node of the placement center: the key-value store on an embedded raft node, with its services.
 
 import type { ConnectRouter } from "@connectrpc/connect";
-import { consoleFiles } from "../embed/console-files.js";
 import { embedRaftNode } from "../embed/embed-raft-node.js";
 import type { EmbedContext, EmbeddedNode } from "../embed/embedded-node.js";
 import { findStartProblems } from "../embed/host/host-process.js";
+import { consoleFiles } from "../embed/http/console-files.js";
 import { systemClock } from "../node/loop/system-clock.js";
 import type { HostAndPort } from "../services/address.js";
 import { type CheckedPlacementConfig, checkPlacementConfig, type PlacementConfig } from "./config.js";

@@ -7,7 +7,7 @@ import { join } from "node:path";
 import fc from "fast-check";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { newConfState } from "../../src/core/messages.js";
-import { DurableTextFile } from "../../src/embed/durable-text-file.js";
+import { DurableTextFile } from "../../src/embed/files/durable-text-file.js";
 import { HostIdentities } from "../../src/embed/host/host-identities.js";
 import { MemberIdentities } from "../../src/embed/member-identities.js";
 import { type Membership, membershipOf } from "../../src/node/membership/membership.js";

@@ -4,8 +4,8 @@
 import { createClient, createRouterTransport } from "@connectrpc/connect";
 import { expect, test } from "vitest";
 import type { CertificateExpiry } from "../../src/embed/certificate-expiry.js";
+import { type PrometheusInput, prometheusText } from "../../src/embed/http/prometheus.js";
 import { usageOf } from "../../src/embed/node-usage.js";
-import { type PrometheusInput, prometheusText } from "../../src/embed/prometheus.js";
 import { RaftMetricsService, Role } from "../../src/gen/service_pb.js";
 import { NodeMetrics } from "../../src/node/metrics.js";
 import type { NodeRole, NodeStatus } from "../../src/node/status.js";

@@ -7,7 +7,7 @@ import { open } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
-import { DurableTextFile } from "../../src/embed/durable-text-file.js";
+import { DurableTextFile } from "../../src/embed/files/durable-text-file.js";
 import { FolderEpoch } from "../../src/embed/host/folder-epoch.js";
 import { DiskProbe } from "../../src/embed/host/monitoring/disk-probe.js";
 import { MemberIdentities } from "../../src/embed/member-identities.js";

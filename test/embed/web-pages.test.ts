@@ -4,8 +4,8 @@
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
 import { expect, onTestFinished, test } from "vitest";
-import { operatorHandler } from "../../src/embed/operator-http.js";
-import { type WebFile, webFileHandler } from "../../src/embed/web-files.js";
+import { operatorHandler } from "../../src/embed/http/operator-http.js";
+import { type WebFile, webFileHandler } from "../../src/embed/http/web-files.js";
 import { SILENT } from "../../src/node/options.js";
 import { ServiceError } from "../../src/services/connect-errors.js";
 import type { NodeHandler } from "../../src/transport/calls/request-handler.js";

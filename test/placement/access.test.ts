@@ -15,8 +15,8 @@ import {
   createGrpcWebTransport,
 } from "@connectrpc/connect-node";
 import { describe, expect, onTestFinished, test } from "vitest";
+import { WatchedFile } from "../../src/embed/files/watched-file.js";
 import { ConnectDialer } from "../../src/embed/peer-dialer.js";
-import { WatchedFile } from "../../src/embed/watched-file.js";
 import { ConfChangeV2Schema } from "../../src/gen/eraftpb_pb.js";
 import {
   ExistsRequestSchema,

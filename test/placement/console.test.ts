@@ -3,7 +3,7 @@
 import { createClient } from "@connectrpc/connect";
 import { createConnectTransport } from "@connectrpc/connect-node";
 import { describe, expect, onTestFinished, test } from "vitest";
-import type { ConsoleMode } from "../../src/embed/console-files.js";
+import type { ConsoleMode } from "../../src/embed/http/console-files.js";
 import { AccessService } from "../../src/gen/service_pb.js";
 import { TestCluster } from "./cluster.js";
 

@@ -14,7 +14,7 @@ import {
 } from "node:fs";
 import { dirname, resolve } from "node:path";
 import { Command, InvalidArgumentError, Option } from "commander";
-import { decodeText, encodeAs, readTextFileSync } from "../../embed/text-file.js";
+import { decodeText, encodeAs, readTextFileSync } from "../../embed/files/text-file.js";
 import { ACCESS_ROLES, type AccessRole } from "../../services/access/access-policy.js";
 import {
   AccessConfigInvalid,

@@ -2,7 +2,7 @@
 // same name, and the same text is read in the same way wherever it comes from.
 
 import { InvalidArgumentError } from "commander";
-import { CONSOLE_MODES, type ConsoleMode } from "../../embed/console-files.js";
+import { CONSOLE_MODES, type ConsoleMode } from "../../embed/http/console-files.js";
 import { DEFAULT_COMPACTION, DEFAULT_TICK_INTERVAL_MS } from "../../node/options.js";
 import { DEFAULT_PLACEMENT_LIMITS } from "../../placement/config.js";
 import { FORWARDING, type Forwarding } from "../../services/leader/forwarding.js";

@@ -1,6 +1,6 @@
 // The demonstration's input: real data that every clone has, the project's own package-lock.json.
 
-import { readTextFileSync } from "../../embed/text-file.js";
+import { readTextFileSync } from "../../embed/files/text-file.js";
 import { messageOf } from "../../util/thrown.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
 

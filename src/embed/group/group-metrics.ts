@@ -7,7 +7,7 @@ import type { PrometheusText } from "../../services/monitoring/prometheus-text.j
 import { DEFAULT_SPACE_LIMITS } from "../../storage/space-guard.js";
 import type { EmbedContext, EmbedMetricsView } from "../embedded-node.js";
 import type { HostProcess } from "../host/host-process.js";
-import { prometheusText } from "../prometheus.js";
+import { prometheusText } from "../http/prometheus.js";
 import type { GroupSettings } from "./group-options.js";
 import type { GroupStorage } from "./open-storage.js";
 

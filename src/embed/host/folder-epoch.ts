@@ -5,7 +5,7 @@ import { join } from "node:path";
 import type { Term } from "../../core/types.js";
 import type { Clock, Logger } from "../../node/ports.js";
 import { REBUILD_REMEDY, StorageFault } from "../../storage/storage-fault.js";
-import { DurableTextFile } from "../durable-text-file.js";
+import { DurableTextFile } from "../files/durable-text-file.js";
 
 export interface FolderEpochOptions {
   /** The folder of the log. */

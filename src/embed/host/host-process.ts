@@ -17,7 +17,7 @@ import { NodeAccess, type StoreRules } from "../access.js";
 import { Cleanup } from "../cleanup.js";
 import type { RunningProcess } from "../embedded-node.js";
 import { GroupLoggers } from "../group/group-logger.js";
-import { packageVersion } from "../package-version.js";
+import { packageVersion } from "../package-files.js";
 import { ConnectDialer } from "../peer-dialer.js";
 import { Certificates, requireLoopback } from "../tls.js";
 import { addressesOf } from "./addresses.js";

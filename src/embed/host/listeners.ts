@@ -11,8 +11,8 @@ import {
   listenHttp1,
 } from "../../transport/listeners/http1-server.js";
 import { type Http2Listener, listenHttp2 } from "../../transport/listeners/http2-server.js";
+import { type WebFiles, webFileHandler } from "../http/web-files.js";
 import { serverTls, type TlsMaterial } from "../tls.js";
-import { type WebFiles, webFileHandler } from "../web-files.js";
 import type { HostProcess } from "./host-process.js";
 
 const DEFAULT_SHUTDOWN_GRACE_MS = 2_000;

@@ -2,10 +2,10 @@
 
 import type { GroupId, LogIndex, NodeId, Term } from "../../core/types.js";
 import type { StateMachine } from "../../node/ports.js";
-import type { ConsoleMode } from "../console-files.js";
 import type { RaftGroup, RunningProcess } from "../embedded-node.js";
 import type { GroupOptions } from "../group/group-options.js";
 import type { SnapshotBody } from "../group/group-startup.js";
+import type { ConsoleMode } from "../http/console-files.js";
 import type { IdOption, MembersOption } from "../node-options.js";
 import type { GroupState } from "./groups/hosted-groups.js";
 import type { BalanceResult } from "./groups/leader-balance.js";

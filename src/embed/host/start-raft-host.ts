@@ -4,9 +4,10 @@ import type { GroupId, NodeId } from "../../core/types.js";
 import { NodeRemoved } from "../../node/errors.js";
 import type { StateMachine } from "../../node/ports.js";
 import type { Routes } from "../../transport/calls/routing.js";
-import { CONSOLE_MODES, type ConsoleMode, consoleFiles } from "../console-files.js";
 import type { GroupSettings } from "../group/group-options.js";
 import type { GroupBootstrap } from "../group/group-startup.js";
+import { CONSOLE_MODES, type ConsoleMode, consoleFiles } from "../http/console-files.js";
+import { operatorHandler } from "../http/operator-http.js";
 import {
   checkGroupOptions,
   checkHostOptions,
@@ -17,7 +18,6 @@ import {
   readMembers,
   shown,
 } from "../node-options.js";
-import { operatorHandler } from "../operator-http.js";
 import { type HostedGroup, HostedGroups } from "./groups/hosted-groups.js";
 import { LeaderBalance } from "./groups/leader-balance.js";
 import { type HostProcess, prepareProcess, reloads } from "./host-process.js";

@@ -5,7 +5,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, describe, expect, test } from "vitest";
 import { gatherSettings } from "../../../src/cli/config/configuration.js";
-import { decodeText, readPemSync, readTextFile } from "../../../src/embed/text-file.js";
+import { decodeText, readPemSync, readTextFile } from "../../../src/embed/files/text-file.js";
 import { createToken, parseTokens, tokenLines } from "../../../src/services/access/access-tokens.js";
 import { runInProcess } from "../../cli/recorded-output.js";
 

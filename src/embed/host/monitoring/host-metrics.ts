@@ -5,7 +5,7 @@ import type { NodeMetricsView } from "../../../node/metrics.js";
 import type { PrometheusText } from "../../../services/monitoring/prometheus-text.js";
 import type { GroupLogsStats } from "../../../storage/group-logs.js";
 import type { ProcessMetricsView } from "../../embedded-node.js";
-import { prometheusText, writeHealth } from "../../prometheus.js";
+import { prometheusText, writeHealth } from "../../http/prometheus.js";
 import type { HostProcess } from "../host-process.js";
 import type { GroupView } from "../raft-host.js";
 

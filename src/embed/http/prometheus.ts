@@ -1,16 +1,16 @@
 // Everything that an embedded node counts, as Prometheus reads it: etcd's names with another prefix, where etcd
 // has the same thing. docs/metrics.md has the list.
 
-import type { NodeMetricsView } from "../node/metrics.js";
-import type { SpaceState } from "../node/ports.js";
-import type { NodeStatus } from "../node/status.js";
-import { PrometheusText } from "../services/monitoring/prometheus-text.js";
-import type { LogFileStats } from "../storage/log/log-file.js";
-import type { PeerMetricsView, ReceivedMetricsView } from "../transport/transport-metrics.js";
-import type { CertificateExpiry } from "./certificate-expiry.js";
-import type { EmbedMetricsView } from "./embedded-node.js";
-import type { OpenFilesView } from "./host/monitoring/open-files.js";
-import type { DialledRpcView } from "./peer-dialer.js";
+import type { NodeMetricsView } from "../../node/metrics.js";
+import type { SpaceState } from "../../node/ports.js";
+import type { NodeStatus } from "../../node/status.js";
+import { PrometheusText } from "../../services/monitoring/prometheus-text.js";
+import type { LogFileStats } from "../../storage/log/log-file.js";
+import type { PeerMetricsView, ReceivedMetricsView } from "../../transport/transport-metrics.js";
+import type { CertificateExpiry } from "../certificate-expiry.js";
+import type { EmbedMetricsView } from "../embedded-node.js";
+import type { OpenFilesView } from "../host/monitoring/open-files.js";
+import type { DialledRpcView } from "../peer-dialer.js";
 
 export const METRICS_PREFIX = "raftnode_";
 /** Read off once: clocks are set while a process runs, and another start would look like a restart. */

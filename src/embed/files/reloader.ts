@@ -1,6 +1,6 @@
 // Looks at files at an interval, and whenever it is asked to: one look at a time.
 
-import type { Cancel, Clock } from "../node/ports.js";
+import type { Cancel, Clock } from "../../node/ports.js";
 
 export class Reloader {
   readonly #stop: Cancel;

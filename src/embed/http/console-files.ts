@@ -2,6 +2,7 @@
 
 import { existsSync } from "node:fs";
 import { readFile } from "node:fs/promises";
+import { packageFile } from "../package-files.js";
 import type { WebFile, WebFiles } from "./web-files.js";
 
 /**
@@ -28,7 +29,7 @@ const PAGES: Readonly<Record<string, string>> = {
 
 /** Undefined: the console is off, or was left behind. @param hasGroups for a process with many groups, which has other pages */
 export function consoleFiles(mode: ConsoleMode, hasGroups = false): WebFiles | undefined {
-  const dist = mode === "off" ? undefined : distFolder();
+  const dist = mode === "off" ? undefined : packageFile("dist/");
   if (dist === undefined) return undefined;
   return (path) => {
     // What the page loads is named from there.
@@ -40,15 +41,6 @@ export function consoleFiles(mode: ConsoleMode, hasGroups = false): WebFiles | u
       ? undefined
       : read(url, mode, hasGroups);
   };
-}
-
-/** Undefined where this code was bundled as CommonJS, which does not know where it lies. */
-function distFolder(): URL | undefined {
-  try {
-    return new URL("../../dist/", import.meta.url);
-  } catch {
-    return undefined;
-  }
 }
 
 async function read(url: URL, mode: ConsoleMode, hasGroups: boolean): Promise<WebFile> {

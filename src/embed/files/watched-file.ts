@@ -1,8 +1,8 @@
 // A small file that is reloaded when its contents change while the node runs. Contents are compared and not modification times,
 // which say nothing when a symbolic link is switched to another folder. Invalid contents are logged once, and not used.
 
-import type { Clock, Logger } from "../node/ports.js";
-import { messageOf } from "../util/thrown.js";
+import type { Clock, Logger } from "../../node/ports.js";
+import { messageOf } from "../../util/thrown.js";
 import { Reloader } from "./reloader.js";
 import { readTextFile } from "./text-file.js";
 

@@ -1,15 +1,15 @@
 // Serves the pages of operators and probes on both listeners, beside the Connect routes.
 
-import type { Logger } from "../node/ports.js";
-import type { ServiceError } from "../services/connect-errors.js";
+import type { Logger } from "../../node/ports.js";
+import type { ServiceError } from "../../services/connect-errors.js";
 import {
   OPERATOR_PATHS,
   type OperatorPagesOptions,
   operatorPage,
   type Page,
-} from "../services/monitoring/operator-pages.js";
-import type { Readiness } from "../services/monitoring/readiness.js";
-import type { NodeHandler, NodeRequest, NodeResponse } from "../transport/calls/request-handler.js";
+} from "../../services/monitoring/operator-pages.js";
+import type { Readiness } from "../../services/monitoring/readiness.js";
+import type { NodeHandler, NodeRequest, NodeResponse } from "../../transport/calls/request-handler.js";
 
 export interface OperatorHandlerOptions extends OperatorPagesOptions {
   readonly logger: Logger;
