@@ -2,10 +2,19 @@
 // a real node that has tokens and certificates.
 
 import { execFileSync, spawn } from "node:child_process";
-import { existsSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from "node:fs";
+import {
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  statSync,
+  writeFileSync,
+} from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { createClient } from "@connectrpc/connect";
+import { createClient, createRouterTransport } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
 import { afterAll, beforeAll, beforeEach, describe, expect, onTestFinished, test, vi } from "vitest";
 import { withClient } from "../../src/cli/client-session.js";
@@ -177,6 +186,22 @@ test("token login asks nobody where the token could not be kept", async () => {
     expect((await runInProcess(...login)).status, out).toBe(1);
   }
   expect(asked).toEqual([]);
+});
+
+test("token login leaves no copy of a token that it could not put in its place", async () => {
+  const authenticate = () => {
+    mkdirSync(at("token"));
+    return { token: "a token" };
+  };
+  callInMemory(() => createRouterTransport(({ service }) => service(Auth, { authenticate })));
+  onTestFinished(() => void vi.restoreAllMocks());
+  writeFileSync(at("password"), "secret\n");
+  const files = ["--password-file", at("password"), "--out", at("token")];
+  expect(await runInProcess("token", "login", "root", ...files, "-e", "h:1")).toMatchObject({
+    status: 1,
+    notes: expect.stringMatching(/token cannot be used: EISDIR/),
+  });
+  expect(readdirSync(folder).sort()).toEqual(["password", "token"]);
 });
 
 describe("a command for a cluster with tokens and certificates", () => {

@@ -120,7 +120,11 @@ function requireLoginFile(file: string): void {
 function saveLogin(file: string, token: string): void {
   const beside = `${file}.${process.pid}`;
   writeNew(beside, `${token}\n`);
-  attempt(file, () => renameSync(beside, file));
+  try {
+    attempt(file, () => renameSync(beside, file));
+  } finally {
+    rmSync(beside, { force: true });
+  }
 }
 
 function makeToken(options: NewOptions, output: Output): void {
