@@ -279,6 +279,7 @@ export async function* jsonObjects(
       else if (byte === CLOSE) {
         depth -= 1;
         if (depth > 0) continue;
+        requireWithin(maxBytes, size + at + 1 - start);
         const text = Buffer.concat([...waiting, piece.subarray(start, at + 1)]).toString("utf8");
         [waiting, size, depth, start] = [[], 0, 0, at + 1];
         yield text;
@@ -287,10 +288,13 @@ export async function* jsonObjects(
     waiting.push(Buffer.from(piece.subarray(start)));
     size += piece.length - start;
     held(size);
-    if (size > maxBytes) {
-      throw new ConnectError(`the request has more than ${maxBytes} bytes`, Code.ResourceExhausted);
-    }
+    requireWithin(maxBytes, size);
   }
   const rest = Buffer.concat(waiting).toString("utf8");
   if (!IS_SPACE.test(rest)) throw new ConnectError("the request is not a JSON object", Code.InvalidArgument);
+}
+
+function requireWithin(maxBytes: number, bytes: number): void {
+  if (bytes > maxBytes)
+    throw new ConnectError(`the request has more than ${maxBytes} bytes`, Code.ResourceExhausted);
 }

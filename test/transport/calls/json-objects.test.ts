@@ -42,6 +42,16 @@ test("every object comes as it was written, however the request is cut", async (
   await fc.assert(property, propertyRuns(200));
 });
 
+test("an object may have as many bytes as the limit, and no more, wherever it is cut", async () => {
+  const text = `{"a":"${"x".repeat(42)}"}`;
+  for (let cut = 0; cut <= text.length; cut += 1) {
+    expect(await read(text, [cut], text.length)).toHaveLength(1);
+    await expect(read(text, [cut], text.length - 1), `cut at ${cut}`).rejects.toMatchObject({
+      code: Code.ResourceExhausted,
+    });
+  }
+});
+
 test.each([
   ["an object that is too large", `{"a":"${"x".repeat(100)}"}`, Code.ResourceExhausted],
   ["too large a one after others", `{}{}{"a":"${"x".repeat(100)}"}`, Code.ResourceExhausted],
