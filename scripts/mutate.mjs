@@ -1,7 +1,7 @@
-// `npm run mutate [-- [--again] FILE|FOLDER ...]`: changes src/core in thousands of small ways, one at a time, and sees whether
-// a test fails each time. Prints the mutants that no test noticed, and the score of each folder. With `--report` it
+// `npm run mutate [-- [--again] FILE|FOLDER ...]`: changes the core and the runtime in thousands of small ways, one at a time, and
+// sees whether a test fails each time. Prints the mutants that no test noticed, and the score of each folder. With `--report` it
 // only prints the score of what was run last for each file; with `--again` it tries only those that were not noticed
-// then or are new. Ends with 1 if a survivor is not explained.
+// then or are new. Ends with 1 if a part misses what mutation/parts.mjs asks of it.
 
 import { existsSync, mkdirSync, readdirSync, readFileSync, statSync, writeFileSync } from "node:fs";
 import { dirname, join, relative, resolve, sep } from "node:path";
@@ -10,46 +10,52 @@ import { Bench } from "./mutation/bench.mjs";
 import { bundleTests } from "./mutation/bundle.mjs";
 import { readExplanations } from "./mutation/explanations.mjs";
 import { instrument } from "./mutation/instrument.mjs";
-import { isUnnoticed, renderMutant, renderSummary, unexplained } from "./mutation/report.mjs";
+import { PARTS } from "./mutation/parts.mjs";
+import { isUnnoticed, renderMutant, renderSummary, score, unexplained } from "./mutation/report.mjs";
 
 const root = dirname(dirname(fileURLToPath(import.meta.url)));
 const REPORT = "reports/mutation/report.json";
 const EXPLANATIONS = "scripts/mutation/survivors.md";
-/** Checks the core from outside in every test, so that its own mistakes are not the core's. */
-const NOT_MUTATED = new Set(["src/core/raft/invariants.ts"]);
-/** The command of the upstream cases starts processes, and does not test the core. */
-const NOT_RUN = new Set(["test/core/datadriven.test.ts"]);
-/** A mutant that lives takes every test that comes by it, so the long ones are shortened. */
-const SHORTER_TESTS = { STORM_SEEDS: "5", PROPERTY_RUNS: "200" };
 
-Object.assign(process.env, { ...SHORTER_TESTS, ...process.env });
 process.exitCode = await main(process.argv.slice(2));
 
 async function main(args) {
-  if (args[0] === "--report") {
-    return conclude(readReport());
-  }
+  if (args[0] === "--report") return conclude(readReport(), new Set(PARTS.flatMap(mutableFiles)));
   const again = args[0] === "--again";
   const named = again ? args.slice(1) : args;
-  const targets = named.length > 0 ? named : ["src/core"];
-  const mutated = new Set(targets.flatMap((target) => targetFiles(target)));
-  if (mutated.size === 0) return 2;
-  const core = filesUnder("src/core", ".ts");
-  const tests = [...filesUnder("test/core", ".test.ts"), ...filesUnder("test/scenarios", ".test.ts")].filter(
-    (file) => !NOT_RUN.has(file) && !file.endsWith(".long.test.ts"),
-  );
-  const { contents, mutants } = await instrument(root, core, mutated);
-  const bundle = (replaced) => bundleTests(root, core, tests, replaced);
+  const targets = named.length > 0 ? named.map(targetFiles) : PARTS.map(mutableFiles);
+  if (targets.some((files) => files.length === 0)) return 2;
+  const chosen = new Set(targets.flat());
+  const startedAt = performance.now();
+  const results = [];
+  for (const part of PARTS) {
+    const mutated = new Set(mutableFiles(part).filter((file) => chosen.has(file)));
+    const ofPart = mutated.size === 0 ? [] : await mutate(part, mutated, again);
+    if (ofPart === undefined) return 1;
+    results.push(...ofPart);
+  }
+  const seconds = Math.round((performance.now() - startedAt) / 1000);
+  console.log(`\n${seconds} s; see also ${REPORT}\n`);
+  return conclude(results, chosen);
+}
 
-  const bench = new Bench();
+/** @returns what became of each mutant; undefined when tests fail without any. */
+async function mutate(part, mutated, again) {
+  const sources = filesUnder(part.sources, ".ts");
+  const tests = part.tests
+    .flatMap((folder) => filesUnder(folder, ".test.ts"))
+    .filter((file) => !part.notRun.includes(file) && !file.endsWith(".long.test.ts"));
+  const { contents, mutants } = await instrument(root, sources, mutated);
+  const bundle = (replaced) => bundleTests(root, sources, tests, replaced);
+
+  const bench = new Bench({ ...part.env, ...process.env });
   try {
     const { count, failures } = await bench.runUnchanged(await bundle(contents));
     if (failures.length > 0) {
       console.error(`these tests fail without any change:\n${failures.join("\n")}`);
-      return 1;
+      return undefined;
     }
-    console.log(`${mutants.length} mutants in ${mutated.size} files, ${count} tests`);
-    const startedAt = performance.now();
+    console.log(`${part.sources}: ${mutants.length} mutants in ${mutated.size} files, ${count} tests`);
     const results = [];
     for (const file of mutated) {
       const ofFile = mutants.filter((mutant) => mutant.file === file);
@@ -61,19 +67,33 @@ async function main(args) {
       writeReport(file, fresh);
       console.log(`${file}: done, ${results.length} of ${mutants.length}`);
     }
-    const seconds = Math.round((performance.now() - startedAt) / 1000);
-    console.log(`\n${seconds} s; see also ${REPORT}\n`);
-    return conclude(results);
+    return results;
   } finally {
     await bench.close();
   }
 }
 
-/** Prints what the results come to. @returns the exit code. */
-function conclude(results) {
+/** Prints what the results for these files come to. @returns the exit code. */
+function conclude(results, files) {
   const explanations = readExplanations(join(root, EXPLANATIONS));
   console.log(renderSummary(results, explanations));
-  return unexplained(results, explanations).length === 0 ? 0 : 1;
+  const problems = PARTS.flatMap((part) => {
+    const ofPart = results.filter(({ file }) => file.startsWith(`${part.sources}/`));
+    const isWhole = mutableFiles(part).every((file) => files.has(file));
+    return ofPart.length === 0 ? [] : problemsOf(part, ofPart, explanations, isWhole);
+  });
+  for (const problem of problems) console.log(`\n${problem}`);
+  return problems.length === 0 ? 0 : 1;
+}
+
+function problemsOf(part, results, explanations, isWhole) {
+  if (part.minScore === undefined) {
+    const open = unexplained(results, explanations).map(renderMutant);
+    return open.length === 0 ? [] : [`neither noticed nor explained, ${open.length}:\n${open.join("\n")}`];
+  }
+  // The score of a few files says little about the whole.
+  if (!isWhole || score(results) >= part.minScore) return [];
+  return [`tests notice less than ${100 * part.minScore} % of the mutants of ${part.sources}`];
 }
 
 async function runMutants(bench, mutants, noticed) {
@@ -119,15 +139,18 @@ function writeReport(file, results) {
   writeFileSync(join(root, REPORT), `${JSON.stringify(report, undefined, 1)}\n`);
 }
 
-/** The files of the core that an argument names. Says what is wrong with an argument that names none. */
+function mutableFiles({ sources, notMutated }) {
+  return filesUnder(sources, ".ts").filter((file) => !notMutated.includes(file));
+}
+
+/** The files that an argument names. Says what is wrong with an argument that names none. */
 function targetFiles(target) {
   const path = relative(root, resolve(process.env.INIT_CWD ?? process.cwd(), target))
     .split(sep)
     .join("/");
-  const files = (existsSync(join(root, path)) ? filesUnder(path, ".ts") : []).filter(
-    (file) => file.startsWith("src/core/") && !NOT_MUTATED.has(file),
-  );
-  if (files.length === 0) console.error(`${target} names no file of src/core that can be mutated`);
+  const files = PARTS.flatMap(mutableFiles).filter((file) => file === path || file.startsWith(`${path}/`));
+  const folders = PARTS.map(({ sources }) => sources).join(" or ");
+  if (files.length === 0) console.error(`${target} names no file of ${folders} that can be mutated`);
   return files;
 }
 

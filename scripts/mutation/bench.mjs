@@ -20,6 +20,12 @@ export class Bench {
   #coverage = { static: {}, perTest: {} };
   /** How many mutants each test has seen through: those that saw most are asked first. */
   #kills = new Map();
+  #env;
+
+  /** @param env the variables that tests see */
+  constructor(env) {
+    this.#env = env;
+  }
 
   /**
    * Must come first. Runs the tests twice, the second time as if for a mutant: a test that only the first run of a
@@ -78,6 +84,7 @@ export class Bench {
   #ask(task, tests) {
     this.#worker ??= new Worker(WORKER, {
       workerData: { bundle: this.#bundle, progress: this.#progress },
+      env: this.#env,
       resourceLimits: { maxOldGenerationSizeMb: MAX_HEAP_MB },
     });
     const worker = this.#worker;

@@ -1,4 +1,4 @@
-// One script of all tests of the core, over the mutated core, in which every test file is a function to be called.
+// One script of all tests of a part, over its mutated code, in which every test file is a function to be called.
 
 import { readFileSync } from "node:fs";
 import { dirname, join, relative, sep } from "node:path";
@@ -9,20 +9,20 @@ const TEST_API = join(dirname(fileURLToPath(import.meta.url)), "test-api.mjs");
 
 /**
  * @param root folder of the project.
- * @param coreFiles from the root.
+ * @param sourceFiles from the root.
  * @param testFiles likewise.
  * @param contents what stands in place of some files, by their path from the root.
- * @returns CommonJS code that exports `loadCore`, `files`, a record of functions by path, and `collect`, see
+ * @returns CommonJS code that exports `loadSources`, `files`, a record of functions by path, and `collect`, see
  *   test-api.mjs.
  */
-export async function bundleTests(root, coreFiles, testFiles, contents) {
+export async function bundleTests(root, sourceFiles, testFiles, contents) {
   const loads = testFiles.map((file) => `${JSON.stringify(file)}: () => require("./${file}"),`);
-  const core = coreFiles.map((file) => `require("./${file}");`);
+  const sources = sourceFiles.map((file) => `require("./${file}");`);
   const { outputFiles } = await build({
     stdin: {
       contents: [
         `exports.collect = require("vitest").collect;`,
-        `exports.loadCore = () => {\n${core.join("\n")}\n};`,
+        `exports.loadSources = () => {\n${sources.join("\n")}\n};`,
         `exports.files = {\n${loads.join("\n")}\n};`,
       ].join("\n"),
       resolveDir: root,
@@ -41,7 +41,10 @@ export async function bundleTests(root, coreFiles, testFiles, contents) {
 function replaceFiles(plugin, root, contents) {
   plugin.onResolve({ filter: /^vitest$/ }, () => ({ path: TEST_API }));
   // What is no code of the project is loaded once, not for every mutant.
-  plugin.onResolve({ filter: /^(@vitest|@bufbuild|fast-check)/ }, ({ path }) => ({ path, external: true }));
+  plugin.onResolve({ filter: /^(@vitest|@bufbuild|fast-check|lmdb$)/ }, ({ path }) => ({
+    path,
+    external: true,
+  }));
   plugin.onLoad({ filter: /\.ts$/ }, ({ path }) => {
     const file = relative(root, path).split(sep).join("/");
     const code = contents.get(file) ?? readFileSync(path, "utf8");

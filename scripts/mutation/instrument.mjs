@@ -1,4 +1,4 @@
-// Puts all mutants of the core into its code at once, each behind a switch. The mutants are Stryker's, and left-out
+// Puts all mutants of a part into its code at once, each behind a switch. The mutants are Stryker's, and left-out
 // statements.
 
 import { readFileSync } from "node:fs";
@@ -8,22 +8,23 @@ import { braceStatements, statementLeftOut } from "./statements.mjs";
 
 const SILENT = { isDebugEnabled: () => false, debug() {}, info() {}, warn: console.warn };
 /**
- * Not mutated: what an error says to people (tests hold to its class and its code, which has no spaces), and the end
- * of an exhaustive switch, which the compiler has shown to be out of reach.
+ * Not mutated: what an error says to people (tests hold to its class and its code, which has no spaces), what is logged, and
+ * the end of an exhaustive switch, which the compiler has shown to be out of reach.
  */
 const NOT_THE_POINT = {
   shouldIgnore(path) {
     if (isText(path) && path.findParent(raises) !== null) return "text of an error";
+    if (logs(path)) return "a line of the log";
     if (isOutOfReach(path)) return "out of reach";
     return undefined;
   },
 };
-const TOP_LEVEL = /^(?:export )?(?:function|const|let|(class)) (\w+)/;
-const MEMBER = /^ {2}(?:(?:static|readonly|get|set) )*(#?\w+)\b/;
+const TOP_LEVEL = /^(?:export )?(?:async )?(?:function|const|let|(class)) (\w+)/;
+const MEMBER = /^ {2}(?:(?:static|async|readonly|get|set) )*(#?\w+)\b/;
 
 /**
  * @param root folder of the project.
- * @param files all files of the core, from the root.
+ * @param files all files of the part, from the root.
  * @param mutated those of them that are to get mutants.
  */
 export async function instrument(root, files, mutated) {
@@ -64,9 +65,18 @@ function isText(path) {
   );
 }
 
-/** Throws an error, or hands its text to `invariant`. */
+/** Throws or makes an error, or hands its text to `invariant`. */
 function raises(path) {
+  if (path.isNewExpression()) return /Error$/.test(path.node.callee.name ?? "");
   return path.isThrowStatement() || (path.isCallExpression() && path.node.callee.name === "invariant");
+}
+
+/** A call of a logger, or a block with nothing else in it. */
+function logs(path) {
+  if (path.isBlockStatement()) return path.node.body.length > 0 && path.get("body").every(logs);
+  if (path.isExpressionStatement()) return logs(path.get("expression"));
+  const object = path.isCallExpression() ? path.node.callee.object : undefined;
+  return (object?.name ?? object?.property?.name) === "logger";
 }
 
 function isOutOfReach(path) {

@@ -19,8 +19,8 @@ export function renderMutant({ file, within, line, column, mutator, status, orig
 }
 
 /**
- * A Markdown table, with a row for each folder and one for all, and below it the mutants that no test has noticed
- * and no reason explains, and the explanations that explain nothing any more.
+ * A Markdown table, with a row for each folder and one for all, and below it the explanations that
+ * explain nothing any more.
  */
 export function renderSummary(results, explanations) {
   const groups = new Map();
@@ -35,13 +35,16 @@ export function renderSummary(results, explanations) {
     ...rows.map(([folder, group]) => row(`\`${folder}\``, group, explanations)),
     row("all", results, explanations),
   ];
-  const open = unexplained(results, explanations).map(renderMutant);
   const idle = idleExplanations(results, explanations).map(
     ({ file, within, original, replacement }) => `${file} ${within}: ${original}  →  ${replacement}`,
   );
-  if (open.length > 0) table.push("", `neither noticed nor explained, ${open.length}:`, ...open);
   if (idle.length > 0) table.push("", `explained, but no survivor, ${idle.length}:`, ...idle);
   return table.join("\n");
+}
+
+/** The share of the mutants that tests have noticed. */
+export function score(results) {
+  return 1 - results.filter(isUnnoticed).length / results.length;
 }
 
 /** The survivors that no explanation fits. */
@@ -63,6 +66,6 @@ function row(name, results, explanations) {
   const survivors = results.filter(isUnnoticed);
   const noticed = results.length - survivors.length;
   const explained = survivors.filter((result) => isExplained(result, explanations)).length;
-  const score = results.length === 0 ? "–" : `${((100 * noticed) / results.length).toFixed(1)} %`;
-  return `| ${[name, results.length, noticed, explained, score].join(" | ")} |`;
+  const share = results.length === 0 ? "–" : `${(100 * score(results)).toFixed(1)} %`;
+  return `| ${[name, results.length, noticed, explained, share].join(" | ")} |`;
 }

@@ -1,12 +1,21 @@
-// As much of Vitest as the tests of the core use, without its runner: thousands of runs in one process have to be
+// As much of Vitest as the tests of the mutated parts use, without its runner: thousands of runs in one process have to be
 // cheap, and a test is nothing but a name and a function here. The assertions are Vitest's own.
 
 import { chai, JestAsymmetricMatchers, JestChaiExpect, JestExtend, setState } from "@vitest/expect";
+import { fn, spyOn } from "@vitest/spy";
 
 /** The tests that the file being loaded defines. */
 let tests = [];
 /** Names and hooks of the file and of the enclosing `describe`s. */
 let suites = [];
+/** What the running test has asked to be done at its end. */
+let finishers = [];
+
+export const vi = { fn, spyOn };
+
+export function onTestFinished(hook) {
+  finishers.push(hook);
+}
 
 /** @returns the tests that `load` defines: `{ name, run }`, where `run` may return a promise, and fails by throwing. */
 export function collect(load) {
@@ -32,11 +41,13 @@ export function test(name, ...rest) {
   tests.push({
     name: names.join(" > "),
     async run() {
+      finishers = [];
       for (const { before } of enclosing) for (const hook of before) await hook();
       try {
         await body();
       } finally {
         for (const { after } of enclosing) for (const hook of after) await hook();
+        for (const hook of finishers.reverse()) await hook();
       }
     },
   });
@@ -58,6 +69,8 @@ test.each = repeated(test, true);
 test.for = repeated(test, false);
 describe.each = repeated(describe, true);
 describe.for = repeated(describe, false);
+
+export const it = test;
 
 export function beforeEach(hook) {
   suites.at(-1)?.before.push(hook);

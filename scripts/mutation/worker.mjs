@@ -1,6 +1,7 @@
 // Runs tests in a thread of its own: what a mutant does to time or memory ends with the thread.
 
 import { createRequire } from "node:module";
+import { setImmediate as nextTurn } from "node:timers/promises";
 import { Script } from "node:vm";
 import { parentPort, workerData } from "node:worker_threads";
 
@@ -13,10 +14,30 @@ const script = new Script(`(function (exports, require) {${bundle}\n})`, { filen
 const switches = {};
 globalThis.__stryker__ = switches;
 Error.stackTraceLimit = 0;
+// What a failed test has left behind is not to end the thread.
+process.on("unhandledRejection", () => {}).on("rejectionHandled", () => {});
 
 parentPort.on("message", async (task) => {
   parentPort.postMessage(task.kind === "unchanged" ? await runAll() : await runMutant(task));
 });
+
+/** Fails as under Vitest: also by a rejection that nobody handles, and by waiting for what can no longer happen. */
+async function runToEnd(run) {
+  let fail;
+  const failed = new Promise((_, reject) => {
+    fail = reject;
+  });
+  const stuck = () => fail(new Error("the test waits, and nothing is left to happen"));
+  process.on("unhandledRejection", fail).on("beforeExit", stuck);
+  parentPort.unref();
+  try {
+    // Rejections are reported after a turn of the event loop.
+    await Promise.race([run().finally(nextTurn), failed]);
+  } finally {
+    parentPort.ref();
+    process.off("unhandledRejection", fail).off("beforeExit", stuck);
+  }
+}
 
 /** Loads everything anew, so that no mutant sees what another one left behind. */
 function load() {
@@ -29,8 +50,8 @@ function load() {
 async function runAll() {
   const coverage = { static: {}, perTest: {} };
   Object.assign(switches, { activeMutant: undefined, hitCount: undefined, mutantCoverage: coverage });
-  const { files, collect, loadCore } = load();
-  loadCore();
+  const { files, collect, loadSources } = load();
+  loadSources();
   const tests = [];
   const failures = [];
   for (const [file, loadFile] of Object.entries(files)) {
@@ -42,7 +63,7 @@ async function runAll() {
       switches.currentTestId = id;
       const startedAt = performance.now();
       try {
-        await run();
+        await runToEnd(run);
       } catch (error) {
         failures.push(`${file} > ${name}: ${error.message}`);
       }
@@ -67,7 +88,7 @@ async function runMutant({ mutant, tests }) {
       switches.hitLimit = (hits + 1) * HITS_FACTOR;
       const test = collected.get(file)[position];
       if (test?.name !== name) return { failed: `${file} > ${name}` };
-      await test.run();
+      await runToEnd(test.run);
     } catch {
       return { failed: `${file} > ${name}` };
     }

@@ -1,9 +1,8 @@
 // What a node does first when messages and the passing of time come in the same turn. Real nodes on ports in memory.
 
-import { expect, onTestFinished, test, vi } from "vitest";
+import { expect, test } from "vitest";
 import { newMessage, newNormalEntry } from "../../../src/core/messages.js";
 import { MessageType } from "../../../src/gen/eraftpb_pb.js";
-import { systemClock } from "../../../src/node/loop/system-clock.js";
 import { Group, type Station, TICK_MS } from "../../support/node-harness.js";
 
 test("a heartbeat counts before the ticks that are due, however much waits before it", async () => {
@@ -63,25 +62,4 @@ test("a node that is sent more than it takes in one turn goes on with the rest a
   await group.clock.settle();
   expect(node.status().inboxMessages).toBe(0);
   await group.stop();
-});
-
-test.each([0, Number.POSITIVE_INFINITY, 30 * 24 * 3_600_000])(
-  "what is due every %d ms never is",
-  (periodMs) => {
-    vi.useFakeTimers();
-    onTestFinished(() => void vi.useRealTimers());
-    systemClock.every(periodMs, () => {});
-    expect(vi.getTimerCount()).toBe(0);
-  },
-);
-
-test("what is due in months does not happen at once", () => {
-  vi.useFakeTimers();
-  onTestFinished(() => void vi.useRealTimers());
-  let times = 0;
-  systemClock.after(90 * 24 * 3_600_000, () => {
-    times += 1;
-  });
-  vi.advanceTimersByTime(3_600_000);
-  expect(times).toBe(0);
 });

@@ -1,0 +1,31 @@
+// What is mutated, and which tests have to notice it. It pays for code whose tests need no disk, socket or real time: thousands of
+// runs then take minutes.
+
+/**
+ * - `notMutated`, `notRun`: files of `sources` and `tests` that are left out.
+ * - `env`: shortens long tests. A mutant that lives takes every test that comes by it.
+ * - `minScore`: the share of the mutants that tests must notice. Without it, each of the others must be explained in survivors.md.
+ */
+export const PARTS = [
+  {
+    sources: "src/core",
+    // Checks the core from outside in every test, so that its own mistakes are not the core's.
+    notMutated: ["src/core/raft/invariants.ts"],
+    tests: ["test/core", "test/scenarios"],
+    // Starts processes, and does not test the core.
+    notRun: ["test/core/datadriven.test.ts"],
+    env: { STORM_SEEDS: "5", PROPERTY_RUNS: "200" },
+  },
+  {
+    sources: "src/node",
+    notMutated: ["src/node/loop/system-clock.ts"],
+    tests: ["test/node"],
+    // The first needs Vitest's timers. The others pass all code, so each survivor would wait for them.
+    notRun: [
+      "test/node/loop/system-clock.test.ts",
+      "test/node/pairs/pairs.test.ts",
+      "test/node/storm.test.ts",
+    ],
+    minScore: 0.9,
+  },
+];
