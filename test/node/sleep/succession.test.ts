@@ -1,0 +1,130 @@
+// Who leads after the process of a sleeping group's leader is lost, and from when on. Real nodes on ports in memory.
+
+import { expect, test } from "vitest";
+import type { NodeId } from "../../../src/core/types.js";
+import { type Message, MessageType } from "../../../src/gen/eraftpb_pb.js";
+import { addressOf, ELECTION_MS, Group, TICK_MS } from "../../support/node-harness.js";
+import { TestLiveness } from "../../support/node-liveness.js";
+
+const QUIET_MS = 2 * ELECTION_MS;
+
+const asksForVote = ({ msgType }: Message): boolean =>
+  msgType === MessageType.MsgRequestPreVote || msgType === MessageType.MsgRequestVote;
+
+async function ledGroup(ids: readonly NodeId[]) {
+  const liveness = new TestLiveness();
+  const group = await Group.led(ids, { liveness, leaseReads: true });
+  const leader = await group.elect();
+  const lose = (id: NodeId) => {
+    group.crash(id);
+    liveness.lose(id);
+  };
+  return { group, liveness, leader, lose };
+}
+
+async function untilAsleep(group: Group): Promise<void> {
+  const isAsleep = () => group.stations.every(({ node }) => node.isAsleep);
+  for (let ms = 0; ms < 2 * QUIET_MS && !isAsleep(); ms += TICK_MS) await group.clock.advance(TICK_MS);
+  expect(isAsleep(), "the group sleeps").toBe(true);
+}
+
+test.each([0, 300, 600, 900])(
+  "no vote is asked for until an election timeout after the leader was heard last, and then at once: lost after %d ms",
+  async (lostAfterMs) => {
+    const { group, leader, lose } = await ledGroup([1n, 2n, 3n]);
+    let heardMs = 0;
+    let askedMs: number | undefined;
+    group.network.filter = (message) => {
+      if (message.from === leader.id) heardMs = group.clock.nowMs();
+      if (asksForVote(message)) askedMs ??= group.clock.nowMs();
+      return true;
+    };
+    await untilAsleep(group);
+    await group.clock.advance(lostAfterMs);
+    lose(leader.id);
+    await group.clock.advance(ELECTION_MS + TICK_MS - lostAfterMs);
+    const silentMs = (askedMs ?? Number.POSITIVE_INFINITY) - heardMs;
+    expect(silentMs, "until then the leader may serve reads by its lease").toBeGreaterThanOrEqual(
+      ELECTION_MS,
+    );
+    expect(silentMs).toBeLessThanOrEqual(ELECTION_MS + TICK_MS);
+    expect(group.leader()).toBeDefined();
+    await group.stop();
+  },
+);
+
+test.each([0, 1, 2, 3])(
+  "one voter takes over at once, whichever other one is lost with the leader: %d",
+  async (nth) => {
+    const { group, leader, lose } = await ledGroup([1n, 2n, 3n, 4n, 5n]);
+    await untilAsleep(group);
+    await group.clock.advance(ELECTION_MS);
+    const candidates = new Set<NodeId>();
+    group.network.filter = (message) => {
+      if (asksForVote(message)) candidates.add(message.from);
+      return true;
+    };
+    lose(group.stations.filter((station) => station !== leader)[nth]?.id ?? 0n);
+    lose(leader.id);
+    await group.clock.settle();
+    expect([...candidates]).toEqual([group.leader()?.id]);
+    await group.stop();
+  },
+);
+
+test("each of the other voters is named as successor in its turn, so that the groups of a lost process spread", async () => {
+  const successors = new Set<NodeId | undefined>();
+  for (let sleeps = 0; sleeps < 3; sleeps += 1) {
+    const { group, leader, lose } = await ledGroup([1n, 2n, 3n, 4n]);
+    await group.add(5n);
+    await group.settled(leader.node.addLearner(5n, addressOf(5n)));
+    for (let times = 0; times <= sleeps; times += 1) {
+      await group.propose(leader.id, "x");
+      await untilAsleep(group);
+    }
+    await group.clock.advance(ELECTION_MS);
+    lose(leader.id);
+    await group.clock.settle();
+    successors.add(group.leader()?.id);
+    await group.stop();
+  }
+  expect(successors).toEqual(new Set([2n, 3n, 4n]));
+});
+
+test("a successor that was named in an earlier term waits like any other follower", async () => {
+  const { group, leader, lose } = await ledGroup([1n, 2n, 3n]);
+  await untilAsleep(group);
+  await group.settled(leader.node.transferLeadership());
+  const next = await group.elect();
+  let isAsked = false;
+  group.network.filter = (message) => {
+    isAsked ||= asksForVote(message);
+    return true;
+  };
+  // Real time passes, and no tick.
+  group.clock.jump(ELECTION_MS);
+  lose(next.id);
+  await group.clock.settle();
+  expect(isAsked).toBe(false);
+  await group.elect();
+  await group.stop();
+});
+
+test("a successor that gets no answer asks every other tick for one election timeout, then as rarely as any candidate", async () => {
+  const { group, leader, lose } = await ledGroup([1n, 2n, 3n]);
+  await untilAsleep(group);
+  await group.clock.advance(ELECTION_MS);
+  const requests: Message[] = [];
+  group.network.filter = (message) => {
+    if (asksForVote(message) && message.to !== leader.id) requests.push(message);
+    return false;
+  };
+  lose(leader.id);
+  await group.clock.advance(ELECTION_MS);
+  const successor = requests[0]?.from;
+  const asked = () => requests.filter(({ from }) => from === successor).length;
+  expect(asked()).toBe(6);
+  await group.clock.advance(ELECTION_MS - TICK_MS);
+  expect(asked()).toBeLessThanOrEqual(7);
+  await group.stop();
+});
