@@ -1,0 +1,135 @@
+// Every kind of step, for every kind of node, with every kind of address: none goes unchecked. And what a wanted membership is
+// refused for.
+
+import { expect, test } from "vitest";
+import { newConfState } from "../../../src/core/messages.js";
+import { RaftNodeError } from "../../../src/node/errors.js";
+import { bootstrapRecord } from "../../../src/node/membership/initialize.js";
+import { membershipOf } from "../../../src/node/membership/membership.js";
+import {
+  checkMembershipChange,
+  encodeMembershipChange,
+  type MembershipFacts,
+  type MembershipStep,
+  readNodeId,
+} from "../../../src/node/membership/membership-change.js";
+import { stepsTo, type TargetMember } from "../../../src/node/membership/membership-target.js";
+import { errorOf, Group } from "../../support/node-harness.js";
+
+const NODES = { voter: 2n, learner: 3n, stranger: 4n } as const;
+const ADDRESSES = new Map([1n, 2n, 3n].map((id) => [id, `node-${id}:1`]));
+const MEMBERSHIP = membershipOf(newConfState({ voters: [1n, 2n], learners: [3n] }), 7n, ADDRESSES);
+const FACTS: MembershipFacts = {
+  membership: MEMBERSHIP,
+  lastIndex: 9n,
+  progress: [],
+  isActive: () => true,
+  addressProblem: (address) => (address.includes(":") ? undefined : "has no port"),
+  maxLagEntries: 0,
+  force: true,
+};
+
+/** For each kind of node, why the step is refused; undefined: it is not. */
+const STEPS: Readonly<Record<MembershipStep["type"], Partial<Record<keyof typeof NODES, string>>>> = {
+  addVoter: { voter: "is a member already", learner: "is a member already" },
+  addLearner: { voter: "is a member already", learner: "is a member already" },
+  promote: { voter: "is a voter already", stranger: "is not a learner" },
+  demote: { learner: "is a learner already", stranger: "is not a member" },
+  remove: { stranger: "is not a member" },
+  updateAddress: { stranger: "is not a member" },
+};
+const ADDRESS_PROBLEMS = {
+  "free:1": undefined,
+  "node-1:1": "belongs to node 1",
+  nowhere: "has no port",
+  "": "needs an address",
+};
+
+/** What it throws, with its code. */
+function refusalOf(work: () => unknown): string | undefined {
+  try {
+    work();
+    return undefined;
+  } catch (error) {
+    if (error instanceof RaftNodeError) return `${error.code}: ${error.message}`;
+    throw error;
+  }
+}
+
+const keysOf = <K extends string>(table: Readonly<Record<K, unknown>>) => Object.keys(table) as K[];
+
+test.each(keysOf(STEPS))("%s is checked against the node that it names, and against its address", (type) => {
+  for (const kind of keysOf(NODES)) {
+    for (const address of keysOf(ADDRESS_PROBLEMS)) {
+      const id = NODES[kind];
+      const step: MembershipStep = type === "remove" ? { type, id } : { type, id, address };
+      const problem = STEPS[type][kind] ?? (type === "remove" ? undefined : ADDRESS_PROBLEMS[address]);
+      expect(
+        refusalOf(() => checkMembershipChange([step], FACTS)),
+        `a ${kind} at "${address}"`,
+      ).toEqual(problem && expect.stringContaining(problem));
+    }
+  }
+});
+
+test("new addresses alone, or beside one other step, need no joint configuration", () => {
+  const moves: MembershipStep[] = [1n, 2n].map((id) => ({
+    type: "updateAddress",
+    id,
+    address: `new-${id}:1`,
+  }));
+  const changedBy = (change: readonly MembershipStep[]) =>
+    encodeMembershipChange(change, MEMBERSHIP, new Uint8Array()).changes.map(({ nodeId }) => nodeId);
+  expect(changedBy(moves)).toEqual([1n]);
+  expect(changedBy([...moves, { type: "remove", id: 3n }])).toEqual([3n]);
+});
+
+test.each<[string, readonly TargetMember[], RegExp]>([
+  ["a node twice", [{ id: 1n }, { id: 1n, learner: true }], /^invalidArgument: .*only once/],
+  ["no voter", [{ id: 1n, learner: true }], /^invalidArgument: .*at least one voter/],
+  [
+    "a new node without an address",
+    [{ id: 1n }, { id: 4n, learner: true }],
+    /^invalidArgument: node 4 is new/,
+  ],
+  ["a new voter", [{ id: 1n }, { id: 4n, address: "free:1" }], /^membershipRefused: node 4 would be a voter/],
+])("a wanted membership with %s is refused", async (_, target, refusal) => {
+  expect(refusalOf(() => stepsTo(target, MEMBERSHIP, false))).toMatch(refusal);
+  const group = await Group.led([1n]);
+  const { code, message } = await errorOf(group.node(1n).changeMembershipTo(target));
+  expect(`${code}: ${message}`).toMatch(refusal);
+  await group.stop();
+});
+
+test("a wanted membership is refused during a joint configuration, even the one that it leads to", () => {
+  const joint = membershipOf(newConfState({ voters: [1n, 2n], votersOutgoing: [1n] }), 7n, ADDRESSES);
+  expect(refusalOf(() => stepsTo([{ id: 1n }, { id: 2n }], joint, true))).toMatch(
+    /another change is pending/,
+  );
+});
+
+test("ids end at the largest uint64, wherever they are given", async () => {
+  const largest = 2n ** 64n - 1n;
+  expect(readNodeId(largest)).toBe(largest);
+  const group = await Group.led([largest]);
+  for (const id of [0n, largest + 1n]) {
+    expect(refusalOf(() => readNodeId(id))).toMatch(/^invalidArgument/);
+    expect(refusalOf(() => bootstrapRecord([{ id, address: "a:1" }]))).toMatch(/^invalidArgument/);
+    expect((await errorOf(group.add(id))).code).toBe("invalidArgument");
+  }
+  await group.stop();
+});
+
+test.each([
+  ["without an address", [{ id: 1n, address: "" }], /needs an address/],
+  ["among whom the node is no voter", [{ id: 2n, address: "b:1" }], /not among the voters/],
+])("a group does not begin with members %s", async (_, members, message) => {
+  const group = await Group.of([]);
+  const { node } = await group.add(1n);
+  expect(await errorOf(node.initialize(members))).toMatchObject({
+    code: "invalidArgument",
+    message: expect.stringMatching(message),
+  });
+  expect(node.status().lastIndex).toBe(0n);
+  await group.stop();
+});
