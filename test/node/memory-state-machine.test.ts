@@ -137,3 +137,21 @@ test.each(["apply", "snapshot", "restore"])("a state without a function %s is re
   const make = () => Reflect.construct(MemoryStateMachine, [state]);
   expect(make).toThrow(`a state in memory needs a function ${name}`);
 });
+
+test("a state is given to one node only: it is not blank afterwards", () => {
+  const state = new Bytes();
+  expect(new MemoryStateMachine(state).inMemory).toBe(true);
+  expect(() => new MemoryStateMachine(state)).toThrow(/given to a node before/);
+});
+
+test.each<[string, () => unknown, string | RegExp]>([
+  ["nothing", () => undefined, ""],
+  ["text", () => "grün", "grün"],
+  ["a number", () => 7, /index 5: apply must return bytes or text at once, not number/],
+  ["a promise", async () => "late", /index 5: .* not a promise/],
+])("a state that answers with %s", (_, apply, expected) => {
+  const machine = new MemoryStateMachine(Object.assign(new Bytes(), { apply }));
+  const answer = () => Buffer.concat(machine.apply([{ index: 5n, term: 1n, data: Uint8Array.of(1) }], 5n));
+  if (typeof expected === "string") expect(answer().toString()).toBe(expected);
+  else expect(answer).toThrow(expected);
+});

@@ -24,6 +24,23 @@ const append = (bytes: number) =>
 const LARGE = new Uint8Array(5_000);
 
 describe("the inbox", () => {
+  test("has room again for as many bytes as were taken out, of a part or of all", () => {
+    const large = () => ({ ...beat(), context: new Uint8Array(10_000) });
+    const inbox = new Inbox({ capacityMessages: 100, capacityBytes: 35_000 });
+    const fill = (): number => {
+      const before = inbox.size;
+      expect(() => {
+        for (;;) inbox.offer([large()]);
+      }).toThrow(expect.objectContaining({ code: "inboxFull" }));
+      return inbox.size - before;
+    };
+    expect(fill()).toBe(3);
+    for (const maxBytes of [1, 25_000, 100_000]) {
+      const taken = inbox.takeMessages(maxBytes).length;
+      expect(fill()).toBe(taken);
+    }
+  });
+
   test("refuses what does not fit, all or none, and has room again when it was emptied", () => {
     const inbox = new Inbox({ capacityMessages: 3, capacityBytes: 1_000_000 });
     inbox.offer([beat(), beat()]);

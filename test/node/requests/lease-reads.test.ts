@@ -325,3 +325,43 @@ test("a lease is had also where the state machine never gets as far as the last 
   await group.settled(Promise.all(answers));
   await group.stop();
 });
+
+test("a read that does not ask for the lease costs a round, whatever else it says", async () => {
+  const { group, leader } = await leasedGroup();
+  await read(group, leader.node);
+  await group.settled(leader.node.readIndex({ deadlineMs: 1_000 }));
+  expect(leader.node.metrics.counters).toMatchObject({ readRounds: 2, readsWithoutRound: 0 });
+  await group.stop();
+});
+
+test("a read by lease that waits for the state machine needs no round either", async () => {
+  const { group, leader } = await leasedGroup();
+  await read(group, leader.node);
+  let open = () => {};
+  leader.machine.gate = new Promise((resolve) => {
+    open = resolve;
+  });
+  const written = leader.node.propose(bytesOf("x"));
+  await group.clock.settle();
+  const answer = leader.node.readIndex({ lease: true });
+  await group.clock.settle();
+  open();
+  await group.settled(answer);
+  expect(await answer).toBe((await written).index);
+  expect(leader.node.metrics.counters.readRounds).toBe(1);
+  await group.stop();
+});
+
+test("without leases, a follower that was restarted votes at once", async () => {
+  const { group, leader, follower, other } = await leasedGroup(false);
+  await group.restart(group.crash(follower.id));
+  await group.clock.advance(TICK_MS);
+  const votes: Message[] = [];
+  group.network.filter = (message) => {
+    if (message.msgType === MessageType.MsgRequestVoteResponse) votes.push(message);
+    return true;
+  };
+  await group.settled(leader.node.transferLeadership(other.id));
+  expect(votes).toContainEqual(expect.objectContaining({ from: follower.id, reject: false }));
+  await group.stop();
+});

@@ -346,3 +346,24 @@ test("a read under way when leadership moves is asked again at once", async () =
   expect(await answer).toBe(other.node.status().commit);
   await group.stop();
 });
+
+test("a read that no leader confirms says which leader that was", async () => {
+  const { group, leader, follower } = await ledGroup();
+  group.network.filter = ({ msgType }) => msgType !== MessageType.MsgReadIndex;
+  const failed = errorOf(follower.node.readIndex({ deadlineMs: TICK_MS }));
+  await group.settled(failed);
+  expect(await failed).toMatchObject({ code: "noLeader", leaderHint: leader.id });
+  await group.stop();
+});
+
+test("a read that is given up takes none with it that wait for the same round", async () => {
+  const { group, leader } = await ledGroup();
+  const leaving = new AbortController();
+  const given = Array.from({ length: 5 }, () => errorOf(leader.node.readIndex({ signal: leaving.signal })));
+  const staying = leader.node.readIndex();
+  leaving.abort();
+  await Promise.all(given);
+  await group.settled(staying, 0);
+  expect(leader.node.metrics.counters).toMatchObject({ readsServed: 1, readsFailed: 5 });
+  await group.stop();
+});

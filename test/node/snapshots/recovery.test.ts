@@ -115,3 +115,38 @@ test.each([
     expect(open).toBe(0);
   },
 );
+
+/** The snapshot is at 50. A log that is left out has just begun: it ends at 1. */
+test.each([
+  { state: 7n, logAfter: 60n, problem: /the entries in between are lost/ },
+  { state: 0n, logAfter: 51n, problem: /the entries in between are lost/ },
+  { state: 51n, logAfter: undefined, problem: /the log has lost entries/ },
+])("no node starts where no snapshot bridges state and log: %o", async ({ state, logAfter, problem }) => {
+  for (const hasSnapshot of [true, false]) {
+    const disk = await diskWithSnapshot();
+    if (!hasSnapshot) await disk.snapshots.removeBefore(99n);
+    if (logAfter !== undefined) {
+      const snapshot = newSnapshot(logAfter, 3n, newConfState({ voters: IDS }));
+      void disk.log.append({
+        snapshot,
+        entries: [],
+        hardState: newHardState(3n, 0n, logAfter),
+        mustSync: true,
+      });
+    }
+    const stateMachine = new NotebookMachine({ appliedIndex: state, commands: ["old"] });
+    await expect(recovered(disk, stateMachine)).rejects.toThrow(problem);
+    expect([stateMachine.appliedIndex, stateMachine.commands]).toEqual([state, ["old"]]);
+  }
+});
+
+test("a snapshot that is newer than the log's membership brings its own, and stays for the next loss", async () => {
+  const disk = await diskWithSnapshot();
+  const { log, snapshots, snapshot } = disk;
+  void log.append({ snapshot, entries: [], hardState: newHardState(3n, 0n, 50n), mustSync: true });
+  const membership = { ...bootstrapMembership([1n, 2n]), index: 45n };
+  if (snapshot.metadata === undefined) throw new Error("a snapshot has no position");
+  const newer = await snapshots.create(snapshot.metadata, membership, (sink) => sink(Buffer.from("[]")));
+  expect(await recovered(disk, new NotebookMachine())).toMatchObject({ index: 45n, voters: [1n, 2n] });
+  expect(snapshots.latest()).toBe(newer);
+});

@@ -1,0 +1,101 @@
+// Snapshots and compactions that a caller asks for, when the disk is slow or fails, and when the node stops meanwhile.
+
+import { expect, test } from "vitest";
+import { errorOf, Group, TICK_MS } from "../../support/node-harness.js";
+
+/** One voter with some commands in its log. */
+async function writtenTo() {
+  const group = await Group.led([1n]);
+  for (const text of ["a", "b", "c", "d"]) await group.propose(1n, text);
+  const run = async <T>(work: Promise<T>): Promise<T> => {
+    await group.settled(work);
+    return work;
+  };
+  return { group, run, ...group.at(1n) };
+}
+
+test("the log is compacted as far as asked, never backwards, and never beyond what is applied", async () => {
+  const { group, run, node } = await writtenTo();
+  const { applied } = node;
+  const cuts = [
+    [applied - 3n, applied - 2n],
+    [applied - 4n, applied - 2n],
+    [applied - 2n, applied - 1n],
+    [applied + 5n, applied + 1n],
+  ];
+  for (const [upTo, firstIndex] of cuts) {
+    expect(await run(node.compact({ upTo })), `up to ${upTo}`).toMatchObject({ firstIndex, fileBytes: 0 });
+  }
+  expect(node.metrics.counters.compactions).toBe(3);
+  await group.stop();
+});
+
+test("files are only compacted when that is asked for", async () => {
+  const { group, run, node, log, machine } = await writtenTo();
+  await run(node.compact({ file: true }));
+  const compacted: string[] = [];
+  Object.assign(log, { compactFile: async () => compacted.push("log") > 0 });
+  Object.assign(machine, { compactFile: async () => void compacted.push("state") });
+  expect((await run(node.compact())).fileKept).toBe(false);
+  expect(compacted).toEqual([]);
+  await run(node.compact({ file: true }));
+  expect(compacted).toEqual(["log", "state"]);
+  await group.stop();
+});
+
+test("a snapshot stays for as long as the log goes on where it ends", async () => {
+  const { group, run, node, snapshots } = await writtenTo();
+  const created: unknown[] = [];
+  node.on("snapshot", (event) => created.push({ ...event }));
+  const { applied: index, term } = node;
+  await run(node.takeSnapshot());
+  expect(created).toMatchObject([{ kind: "created", index, term }]);
+  await group.propose(1n, "e");
+  await run(node.compact({ upTo: index }));
+  expect(snapshots.latest()?.metadata?.index).toBe(index);
+  await run(node.compact());
+  expect(snapshots.latest()).toBeUndefined();
+  await group.stop();
+});
+
+test("a compaction that the disk fails ends the node", async () => {
+  const { group, run, node, log } = await writtenTo();
+  log.fail(new Error("the disk is gone"));
+  expect((await errorOf(run(node.compact()))).message).toMatch(/the disk is gone/);
+  expect(node.status().state).toBe("failed");
+  await group.stop();
+});
+
+test("a node that stops closes nothing while a snapshot is being written, and begins no other", async () => {
+  const { group, node, log, machine, snapshots } = await writtenTo();
+  let open = () => {};
+  snapshots.gate = new Promise((resolve) => {
+    open = resolve;
+  });
+  const first = errorOf(node.takeSnapshot());
+  await group.clock.settle();
+  const second = errorOf(node.takeSnapshot());
+  const stopped = node.stop();
+  await group.clock.advance(TICK_MS);
+  expect([(await first).code, (await second).code]).toEqual(["nodeStopped", "nodeStopped"]);
+  expect({ log: log.closed, state: machine.closed }).toEqual({ log: false, state: false });
+  open();
+  await group.settled(stopped);
+  expect({ log: log.closed, state: machine.closed }).toEqual({ log: true, state: true });
+  expect(node.metrics.counters).toMatchObject({ snapshotsCreated: 1, snapshotFailures: 0 });
+  await group.stop();
+});
+
+test("nor while the log is being compacted", async () => {
+  const { group, node, log } = await writtenTo();
+  log.held = true;
+  const compacted = errorOf(node.compact());
+  await group.clock.settle();
+  const stopped = node.stop();
+  await group.clock.advance(TICK_MS);
+  expect([(await compacted).code, log.closed]).toEqual(["nodeStopped", false]);
+  log.release();
+  await group.settled(stopped);
+  expect(log.closed).toBe(true);
+  await group.stop();
+});
