@@ -46,7 +46,9 @@ test("one node that is gone hides nothing of the other, and ends the command wit
   expect(lines.find((line) => line.startsWith(alive))).toMatch(/ 7$/);
   expect(lines.find((line) => line.startsWith(gone))).toMatch(/ failed/);
   expect(lines).toContain(`${alive}: that is late`);
-  const json = (await ask([alive, gone], true)).lines.map((line) => JSON.parse(line));
+  const asJson = await ask([alive, gone], true);
+  expect(asJson.status).toBe(ExitStatus.failed);
+  const json = asJson.lines.map((line) => JSON.parse(line));
   expect(json).toMatchObject([{ endpoint: alive }, { endpoint: gone, problem: expect.any(String) }]);
 });
 

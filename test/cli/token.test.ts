@@ -188,6 +188,21 @@ test("token login asks nobody where the token could not be kept", async () => {
   expect(asked).toEqual([]);
 });
 
+test.each([
+  ["secret", "secret"],
+  ["secret\r\n", "secret"],
+  ["\uFEFFsecret\n", "secret"],
+  [" se cret\t\n", " se cret\t"],
+  ["secret\n\n", "secret\n"],
+])("token login takes the password in %j as it is, but for the end of its line", async (text, password) => {
+  const authenticate = () => ({ token: "a token" });
+  const asked = callInMemory(() => createRouterTransport(({ service }) => service(Auth, { authenticate })));
+  onTestFinished(() => void vi.restoreAllMocks());
+  writeFileSync(at("password"), text);
+  await runInProcess("token", "login", "root", "--password-file", at("password"), "-e", "h:1");
+  expect(asked.map(({ request }) => request)).toEqual([{ name: "root", password }]);
+});
+
 test("token login leaves no copy of a token that it could not put in its place", async () => {
   const authenticate = () => {
     mkdirSync(at("token"));

@@ -89,8 +89,21 @@ const TAKERS = {
 };
 
 let node: TestNode;
-let session: Http2Session;
-let alone: Transport;
+let ways: Ways;
+
+interface Ways {
+  readonly session: Http2Session;
+  readonly alone: Transport;
+}
+
+function waysTo({ address }: TestNode): Ways {
+  const baseUrl = `http://${address}`;
+  const limits = { ...DEFAULT_TRANSPORT_LIMITS, closeGraceMs: 50 };
+  return {
+    session: new Http2Session({ authority: baseUrl, clock: systemClock, random: () => 0, limits }),
+    alone: createConnectTransport({ baseUrl, httpVersion: "2" }),
+  };
+}
 
 beforeAll(async () => {
   node = await startTestNode({
@@ -103,19 +116,19 @@ beforeAll(async () => {
     },
   });
   node.inbox.admitted = () => state.isMember;
-  const baseUrl = `http://${node.address}`;
-  const limits = { ...DEFAULT_TRANSPORT_LIMITS, closeGraceMs: 50 };
-  session = new Http2Session({ authority: baseUrl, clock: systemClock, random: () => 0, limits });
-  alone = createConnectTransport({ baseUrl, httpVersion: "2" });
+  ways = waysTo(node);
 });
 
 afterAll(async () => {
-  await session.close();
+  await ways.session.close();
   await node.close();
 });
 
 /** What each caller calls by: streams of its own, or one for all calls, which is opened with its headers. */
-function clientsOf(headers: Headers): Readonly<Record<"alone" | "shared", Client<Service>>> {
+function clientsOf(
+  headers: Headers,
+  { session, alone }: Ways = ways,
+): Readonly<Record<"alone" | "shared", Client<Service>>> {
   const exchange = new ExchangeClient({
     ...{ source: session, clock: systemClock, maxResponseBytes: 10_000, streamHeaders: () => headers },
   });
@@ -182,8 +195,14 @@ it.each(Object.entries(RPCS))("%s is served only over connections that peers may
   heard.length = 0;
   const strict = await startTestNode({ id: 2n, allowedPeerNames: ["node-1"], receiving: TAKERS });
   onTestFinished(() => strict.close());
-  const transport = createConnectTransport({ baseUrl: `http://${strict.address}`, httpVersion: "2" });
-  const client = createClient(PlacementCenterService, transport);
-  expect(await refusalOf(call(client, FROM_ONE))).toBe(Code.PermissionDenied);
+  const toStrict = waysTo(strict);
+  onTestFinished(() => toStrict.session.close());
+  for (const [way, client] of Object.entries(clientsOf(FROM_ONE, toStrict))) {
+    for (const attempt of ["first", "second"]) {
+      expect(await refusalOf(call(client, FROM_ONE)), `the ${attempt} call, ${way}`).toBe(
+        Code.PermissionDenied,
+      );
+    }
+  }
   expect(heard.length + strict.inbox.stepped.length).toBe(0);
 });

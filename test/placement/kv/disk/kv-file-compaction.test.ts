@@ -144,6 +144,20 @@ test.skipIf(process.platform === "win32").each(Object.entries(REPLACEMENTS))(
   },
 );
 
+test.each(Object.entries(REPLACEMENTS))(
+  "when a store was %s, its file can be made small again",
+  async (_, replace) => {
+    const opened = await openMachine();
+    const { machine } = opened;
+    await makeRoom(opened);
+    await replace(machine);
+    await makeRoom(opened);
+    const before = machine.fileBytes;
+    await machine.compactFile();
+    expect(machine.fileBytes).toBeLessThan(before / 2);
+  },
+);
+
 test("whoever reads the old file reads it to its end, also when others who did have left", async () => {
   const opened = await openMachine();
   const { machine } = opened;
