@@ -15,7 +15,14 @@ export interface ClientCallsOptions {
   readonly deadlineMs: number;
   readonly random: () => number;
   /** Asks a node for the addresses of all members. Failures do no harm. */
-  readonly membersOf: (transport: Transport, call: CallOptions) => Promise<readonly string[]>;
+  readonly membersOf: (transport: Transport, call: CallOptions) => Promise<MemberAddresses>;
+}
+
+export interface MemberAddresses {
+  readonly clusterId: string;
+  /** Of the membership in the log. */
+  readonly index: bigint;
+  readonly addresses: readonly string[];
 }
 
 export interface CallPlan {
@@ -63,6 +70,7 @@ export class ClientCalls {
   /** The node that the last call succeeded at, or the leader as a node has named it. */
   #preferred: string | undefined;
   #endpoints: readonly string[];
+  #newestMembers: MemberAddresses | undefined;
   /** So long ago that the first failure leads to a refresh. */
   #refreshedMs = performance.now() - REFRESH_AFTER_FAILURE_MS;
   #refreshing = false;
@@ -192,17 +200,25 @@ export class ClientCalls {
     const isDue = ageMs >= (hadFailures ? REFRESH_AFTER_FAILURE_MS : REFRESH_MS);
     if (!isDue || this.#refreshing || this.closed) return;
     this.#refreshing = true;
-    const { dialer, endpoints, membersOf } = this.#options;
-    const learn = async () => {
-      const members = await membersOf(dialer.dial(endpoint), { timeoutMs: REFRESH_DEADLINE_MS });
-      this.#endpoints = [...new Set([...endpoints, ...members])];
-    };
-    learn()
+    this.#learnMembers(endpoint)
       .catch(() => undefined)
       .finally(() => {
         this.#refreshing = false;
         this.#refreshedMs = performance.now();
       });
+  }
+
+  /**
+   * A node that is cut off names members that may be gone, so the newest list stays. The older one is used, too: a cluster that was
+   * restored under its old id counts its indexes anew.
+   */
+  async #learnMembers(endpoint: string): Promise<void> {
+    const { dialer, endpoints, membersOf } = this.#options;
+    const told = await membersOf(dialer.dial(endpoint), { timeoutMs: REFRESH_DEADLINE_MS });
+    const known = this.#newestMembers;
+    const newest = known?.clusterId === told.clusterId && known.index > told.index ? known : told;
+    this.#newestMembers = newest;
+    this.#endpoints = [...new Set([...endpoints, ...newest.addresses, ...told.addresses])];
   }
 
   async #attempt<T>(

@@ -57,9 +57,16 @@ export class ClientChannel {
       deadlineMs,
       random: this.random,
       membersOf: async (transport, call) => {
-        const { membership } = await callUnary(transport, RaftMetricsService.method.members, {}, call);
-        const addresses = (membership?.members ?? []).map(({ address }) => address);
-        return addresses.filter((address) => addressProblem(address) === undefined);
+        const { clusterId, membership } = await callUnary(
+          transport,
+          RaftMetricsService.method.members,
+          {},
+          call,
+        );
+        const addresses = (membership?.members ?? [])
+          .map(({ address }) => address)
+          .filter((address) => addressProblem(address) === undefined);
+        return { clusterId, index: membership?.index ?? 0n, addresses };
       },
     });
   }
@@ -72,9 +79,9 @@ export class ClientChannel {
       answeredMs: () => this.#watchAnsweredMs,
       random: this.random,
       isClosed: () => this.calls.closed,
-      onConnected: (endpoint) => {
-        this.#watchAnsweredMs = performance.now();
-        this.calls.refreshMembersWhenDue(endpoint, true);
+      onResponse: (endpoint, isFirst) => {
+        if (isFirst) this.#watchAnsweredMs = performance.now();
+        this.calls.refreshMembersWhenDue(endpoint, isFirst);
       },
     };
   }

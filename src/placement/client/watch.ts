@@ -65,8 +65,8 @@ export interface WatchContext {
   readonly space: KeySpace;
   readonly random: () => number;
   readonly isClosed: () => boolean;
-  /** Called when a node answers. */
-  readonly onConnected: (endpoint: string) => void;
+  /** Called with every response: a client that only watches has no other occasion to learn of new members. */
+  readonly onResponse: (endpoint: string, isFirst: boolean) => void;
 }
 
 const DEFAULT_PROGRESS_MS = 10_000;
@@ -119,7 +119,7 @@ export async function* watchKeys(
       )) {
         // The time that the caller takes is not the node's silence.
         stream.stopTimer();
-        if (!isReached) context.onConnected(endpoint);
+        context.onResponse(endpoint, !isReached);
         isReached = true;
         failures.clear();
         pendingEvents.push(...response.events);

@@ -25,12 +25,18 @@ const NO_LEADER = { leaderId: undefined, leaderAddress: undefined };
 /** Longer than a client waits before it asks for the members again. */
 const QUIET_MS = 61_000;
 
+async function* progressMarks() {
+  for (;;) yield { revision: 1n };
+}
+
 /** Three nodes that answer everything, apart from what `befall` says of a node and a method. */
 function start(endpoints: readonly string[]) {
   const asked: string[] = [];
   const reads: object[] = [];
   const cluster = {
     members: ["a:1"],
+    index: 1n,
+    clusterId: "first",
     befall: (_endpoint: string, _method: string): "refused" | undefined => undefined,
   };
   const answer = (request: object) => {
@@ -38,9 +44,12 @@ function start(endpoints: readonly string[]) {
     return { revision: 1n };
   };
   const node = createRouterTransport((router) => {
-    router.service(KvService, { get: answer, exists: answer, range: answer });
+    router.service(KvService, { get: answer, exists: answer, range: answer, watch: progressMarks });
     router.service(RaftMetricsService, {
-      members: () => ({ membership: { members: cluster.members.map((address) => ({ address })) } }),
+      members: () => {
+        const { members, index, clusterId } = cluster;
+        return { clusterId, membership: { index, members: members.map((address) => ({ address })) } };
+      },
       metrics: () => ({}),
     });
     router.service(RaftAdminService, { takeSnapshot: () => ({}) });
@@ -65,19 +74,28 @@ function start(endpoints: readonly string[]) {
   return { client, cluster, asked, reads };
 }
 
-test("a client knows the members as they are, beside the endpoints that it was given", async () => {
-  const { client, cluster, asked } = start(["a:1"]);
-  const learn = async (...members: readonly string[]) => {
+/** Returns what tells a client, a minute later and by `use`, of these members. That returns the endpoints that it knows then. */
+function teacherOf(
+  { client, cluster, asked }: ReturnType<typeof start>,
+  use: () => Promise<unknown> = () => client.get("k"),
+) {
+  return async (...members: readonly string[]) => {
     cluster.members = [...members];
     await vi.advanceTimersByTimeAsync(QUIET_MS);
     const before = asked.length;
-    await inTime(client.get("k"));
+    await inTime(use());
     await turnsUntil(() => asked.slice(before).some((call) => call.endsWith("Members")));
     // The answer is there a few turns after the question.
     let turns = 0;
     await turnsUntil(() => turns++ === 20);
     return client.endpoints;
   };
+}
+
+test("a client knows the members as they are, beside the endpoints that it was given", async () => {
+  const started = start(["a:1"]);
+  const { cluster } = started;
+  const learn = teacherOf(started);
   expect(await learn("a:1", "b:1")).toEqual(["a:1", "b:1"]);
   // A node without an address is no place to go to.
   expect(await learn("b:1", "c:1", "")).toEqual(["a:1", "b:1", "c:1"]);
@@ -86,6 +104,29 @@ test("a client knows the members as they are, beside the endpoints that it was g
   expect(await learn("a:1", "c:1")).toEqual(["a:1", "c:1"]);
   cluster.befall = () => undefined;
   expect(await learn("d:1")).toEqual(["a:1", "d:1"]);
+});
+
+test("one that only watches learns of new members, too, while its node stays", async () => {
+  const started = start(["a:1"]);
+  const updates = started.client.watch({ prefix: "" })[Symbol.asyncIterator]();
+  const learn = teacherOf(started, () => updates.next());
+  expect(await learn("a:1", "b:1")).toEqual(["a:1", "b:1"]);
+  expect(await learn("a:1", "c:1")).toEqual(["a:1", "c:1"]);
+  expect(started.asked.filter((call) => call.endsWith("Watch"))).toHaveLength(1);
+  await updates.return?.(undefined);
+});
+
+test("a node that lags behind makes a client forget no newer member; another cluster does", async () => {
+  const started = start(["a:1"]);
+  const { cluster } = started;
+  const learn = teacherOf(started);
+  cluster.index = 9n;
+  expect(await learn("new:1")).toEqual(["a:1", "new:1"]);
+  cluster.index = 5n;
+  expect(await learn("old:1")).toEqual(["a:1", "new:1", "old:1"]);
+  expect(await learn("older:1")).toEqual(["a:1", "new:1", "older:1"]);
+  cluster.clusterId = "restored";
+  expect(await learn("other:1")).toEqual(["a:1", "other:1"]);
 });
 
 /** How often a client calls, whether each call fails once, and how many questions for the members come of 24. */
