@@ -205,7 +205,9 @@ export class Group {
   /** Of the store, which are not what the leader has. */
   get copiesBehind(): readonly StoreCopy[] {
     const machine = this.leader?.up?.machine;
-    const copies = [...this.#followers, ...this.#applications].map(({ copy }) => copy);
+    const members = this.#members().flatMap((host) => host?.id ?? []);
+    const connected = this.#applications.filter((each) => machine === undefined || each.knowsOneOf(members));
+    const copies = [...this.#followers, ...connected].map(({ copy }) => copy);
     return copies.filter((copy) => machine === undefined || !copy.agreesWith(machine));
   }
 

@@ -13,7 +13,7 @@ import type { Random } from "../random.js";
 import type { Held } from "../registers.js";
 import type { ChangeBook, StoreCopy } from "../store-copy.js";
 import type { Swarm } from "../swarm.js";
-import type { Connections, ConnectionsWorld } from "./connections.js";
+import { type Connections, type ConnectionsWorld, nodeIdAt } from "./connections.js";
 import { Subscriber } from "./subscriber.js";
 
 const PARTS = 3;
@@ -57,6 +57,11 @@ export class Application {
 
   get copy(): StoreCopy {
     return this.#subscriber.copy;
+  }
+
+  /** False: all nodes that its client has heard of were replaced, faster than it could learn of others. */
+  knowsOneOf(members: readonly bigint[]): boolean {
+    return this.#client.endpoints.some((address) => members.includes(nodeIdAt(address)));
   }
 
   async work(): Promise<void> {

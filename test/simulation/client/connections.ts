@@ -190,9 +190,8 @@ export class Connections {
   }
 
   #listenerAt(address: string): Listener | undefined {
-    // Where a node has moved to, it is the same.
-    const id = /^(?:node|moved)-(\d+)/.exec(address)?.[1];
-    const host = this.world.hosts().find((each) => each.id.toString() === id);
+    const id = nodeIdAt(address);
+    const host = this.world.hosts().find((each) => each.id === id);
     return host?.up && { host, up: host.up };
   }
 
@@ -213,6 +212,11 @@ export class Connections {
     }
     return ConnectError.from(error);
   }
+}
+
+/** Where a node has moved to, it is the same. 0: the address of none. */
+export function nodeIdAt(address: string): bigint {
+  return BigInt(/^(?:node|moved)-(\d+)/.exec(address)?.[1] ?? 0);
 }
 
 function isCut(network: Network, listener: Listener | undefined, caller: Caller): boolean {
