@@ -26,14 +26,13 @@ export async function changeMembership(
   checkChange(runtime, change, options);
   const begunMs = runtime.clock.nowMs();
   await knowEarlierChanges(runtime, options);
+  if (options?.handOver === true) {
+    const voters = votersAfter(change, checkChange(runtime, change, options));
+    await transferBeforeRemoval(runtime, voters, remaining(runtime, options, begunMs));
+  }
+  // After the last wait: a member may have fallen silent meanwhile, which is why handovers fail.
   const membership = checkChange(runtime, change, options);
-  if (options?.handOver === true)
-    await transferBeforeRemoval(
-      runtime,
-      votersAfter(change, membership),
-      remaining(runtime, options, begunMs),
-    );
-  const { requests, settings } = runtime.requireLeading();
+  const { requests, settings } = runtime;
   // 16 random bytes: no two requests have the same.
   const requestId = Uint8Array.from({ length: 16 }, () => settings.randomInt(0, 256));
   const encoded = encodeMembershipChange(change, membership, requestId);

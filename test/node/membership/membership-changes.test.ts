@@ -26,7 +26,7 @@ import {
 import type { TargetMember } from "../../../src/node/membership/membership-target.js";
 import type { RaftNode } from "../../../src/node/raft-node.js";
 import { leaveJoint } from "../../support/conf-changes.js";
-import { addressOf, ELECTION_MS, Group, type Station } from "../../support/node-harness.js";
+import { addressOf, ELECTION_MS, errorOf, Group, type Station, TICK_MS } from "../../support/node-harness.js";
 import { progressOf } from "../../support/progress.js";
 import { propertyRuns } from "../../support/property.js";
 
@@ -378,3 +378,18 @@ function membersOf({ node: { membership } }: Station): Members {
   const { voters, addresses } = membership;
   return new Map([...addresses].map(([id, address]) => [id, { isVoter: voters.includes(id), address }]));
 }
+
+test("a leader that could not hand over checks its own removal again: its successor may be gone", async () => {
+  const group = await Group.led([1n, 2n, 3n]);
+  const leader = await group.elect();
+  const others = group.stations.filter((station) => station !== leader);
+  await group.clock.advance(TICK_MS);
+  group.network.filter = ({ msgType }) => msgType !== MessageType.MsgTimeoutNow;
+  group.crash(others[0]?.id ?? 0n);
+  await group.clock.advance(TICK_MS);
+  const removal = errorOf(leader.node.removeNode(leader.id, { handOver: true }));
+  await group.settled(removal);
+  expect((await removal).code).toBe("membershipRefused");
+  expect(await group.propose(leader.id, "x")).toMatch(/^x@/);
+  await group.stop();
+});
