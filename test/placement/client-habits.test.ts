@@ -65,6 +65,7 @@ describe.each(Object.entries(PLACES))("%s", (_, open) => {
     const { name } = missing;
     const both = { prefix: "a", end: "b" };
     const misspelt: object = { prefx: "b" };
+    const halfMisspelt: object = { start: "a", ned: "b" };
     const compare = [{ key: "a", version: 1n, value: "2" }];
     const mistakes: Readonly<Record<string, () => Promise<unknown>>> = {
       "key must be text, is undefined": () => client.set(name, "1"),
@@ -72,6 +73,7 @@ describe.each(Object.entries(PLACES))("%s", (_, open) => {
       "start must be text, is null": () => client.range(JSON.parse('{ "start": null }')),
       "not by { prefix, end }": () => client.deleteRange(both),
       "not by { prefx }": () => client.deleteRange(misspelt),
+      "not by { start, ned }": () => client.deleteRange(halfMisspelt),
       "not of version and value": () => client.txn({ compare, success: [{ kind: "delete", key: "a" }] }),
       'a relation is equal, notEqual, less, greater, not ">"': () =>
         client.txn({ compare: [JSON.parse('{ "key": "a", "relation": ">", "exists": true }')], success: [] }),

@@ -58,7 +58,8 @@ function requireOneForm(keys: KeySelection): void {
   const given = BOUNDS.filter((name) => Reflect.get(keys, name) !== undefined);
   const isInterval = !given.includes("key") && !given.includes("prefix");
   const names = Object.keys(keys);
-  const isMisspelt = names.length > 0 && !names.some((name) => BOUNDS.includes(name));
+  // An end that is left open may be the misspelt one.
+  const isMisspelt = given.length < 2 && names.some((name) => !BOUNDS.includes(name));
   if (isInterval ? !isMisspelt : given.length === 1) return;
   throw invalidArgument(
     `keys are named by { key }, { prefix } or { start, end }, not by { ${names.join(", ")} }`,
