@@ -9,9 +9,12 @@ import { fileURLToPath } from "node:url";
 import { parseArgs } from "node:util";
 
 const USAGE = "usage: npm run test:properties -- [--minutes N] [--seed N] [WORD IN A FILE'S PATH]...";
-/** Of each property in a round, at most. The first round takes one, and tells how long a round is. */
-const SECONDS = 10;
-/** A counterexample may have been made smaller for as long again. */
+/**
+ * How many times as often as in `npm test` each property runs in a round, at most. The first round tells how long once takes. Runs
+ * and not seconds: a run that is cut off by time goes on beside the next test, and fails that.
+ */
+const MAX_FACTOR = 20;
+/** A counterexample takes time to be made smaller. */
 const TIMEOUT_MS = 10 * 60_000;
 const root = dirname(dirname(fileURLToPath(import.meta.url)));
 
@@ -38,10 +41,10 @@ function propertyFiles(words) {
 let running;
 
 /** Resolves with whether all held. */
-function round(files, seed, seconds) {
+function round(files, seed, factor) {
   const vitest = join(root, "node_modules", "vitest", "vitest.mjs");
   const words = ["run", ...files, "--testTimeout", String(TIMEOUT_MS), "--reporter", "dot"];
-  const env = { ...process.env, PROPERTY_SEED: String(seed), PROPERTY_SECONDS: String(seconds) };
+  const env = { ...process.env, PROPERTY_SEED: String(seed), PROPERTY_FACTOR: String(factor) };
   running = spawn(process.execPath, [vitest, ...words], { cwd: root, env, stdio: "inherit" });
   return new Promise((resolve, reject) => {
     running.once("error", reject);
@@ -64,11 +67,11 @@ async function main({ minutes, seed: first, words }) {
   }
   const end = performance.now() + minutes * 60_000;
   let rounds = 0;
-  let seconds = 1;
+  let factor = 1;
   for (let leftMs = minutes * 60_000; leftMs > 0; leftMs = end - performance.now()) {
     const seed = rounds === 0 && first !== undefined ? first : randomInt(2 ** 31);
-    console.log(`seed ${seed}: ${files.length} files, ${seconds} s for each property`);
-    if (!(await round(files, seed, seconds))) {
+    console.log(`seed ${seed}: ${files.length} files, ${factor} × the usual runs`);
+    if (!(await round(files, seed, factor))) {
       console.error(
         `seed ${seed}: FAILED. Again: PROPERTY_SEED=${seed} PROPERTY_RUNS=N npx vitest run FILE, N from "Property failed after N tests"; keep what it finds as a case of its own`,
       );
@@ -76,8 +79,8 @@ async function main({ minutes, seed: first, words }) {
     }
     rounds += 1;
     const roundMs = leftMs - (end - performance.now());
-    const fitting = Math.floor((end - performance.now()) / (roundMs / seconds));
-    seconds = Math.max(1, Math.min(SECONDS, fitting));
+    const fitting = Math.floor((end - performance.now()) / (roundMs / factor));
+    factor = Math.max(1, Math.min(MAX_FACTOR, fitting));
   }
   console.log(`${rounds} rounds, nothing found`);
   return 0;

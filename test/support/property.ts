@@ -1,5 +1,5 @@
-// How property tests run: always the same cases, unless PROPERTY_SEED or PROPERTY_RUNS says otherwise. With PROPERTY_SECONDS each
-// runs for so long instead (`npm run test:properties`). fast-check prints the seed and the smallest counterexample of a failure.
+// How property tests run: always the same cases, unless PROPERTY_SEED or PROPERTY_RUNS says otherwise. With PROPERTY_FACTOR each runs
+// so many times as often (`npm run test:properties`). fast-check prints the seed and the smallest counterexample of a failure.
 
 import fc from "fast-check";
 
@@ -12,14 +12,11 @@ const DEFAULT_RUNS = 1_000;
 export interface PropertyRuns {
   readonly seed: number;
   readonly numRuns: number;
-  readonly interruptAfterTimeLimit?: number;
 }
 
 export function propertyRuns(runs = DEFAULT_RUNS): PropertyRuns {
   const seed = numberFrom("PROPERTY_SEED", DEFAULT_SEED);
-  const seconds = numberFrom("PROPERTY_SECONDS", 0);
-  if (seconds === 0) return { seed, numRuns: numberFrom("PROPERTY_RUNS", runs) };
-  return { seed, numRuns: Number.MAX_SAFE_INTEGER, interruptAfterTimeLimit: seconds * 1_000 };
+  return { seed, numRuns: numberFrom("PROPERTY_RUNS", runs * numberFrom("PROPERTY_FACTOR", 1)) };
 }
 
 function numberFrom(variable: string, fallback: number): number {
