@@ -61,8 +61,10 @@ export class ConnectionLimiter {
     });
     this.#pendingHandshakes.set(name, socket);
     if (this.#pendingHandshakes.size <= maxPendingHandshakes) return;
-    for (const first of this.#pendingHandshakes.values()) {
-      first.destroy();
+    for (const [oldest, pending] of this.#pendingHandshakes) {
+      // At once: the next one may come before this one has closed.
+      this.#pendingHandshakes.delete(oldest);
+      pending.destroy();
       return;
     }
   }

@@ -8,10 +8,12 @@ import { type ClientHttp2Session, connect as connectHttp2, constants } from "nod
 import { get as getSecurely } from "node:https";
 import { connect, createServer, Socket } from "node:net";
 import { connect as connectTls } from "node:tls";
+import fc from "fast-check";
 import { afterEach, describe, expect, it, test, vi } from "vitest";
 import { type TransportLimits, transportLimits } from "../../../src/transport/limits.js";
 import { ConnectionLimiter } from "../../../src/transport/listeners/connection-limiter.js";
 import type { Listener } from "../../../src/transport/listeners/listener.js";
+import { propertyRuns } from "../../support/property.js";
 import { createAuthority } from "../support/certificates.js";
 import { RecordingLogger } from "../support/doubles.js";
 import { type ListenerProtocol, listenForPages, type PageListener } from "../support/listeners.js";
@@ -100,6 +102,37 @@ test.each([
   // The listener has seen it when it closes it.
   await closed(await open(listener));
   expect(asked.mock.calls).toEqual([[true, 600_000]]);
+});
+
+test("whoever comes, speaks or leaves in whatever order: the oldest of too many silent ones is closed, and no other", async () => {
+  vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] });
+  cleanups.push(async () => void vi.useRealTimers());
+  const maxPendingHandshakes = 3;
+  const steps = fc.array(fc.tuple(fc.constantFrom("comes", "comes", "speaks", "leaves"), fc.nat()), {
+    maxLength: 20,
+  });
+  const property = fc.asyncProperty(steps, async (drawn) => {
+    const server = createServer();
+    const limits = transportLimits({ maxPendingHandshakes });
+    const limiter = new ConnectionLimiter(server, { limits, logger: new RecordingLogger() });
+    const [all, silent, gone]: [Socket[], Socket[], Socket[]] = [[], [], []];
+    for (const [step, nth] of drawn) {
+      const [chosen] = step === "comes" ? [] : silent.splice(nth % silent.length, 1);
+      if (chosen === undefined) {
+        const socket = Object.defineProperty(new Socket(), "remotePort", { value: all.length });
+        all.push(socket);
+        silent.push(socket);
+        server.emit("connection", socket);
+        if (silent.length > maxPendingHandshakes) gone.push(...silent.splice(0, 1));
+      } else if (step === "speaks") limiter.handshakeDone(chosen);
+      else {
+        gone.push(chosen);
+        await once(chosen.destroy(), "close");
+      }
+      expect(all.map(({ destroyed }) => destroyed)).toEqual(all.map((socket) => gone.includes(socket)));
+    }
+  });
+  await fc.assert(property, propertyRuns(100));
 });
 
 test("a client that comes again from the same port has no more time, although its first connection ends late", async () => {
