@@ -258,6 +258,16 @@ const CASES: readonly (readonly [line: string, answers: Kv, said: Said])[] = [
     { text: ["lease 5: revoked"], json: [{ id: "5", revoked: true }] },
   ],
   [
+    "lease revoke 6",
+    { revokeLease: () => ({ revision: 21n }) },
+    {
+      status: ExitStatus.notFound,
+      isNote: true,
+      text: ["lease 6: no such lease"],
+      json: [{ id: "6", revoked: false }],
+    },
+  ],
+  [
     "token login me --password-file tsconfig.json",
     {},
     {

@@ -2,6 +2,7 @@
 // in common: for which group they ask and how long, and how they end when they are refused or nobody is there.
 
 import { readFileSync } from "node:fs";
+import { create } from "@bufbuild/protobuf";
 import { createRouterTransport, type Transport } from "@connectrpc/connect";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { allCommands, commandTree } from "../../src/cli/completion/command-tree.js";
@@ -36,11 +37,16 @@ const CALLS: Readonly<Record<string, readonly object[]>> = {
   "put k --if-absent --file package.json": [
     { Set: { key: "k", value: readFileSync("package.json", "base64"), ifModRevision: "0" } },
   ],
+  "put k v --if-mod-revision 0": [{ Set: { key: "k", value: V, ifModRevision: "0" } }],
   "get k": [{ Get: { key: "k" } }],
   "get k --serializable": [{ Get: { key: "k", ...STALE } }],
   "exists k": [{ Exists: { key: "k" } }],
   "delete k": [{ Delete: { key: "k" } }],
   "delete k --if-mod-revision 5": [{ Delete: { key: "k", ifModRevision: "5" } }],
+  "delete k --if-mod-revision 0": [{ Delete: { key: "k", ifModRevision: "0" } }],
+  "delete --prefix k --if-unchanged-since 0": [
+    { DeleteRange: { range: { prefix: "k" }, ifUnchangedSince: "0" } },
+  ],
   "delete --prefix k": [{ DeleteRange: { range: { prefix: "k" } } }],
   "delete --prefix k --if-unchanged-since 5": [
     { DeleteRange: { range: { prefix: "k" }, ifUnchangedSince: "5" } },
@@ -77,6 +83,19 @@ const CALLS: Readonly<Record<string, readonly object[]>> = {
           { key: "a", relation: "RELATION_NOT_EQUAL", value: V },
           { key: "b", relation: "RELATION_GREATER", version: "2" },
           { key: "c", relation: "RELATION_LESS", createRevision: "9" },
+        ],
+        success: [{ get: { key: "a" } }],
+      },
+    },
+  ],
+  "txn --if 'a mod = 0' --if 'b version = 0' --if 'c created = 0' --if 'd missing' --then 'get a'": [
+    {
+      Txn: {
+        compare: [
+          { key: "a", modRevision: "0" },
+          { key: "b", version: "0" },
+          { key: "c", createRevision: "0" },
+          { key: "d", exists: false },
         ],
         success: [{ get: { key: "a" } }],
       },
@@ -278,6 +297,49 @@ test.each(Object.entries(CALLS))("%s", async (line, expected) => {
   expect(status, notes).toBe(ExitStatus.ok);
   expect(asked.map(({ method, request }) => ({ [method]: request }))).toEqual(expected);
   expect(new Set(asked.map(({ group }) => group))).toEqual(new Set(["0"]));
+});
+
+/** A number would round it. */
+const LARGE = String(2n ** 53n + 1n);
+
+test("revisions, indexes and ids of any size arrive as they were typed", async () => {
+  const lines = Object.entries(CALLS).filter(([, expected]) => /"[57]"/.test(JSON.stringify(expected)));
+  expect(lines.length).toBeGreaterThan(10);
+  for (const [line, expected] of lines) {
+    const { asked } = await run(line.replaceAll(/(?<=[ ,])[57]\b/g, LARGE), willingNode());
+    expect(
+      asked.map(({ method, request }) => ({ [method]: request })),
+      line,
+    ).toEqual(JSON.parse(JSON.stringify(expected).replaceAll(/"[57]"/g, `"${LARGE}"`)));
+  }
+});
+
+/** Answers every call with a message in which nothing is set: nothing is found, deleted or revoked, and no condition holds. */
+function emptyNode(): Transport {
+  return {
+    ...refusingNode(),
+    unary: async (method) => ({
+      ...{ service: method.parent, header: new Headers(), trailer: new Headers() },
+      stream: false,
+      method,
+      message: create(method.output),
+    }),
+  };
+}
+
+test("--json changes no exit status, and puts nothing but JSON on standard output", async () => {
+  const statuses = new Set<number>();
+  // These two would wait for more than such a node tells.
+  for (const line of Object.keys(CALLS).filter((each) => !/^(watch|member replace)/.test(each))) {
+    for (const node of [willingNode, emptyNode]) {
+      const { status } = await run(line, node());
+      const asJson = await run(line, node(), "--json");
+      expect(asJson.status, `${line}, at ${node.name}`).toBe(status);
+      for (const text of asJson.lines) expect(JSON.parse(text), line).toBeTypeOf("object");
+      statuses.add(status);
+    }
+  }
+  expect([...statuses]).toEqual(expect.arrayContaining([ExitStatus.notFound, ExitStatus.refused]));
 });
 
 test("a new cluster is formed by the first of its nodes, wherever other commands go", async () => {
