@@ -5,7 +5,7 @@ import { spawnSync } from "node:child_process";
 import { existsSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { createServer } from "node:net";
 import { tmpdir } from "node:os";
-import { join } from "node:path";
+import { basename, join } from "node:path";
 import { build } from "esbuild";
 import { describe, expect, onTestFinished, test } from "vitest";
 import type { EmbedOptions } from "../../../src/embed/embed-options.js";
@@ -136,7 +136,7 @@ test("a logger that writes JSON is told what went wrong", async () => {
   const told = lines.find((line) => line.includes("the node has failed"));
   expect(JSON.parse(told ?? "{}").error).toMatchObject({
     ...{ name: "Error", message: "the reason", id: String(2n ** 63n) },
-    stack: expect.stringContaining("embed.test.ts"),
+    stack: expect.stringContaining(basename(import.meta.url)),
   });
   const opened = lines.find((line) => line.includes("the log is open"));
   expect(JSON.parse(opened ?? "{}")).toMatchObject({ term: "1", file: expect.any(String) });
