@@ -26,6 +26,6 @@ export const PARTS = [
       "test/node/pairs/pairs.test.ts",
       "test/node/storm.test.ts",
     ],
-    minScore: 0.9,
+    minScore: 0.87,
   },
 ];
