@@ -13,7 +13,6 @@ import {
   isLearner,
   isMember,
   isSameAddress,
-  isVoter,
   type Membership,
   wasRemoved,
 } from "./membership/membership.js";
@@ -267,7 +266,8 @@ export class RaftNode implements AsyncDisposable {
     const step = { type: "promote", id: readNodeId(id) } as const;
     return changeWhatIsMissing(
       this.#runtime,
-      (membership) => (isVoter(membership, step.id) ? [] : [step]),
+      // Not an outgoing one: that is about to lose its vote.
+      ({ voters }) => (voters.includes(step.id) ? [] : [step]),
       options,
     );
   }

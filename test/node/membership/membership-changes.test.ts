@@ -1,14 +1,19 @@
 // Changes of membership beside a plain list of who is a member, as what, and where: what is refused, what follows from the rest, and
 // who is told of it.
 
-import { fromBinary } from "@bufbuild/protobuf";
+import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import fc from "fast-check";
 import { expect, test } from "vitest";
 import { MemoryStorage } from "../../../src/core/log/memory-storage.js";
 import { newConfState } from "../../../src/core/messages.js";
 import { RawNode } from "../../../src/core/raw-node.js";
 import type { NodeId } from "../../../src/core/types.js";
-import { MessageType } from "../../../src/gen/eraftpb_pb.js";
+import {
+  ConfChangeTransition,
+  ConfChangeType,
+  ConfChangeV2Schema,
+  MessageType,
+} from "../../../src/gen/eraftpb_pb.js";
 import { MembershipContextSchema } from "../../../src/gen/records_pb.js";
 import { RaftNodeError } from "../../../src/node/errors.js";
 import {
@@ -391,5 +396,19 @@ test("a leader that could not hand over checks its own removal again: its succes
   await group.settled(removal);
   expect((await removal).code).toBe("membershipRefused");
   expect(await group.propose(leader.id, "x")).toMatch(/^x@/);
+  await group.stop();
+});
+
+test("a voter that a joint configuration is about to demote is not said to be promoted", async () => {
+  const group = await Group.led([1n, 2n, 3n]);
+  const { id, node } = await group.elect();
+  const demoted = id === 3n ? 2n : 3n;
+  const change = create(ConfChangeV2Schema, {
+    transition: ConfChangeTransition.Explicit,
+    changes: [{ type: ConfChangeType.AddLearnerNode, nodeId: demoted }],
+  });
+  await group.settled(node.proposeConfChange(toBinary(ConfChangeV2Schema, change)));
+  expect((await errorOf(node.promote(demoted))).code).toBe("membershipRefused");
+  expect((await node.promote(id)).voters).toContain(id);
   await group.stop();
 });
