@@ -15,6 +15,7 @@
  * | `platform` | this Node.js is a program of 32 bits |
  * | `foreignCluster`, `foreignNode` | the folder belongs to another cluster or node |
  * | `locked` | another process, or another instance in this one, has the folder open |
+ * | `unreachable` | the file is a link to nothing, or the file system does not say whether it is there |
  * | `writeFailed`, `writeStalled` | a write did not reach the disk; nothing after it was acknowledged |
  * | `closed` | used after `close` |
  * | `tooLarge` | a configured limit would be exceeded |
@@ -35,6 +36,7 @@ export const STORAGE_FAULT_CODES = [
   "foreignCluster",
   "foreignNode",
   "locked",
+  "unreachable",
   "writeFailed",
   "writeStalled",
   "closed",

@@ -1,13 +1,35 @@
 // Small file operations that survive a crash: a name is only durable once its folder has been flushed too.
 
-import { existsSync, mkdirSync, statSync } from "node:fs";
+import { existsSync, lstatSync, mkdirSync, statSync } from "node:fs";
 import { open, rm } from "node:fs/promises";
 import { dirname, resolve } from "node:path";
+import { messageOf } from "../util/thrown.js";
+import { StorageFault } from "./storage-fault.js";
 
 export const LOG_FILE = "raft.mdb";
 /** A log that is being made is complete before it gets its name. One may be left by a crash: it is of no use. */
 export const NEW_LOG_PREFIX = "raft-new";
 export const NEW_LOG_ENDING = ".mdb";
+
+/**
+ * Whether a blank file may be begun under this name. Not `existsSync`, which takes every error for "no".
+ * @throws StorageFault `unreachable`
+ */
+export function isMissing(file: string): boolean {
+  try {
+    if (lstatSync(file, { throwIfNoEntry: false }) === undefined) return true;
+    // Follows links.
+    statSync(file);
+    return false;
+  } catch (cause) {
+    throw new StorageFault("unreachable", {
+      file,
+      problem: `the file cannot be reached (${messageOf(cause)})`,
+      remedy: "mount or repair the disk that it is on, and start the node again",
+      cause,
+    });
+  }
+}
 
 /** Flushes the entries of a folder, so that files created, renamed or removed in it stay so. */
 export async function syncFolder(folder: string): Promise<void> {

@@ -2,7 +2,7 @@
 // later (`disk/kv-write-behind.ts`): a write is acknowledged on the strength of the log alone, which keeps every command
 // until `durableIndex` has passed it, so a crash loses nothing: the commands are applied again.
 
-import { existsSync, statSync } from "node:fs";
+import { statSync } from "node:fs";
 import { rm } from "node:fs/promises";
 import { join } from "node:path";
 import { InvariantViolation } from "../../core/errors.js";
@@ -17,7 +17,7 @@ import type {
   StateMachine,
   StateMachineSnapshot,
 } from "../../node/ports.js";
-import { makeFolderDurable } from "../../storage/storage-files.js";
+import { isMissing, makeFolderDurable } from "../../storage/storage-files.js";
 import { toError } from "../../util/thrown.js";
 import type { KvAuth } from "../users/auth.js";
 import { encodeAllowFormat, type KvPage, type KvView, NEWEST_COMMAND_FORMAT } from "./commands/kv-command.js";
@@ -108,7 +108,7 @@ export class KvStateMachine implements StateMachine {
     await makeFolderDurable(options.dir);
     await KvStoreBuilder.discardLeftovers(options.dir);
     await KvFileCompaction.discardLeftovers(options.dir);
-    if (!existsSync(storePath(options.dir))) await beginBlank(options.dir);
+    if (isMissing(storePath(options.dir))) await beginBlank(options.dir);
     const store = await KvStore.open(storePath(options.dir));
     try {
       return new KvStateMachine(options, store);

@@ -7,6 +7,10 @@ export function existsSync(path: string): boolean {
   return diskOf(path).stores.has(path);
 }
 
+export function isMissing(path: string): boolean {
+  return !existsSync(path);
+}
+
 export function statSync(path: string): { readonly size: number } | undefined {
   return existsSync(path) ? { size: 4096 } : undefined;
 }

@@ -1,11 +1,12 @@
 // Opens the folder of a log: takes its lock, begins a log where there is none, checks the one that is there.
 
-import { access, readdir, rename, rm } from "node:fs/promises";
+import { readdir, rename, rm } from "node:fs/promises";
 import { join } from "node:path";
 import type { NodeId } from "../../../core/types.js";
 import { FolderLock } from "../../folder-lock.js";
 import { LogEnvironment } from "../../lmdb/environment.js";
 import {
+  isMissing,
   LOG_FILE,
   makeFolderDurable,
   NEW_LOG_ENDING,
@@ -51,7 +52,7 @@ async function openLocked(folder: LogFolder, lock: FolderLock): Promise<OpenedLo
   const identity = { clusterId: folder.clusterId, nodeId: folder.nodeId };
   const file = join(folder.dir, LOG_FILE);
   await removeUnfinished(folder.dir);
-  if (!(await exists(file))) await createLog(folder.dir, identity);
+  if (isMissing(file)) await createLog(folder.dir, identity);
   const loaded = await loadLogFile(file, identity);
   const environment = LogEnvironment.open(file, loaded.isShared ? loaded.shared : undefined);
   return { identity, environment, lock, loaded };
@@ -87,13 +88,4 @@ function requireIdentity({ clusterId, nodeId }: LogFolder): void {
   }
   if (nodeId <= 0n || nodeId > MAX_NODE_ID)
     throw new RangeError(`nodeId must be 1 to 2^64 - 1, is ${nodeId}`);
-}
-
-async function exists(file: string): Promise<boolean> {
-  try {
-    await access(file);
-    return true;
-  } catch {
-    return false;
-  }
 }
