@@ -260,15 +260,19 @@ test.each(Object.entries(OPERATIONS))(
 
 test("no attempt begins when the deadline has passed, however late the wait before it ends", async () => {
   const { client, network } = await start();
-  // The timer of the wait is a real one, and late.
-  vi.useFakeTimers({ toFake: ["performance"] });
+  vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] });
+  const now = vi.spyOn(performance, "now").mockReturnValue(0);
+  onTestFinished(() => now.mockRestore());
   let attempts = 0;
   network.befall = () => {
     attempts += 1;
-    if (attempts === 1) setImmediate(() => vi.advanceTimersByTime(1_000));
     return "refused";
   };
-  await expect(client.get("a", { deadlineMs: 1_000 })).rejects.toThrow("did not succeed within 1000 ms");
+  const answer = client.get("a", { deadlineMs: 1_000 });
+  await turnsUntil(() => vi.getTimerCount() > 0);
+  // The timer of the wait is late.
+  now.mockReturnValue(1_000);
+  await expect(inTime(answer)).rejects.toThrow("did not succeed within 1000 ms");
   expect(attempts).toBe(1);
 });
 
