@@ -392,7 +392,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "leader whose disk hangs leads on",
     why: "it sends heartbeats, and nothing is written any more",
-    find: "if (appendingForMs >= this.settings.electionTimeoutMs)",
+    find: "if (appendingForMs >= this.runtime.settings.electionTimeoutMs)",
     replace: "if (appendingForMs < 0)",
     theme: "leaders with bad disks",
   },
