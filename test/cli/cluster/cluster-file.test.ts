@@ -46,7 +46,10 @@ test("other ports are kept, and named when they no longer fit", () => {
   expect(() => openClusterFile(join(parent, "data"), { port: 7001, httpPort: undefined })).toThrow(
     /made for 127\.0\.0\.1:9101.*leave out --port/,
   );
-  expect(() => openClusterFile(join(parent, "data"), { port: 9101, httpPort: 9202 })).toThrow(/was made for/);
+  for (const port of [9101, undefined]) {
+    expect(openClusterFile(join(parent, "data"), { port, httpPort: 9201 })).toEqual(made);
+    expect(() => openClusterFile(join(parent, "data"), { port, httpPort: 9202 })).toThrow(/was made for/);
+  }
 });
 
 test("ports that overlap are refused before anything is written", () => {

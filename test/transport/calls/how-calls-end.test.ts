@@ -2,7 +2,7 @@
 
 import { connect } from "node:http2";
 import { Code, ConnectError, type ConnectRouter } from "@connectrpc/connect";
-import { expect, onTestFinished, test } from "vitest";
+import { expect, onTestFinished, test, vi } from "vitest";
 import { KvService } from "../../../src/gen/service_pb.js";
 import { CallContext } from "../../../src/transport/calls/call-context.js";
 import { connectionOf } from "../../../src/transport/calls/connection.js";
@@ -104,3 +104,22 @@ test("who asks for the signal of a call only when that is over finds out at once
   shutdown.abort(new ConnectError("this node is shutting down", Code.Unavailable));
   expect(signalOf(false).reason).toMatchObject({ code: Code.Unavailable });
 });
+
+test.each([0, 600, 999])(
+  "the signal of a call fires at its deadline, whenever it is asked for: after %d ms",
+  (askedMs) => {
+    vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout", "performance"] });
+    onTestFinished(() => void vi.useRealTimers());
+    const context = new CallContext({
+      ...{ method: KvService.method.get, protocolName: "connect", headers: {}, deadlineMs: 1_000 },
+      ...{ connection: connectionOf({}, () => undefined), shutdownSignal: new AbortController().signal },
+      caller: { hasEnded: false, onEnd: () => () => undefined },
+    });
+    vi.advanceTimersByTime(askedMs);
+    const { signal } = context;
+    vi.advanceTimersByTime(999 - askedMs);
+    expect([signal.aborted, context.timeoutMs()]).toEqual([false, 1]);
+    vi.advanceTimersByTime(1);
+    expect(signal.reason).toMatchObject({ code: Code.DeadlineExceeded });
+  },
+);

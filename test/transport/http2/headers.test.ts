@@ -41,6 +41,18 @@ test("the examples of RFC 7541: requests, with and without Huffman's code", () =
   }
 });
 
+test.each([
+  [67, 1],
+  [68, 2],
+  [69, 2],
+])("a table of %d bytes keeps %d fields of 34", (tableBytes, kept) => {
+  const decoder = new HeaderDecoder(100_000);
+  decoder.decode(Buffer.from([0x3f, tableBytes - 31]));
+  for (const letter of "abc") decoder.decode(Buffer.from(`\x40\x01${letter}\x01${letter}`));
+  expect(decoder.decode(Buffer.from([0xbd + kept]))).toHaveLength(1);
+  expect(() => decoder.decode(Buffer.from([0xbe + kept]))).toThrow("no header field with index");
+});
+
 test("what a table has no room for is forgotten, the oldest first", () => {
   const decoder = new HeaderDecoder(100_000);
   const added = (letter: string) =>

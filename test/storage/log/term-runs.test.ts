@@ -1,0 +1,36 @@
+// The terms of a log beside a plain list of them, however entries are replaced and compacted: also by entries of a lower term.
+
+import fc from "fast-check";
+import { expect, test } from "vitest";
+import { TermRuns } from "../../../src/storage/log/term-runs.js";
+import { propertyRuns } from "../../support/property.js";
+
+const steps = fc.array(fc.tuple(fc.constantFrom("append", "append", "truncate", "compact"), fc.nat(20)), {
+  maxLength: 30,
+});
+
+test("every entry has the term of a plain list, and the last term is that of the last entry", () => {
+  const property = fc.property(steps, (drawn) => {
+    const runs = new TermRuns();
+    const terms: bigint[] = [];
+    let first = 0;
+    for (const [step, number] of drawn) {
+      // Of the entries that are there, or the place behind them.
+      const index = first + (number % (terms.length - first + 1));
+      if (step === "append") {
+        const term = (terms.at(-1) ?? 1n) + BigInt(number % 3);
+        runs.append(BigInt(terms.push(term) - 1), term);
+      } else if (step === "truncate") {
+        runs.truncateFrom(BigInt(index));
+        terms.length = index;
+      } else {
+        runs.dropBefore(BigInt(index));
+        first = index;
+      }
+      const kept = terms.slice(first);
+      expect(kept.map((_, at) => runs.at(BigInt(first + at)))).toEqual(kept);
+      if (kept.length > 0) expect(runs.last).toBe(kept.at(-1));
+    }
+  });
+  fc.assert(property, propertyRuns(300));
+});
