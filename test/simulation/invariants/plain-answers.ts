@@ -5,7 +5,7 @@ import { create, fromBinary, toBinary, toJsonString } from "@bufbuild/protobuf";
 import type { LogIndex } from "../../../src/core/types.js";
 import { KvCommandSchema, KvResultSchema, SessionProblem } from "../../../src/gen/records_pb.js";
 import { RangeRequestSchema } from "../../../src/gen/service_pb.js";
-import { decodeResult } from "../../../src/placement/kv/commands/kv-command.js";
+import { decodeResult, LINKED_SESSIONS } from "../../../src/placement/kv/commands/kv-command.js";
 import { SKIPPED_REVISIONS } from "../../../src/placement/kv/commands/kv-restores.js";
 import type { KvStateMachine } from "../../../src/placement/kv/kv-state-machine.js";
 import { readRange } from "../../../src/placement/kv/ranges/kv-range-pages.js";
@@ -19,7 +19,7 @@ export const plainAnswers: Invariant = () => {
   const plain = new PlainStore();
   const answers = new Map<LogIndex, Uint8Array>();
   /** By the id of the write. */
-  const firstAnswers = new Map<string, { readonly answer: Uint8Array; readonly hasChanged: boolean }>();
+  const firstAnswers = new Map<string, { readonly answer: Uint8Array; readonly isFinal: boolean }>();
 
   const answerToNext = ({ index, term, data, answer }: Applied): Uint8Array => {
     const command = fromBinary(KvCommandSchema, data);
@@ -30,10 +30,12 @@ export const plainAnswers: Invariant = () => {
     const id = `${Buffer.from(writeId.clientId).toString("hex")} ${writeId.sequence}`;
     const first = firstAnswers.get(id);
     // What has changed nothing is done anew once it is forgotten: it still takes effect once.
-    if (first !== undefined && (first.hasChanged || isSame(first.answer, answer))) return first.answer;
+    if (first !== undefined && (first.isFinal || isSame(first.answer, answer))) return first.answer;
     const { revision } = plain;
     const next = encode(plain.apply(command, index, term));
-    firstAnswers.set(id, { answer: next, hasChanged: plain.revision > revision });
+    // Sessions that began in older formats do not know that their client was forgotten before: there a write may take effect twice.
+    const isFinal = plain.revision > revision && plain.commandFormat >= LINKED_SESSIONS;
+    firstAnswers.set(id, { answer: next, isFinal });
     return next;
   };
 
