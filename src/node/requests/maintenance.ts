@@ -6,8 +6,10 @@ import { toError } from "../../util/thrown.js";
 import { RaftNodeError } from "../errors.js";
 import type { Snapshot, SnapshotReader } from "../ports.js";
 import type { Runtime } from "../runtime.js";
-import { openBody } from "../snapshots/snapshot-bodies.js";
+import { isSamePosition, openBody } from "../snapshots/snapshot-bodies.js";
 import type { CallOptions } from "./calls.js";
+
+const MAX_OPEN_ATTEMPTS = 3;
 
 /** A snapshot and its body, which stays on the disk until the reader is closed. */
 export interface OpenSnapshot {
@@ -32,9 +34,18 @@ export function takeSnapshot(runtime: Runtime, options: CallOptions | undefined)
 
 export async function openSnapshot(runtime: Runtime, options: OpenSnapshotOptions): Promise<OpenSnapshot> {
   const { snapshots } = runtime.options;
-  const latest = options.take === true ? undefined : snapshots.latest();
-  const snapshot = latest ?? (await takeSnapshot(runtime, options));
-  return { snapshot, body: await openBody(snapshot, snapshots) };
+  let latest = options.take === true ? undefined : snapshots.latest();
+  for (let attempt = 0; attempt < MAX_OPEN_ATTEMPTS; attempt += 1) {
+    const snapshot = latest ?? (await takeSnapshot(runtime, options));
+    try {
+      return { snapshot, body: await openBody(snapshot, snapshots) };
+    } catch (error) {
+      // A compaction, or a snapshot from the leader, may have removed it meanwhile. What is there now is newer.
+      latest = snapshots.latest();
+      if (latest !== undefined && isSamePosition(latest, snapshot)) throw error;
+    }
+  }
+  throw new RaftNodeError("readDropped", "snapshots were replaced before they could be opened; try again");
 }
 
 export interface CompactLogOptions extends CallOptions {

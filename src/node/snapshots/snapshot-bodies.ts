@@ -66,7 +66,7 @@ export async function openBody(snapshot: Snapshot, snapshots: SnapshotStore): Pr
   return snapshots.openRead(descriptorOf(stored).snapshotId);
 }
 
-function isSamePosition(a: Snapshot, b: Snapshot): boolean {
+export function isSamePosition(a: Snapshot, b: Snapshot): boolean {
   const [first, second] = [snapshotPosition(a), snapshotPosition(b)];
   return first.index === second.index && first.term === second.term;
 }

@@ -1,7 +1,7 @@
 // Snapshots and compactions that a caller asks for, when the disk is slow or fails, and when the node stops meanwhile.
 
 import { expect, test } from "vitest";
-import { errorOf, Group, TICK_MS } from "../../support/node-harness.js";
+import { errorOf, Group, type Station, TICK_MS } from "../../support/node-harness.js";
 
 /** One voter with some commands in its log. */
 async function writtenTo() {
@@ -55,6 +55,37 @@ test("a snapshot stays for as long as the log goes on where it ends", async () =
   expect(snapshots.latest()?.metadata?.index).toBe(index);
   await run(node.compact());
   expect(snapshots.latest()).toBeUndefined();
+  await group.stop();
+});
+
+/** The next snapshots, so many, are gone as soon as they are made: as when the log is compacted beyond them just then. */
+function outdate({ snapshots }: Pick<Station, "snapshots">, count: number): void {
+  const create = snapshots.create.bind(snapshots);
+  let left = count;
+  snapshots.create = async (...parts) => {
+    const snapshot = await create(...parts);
+    left -= 1;
+    if (left >= 0) await snapshots.removeBefore(1_000n);
+    return snapshot;
+  };
+}
+
+test("a snapshot that is gone before it could be opened is made again, but not for ever", async () => {
+  const { group, run, node, snapshots } = await writtenTo();
+  outdate({ snapshots }, 1);
+  const { snapshot, body } = await run(node.openSnapshot({ take: true }));
+  expect([snapshot, body.sizeBytes > 0]).toEqual([snapshots.latest(), true]);
+  await body.close();
+  outdate({ snapshots }, 100);
+  expect((await errorOf(run(node.openSnapshot({ take: true })))).code).toBe("readDropped");
+  await group.stop();
+});
+
+test("one that is there and cannot be opened says why", async () => {
+  const { group, run, node, snapshots } = await writtenTo();
+  snapshots.openRead = () => Promise.reject(new Error("too many open files"));
+  await expect(run(node.openSnapshot())).rejects.toThrow("too many open files");
+  expect(node.metrics.counters.snapshotsCreated).toBe(1);
   await group.stop();
 });
 
