@@ -351,7 +351,7 @@ export const MUTANTS: readonly Mutant[] = [
     why: "the holder is told that its lease lives by a leader that was deposed",
     find: "await this.#options.node.readIndex(call);",
     replace: "this.#options.node.readIndex(call).catch(() => undefined);",
-    theme: "deposed leaders",
+    theme: "stale leaders",
   },
   {
     name: "watch woken by the last change of several",

@@ -120,6 +120,12 @@ const DIRECTED_THEMES = {
     needs: { ...LONG_LEASES, voters: 3, thinkMs: 100, calmMs: 2_000, holders: 3 },
     raft: LEASES,
   },
+  // Without the check of the quorum, a leader that is cut off takes itself for one for as long as that lasts.
+  "stale leaders": {
+    faults: ["isolatedLeader"],
+    needs: { ...LONG_LEASES, tickIntervalMs: 200, voters: 3, thinkMs: 100, calmMs: 4_000, holders: 3 },
+    raft: { checkQuorum: false, heartbeatTick: 1 },
+  },
   "unseen transfers": {
     faults: ["transferUnseen"],
     needs: { ...LONG_LEASES, voters: 3, thinkMs: 100, calmMs: 2_000 },
