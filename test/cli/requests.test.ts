@@ -438,15 +438,17 @@ const WAITING: Readonly<Record<string, number>> = {
 test.each(Object.entries(WAITING))(
   "%s ends as soon as somebody gives it up, also while nobody answers",
   async (line, expected) => {
+    // Not from the start: simulated time runs on while the command's code is loaded, however long that takes.
+    let givenUpMs = Number.NaN;
     callInMemory(() => {
+      if (Number.isNaN(givenUpMs)) givenUpMs = performance.now();
       process.emit("SIGHUP", "SIGHUP");
       return undefined;
     });
-    const begunMs = performance.now();
     const args = [...line.split(" "), "-e", "h:1", "--deadline-ms", "3600000"];
     const command = line.startsWith("lock") ? ["--", "true"] : [];
     const { status, notes } = await leavesNothing(() => inTime(runInProcess(...args, ...command)), line);
     expect(status, notes).toBe(expected);
-    expect(performance.now() - begunMs).toBeLessThan(2_000);
+    expect(performance.now() - givenUpMs).toBeLessThan(2_000);
   },
 );
