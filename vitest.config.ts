@@ -29,8 +29,15 @@ const PARTS = [
 
 /** What runs real processes takes them from dist/. */
 const BUILT = { globalSetup: "test/global-setup.ts" };
+/** Every core is busy with tests: garbage is collected less often, and without threads of its own. Sizes are in MiB. */
+const CHEAP_GC = [
+  "--min-semi-space-size=32",
+  "--initial-old-space-size=512",
+  "--max-semi-space-size=32",
+  "--single-threaded-gc",
+];
 /** A process of its own for each file, which loads all there is, would take longer than most of these tests. */
-const IN_PROCESS = { isolate: false };
+const IN_PROCESS = { isolate: false, execArgv: CHEAP_GC };
 /** These only end what hangs: a machine that does other work, too, must not fail a test. */
 const PATIENCE_MS = { testTimeout: 240_000, hookTimeout: 240_000, expect: { poll: { timeout: 60_000 } } };
 

@@ -23,6 +23,7 @@ import { createToken, tokenLines } from "../../../src/services/access/access-tok
 import { TestCluster } from "../cluster.js";
 import { temporaryFolder } from "../kv/support.js";
 import { startMemoryNode } from "../memory-node.js";
+import { cheapHash } from "../users/cheap-hash.js";
 
 const { READ, WRITE, READWRITE } = Permission_Type;
 const bytes = (text: string) => Uint8Array.from(Buffer.from(text));
@@ -52,10 +53,15 @@ async function start(
   options: {
     access?: AccessOptions;
     token?: string;
+    realHashes?: boolean;
     perNode?: (id: bigint) => { readonly access?: AccessOptions };
   } = {},
 ) {
-  const { access, token, perNode } = options;
+  const { access, token, realHashes = false, perNode } = options;
+  if (!realHashes) {
+    const hash = vi.spyOn(Passwords.prototype, "hash").mockImplementation(async (text) => cheapHash(text));
+    onTestFinished(() => hash.mockRestore());
+  }
   const cluster = await TestCluster.start(onTestFinished, nodes, {
     overrides: { access },
     ...(perNode && { perNode }),
@@ -246,11 +252,13 @@ test("a login that was under way when the user was replaced is worth nothing", a
   const { cluster, login } = await start(1);
   const { auth } = await login("root");
   await auth.userAdd({ name: "late", password: "for late" });
-  // Its password takes a moment to check; on a busy machine it may come too late, and is refused.
-  const underWay = login("late").catch(() => ({ token: "none" }));
-  await auth.userDelete({ name: "late" });
-  await auth.userAdd({ name: "late", options: { noPassword: true } });
-  const { token } = await underWay;
+  const isRight = vi.spyOn(Passwords.prototype, "isRight").mockImplementationOnce(async () => {
+    await auth.userDelete({ name: "late" });
+    await auth.userAdd({ name: "late", options: { noPassword: true } });
+    return true;
+  });
+  onTestFinished(() => isRight.mockRestore());
+  const { token } = await login("late");
   await expect(clientsOf(cluster.address(1n), token).auth.userGet({ name: "late" })).rejects.toMatchObject({
     rawMessage: "etcdserver: invalid auth token",
   });
@@ -362,7 +370,7 @@ test("logins that come together share one key, and wrong passwords make none, so
 });
 
 test("users outlive a restart, and no password is on disk", async () => {
-  const { cluster, login } = await start(1);
+  const { cluster, login } = await start(1, { realHashes: true });
   const { token } = await login("app");
   await cluster.stopNode(1n);
   const files = readdirSync(cluster.dataDir(1n), { recursive: true, encoding: "utf8" })

@@ -1,6 +1,5 @@
 // Logging in where others do the same, where the store is full of users, and where there were many logins before.
 
-import { scryptSync } from "node:crypto";
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import { createClient } from "@connectrpc/connect";
 import { expect, onTestFinished, test, vi } from "vitest";
@@ -11,6 +10,7 @@ import { AUTH_PROBLEMS, KvAuth } from "../../../src/placement/users/auth.js";
 import { Logins } from "../../../src/placement/users/logins.js";
 import { Passwords } from "../../../src/placement/users/passwords.js";
 import { startMemoryNode } from "../memory-node.js";
+import { cheapHash } from "./cheap-hash.js";
 
 test("of the keys for logins the newest are kept, and none that has ended", () => {
   const auth = new KvAuth();
@@ -27,16 +27,9 @@ test("of the keys for logins the newest are kept, and none that has ended", () =
   expect(kept()).toEqual([...numbers.slice(5), 100]);
 });
 
-/** What is kept of a password, as cheap as scrypt gets. */
-function hashOf(password: string): string {
-  const salt = Buffer.from("salt");
-  const hash = scryptSync(password, salt, 32, { N: 2, r: 1, p: 1 });
-  return ["scrypt", 2, 1, 1, salt.toString("base64url"), hash.toString("base64url")].join("$");
-}
-
 test("each password is checked for whom it is shown, also when several are at the same time", async () => {
   const passwords = new Passwords();
-  const [one, other] = [hashOf("one"), hashOf("other")];
+  const [one, other] = [cheapHash("one"), cheapHash("other")];
   for (let time = 0; time < 2; time += 1) {
     const asked = [
       passwords.isRight("one", one, "ann"),
@@ -51,7 +44,7 @@ test("each password is checked for whom it is shown, also when several are at th
 
 test("while many passwords wait, who has been in gets in, and others come later, also where there is no such user", async () => {
   const passwords = new Passwords();
-  const [right, other] = [hashOf("right"), hashOf("other")];
+  const [right, other] = [cheapHash("right"), cheapHash("other")];
   expect(await passwords.isRight("right", right, "ann")).toBe(true);
   const waiting = Array.from({ length: 100 }, (_, at) => passwords.isRight(`${at}`, other, "bob"));
   const outcomes = await Promise.allSettled([

@@ -1,0 +1,9 @@
+// A real hash takes a fifth of a second on purpose. Each names its own cost, so a node checks a cheap one as it checks any other.
+
+import { scryptSync } from "node:crypto";
+
+export function cheapHash(password: string): string {
+  const salt = Buffer.from("salt");
+  const hash = scryptSync(password, salt, 32, { N: 2, r: 1, p: 1 });
+  return ["scrypt", 2, 1, 1, salt.toString("base64url"), hash.toString("base64url")].join("$");
+}
