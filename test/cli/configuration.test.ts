@@ -138,6 +138,16 @@ describe("--check-config", () => {
     }
   });
 
+  test.each(["0", "007", "1_000", "1e3", "0x10", "1.50", "true", "inf", "2026-01-01"])(
+    "prints the text %s so that it stays this text",
+    async (clusterId) => {
+      const { lines } = await check(configFile(COMPLETE), "--cluster-id", clusterId);
+      const again = await check(configFile(lines.join("\n")), "--json");
+      expect(again.status, again.notes).toBe(0);
+      expect(JSON.parse(again.lines.join())).toMatchObject({ "cluster-id": { value: clusterId } });
+    },
+  );
+
   test.each([
     [
       "an address for everybody",

@@ -3,11 +3,13 @@
 import { Code, ConnectError, type ServiceImpl } from "@connectrpc/connect";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { runLoad } from "../../src/cli/load/load.js";
+import { writeLoadKeys } from "../../src/cli/load/load-keys.js";
 import { KvService } from "../../src/gen/service_pb.js";
 import { SILENT } from "../../src/node/options.js";
 import { PlacementClient } from "../../src/placement/client/client.js";
 import { transportLimits } from "../../src/transport/limits.js";
 import { listenHttp2 } from "../../src/transport/listeners/http2-server.js";
+import { soon } from "../placement/memory-node.js";
 import { runInProcess } from "./recorded-output.js";
 
 async function listen(service: Partial<ServiceImpl<typeof KvService>>): Promise<string> {
@@ -38,6 +40,34 @@ test("bench can be stopped while it writes its keys, and says how to remove thos
       /keys are left; .* delete --prefix placement-center-bench\/\w+\/ --in-parts/,
     ),
   });
+});
+
+test("when a transaction of the first keys fails, none is under way afterwards, and none follows", async () => {
+  const client = new PlacementClient({ endpoints: ["h:1"] });
+  onTestFinished(() => client.close());
+  const underWay: (() => void)[] = [];
+  const txn = vi
+    .spyOn(client, "txn")
+    .mockRejectedValueOnce(new Error("no room"))
+    .mockImplementation(
+      () =>
+        new Promise((resolve) =>
+          underWay.push(() => resolve({ revision: 1n, succeeded: true, results: [] })),
+        ),
+    );
+  const written = writeLoadKeys(
+    client,
+    "k/",
+    10_000,
+    new Uint8Array(),
+    new AbortController().signal,
+    () => {},
+  );
+  expect(await soon(written.catch(String)), "it ended before its other transactions").toBeUndefined();
+  const begun = txn.mock.calls.length;
+  for (const end of underWay.splice(0)) end();
+  expect(await soon(written.catch(String))).toBe("Error: no room");
+  expect(txn).toHaveBeenCalledTimes(begun);
 });
 
 test("bench ends with 1 when some of it failed, and says how much, and of what", async () => {

@@ -94,6 +94,7 @@ describe("a cluster on this machine", () => {
     await byHand.says(/"msg":"listening"/);
     const written = await run(["put", "after", "all", "--endpoints", endpoints[2] ?? ""]);
     expect(written.status, written.stderr).toBe(0);
+    await cluster.says(/\| node 3 was killed by SIGKILL\n.*\| node 3 (follower|leader)/s);
     byHand.signal("SIGTERM");
     expect((await byHand.finished).status).toBe(0);
 

@@ -24,16 +24,17 @@ class Bytes implements MemoryState {
     return this.#returned.subarray(0, command.copy(this.#returned));
   }
 
+  /** Backwards, so that the answer to a query puts other bytes where these were. */
   snapshot(): Uint8Array {
-    return this.#returned.subarray(0, Buffer.concat(this.#kept).copy(this.#returned));
+    return this.query().reverse();
   }
 
   restore(snapshot: Buffer): void {
-    this.#kept = [snapshot];
+    this.#kept = [snapshot.reverse()];
   }
 
   query(): Uint8Array {
-    return this.snapshot();
+    return this.#returned.subarray(0, Buffer.concat(this.#kept).copy(this.#returned));
   }
 }
 
@@ -97,7 +98,7 @@ test("a snapshot holds what was applied when it was pinned, whenever it is writt
       for (const [answer, expected] of answers) expect([...(answer ?? [])]).toEqual(expected);
       for (const { snapshot, ...then } of pinned) {
         expect(snapshot.appliedIndex).toBe(then.index);
-        expect([...Buffer.concat(await bodyOf(snapshot))]).toEqual(then.content);
+        expect([...Buffer.concat(await bodyOf(snapshot)).reverse()]).toEqual(then.content);
       }
     }),
     propertyRuns(60),

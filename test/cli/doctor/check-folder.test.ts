@@ -116,11 +116,14 @@ test("snapshots of groups are looked at too, and a rewritten membership is told"
     (await checkFolder(data, quiet)).flatMap((finding) => (finding.check === check ? [finding.says] : []));
   expect((await saidOf("snapshot")).at(-1)).toBe("2 snapshots of groups; the checksums are correct");
   expect(await saidOf("recovery")).toEqual([expect.stringContaining("see recovery-2026.json")]);
-  const [folder = ""] = groups;
-  const [name = ""] = readdirSync(folder);
-  writeFileSync(join(folder, name), "no snapshot");
-  expect(await complaintsAbout(data)).toEqual([expect.stringMatching(/^problem snapshot: /)]);
+  const [first = "", second = ""] = groups;
+  const [name = ""] = readdirSync(first);
+  const damaged = expect.stringMatching(/^problem snapshot: /);
+  writeFileSync(join(first, name), "no snapshot");
+  expect(await complaintsAbout(data)).toEqual([damaged]);
   expect((await saidOf("snapshot")).at(-1)).toBe("1 snapshot of groups; the checksums are correct");
+  writeFileSync(join(second, name), "no snapshot");
+  expect(await complaintsAbout(data)).toEqual([damaged, damaged]);
 });
 
 const MIB = 1024 ** 2;

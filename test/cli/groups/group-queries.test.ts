@@ -148,6 +148,19 @@ test("of one group, each member says how it is, also one that does not have it",
   });
 });
 
+test.each([
+  { voters: [1n, 3n], learners: [] },
+  { voters: [1n], learners: [3n] },
+])(
+  "a member that says nothing of a group is shown, and no other process: learners $learners",
+  async (members) => {
+    const report = { id: 2n, processId: 1n, state: GroupState.RUNNING, ...members };
+    hosts({ "h:1": { groups: () => ({ groups: [report] }) } });
+    const { said } = await jsonOf("status", "-e", "h:1", "--group", "2");
+    expect(said).toMatchObject([{ id: "1" }, { id: "3", state: "missing" }]);
+  },
+);
+
 test("who finds nobody that knows a group is told which one it was", async () => {
   hosts({});
   expect(await jsonOf("status", "-e", "h:1", "--group", "7", "--deadline-ms", "300")).toMatchObject({

@@ -249,6 +249,7 @@ test("changes that make no sense are refused before they reach the log", async (
   const cases: readonly (readonly [string, () => Promise<unknown>])[] = [
     ["is a member already", () => node.addLearner(2n, "elsewhere:1")],
     ["is a member already", () => node.addLearner(2, "elsewhere:1")],
+    ["is a member already", () => node.addLearner(2n, addressOf(2n))],
     ["belongs to node 2", () => node.addLearner(4n, addressOf(2n))],
     ["needs an address", () => node.addLearner(4n, "")],
     ["is not a node id", () => node.addLearner(0n, "a:1")],

@@ -3,7 +3,7 @@
 
 import { Code, createClient } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
-import { expect, onTestFinished, test } from "vitest";
+import { expect, onTestFinished, test, vi } from "vitest";
 import { Cluster, Maintenance } from "../../../src/gen/etcd/rpc_pb.js";
 import { freePorts, TestCluster } from "../cluster.js";
 
@@ -47,6 +47,18 @@ test("a node that was started is added as a learner, moves, is promoted, leads f
   const { members } = await cluster.memberRemove({ ID: 2n });
   expect(members.map(({ ID }) => ID)).toEqual([1n]);
   expect(await cluster.memberList({ linearizable: true })).toMatchObject({ members });
+});
+
+test("a linearizable list has the changes that the node learns of while it confirms the read", async () => {
+  const { nodes, cluster, url } = await start();
+  const { node } = nodes.node(1n);
+  const readIndex = node.readIndex.bind(node);
+  vi.spyOn(node, "readIndex").mockImplementationOnce(async (options) => {
+    await node.addLearner(2n, nodes.address(2n), { force: true });
+    return readIndex(options);
+  });
+  const { members } = await cluster.memberList({ linearizable: true });
+  expect(members.flatMap(({ peerURLs }) => peerURLs)).toEqual([url(1n), url(2n)]);
 });
 
 test("what the node's own administration refuses is refused, with what to do", async () => {

@@ -99,6 +99,19 @@ test.each(WAITS)("who asks for %s again keeps the place when the earlier call en
   expect(await node.queue()).toEqual([node.place]);
 });
 
+test.each(WAITS)(
+  "who waits for %s has lost its place when its key was deleted and made again",
+  async (_, wait) => {
+    const node = await startTwoCalls(wait);
+    const calls = await node.begin();
+    await node.kv.deleteRange({ key: bytes(node.place) });
+    await node.kv.put({ key: bytes("job/second") });
+    await node.kv.put({ key: bytes(node.place), lease: node.lease });
+    await node.free();
+    expect(await soon(Promise.all(calls.map(({ isWon }) => isWon)))).toEqual([false, false]);
+  },
+);
+
 test.each(WAITS)("no call that ends takes away %s that another one has just got", async (_, wait) => {
   const node = await startTwoCalls(wait);
   for (const ending of [0, 1]) {

@@ -73,6 +73,8 @@ function open() {
   };
   return {
     ...{ exchange, begun, answered, client, ask },
+    cancel: (id: number) =>
+      exchange.take(Buffer.concat(encodeRequest([], [id])).subarray(FRAME_PREFIX_BYTES)),
     hangDisk: () => {
       disk = new Promise((resolve) => {
         goOn = resolve;
@@ -151,6 +153,24 @@ test("more calls are under way only while their requests take little memory", as
   freeDisk();
   await pass(0);
   expect(answered.size).toBe(last);
+});
+
+test.each(["answered", "cancelled"])("requests that were %s no longer count as memory", async (ending) => {
+  const { answered, ask, cancel, hangDisk, freeDisk, pass } = open();
+  const value = Buffer.alloc(900_000);
+  hangDisk();
+  for (let count = 0; count < 200; count += 1) {
+    const id = ask(set, 1, false, value);
+    if (ending === "cancelled") cancel(id);
+  }
+  freeDisk();
+  await pass(0);
+  expect(answered.size).toBe(ending === "cancelled" ? 0 : 200);
+  hangDisk();
+  ask(set, PLACES);
+  const read = ask(get, 1);
+  await pass(100);
+  expect(answered, "the read behind the stuck writes").toContain(read);
 });
 
 test("for a client that does not read its answers, no more is done however long it waits", async () => {
