@@ -13,6 +13,7 @@ import { ERROR_TABLE, type ErrorReason } from "../../src/services/connect-errors
 import { transportLimits } from "../../src/transport/limits.js";
 import { listenHttp2 } from "../../src/transport/listeners/http2-server.js";
 import { createAuthority, type Identity } from "../transport/support/certificates.js";
+import { CLIENT_TIMERS, inTime } from "./client/client-time.js";
 import { freePorts, TestCluster } from "./cluster.js";
 
 /** A server whose `set`, `get` and `delete` answer from a script, then with success. */
@@ -82,6 +83,12 @@ async function failureOf(call: Promise<unknown>): Promise<PlacementError> {
     throw error;
   }
   throw new Error("the call succeeded");
+}
+
+/** For short deadlines: time passes by turns of the event loop, which the servers share, so a busy machine changes nothing. */
+function inSimulatedTime<T>(call: () => Promise<T>): Promise<T> {
+  vi.useFakeTimers(CLIENT_TIMERS);
+  return inTime(call()).finally(() => vi.useRealTimers());
 }
 
 describe("what is tried again", () => {
@@ -190,7 +197,7 @@ describe("what is tried again", () => {
     const first = await scripted([answer("nodeStopped"), () => "hang"]);
     const second = await scripted([answer("readDropped")]);
     const client = clientOf([first.address, second.address], { deadlineMs: 3_000 });
-    expect(await client.get("k")).toBeDefined();
+    expect(await inSimulatedTime(() => client.get("k"))).toBeDefined();
     expect([first.calls, second.calls]).toEqual([
       ["get", "get"],
       ["get", "get"],
@@ -214,7 +221,7 @@ describe("what is tried again", () => {
       ...Array.from({ length: 99 }, () => answer("noLeader")),
     ]);
     const client = clientOf([first.address], { deadlineMs: 300 });
-    const failure = await failureOf(client.set("k", "v"));
+    const failure = await failureOf(inSimulatedTime(() => client.set("k", "v")));
     expect(failure).toMatchObject({ reason: "noLeader", outcome: "unknown" });
     expect(failure.message).toMatch(/^the call did not succeed within 300 ms; last error: says noLeader/);
   });
@@ -232,7 +239,8 @@ describe("nodes that are not there", () => {
 
   test("when nobody is there, the write was certainly not applied", async () => {
     const [dead] = await freePorts(1);
-    const failure = await failureOf(clientOf([`127.0.0.1:${dead}`], { deadlineMs: 300 }).set("k", "v"));
+    const client = clientOf([`127.0.0.1:${dead}`], { deadlineMs: 300 });
+    const failure = await failureOf(inSimulatedTime(() => client.set("k", "v")));
     expect(failure).toMatchObject({ reason: "unreachable", outcome: "notApplied", requestId: undefined });
     expect(failure.message).toMatch(/ECONNREFUSED/);
   });
@@ -241,7 +249,8 @@ describe("nodes that are not there", () => {
     const [dead] = await freePorts(1);
     const alive = await scripted(Array.from({ length: 99 }, () => answer("noLeader")));
     const client = clientOf([alive.address, `127.0.0.1:${dead}`], { deadlineMs: 300 });
-    expect(await failureOf(client.get("k"))).toMatchObject({ reason: "noLeader", endpoint: alive.address });
+    const failure = await failureOf(inSimulatedTime(() => client.get("k")));
+    expect(failure).toMatchObject({ reason: "noLeader", endpoint: alive.address });
   });
 
   test("a silence at the end does not hide what a node said before", async () => {
@@ -249,7 +258,8 @@ describe("nodes that are not there", () => {
       answer("noLeader"),
       ...Array.from({ length: 99 }, () => () => "hang" as const),
     ]);
-    const failure = await failureOf(clientOf([node.address], { deadlineMs: 1_000 }).get("k"));
+    const client = clientOf([node.address], { deadlineMs: 1_000 });
+    const failure = await failureOf(inSimulatedTime(() => client.get("k")));
     expect(failure).toMatchObject({ reason: "noLeader" });
   });
 
@@ -265,14 +275,16 @@ describe("nodes that are not there", () => {
       for (const socket of connections) socket.destroy();
       server.close();
     });
-    const failure = await failureOf(clientOf([`127.0.0.1:${port}`], { deadlineMs: 400 }).get("k"));
+    const client = clientOf([`127.0.0.1:${port}`], { deadlineMs: 400 });
+    const failure = await failureOf(inSimulatedTime(() => client.get("k")));
     expect(connections.length).toBeGreaterThan(1);
     expect(failure.message).not.toContain("no answer");
   });
 
   test("a write to a node that hangs ends at the deadline, unknown", async () => {
     const first = await scripted([() => "hang"]);
-    const failure = await failureOf(clientOf([first.address]).set("k", "v", { deadlineMs: 200 }));
+    const client = clientOf([first.address]);
+    const failure = await failureOf(inSimulatedTime(() => client.set("k", "v", { deadlineMs: 200 })));
     expect(failure).toMatchObject({ reason: "deadlineExceeded", outcome: "unknown" });
   });
 
@@ -304,7 +316,7 @@ describe("nodes that are not there", () => {
       return "t0ken";
     };
     const client = clientOf([first.address], { token });
-    expect(await failureOf(client.set("k", "v", { deadlineMs: 200 }))).toMatchObject({
+    expect(await failureOf(inSimulatedTime(() => client.set("k", "v", { deadlineMs: 200 })))).toMatchObject({
       ...{ reason: "unreachable", outcome: "notApplied" },
       message: expect.stringContaining("the vault is sealed"),
     });

@@ -2,6 +2,7 @@
 // membership changes sent to any node, reads from any node, and what bad input is told.
 
 import { Code, ConnectError, createClient } from "@connectrpc/connect";
+import { createConnectTransport } from "@connectrpc/connect-node";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { ConnectDialer } from "../../src/embed/peer-dialer.js";
 import {
@@ -85,7 +86,11 @@ describe("reads and writes", () => {
     expect(Buffer.from(stale.value).toString()).toBe("value");
     // Until the survivor knows that its leader is gone, an attempt may be on its way to nobody.
     await expect.poll(() => survivor.node.leaderId).toBeUndefined();
-    const write = await errorOf(kv.set({ key: "key", value: Buffer.from("2") }, { timeoutMs: 2_000 }));
+    // As a header: on a busy machine, a client with a timer of its own might not wait for the node's words.
+    const headers = { "connect-timeout-ms": "500" };
+    const baseUrl = `http://${cluster.address(survivor.node.id)}`;
+    const patient = createClient(KvService, createConnectTransport({ baseUrl, httpVersion: "2" }));
+    const write = await errorOf(patient.set({ key: "key", value: Buffer.from("2") }, { headers }));
     expect([write.code, errorDetail(write)?.reason]).toEqual([Code.Unavailable, "noLeader"]);
     expect(errorDetail(write)?.outcome).toBe(ErrorDetail_Outcome.NOT_APPLIED);
     expect(write.rawMessage).toMatch(/no leader took the call within \d+ ms/);

@@ -16,6 +16,8 @@ import { formatAddress } from "../../src/services/address.js";
 import { freePorts } from "./cluster.js";
 
 const VALUE = "v".repeat(500_000);
+/** Less than a full node advises to wait, so that its refusal ends a call at once. */
+const BEFORE_RETRY_MS = 4_900;
 const QUOTA_BYTES = 16 * 1024 * 1024;
 const DEADLINE_MS = 15_000;
 
@@ -64,7 +66,7 @@ test("with a full disk writes are refused, and reads, deletes and administration
   for (const key of ["a", "b", "c"]) await client.set(key, "1");
   disk.free = 200 * 1024 * 1024;
   await expect.poll(() => center.node.status().space).toBe("full");
-  const refusal = await refusalOf(client.set("d", "1", { deadlineMs: 500 }));
+  const refusal = await refusalOf(client.set("d", "1", { deadlineMs: BEFORE_RETRY_MS }));
   expect([refusal.reason, refusal.outcome]).toEqual(["noSpace", "notApplied"]);
   expect(refusal.cause instanceof ConnectError && refusal.cause.code).toBe(Code.ResourceExhausted);
   expect(await client.get("a")).toBeDefined();
@@ -80,7 +82,7 @@ test("with a full disk writes are refused, and reads, deletes and administration
           { kind: "delete", key: "c" },
         ],
       },
-      { deadlineMs: 500 },
+      { deadlineMs: BEFORE_RETRY_MS },
     ),
   );
   expect(kept.reason).toBe("noSpace");

@@ -140,7 +140,7 @@ test("a command that fits into no message to the others is refused, and holds no
   const transportLimits = { maxMessageBytes: 300_000 };
   const nodes = await Promise.all(members.map((at) => startWords(at, { members, transportLimits })));
   const leader = await leaderOf(nodes);
-  const large = await errorOf(leader.write(Buffer.alloc(300_000), { deadlineMs: 2_000 }));
+  const large = await errorOf(leader.write(Buffer.alloc(300_000), { deadlineMs }));
   expect([large.code, large.mayBeApplied]).toEqual(["tooLarge", false]);
   const { result } = await leader.write(Buffer.alloc(298_000), { deadlineMs });
   expect(result).toHaveLength(298_000);

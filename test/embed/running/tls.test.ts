@@ -74,7 +74,8 @@ async function ask(port: number, tls: Partial<Identity>): Promise<string> {
   try {
     return (await client.members()).clusterId;
   } catch (error) {
-    return `refused: ${String(error)}`;
+    // A busy machine is no refusal.
+    return String(error).includes("no answer") ? ask(port, tls) : `refused: ${String(error)}`;
   } finally {
     await client.close();
   }

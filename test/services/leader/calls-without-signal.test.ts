@@ -98,9 +98,10 @@ test("it ends when the node stops, and is told so where its client still listens
 
 test("it ends at its client's deadline", async () => {
   const { client, begun } = await setUp();
-  const answer = client.set({ key: "a" }, { timeoutMs: 100 }).catch(() => "too late");
+  // As a header: a client with a timer of its own might give up before it has sent anything.
+  const headers = { "connect-timeout-ms": "100" };
+  const answer = client.set({ key: "a" }, { headers }).catch(() => "too late");
   const { end } = await begun;
-  // Whoever is first: the node's own clock, or the client that hangs up.
-  expect(["deadlineExceeded", "aborted"]).toContain(await end);
+  expect(await end).toBe("deadlineExceeded");
   expect(await answer).toBe("too late");
 });
