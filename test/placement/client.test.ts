@@ -13,7 +13,7 @@ import { ERROR_TABLE, type ErrorReason } from "../../src/services/connect-errors
 import { transportLimits } from "../../src/transport/limits.js";
 import { listenHttp2 } from "../../src/transport/listeners/http2-server.js";
 import { createAuthority, type Identity } from "../transport/support/certificates.js";
-import { CLIENT_TIMERS, inTime } from "./client/client-time.js";
+import { inSimulatedTime } from "./client/client-time.js";
 import { freePorts, TestCluster } from "./cluster.js";
 
 /** A server whose `set`, `get` and `delete` answer from a script, then with success. */
@@ -83,12 +83,6 @@ async function failureOf(call: Promise<unknown>): Promise<PlacementError> {
     throw error;
   }
   throw new Error("the call succeeded");
-}
-
-/** For short deadlines: time passes by turns of the event loop, which the servers share, so a busy machine changes nothing. */
-function inSimulatedTime<T>(call: () => Promise<T>): Promise<T> {
-  vi.useFakeTimers(CLIENT_TIMERS);
-  return inTime(call()).finally(() => vi.useRealTimers());
 }
 
 describe("what is tried again", () => {

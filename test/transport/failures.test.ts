@@ -186,7 +186,9 @@ describe("a failed envelope is classified and reported", () => {
     });
     pointAt(one, port);
     expect(await classAfterSending(one, append(1n, 2n, 1n, 1_000_000))).toEqual(["deadline"]);
-    expect(one.transport.metrics().peers[0]).toMatchObject({ connected: true, queuedBytes: 0 });
+    await expect
+      .poll(() => one.transport.metrics().peers[0])
+      .toMatchObject({ connected: true, queuedBytes: 0 });
     reads = true;
     const taken = () => one.transport.metrics().peers[0]?.sendRaftMessage.messages ?? 0;
     while (taken() === 0) {

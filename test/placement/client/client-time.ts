@@ -23,3 +23,11 @@ export async function inTime<T>(answer: Promise<T>): Promise<T> {
   }
   return answer;
 }
+
+/** For short time limits on real sockets whose both ends are in this process: a busy machine changes nothing. */
+export function inSimulatedTime<T>(run: () => Promise<T>): Promise<T> {
+  const nowMs = Math.ceil(performance.now());
+  // It would begin at 0, before the times that were noted so far.
+  vi.useFakeTimers({ ...CLIENT_TIMERS, now: Date.now() - nowMs }).advanceTimersByTime(nowMs);
+  return inTime(run()).finally(() => vi.useRealTimers());
+}

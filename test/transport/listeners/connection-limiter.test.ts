@@ -13,6 +13,7 @@ import { afterEach, describe, expect, it, test, vi } from "vitest";
 import { type TransportLimits, transportLimits } from "../../../src/transport/limits.js";
 import { ConnectionLimiter } from "../../../src/transport/listeners/connection-limiter.js";
 import type { Listener } from "../../../src/transport/listeners/listener.js";
+import { inSimulatedTime } from "../../placement/client/client-time.js";
 import { propertyRuns } from "../../support/property.js";
 import { createAuthority } from "../support/certificates.js";
 import { RecordingLogger } from "../support/doubles.js";
@@ -182,10 +183,12 @@ describe("a connection that does not say what it wants", () => {
 describe("a connection that does", () => {
   it("stays as long as it wants, and may be silent", async () => {
     const listener = await start({ http: "2", isSecure: true }, { handshakeTimeoutMs: 500 });
-    const session = await openSession(listener);
-    const silent = await open(listener);
-    await closed(silent);
-    expect(await ping(session)).toBe(true);
+    await inSimulatedTime(async () => {
+      const session = await openSession(listener);
+      const silent = await open(listener);
+      await closed(silent);
+      expect(await ping(session)).toBe(true);
+    });
   });
 
   it.each([
@@ -205,9 +208,11 @@ describe("a connection that does", () => {
       const answer = await Promise.race([once(socket, "data"), closed(socket)]);
       return String(answer).slice(0, 12);
     };
-    expect(await ask()).toBe("HTTP/1.1 404");
-    await once(await open(listener), "close");
-    expect(await ask()).toBe("HTTP/1.1 404");
+    await inSimulatedTime(async () => {
+      expect(await ask()).toBe("HTTP/1.1 404");
+      await once(await open(listener), "close");
+      expect(await ask()).toBe("HTTP/1.1 404");
+    });
   });
 
   it("is refused when there are as many at work as there may be, which the log tells once", async () => {

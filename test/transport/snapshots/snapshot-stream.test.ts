@@ -16,6 +16,7 @@ import { RaftNodeError } from "../../../src/node/errors.js";
 import type { Clock } from "../../../src/node/ports.js";
 import { listenHttp2 } from "../../../src/transport/listeners/http2-server.js";
 import { decodeMessage, encodeMessages } from "../../../src/transport/wire/envelope.js";
+import { inSimulatedTime } from "../../placement/client/client-time.js";
 import { heartbeat, RecordingLogger, snapshotMessage, systemClock } from "../support/doubles.js";
 import { introduce, startTestNode, type TestNode, type TestNodeOptions } from "../support/pair.js";
 import { rawServer } from "../support/sockets.js";
@@ -197,8 +198,10 @@ describe("a snapshot", () => {
       release = resolve;
     });
     two.snapshots.beforeWrite = (offset) => (offset > MiB ? held : undefined);
-    one.transport.send([snapshotMessage(1n, 2n, "s-1", 4 * MiB)]);
-    await one.inbox.until((inbox) => inbox.snapshotReports.length > 0);
+    await inSimulatedTime(async () => {
+      one.transport.send([snapshotMessage(1n, 2n, "s-1", 4 * MiB)]);
+      await one.inbox.until((inbox) => inbox.snapshotReports.length > 0);
+    });
     expect(one.inbox.snapshotReports).toEqual([{ id: 2n, delivered: false }]);
     expect(one.transport.metrics().peers[0]?.lastError).toMatch(/nothing moved for 400 ms/);
     release();
@@ -231,8 +234,10 @@ describe("a snapshot", () => {
     const slow = { maxSnapshotBytesPerSecond: 16 * 1024, snapshotChunkBytes: 8 * 1024, snapshotStallMs: 400 };
     const [one] = await pair({ ...slow, maxSnapshotSends: 1 });
     one.snapshots.bodies.set("s-1", body(24 * 1024));
-    one.transport.send([snapshotMessage(1n, 2n, "s-1", 24 * 1024)]);
-    await one.inbox.until((inbox) => inbox.snapshotReports.length > 0);
+    await inSimulatedTime(async () => {
+      one.transport.send([snapshotMessage(1n, 2n, "s-1", 24 * 1024)]);
+      await one.inbox.until((inbox) => inbox.snapshotReports.length > 0);
+    });
     expect(one.inbox.snapshotReports).toEqual([{ id: 2n, delivered: true }]);
   });
 
