@@ -228,8 +228,8 @@ test("a node is cut off when it has no leader at two marks in a row, not when it
 });
 
 test("a watch holds one timer and one listener, however many changes it has told, and nothing once it has ended", async () => {
-  const history = new KvHistory();
   const clock = new ManualClock();
+  const history = new KvHistory({}, clock);
   const controller = new AbortController();
   const idle: boolean[] = [];
   const { signal } = controller;
@@ -299,8 +299,8 @@ test("watches that wait for their turn are told what a large revision has replac
 });
 
 test("progress is told when nothing was for its interval, with all that was looked at", async () => {
-  const history = new KvHistory();
   const clock = new ManualClock();
+  const history = new KvHistory({}, clock);
   const watch = watchOf(history, { clock, progressIntervalMs: 1_000 });
   expect(await nextOf(watch)).toEqual([0n, 0]);
   for (const revision of [1n, 2n]) {
@@ -349,8 +349,8 @@ test.each(HUNDRED)(
 test("a watch tells what a plain list says from its revision on, also when that is still to come", async () => {
   const step = fc.constantFrom("k1", "k2", "other", "time");
   const run = async (before: number, from: number, script: readonly string[]) => {
-    const history = new KvHistory();
     const clock = new ManualClock();
+    const history = new KvHistory({}, clock);
     for (let number = 0; number < before; number += 1) append(history, "k1");
     const controller = new AbortController();
     const { signal } = controller;
