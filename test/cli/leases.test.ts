@@ -4,13 +4,13 @@
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
 import { ExitStatus } from "../../src/cli/exit-status.js";
 import { runProgram } from "../../src/cli/program.js";
-import { CLIENT_TIMERS, inTime } from "../placement/client/client-time.js";
 import { startMemoryNode } from "../placement/memory-node.js";
+import { inTime, SIMULATED_TIMERS } from "../support/simulated-time.js";
 import { callInMemory } from "./called-nodes.js";
 import { runInProcess } from "./recorded-output.js";
 
 beforeEach(() => {
-  vi.useFakeTimers(CLIENT_TIMERS);
+  vi.useFakeTimers(SIMULATED_TIMERS);
 });
 afterEach(() => {
   vi.useRealTimers();

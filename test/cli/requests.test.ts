@@ -19,8 +19,8 @@ import {
 } from "../../src/gen/service_pb.js";
 import { RaftNodeError } from "../../src/node/errors.js";
 import { ServiceError, toConnectError } from "../../src/services/connect-errors.js";
-import { CLIENT_TIMERS, inTime } from "../placement/client/client-time.js";
 import { turnsUntil } from "../placement/memory-node.js";
+import { inTime, SIMULATED_TIMERS } from "../support/simulated-time.js";
 import { callInMemory, type Question } from "./called-nodes.js";
 import { runInProcess } from "./recorded-output.js";
 
@@ -223,7 +223,7 @@ function refusingNode(refusal: Error = new ServiceError("permissionDenied", "you
 }
 
 beforeEach(() => {
-  vi.useFakeTimers(CLIENT_TIMERS);
+  vi.useFakeTimers(SIMULATED_TIMERS);
 });
 afterEach(() => {
   vi.useRealTimers();

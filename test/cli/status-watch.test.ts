@@ -3,12 +3,12 @@
 import { Code, ConnectError, createRouterTransport } from "@connectrpc/connect";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { RaftMetricsService } from "../../src/gen/service_pb.js";
-import { CLIENT_TIMERS, inTime } from "../placement/client/client-time.js";
+import { inTime, SIMULATED_TIMERS } from "../support/simulated-time.js";
 import { callInMemory } from "./called-nodes.js";
 import { runInProcess } from "./recorded-output.js";
 
 beforeEach(() => {
-  vi.useFakeTimers(CLIENT_TIMERS);
+  vi.useFakeTimers(SIMULATED_TIMERS);
 });
 afterEach(() => {
   vi.useRealTimers();

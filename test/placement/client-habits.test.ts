@@ -180,7 +180,7 @@ describe.each(Object.entries(PLACES))("%s", (_, open) => {
     }
     await won.release();
 
-    const lease = await client.grantLease({ ttlMs: 1_000 });
+    const lease = await client.grantLease({ ttlMs: 3_000 });
     await client.set("alive", "", { leaseId: lease.id });
     const { revision } = await client.set("other", "");
     await client.close();

@@ -12,8 +12,8 @@ import { PlacementError } from "../../src/placement/client/error.js";
 import { ERROR_TABLE, type ErrorReason } from "../../src/services/connect-errors.js";
 import { transportLimits } from "../../src/transport/limits.js";
 import { listenHttp2 } from "../../src/transport/listeners/http2-server.js";
+import { inSimulatedTime } from "../support/simulated-time.js";
 import { createAuthority, type Identity } from "../transport/support/certificates.js";
-import { inSimulatedTime } from "./client/client-time.js";
 import { freePorts, TestCluster } from "./cluster.js";
 
 /** A server whose `set`, `get` and `delete` answer from a script, then with success. */

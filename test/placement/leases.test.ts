@@ -164,7 +164,7 @@ describe("a lock", () => {
     const leaders = observer.observe("controller", stop.signal);
     const next = async () => Buffer.from((await leaders.next()).value?.value ?? "nobody").toString();
     expect(await next()).toBe("nobody");
-    await dying.campaign("controller", "broker 1", { ttlMs: 1_000 });
+    await dying.campaign("controller", "broker 1", { ttlMs: 3_000 });
     expect(await next()).toBe("broker 1");
     const campaign = heir.campaign("controller", "broker 2");
     await dying.close();

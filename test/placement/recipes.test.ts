@@ -9,7 +9,7 @@ import { instances, register } from "../../examples/service-registry.js";
 import { PlacementClient } from "../../src/placement/client/client.js";
 import { PlacementError } from "../../src/placement/client/error.js";
 import { MemoryPlacementCenter } from "../../src/testing.js";
-import { CLIENT_TIMERS, inTime } from "./client/client-time.js";
+import { inTime, SIMULATED_TIMERS } from "../support/simulated-time.js";
 import { TestCluster } from "./cluster.js";
 
 async function twoClients(): Promise<readonly [PlacementClient, PlacementClient]> {
@@ -63,7 +63,7 @@ test("leader election: one leads at a time, and the next one when it ends", asyn
 });
 
 test("leader election: who waited when the cluster fell silent stands again", async () => {
-  vi.useFakeTimers(CLIENT_TIMERS);
+  vi.useFakeTimers(SIMULATED_TIMERS);
   onTestFinished(() => void vi.useRealTimers());
   const center = new MemoryPlacementCenter();
   onTestFinished(() => center.close());

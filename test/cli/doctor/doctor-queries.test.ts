@@ -10,8 +10,8 @@ import { getPage } from "../../../src/cli/doctor/get-page.js";
 import { printFindings } from "../../../src/cli/doctor/print-findings.js";
 import { ok, problem, warning } from "../../../src/diagnosis/finding.js";
 import { RaftMetricsService } from "../../../src/gen/service_pb.js";
-import { CLIENT_TIMERS, inTime } from "../../placement/client/client-time.js";
 import { temporaryFolder } from "../../placement/kv/support.js";
+import { inTime, SIMULATED_TIMERS } from "../../support/simulated-time.js";
 import { createAuthority } from "../../transport/support/certificates.js";
 import { callInMemory } from "../called-nodes.js";
 import { runInProcess } from "../recorded-output.js";
@@ -47,7 +47,7 @@ test("members that were not named are asked where the others know them, and doct
 });
 
 test("nodes of which none answers soon have the rest of the deadline", async () => {
-  vi.useFakeTimers(CLIENT_TIMERS);
+  vi.useFakeTimers(SIMULATED_TIMERS);
   const given: number[] = [];
   callInMemory(() =>
     createRouterTransport(({ service }) =>
@@ -131,7 +131,7 @@ test("checks counters by what was added between two scrapes, and reports why a p
     const [status, text] = answers.shift() ?? [500, ""];
     response.writeHead(status).end(text);
   });
-  vi.useFakeTimers(CLIENT_TIMERS);
+  vi.useFakeTimers(SIMULATED_TIMERS);
   const findingsIn = async (...pages: typeof answers) => {
     answers.splice(0, answers.length, ...pages);
     const findings = await inTime(checkMetrics(address, { tls: undefined, authorization: undefined }));

@@ -5,7 +5,7 @@ import { type ConnectRouter, createConnectRouter } from "@connectrpc/connect";
 import { createFetchHandler } from "@connectrpc/connect/protocol";
 import { type ComponentChild, h, options, render } from "preact";
 import { expect, onTestFinished, vi } from "vitest";
-import { CLIENT_TIMERS } from "../../placement/client/client-time.js";
+import { SIMULATED_TIMERS } from "../../support/simulated-time.js";
 import { CountedTarget, PageDocument, PageNode, PageStorage } from "./dom.js";
 
 const TURNS_PER_STEP = 10;
@@ -110,7 +110,7 @@ export async function openPage(routes: (router: ConnectRouter) => void, hash = "
   });
   options.requestAnimationFrame = (run) => void setImmediate(run);
   await import("../../../src/console/app.js");
-  vi.useFakeTimers(CLIENT_TIMERS);
+  vi.useFakeTimers(SIMULATED_TIMERS);
 
   const wait = async (ms: number): Promise<void> => {
     for (let passed = 0; passed < ms; passed += STEP_MS) {

@@ -6,11 +6,11 @@ import { ErrorDetailSchema, KvService, RaftAdminService } from "../../../src/gen
 import { PlacementClient, type PlacementClientOptions } from "../../../src/placement/client/client.js";
 import { PlacementConfigInvalid } from "../../../src/placement/config.js";
 import { ERROR_TABLE, ServiceError, toConnectError } from "../../../src/services/connect-errors.js";
-import { CLIENT_TIMERS, inTime } from "./client-time.js";
+import { inTime, SIMULATED_TIMERS } from "../../support/simulated-time.js";
 import { FaultyNetwork } from "./faulty-network.js";
 
 beforeEach(() => {
-  vi.useFakeTimers(CLIENT_TIMERS);
+  vi.useFakeTimers(SIMULATED_TIMERS);
 });
 afterEach(() => {
   vi.useRealTimers();

@@ -10,12 +10,12 @@ import {
 } from "../../../src/gen/service_pb.js";
 import { PlacementClient, type ReadOptions } from "../../../src/placement/client/client.js";
 import { ServiceError, toConnectError } from "../../../src/services/connect-errors.js";
+import { inTime, SIMULATED_TIMERS } from "../../support/simulated-time.js";
 import { turnsUntil } from "../memory-node.js";
-import { CLIENT_TIMERS, inTime } from "./client-time.js";
 import { FaultyNetwork } from "./faulty-network.js";
 
 beforeEach(() => {
-  vi.useFakeTimers(CLIENT_TIMERS);
+  vi.useFakeTimers(SIMULATED_TIMERS);
 });
 afterEach(() => {
   vi.useRealTimers();

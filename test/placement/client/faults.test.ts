@@ -10,8 +10,8 @@ import { PlacementClient } from "../../../src/placement/client/client.js";
 import type { Lease } from "../../../src/placement/client/lease.js";
 import { ServiceError, toConnectError } from "../../../src/services/connect-errors.js";
 import { kept } from "../../support/garbage.js";
+import { inTime, SIMULATED_TIMERS } from "../../support/simulated-time.js";
 import { NOTHING, soon, startMemoryNode, turnsUntil } from "../memory-node.js";
-import { CLIENT_TIMERS, inTime } from "./client-time.js";
 import { type Fault, FaultyNetwork } from "./faulty-network.js";
 
 /** @param lease one that goes on when the operation has ended */
@@ -154,7 +154,7 @@ const OTHERS = [
 ];
 
 beforeEach(() => {
-  vi.useFakeTimers(CLIENT_TIMERS);
+  vi.useFakeTimers(SIMULATED_TIMERS);
 });
 afterEach(() => {
   vi.useRealTimers();

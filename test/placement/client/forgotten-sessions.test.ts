@@ -9,7 +9,7 @@ import { PlacementError } from "../../../src/placement/client/error.js";
 import { KvSessions } from "../../../src/placement/kv/kv-sessions.js";
 import { ERROR_TABLE, ServiceError, toConnectError } from "../../../src/services/connect-errors.js";
 import { LeaderCalls } from "../../../src/services/leader/leader-calls.js";
-import { CLIENT_TIMERS, inTime } from "./client-time.js";
+import { inTime, SIMULATED_TIMERS } from "../../support/simulated-time.js";
 import { type Fault, FaultyNetwork } from "./faulty-network.js";
 
 const OUTCOMES: readonly (readonly [Fault | undefined, readonly bigint[], unknown])[] = [
@@ -139,7 +139,7 @@ function follower(dialer: FaultyNetwork) {
 }
 
 test("a forgotten write is applied once at most, and never called not applied when it was, whoever repeats it", async () => {
-  vi.useFakeTimers(CLIENT_TIMERS);
+  vi.useFakeTimers(SIMULATED_TIMERS);
   onTestFinished(() => void vi.useRealTimers());
   const toLeader = FAULTS.flatMap((first) => FAULTS.map((second) => [first, second] as const));
   const scripts = toLeader.flatMap((far) => [undefined, "lost" as const].map((near) => ({ near, far })));

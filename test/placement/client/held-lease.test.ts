@@ -4,13 +4,13 @@ import { createRouterTransport } from "@connectrpc/connect";
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
 import { KvService } from "../../../src/gen/service_pb.js";
 import { PlacementClient } from "../../../src/placement/client/client.js";
-import { CLIENT_TIMERS, inTime } from "./client-time.js";
+import { inTime, SIMULATED_TIMERS } from "../../support/simulated-time.js";
 import { FaultyNetwork } from "./faulty-network.js";
 
 const TTL_MS = 2_000;
 
 beforeEach(() => {
-  vi.useFakeTimers(CLIENT_TIMERS);
+  vi.useFakeTimers(SIMULATED_TIMERS);
 });
 afterEach(() => {
   vi.useRealTimers();

@@ -3,12 +3,12 @@
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
 import { PlacementClient } from "../../../src/placement/client/client.js";
 import { ServiceError, toConnectError } from "../../../src/services/connect-errors.js";
+import { inTime, SIMULATED_TIMERS } from "../../support/simulated-time.js";
 import { soon, startMemoryNode, turnsUntil } from "../memory-node.js";
-import { CLIENT_TIMERS, inTime } from "./client-time.js";
 import { FaultyNetwork } from "./faulty-network.js";
 
 beforeEach(() => {
-  vi.useFakeTimers(CLIENT_TIMERS);
+  vi.useFakeTimers(SIMULATED_TIMERS);
 });
 afterEach(() => {
   vi.useRealTimers();

@@ -6,8 +6,8 @@ import { expect, onTestFinished, test, vi } from "vitest";
 import { type DownloadSnapshotResponseSchema, RaftAdminService } from "../../../src/gen/service_pb.js";
 import { PlacementClient } from "../../../src/placement/client/client.js";
 import { crc32 } from "../../../src/storage/checksum.js";
+import { SIMULATED_TIMERS } from "../../support/simulated-time.js";
 import { turnsUntil } from "../memory-node.js";
-import { CLIENT_TIMERS } from "./client-time.js";
 import { FaultyNetwork } from "./faulty-network.js";
 
 type Part = MessageInitShape<typeof DownloadSnapshotResponseSchema>;
@@ -61,7 +61,7 @@ test.each(Object.entries(STREAMS))("a snapshot %s", async (_, [parts, problem]) 
 });
 
 test("a node that is silent for ten minutes is given up, and a caller may take all the time it wants", async () => {
-  vi.useFakeTimers(CLIENT_TIMERS);
+  vi.useFakeTimers(SIMULATED_TIMERS);
   onTestFinished(() => void vi.useRealTimers());
   const node = createRouterTransport((router) =>
     router.service(RaftAdminService, {

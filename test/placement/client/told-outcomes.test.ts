@@ -5,12 +5,12 @@ import { PlacementClient } from "../../../src/placement/client/client.js";
 import { PlacementError } from "../../../src/placement/client/error.js";
 import type { Txn } from "../../../src/placement/client/kv.js";
 import type { Lease } from "../../../src/placement/client/lease.js";
+import { inTime, SIMULATED_TIMERS } from "../../support/simulated-time.js";
 import { startMemoryNode } from "../memory-node.js";
-import { CLIENT_TIMERS, inTime } from "./client-time.js";
 import { FaultyNetwork } from "./faulty-network.js";
 
 beforeEach(() => {
-  vi.useFakeTimers(CLIENT_TIMERS);
+  vi.useFakeTimers(SIMULATED_TIMERS);
 });
 afterEach(() => {
   vi.useRealTimers();

@@ -16,8 +16,8 @@ import {
 import { PlacementClient } from "../../../src/placement/client/client.js";
 import { ERROR_TABLE, type ErrorReason } from "../../../src/services/connect-errors.js";
 import { propertyRuns } from "../../support/property.js";
+import { inTime, SIMULATED_TIMERS } from "../../support/simulated-time.js";
 import { turnsUntil } from "../memory-node.js";
-import { CLIENT_TIMERS, inTime } from "./client-time.js";
 import { FaultyNetwork } from "./faulty-network.js";
 
 const ENDS = ["ends", "breaks", "watcherTooSlow", "shuttingDown", "compacted"] as const;
@@ -68,7 +68,7 @@ function errorOf(reason: ErrorReason): ConnectError {
 }
 
 test("a watch waits before it tries again, also where no connection can even be begun", async () => {
-  vi.useFakeTimers(CLIENT_TIMERS);
+  vi.useFakeTimers(SIMULATED_TIMERS);
   onTestFinished(() => {
     vi.useRealTimers();
   });
@@ -95,7 +95,7 @@ test("a watch waits before it tries again, also where no connection can even be 
 });
 
 test("a watch leaves a node that is silent for two progress intervals, and gives its caller all the time it wants", async () => {
-  vi.useFakeTimers(CLIENT_TIMERS);
+  vi.useFakeTimers(SIMULATED_TIMERS);
   onTestFinished(() => {
     vi.useRealTimers();
   });
@@ -162,7 +162,7 @@ test("a change says whether its key was new, or what it had before was left out"
 });
 
 test("a watch that is cut anywhere, by any node, tells every change once and in order", async () => {
-  vi.useFakeTimers(CLIENT_TIMERS);
+  vi.useFakeTimers(SIMULATED_TIMERS);
   const run = async ({
     revisions,
     cuts,

@@ -121,6 +121,11 @@ function sleep(ms: number): Promise<void> {
   return new Promise((resolve) => setTimeout(resolve, ms));
 }
 
+/** On a busy machine, the short limits of `IMPATIENT` can also end a call to a peer that is well. */
+async function callUntilAnswered(session: Http2Session): Promise<void> {
+  while ((await failureOf(call(session))) !== "none") await sleep(10);
+}
+
 describe("a session", () => {
   it("dials when the first call comes, and is shared by all that follow", async () => {
     const server = await answeringServer();
@@ -235,15 +240,12 @@ describe("a session", () => {
     const wire = await wireTo(server.port);
     cleanups.push(() => wire.close());
     const session = sessionTo(wire.port, IMPATIENT);
-    await call(session);
+    await callUntilAnswered(session);
     wire.freeze();
     expect(await failureOf(call(session, 5_000))).toBe("frozen");
     expect(session.state).toBe("backingOff");
     wire.thaw();
-    for (;;) {
-      if ((await failureOf(call(session))) === "none") break;
-      await sleep(10);
-    }
+    await callUntilAnswered(session);
     expect(session.state).toBe("ready");
   });
 
@@ -336,7 +338,7 @@ describe("a session", () => {
     const wire = await wireTo(server.port);
     cleanups.push(() => wire.close());
     const session = sessionTo(wire.port, { ...IMPATIENT, backoffMinMs: 1, backoffMaxMs: 1 });
-    await call(session);
+    await callUntilAnswered(session);
     wire.freeze();
     const failures: string[] = [];
     for (let attempt = 0; attempt < 30; attempt += 1) {

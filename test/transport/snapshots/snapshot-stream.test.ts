@@ -16,7 +16,7 @@ import { RaftNodeError } from "../../../src/node/errors.js";
 import type { Clock } from "../../../src/node/ports.js";
 import { listenHttp2 } from "../../../src/transport/listeners/http2-server.js";
 import { decodeMessage, encodeMessages } from "../../../src/transport/wire/envelope.js";
-import { inSimulatedTime } from "../../placement/client/client-time.js";
+import { inSimulatedTime } from "../../support/simulated-time.js";
 import { heartbeat, RecordingLogger, snapshotMessage, systemClock } from "../support/doubles.js";
 import { introduce, startTestNode, type TestNode, type TestNodeOptions } from "../support/pair.js";
 import { rawServer } from "../support/sockets.js";

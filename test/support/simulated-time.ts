@@ -1,9 +1,9 @@
-// Time for tests of the client, which has no clock of its own: it passes only when nothing else happens.
+// Time for tests of what takes no `Clock`, like the client: it passes only when nothing else happens.
 
 import { vi } from "vitest";
 
 /** For `vi.useFakeTimers`: what needs no time goes on by itself. */
-export const CLIENT_TIMERS: Parameters<typeof vi.useFakeTimers>[0] = {
+export const SIMULATED_TIMERS: Parameters<typeof vi.useFakeTimers>[0] = {
   toFake: ["setTimeout", "clearTimeout", "setInterval", "clearInterval", "performance", "Date"],
 };
 
@@ -28,6 +28,6 @@ export async function inTime<T>(answer: Promise<T>): Promise<T> {
 export function inSimulatedTime<T>(run: () => Promise<T>): Promise<T> {
   const nowMs = Math.ceil(performance.now());
   // It would begin at 0, before the times that were noted so far.
-  vi.useFakeTimers({ ...CLIENT_TIMERS, now: Date.now() - nowMs }).advanceTimersByTime(nowMs);
+  vi.useFakeTimers({ ...SIMULATED_TIMERS, now: Date.now() - nowMs }).advanceTimersByTime(nowMs);
   return inTime(run()).finally(() => vi.useRealTimers());
 }
