@@ -1,21 +1,14 @@
 // Runs a command's work with a client, and says of every failure what a person may conclude from it.
 
-import { X509Certificate } from "node:crypto";
-import { statSync } from "node:fs";
-import { readPemSync, readTextFileSync } from "../embed/files/text-file.js";
 import { ConnectDialer } from "../embed/peer-dialer.js";
-import { type ClientTls, clientTls, TlsConfigInvalid } from "../embed/tls.js";
 import { PlacementClient } from "../placement/client/client.js";
 import { authorizationHeader } from "../placement/client/credentials.js";
 import { PlacementError } from "../placement/client/error.js";
 import { PlacementConfigInvalid } from "../placement/config.js";
-import { AccessConfigInvalid, parseTokenFile } from "../services/access/access-tokens.js";
 import { isTlsMismatch } from "../transport/transport-errors.js";
-import { messageOf } from "../util/thrown.js";
-import { type ClientOptions, TOKEN_VARIABLE } from "./arguments.js";
+import type { ClientOptions } from "./arguments.js";
+import { certificateProblem, readAgain, readClientTls, readToken } from "./client-files.js";
 import { CommandError, ExitStatus } from "./exit-status.js";
-
-const TOKEN_CACHE_MS = 200;
 
 /** @throws CommandError with the exit status that the failure deserves. */
 export async function withClient<Result>(
@@ -60,82 +53,14 @@ export async function withDialer<Result>(
 function openClient(options: ClientOptions): PlacementClient {
   const { endpoints, deadlineMs, group } = options;
   try {
-    const { tlsCa, tlsCert, tlsKey, tokenFile } = options;
-    const tls = readAgain([tlsCa, tlsCert, tlsKey], () => readClientTls(options));
+    const tls = readAgain(() => readClientTls(options));
     return new PlacementClient({
       ...{ endpoints, deadlineMs, group },
       tls: tls() && (() => tls() ?? {}),
-      token: readAgain([tokenFile], () => readToken(options)),
+      token: readAgain(() => readToken(options)),
     });
   } catch (error) {
     throw toCommandError(error);
-  }
-}
-
-/** Files are replaced while a command runs, and in the middle of that they are of no use: then the last ones go on. */
-function readAgain<Value>(files: readonly (string | undefined)[], read: () => Value): () => Value {
-  let value = read();
-  // What came from a pipe or a terminal, as /dev/stdin and `<(…)`, is gone: reading again would wait for more.
-  if (files.some((file = "") => file !== "" && statSync(file, { throwIfNoEntry: false })?.isFile() === false))
-    return () => value;
-  let readMs = performance.now();
-  return () => {
-    if (performance.now() - readMs < TOKEN_CACHE_MS) return value;
-    readMs = performance.now();
-    try {
-      value = read();
-    } catch {
-      // As above.
-    }
-    return value;
-  };
-}
-
-/** What the files of TLS hold; undefined when none is named. @throws CommandError when they cannot be used */
-export function readClientTls({ tls, tlsCa, tlsCert, tlsKey }: ClientOptions): ClientTls | undefined {
-  if (tls !== true && tlsCa === undefined && tlsCert === undefined && tlsKey === undefined) return undefined;
-  try {
-    return clientTls({ ca: readPem(tlsCa), cert: readPem(tlsCert), key: readPem(tlsKey) });
-  } catch (error) {
-    if (error instanceof TlsConfigInvalid) throw new CommandError(ExitStatus.usage, error.message);
-    throw error;
-  }
-}
-
-/** The token of --token-file, else of the environment. @throws CommandError when either holds none */
-export function readToken({ tokenFile = "", withoutToken }: ClientOptions): string | undefined {
-  const { [TOKEN_VARIABLE]: token = "" } = process.env;
-  if (withoutToken === true || (tokenFile === "" && token === "")) return undefined;
-  try {
-    return tokenFile === ""
-      ? parseTokenFile(token, TOKEN_VARIABLE)
-      : parseTokenFile(readTextFileSync(tokenFile), tokenFile);
-  } catch (error) {
-    if (error instanceof AccessConfigInvalid) throw new CommandError(ExitStatus.usage, error.message);
-    throw new CommandError(
-      ExitStatus.usage,
-      `the token file ${tokenFile} cannot be read: ${messageOf(error)}`,
-    );
-  }
-}
-
-/** Why nodes refuse the certificate of this client: they close the connection without a word. */
-export function certificateProblem({ tlsCert }: ClientOptions): string | undefined {
-  if (tlsCert === undefined) return undefined;
-  const { validFrom, validTo } = new X509Certificate(readPem(tlsCert) ?? "");
-  const renew = "use one that is valid now";
-  if (Date.parse(validTo) < Date.now())
-    return `the certificate in ${tlsCert} has expired on ${validTo}: ${renew}`;
-  if (Date.parse(validFrom) <= Date.now()) return undefined;
-  return `the certificate in ${tlsCert} is valid only from ${validFrom} on: ${renew}, or set this machine's clock`;
-}
-
-function readPem(file: string | undefined): string | undefined {
-  if (file === undefined) return undefined;
-  try {
-    return readPemSync(file);
-  } catch (error) {
-    throw new CommandError(ExitStatus.usage, `the PEM file ${file} cannot be read: ${messageOf(error)}`);
   }
 }
 

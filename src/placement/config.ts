@@ -25,6 +25,7 @@ import type { Forwarding } from "../services/leader/forwarding.js";
 import type { SpaceLimits } from "../storage/space-guard.js";
 import type { AutoCompaction } from "./kv/history/kv-auto-compaction.js";
 import { DEFAULT_HISTORY_LIMITS } from "./kv/history/kv-history.js";
+import { MAX_VALUE_BYTES } from "./kv/kv-limits.js";
 
 /** A configuration that must not run; the message says which value is wrong and what would be right. */
 export class PlacementConfigInvalid extends Error {
@@ -115,7 +116,6 @@ export const DEFAULT_PLACEMENT_LIMITS: PlacementLimits = {
   historyBytes: DEFAULT_HISTORY_LIMITS.maxBytes,
 };
 
-const MAX_VALUE_BYTES = 8 * 1024 * 1024;
 const MAX_HISTORY_REVISIONS = 10_000_000;
 const MAX_HISTORY_BYTES = 4 * 1024 * 1024 * 1024;
 /** Where etcd's clients look unless they are told otherwise. */

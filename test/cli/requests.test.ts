@@ -1,10 +1,13 @@
 // What each command asks of the cluster, with all of its options: a table, in which a new option needs a line. And what all commands have
 // in common: for which group they ask and how long, and how they end when they are refused or nobody is there.
 
-import { readFileSync } from "node:fs";
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import { readFileSync, rmSync, truncateSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
 import { create } from "@bufbuild/protobuf";
-import { createRouterTransport, type Transport } from "@connectrpc/connect";
-import { afterEach, beforeEach, expect, test, vi } from "vitest";
+import { Code, ConnectError, createRouterTransport, type Transport } from "@connectrpc/connect";
+import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
 import { allCommands, commandTree } from "../../src/cli/completion/command-tree.js";
 import { ExitStatus } from "../../src/cli/exit-status.js";
 import { STOP_SIGNALS } from "../../src/cli/processes/stop-signals.js";
@@ -18,9 +21,13 @@ import {
   WatchEvent_Kind,
 } from "../../src/gen/service_pb.js";
 import { RaftNodeError } from "../../src/node/errors.js";
+import { MAX_VALUE_BYTES } from "../../src/placement/kv/kv-limits.js";
+import { createToken } from "../../src/services/access/access-tokens.js";
 import { ServiceError, toConnectError } from "../../src/services/connect-errors.js";
+import { temporaryFolder } from "../placement/kv/support.js";
 import { turnsUntil } from "../placement/memory-node.js";
 import { inTime, SIMULATED_TIMERS } from "../support/simulated-time.js";
+import { createAuthority } from "../transport/support/certificates.js";
 import { callInMemory, type Question } from "./called-nodes.js";
 import { runInProcess } from "./recorded-output.js";
 
@@ -411,6 +418,73 @@ test("who finds nobody ends with 4, and nothing was changed", async () => {
     const options = ["--deadline-ms", "300", ...(command === "" ? [] : ["--", command])];
     const { status, notes } = await run(words, undefined, ...options);
     expect([status, notes], line).toEqual([ExitStatus.unavailable, expect.stringContaining("ECONNREFUSED")]);
+  }
+});
+
+/** By the options that name their files. */
+function credentials(): Readonly<Record<string, string>> {
+  const { ca, cert, key } = createAuthority("authority").issue("me");
+  const { token } = createToken("me", ["admin"]);
+  return { "--token-file": token, "--tls-ca": ca, "--tls-cert": cert, "--tls-key": key };
+}
+
+/** As `<(…)` of a shell: a second reader finds nothing. @returns each option with the path of its pipe */
+async function throughPipes(texts: Readonly<Record<string, string>>): Promise<string[]> {
+  const pipes = Object.keys(texts).map((_, at) => `${at + 3}< <(echo "$${at}")`);
+  const shell = spawn("bash", ["-c", `exec ${pipes.join(" ")}; echo; read`, ...Object.values(texts)]);
+  onTestFinished(() => void shell.kill("SIGKILL"));
+  await once(shell.stdout, "data");
+  return Object.keys(texts).flatMap((option, at) => [option, `/proc/${shell.pid}/fd/${at + 3}`]);
+}
+
+test.runIf(process.platform === "linux")("tokens and certificates may come from pipes", async () => {
+  const texts = credentials();
+  for (const line of [...ENDING, "doctor"]) {
+    const [words = "", command = ""] = line.split(" -- ");
+    const last = command === "" ? [] : ["--", command];
+    const { status, lines, notes } = await run(
+      words,
+      refusingNode(),
+      ...(await throughPipes(texts)),
+      ...last,
+    );
+    expect([status, [...lines, notes].join()], line).toEqual([
+      ExitStatus.failed,
+      expect.stringContaining("you may not"),
+    ]);
+  }
+});
+
+test.each([rmSync, truncateSync])(
+  "a certificate that is being replaced does not hide how a write has ended: %o",
+  async (spoil) => {
+    const folder = temporaryFolder(onTestFinished);
+    const files = Object.entries(credentials()).flatMap(([option, text]) => {
+      writeFileSync(join(folder, option), text);
+      return [option, join(folder, option)];
+    });
+    const addLearner = () => {
+      spoil(join(folder, "--tls-cert"));
+      throw new ConnectError("the connection broke", Code.Unavailable);
+    };
+    const node = createRouterTransport(({ service }) => service(RaftAdminService, { addLearner }));
+    expect(await run("member add 4 h:4", node, ...files)).toMatchObject({
+      status: ExitStatus.outcomeUnknown,
+      notes: expect.stringContaining("the connection broke"),
+    });
+  },
+);
+
+test("a value that no node would take is not read to its end, and not sent", async () => {
+  const file = join(temporaryFolder(onTestFinished), "value");
+  writeFileSync(file, "");
+  truncateSync(file, MAX_VALUE_BYTES);
+  expect((await run("put k", willingNode(), "--file", file)).status).toBe(ExitStatus.ok);
+  truncateSync(file, MAX_VALUE_BYTES + 1);
+  for (const source of [file, ...(process.platform === "win32" ? [] : ["/dev/zero"])]) {
+    const { status, notes, asked } = await run("put k", willingNode(), "--file", source, "--json");
+    expect([status, asked.length], source).toEqual([ExitStatus.failed, 0]);
+    expect(JSON.parse(notes)).toMatchObject({ error: { reason: "tooLarge" } });
   }
 });
 

@@ -11,7 +11,7 @@ import {
   parseCount,
   parseEndpoints,
 } from "../arguments.js";
-import { certificateProblem, readClientTls, readToken } from "../client-session.js";
+import { certificateProblem, readClientTls, readToken } from "../client-files.js";
 import { examine } from "../doctor/examine.js";
 import { printFindings } from "../doctor/print-findings.js";
 import { CommandError, ExitStatus } from "../exit-status.js";

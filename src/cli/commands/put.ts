@@ -1,8 +1,8 @@
 // `placement-center put`: writes one key.
 
-import { readFile } from "node:fs/promises";
-import { buffer } from "node:stream/consumers";
+import { createReadStream } from "node:fs";
 import { Command, Option } from "commander";
+import { MAX_VALUE_BYTES } from "../../placement/kv/kv-limits.js";
 import { messageOf } from "../../util/thrown.js";
 import { addClientOptions, type ClientOptions, parseLeaseId } from "../arguments.js";
 import { withClient } from "../client-session.js";
@@ -53,11 +53,25 @@ async function readValue(text: string | undefined, file: string | undefined): Pr
   if ((text === undefined) === (file === undefined)) {
     throw new CommandError(ExitStatus.usage, "give the value either as an argument or with --file");
   }
-  if (text === "-") return buffer(process.stdin);
+  if (text === "-") return readLimited(process.stdin, "standard input");
   if (text !== undefined) return new TextEncoder().encode(text);
+  return readLimited(createReadStream(file ?? ""), "the file of --file");
+}
+
+/** Reads no more than any node would take: the source may have no end. */
+async function readLimited(source: AsyncIterable<Buffer>, name: string): Promise<Uint8Array> {
+  const chunks: Buffer[] = [];
+  let bytes = 0;
   try {
-    return await readFile(file ?? "");
+    for await (const chunk of source) {
+      chunks.push(chunk);
+      bytes += chunk.length;
+      if (bytes > MAX_VALUE_BYTES) break;
+    }
   } catch (error) {
-    throw new CommandError(ExitStatus.usage, `the file of --file cannot be read: ${messageOf(error)}`);
+    throw new CommandError(ExitStatus.usage, `${name} cannot be read: ${messageOf(error)}`);
   }
+  if (bytes <= MAX_VALUE_BYTES) return Buffer.concat(chunks);
+  const problem = `${name} has more than ${MAX_VALUE_BYTES.toLocaleString("en")} bytes, which no node takes as a value: store something smaller`;
+  throw new CommandError(ExitStatus.failed, problem, "tooLarge");
 }

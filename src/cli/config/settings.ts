@@ -5,6 +5,7 @@ import { InvalidArgumentError } from "commander";
 import { CONSOLE_MODES, type ConsoleMode } from "../../embed/http/console-files.js";
 import { DEFAULT_COMPACTION, DEFAULT_TICK_INTERVAL_MS } from "../../node/options.js";
 import { DEFAULT_PLACEMENT_LIMITS } from "../../placement/config.js";
+import { MAX_VALUE_BYTES } from "../../placement/kv/kv-limits.js";
 import { FORWARDING, type Forwarding } from "../../services/leader/forwarding.js";
 import { DEFAULT_SPACE_LIMITS } from "../../storage/space-guard.js";
 import {
@@ -36,7 +37,6 @@ export type LogLevel = (typeof LOG_LEVELS)[number];
 
 const MAX_TICK_MS = 60_000;
 const MAX_DEADLINE_MS = 60_000;
-const MAX_VALUE_BYTES = 8 * 1024 * 1024;
 const MAX_HISTORY_REVISIONS = 10_000_000;
 const MAX_HISTORY_BYTES = 4 * 1024 ** 3;
 const MIB = 1024 ** 2;

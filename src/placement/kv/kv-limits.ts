@@ -5,6 +5,8 @@
 export const MAX_KEY_BYTES = 1_024;
 /** Bytes. An option of the service, not of the state machine. */
 export const DEFAULT_MAX_VALUE_BYTES = 1024 * 1024;
+/** The most that this option may allow. */
+export const MAX_VALUE_BYTES = 8 * 1024 * 1024;
 
 /** What is wrong with a key, as a sentence; undefined when nothing is. */
 export function keyProblem(key: string): string | undefined {

@@ -1,9 +1,9 @@
-// How commands look at the files of their client, and what they say when nobody lets them in.
+// How commands read the certificates of their client.
 
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { afterEach, expect, onTestFinished, test, vi } from "vitest";
-import { certificateProblem, readClientTls } from "../../src/cli/client-session.js";
+import { certificateProblem, readClientTls } from "../../src/cli/client-files.js";
 import { temporaryFolder } from "../placement/kv/support.js";
 import { createAuthority } from "../transport/support/certificates.js";
 
