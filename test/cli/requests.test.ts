@@ -152,6 +152,9 @@ const CALLS: Readonly<Record<string, readonly object[]>> = {
       },
     },
   ],
+  "member set 1 --learners 2 --learners 3": [
+    { ChangeMembership: { members: [{ id: "1" }, { id: "2", learner: true }, { id: "3", learner: true }] } },
+  ],
   "member init 1=h:1 2=h:2": [
     {
       Initialize: {

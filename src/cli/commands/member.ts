@@ -112,7 +112,8 @@ function addCommandsForAll(command: Command, show: Show): void {
     .option(
       "--learners <id=host:port,...>",
       "the members without a vote; an id without an address keeps the present one",
-      parseMemberWords,
+      // Given twice, the first would be left out, and so removed.
+      (text: string, before: SetOptions["learners"]) => [...(before ?? []), ...parseMemberWords(text)],
     )
     .option("--force", "change it although new voters lag, or too few voters answer")
     .action(async (words: readonly string[], options: SetOptions) => {
