@@ -107,6 +107,14 @@ const CASES: readonly (readonly [line: string, answers: Kv, said: Said])[] = [
     { text: ["v"], json: [{ found: true, ...SHOWN }] },
   ],
   [
+    "get none",
+    { get: () => ({ revision: 21n }) },
+    {
+      ...{ status: ExitStatus.notFound, isNote: true },
+      ...{ text: ["none: no such key"], json: [{ key: "none", found: false }] },
+    },
+  ],
+  [
     "exists k",
     { exists: () => ({ exists: false, revision: 21n }) },
     { status: ExitStatus.notFound, text: ["false"], json: [{ key: "k", exists: false }] },
@@ -115,6 +123,14 @@ const CASES: readonly (readonly [line: string, answers: Kv, said: Said])[] = [
     "delete k",
     { delete: () => ({ deleted: true, revision: 21n }) },
     { text: ["k: deleted at revision 21"], json: [{ key: "k", deleted: true, revision: "21" }] },
+  ],
+  [
+    "delete none",
+    { delete: () => ({ revision: 21n }) },
+    {
+      ...{ status: ExitStatus.notFound, isNote: true },
+      ...{ text: ["none: no such key"], json: [{ key: "none", deleted: false, revision: "21" }] },
+    },
   ],
   [
     "delete k --if-mod-revision 5",
@@ -221,6 +237,32 @@ const CASES: readonly (readonly [line: string, answers: Kv, said: Said])[] = [
             { kind: "delete", deleted: true },
           ],
         },
+      ],
+    },
+  ],
+  [
+    "watch --previous --count 3",
+    {
+      range: () => ({}),
+      watch: async function* () {
+        const events = [
+          { kind: WatchEvent_Kind.SET, entry: OTHER, previous: ENTRY },
+          { kind: WatchEvent_Kind.SET, entry: ENTRY, previousOmitted: true },
+          { kind: WatchEvent_Kind.DELETE, entry: { key: "a\nb", modRevision: 21n }, previousOmitted: true },
+        ];
+        yield { revision: 21n, events };
+      },
+    },
+    {
+      text: [
+        "12\tset\tl\t0xff\tbefore: v",
+        "12\tset\tk\tv\tbefore: left out, too much was replaced at once",
+        '21\tdelete\t"a\\nb"\tbefore: left out, too much was replaced at once',
+      ],
+      json: [
+        { kind: "set", key: "l", value: "/w==", ...REVISIONS, previous: SHOWN },
+        { kind: "set", ...SHOWN, previousOmitted: true },
+        { kind: "delete", key: "a\nb", modRevision: "21", previousOmitted: true },
       ],
     },
   ],
@@ -450,4 +492,21 @@ test("a listing takes as many pages as it needs, and none for a reader that has 
     }),
   );
   expect([status, lines.length, pages]).toEqual([ExitStatus.ok, 1_000, 1]);
+});
+
+test("a watch reads no further while its reader has no room, and ends when that has gone", async () => {
+  const watch: Kv["watch"] = async function* () {
+    for (let revision = 1n; revision < 10n; revision += 1n) {
+      yield { revision, events: [{ kind: WatchEvent_Kind.SET, entry: ENTRY }] };
+    }
+  };
+  callInMemory(() => nodeWith({ watch, range: () => ({}) }));
+  const lines: string[] = [];
+  const status = await inTime(
+    runProgram(["watch", "--count", "9", "-e", "h:1"], {
+      ...{ line: (text) => void lines.push(text), bytes: () => {}, note: () => {} },
+      drained: () => (lines.length < 3 ? Promise.resolve() : Promise.reject(new OutputClosed())),
+    }),
+  );
+  expect([status, lines.length]).toEqual([ExitStatus.ok, 3]);
 });

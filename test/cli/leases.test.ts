@@ -4,7 +4,7 @@
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
 import { ExitStatus } from "../../src/cli/exit-status.js";
 import { runProgram } from "../../src/cli/program.js";
-import { startMemoryNode } from "../placement/memory-node.js";
+import { startMemoryNode, turnsUntil } from "../placement/memory-node.js";
 import { inTime, SIMULATED_TIMERS } from "../support/simulated-time.js";
 import { callInMemory } from "./called-nodes.js";
 import { runInProcess } from "./recorded-output.js";
@@ -137,6 +137,35 @@ test("who waits for a lock says for whom, queues up again when its place is lost
   const waiting = expect.stringMatching(/^jobs: waiting until the holder of jobs\/\S+ releases the lock$/);
   expect(notes).toEqual([waiting, waiting, expect.stringMatching(/^jobs: locked at revision \d+$/)]);
   expect((await command("range jobs/")).lines).toEqual([]);
+});
+
+test("who does not get a lock is told why, and runs nothing", async () => {
+  const { command } = await newStore();
+  await command("lease grant --id 5");
+  await command("put jobs/first x --lease 5");
+  const refusal = "jobs: not locked: another client holds it";
+  const lock = (options: string) => command(`lock jobs ${options}`, "--", "/no/such/command");
+  expect(await lock("--wait-ms 0")).toEqual({ status: ExitStatus.refused, lines: [], notes: refusal });
+  // The time of --wait-ms is over before anything was asked.
+  vi.spyOn(AbortSignal, "timeout").mockImplementation(() => AbortSignal.abort());
+  expect(await lock("--wait-ms 500")).toMatchObject({ status: ExitStatus.refused, notes: refusal });
+  // A key without a lease holds no lock.
+  await command("put jobs/first x");
+  expect(await lock("--wait-ms 500")).toMatchObject({
+    status: ExitStatus.unavailable,
+    notes: expect.stringContaining("no client holds the lock now"),
+  });
+});
+
+test("with --json, nothing is said before the line of the lock, however long that takes", async () => {
+  const { asked, command } = await newStore();
+  await command("lease grant --id 5");
+  await command("put jobs/first x --lease 5");
+  const locked = runInProcess("lock", "jobs", "--json", ...TO_NODE, "--", "true");
+  await inTime(turnsUntil(() => asked.some(({ method }) => method === "Watch")));
+  await command("lease revoke 5");
+  const { status, notes } = await inTime(locked);
+  expect([status, JSON.parse(notes)]).toMatchObject([0, { name: "jobs" }]);
 });
 
 test("a load works on as many keys as it was told, does what it was told, and removes all of them", async () => {

@@ -110,6 +110,41 @@ test("bench goes on for as long as it was told", async () => {
   });
 });
 
+test("bench has each figure in its column, mixes reads in by their share, and fails when one kind does", async () => {
+  vi.useFakeTimers({ toFake: ["performance"] });
+  onTestFinished(() => {
+    vi.useRealTimers();
+    vi.restoreAllMocks();
+  });
+  let writes = 0;
+  let operations = 0;
+  const answerAfter = (ms: number) => {
+    vi.advanceTimersByTime(ms);
+    operations += 1;
+  };
+  // The first 100 are written, in 1 to 100 ms; the last one is read.
+  vi.spyOn(Math, "random").mockImplementation(() => (operations < 100 ? 0.3 : 0.29));
+  const endpoint = await listen({
+    ...{ range: () => ({ revision: 1n }), txn: () => ({ revision: 1n, succeeded: true }) },
+    set: () => {
+      writes += 1;
+      answerAfter(writes);
+      return { revision: 1n };
+    },
+    get: () => {
+      answerAfter(0);
+      throw new ConnectError("no", Code.PermissionDenied);
+    },
+  });
+  const bench = "bench --keys 7 --value-bytes 9 --reads 30 --in-flight 1 --operations 101".split(" ");
+  const { status, lines } = await runInProcess(...bench, "-e", endpoint);
+  const [, ...rows] = lines.slice(0, 3).map((line) => line.split(/ +/));
+  const about = (...figures: number[]) => figures.map((figure) => expect.closeTo(figure, 0));
+  expect(rows[0]?.slice(1).map(Number)).toEqual(about(100, 20, 50, 90, 99, 100, 0));
+  expect(rows[1]).toEqual(["get", "0", "0", "-", "-", "-", "-", "1"]);
+  expect([status, lines[4]]).toEqual([1, "5.0 s, 1 at once, 7 keys, values of 9 bytes"]);
+});
+
 test.each([1, 3, 20])("%i at once", async (inFlight) => {
   let writes = 0n;
   const set = () => {

@@ -2,7 +2,8 @@
 
 import { Code, ConnectError, createRouterTransport } from "@connectrpc/connect";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
-import { RaftMetricsService } from "../../src/gen/service_pb.js";
+import { runProgram } from "../../src/cli/program.js";
+import { RaftMetricsService, Role } from "../../src/gen/service_pb.js";
 import { inTime, SIMULATED_TIMERS } from "../support/simulated-time.js";
 import { callInMemory } from "./called-nodes.js";
 import { runInProcess } from "./recorded-output.js";
@@ -39,4 +40,30 @@ test.each(["text", "json"])("what happens to a node is told when it happens, as 
   expect(lines).toEqual([known, gone, known, gone].map((pattern) => expect.stringMatching(pattern)));
   const watches = asked.flatMap(({ method, request }) => (method === "WatchMetrics" ? [request] : []));
   expect(watches).toEqual(Array.from({ length: 6 }, () => ({ intervalMs: 250 })));
+});
+
+test("each node has its figures in its own lines, and one that is down from the start is told, too", async () => {
+  const figures = { id: 7n, role: Role.FOLLOWER, term: 21n, leaderId: 8n };
+  const metrics = { ...figures, lastIndex: 36n, commit: 35n, applied: 34n };
+  const node = createRouterTransport(({ service }) =>
+    service(RaftMetricsService, {
+      metrics: () => metrics,
+      watchMetrics: async function* () {
+        yield metrics;
+      },
+    }),
+  );
+  callInMemory((endpoint) => (endpoint === "h:1" ? node : undefined));
+  const lines = new Set<string>();
+  const line = (text: string) => {
+    lines.add(text);
+    if (lines.size === 3) process.emit("SIGHUP", "SIGHUP");
+  };
+  const args = ["status", "--watch", "-e", "h:1,gone:1"];
+  expect(await inTime(runProgram(args, { line, bytes: () => {}, note: () => {} }))).toBe(0);
+  expect([...lines].toSorted()).toEqual([
+    expect.stringMatching(/^gone:1 {2}no answer: .*ECONNREFUSED/),
+    "h:1     no answer: the node ended the watch",
+    "h:1     node 7  follower  term 21  leader 8  last 36  commit 35  applied 34",
+  ]);
 });

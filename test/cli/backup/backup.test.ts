@@ -3,13 +3,14 @@
 
 import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { create } from "@bufbuild/protobuf";
 import { createRouterTransport } from "@connectrpc/connect";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { BackupFile } from "../../../src/cli/backup/backup-file.js";
 import { restoreBackup } from "../../../src/cli/backup/restore-backup.js";
 import { verifyBackup } from "../../../src/cli/backup/verify-backup.js";
 import { CommandError } from "../../../src/cli/exit-status.js";
-import { RaftAdminService } from "../../../src/gen/service_pb.js";
+import { MembershipSchema, RaftAdminService } from "../../../src/gen/service_pb.js";
 import { PlacementClient } from "../../../src/placement/client/client.js";
 import { KvStateMachine } from "../../../src/placement/kv/kv-state-machine.js";
 import { startPlacementCenter } from "../../../src/placement/server.js";
@@ -27,6 +28,38 @@ test("a sound backup is told as what it is", async () => {
   const backup = await BackupFile.open(file);
   expect(backup).toMatchObject({ kind: "backup", info: { clusterId: "old", index: INDEX, term: TERM } });
   await backup.close();
+});
+
+test("snapshot status tells what a file is said to be, and only verify reads all of it", async () => {
+  const members = [
+    { id: 1n, address: "a:1", learner: false },
+    { id: 2n, address: "b:1", learner: true },
+  ];
+  const { file } = await newBackup({ membership: create(MembershipSchema, { members }) });
+  const backup = await BackupFile.open(file);
+  const { sizeBytes, checksum } = backup.info;
+  await backup.close();
+  const hex = checksum.toString(16).padStart(8, "0");
+  const told = async (...args: readonly string[]) => (await runInProcess("snapshot", ...args, file)).lines;
+  expect(await told("status")).toEqual([
+    "cluster   old",
+    "as of     entry 10 of term 3, revision 5",
+    "holds     5 keys, the last writes of 0 clients",
+    `body      ${sizeBytes} bytes, CRC-32 ${hex}`,
+    "members   1 at a:1 (voter), 2 at b:1 (learner)",
+  ]);
+  const contents = { file, revision: "5", keys: "5", sessions: "0" };
+  expect(JSON.parse((await told("status", "--json")).join())).toEqual({
+    ...{ ...contents, clusterId: "old", index: "10", term: "3", sizeBytes: `${sizeBytes}`, checksum: hex },
+    members: members.map((member) => ({ ...member, id: `${member.id}` })),
+  });
+  expect(JSON.parse((await told("verify", "--json")).join())).toEqual({ ...contents, sound: true });
+
+  const { file: damaged } = await newBackup({ index: INDEX + 1n });
+  expect((await runInProcess("snapshot", "status", damaged)).status).toBe(0);
+  expect(await runInProcess("snapshot", "verify", damaged)).toMatchObject({
+    ...{ status: 1, lines: [], notes: expect.stringMatching(/^error: .*damaged/) },
+  });
 });
 
 test("every damaged byte is noticed, and every place where the file may be cut off", async () => {

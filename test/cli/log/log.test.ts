@@ -9,6 +9,8 @@ import { create, fromBinary, type MessageInitShape, toBinary } from "@bufbuild/p
 import { describe, expect, onTestFinished, test } from "vitest";
 import { membersOf } from "../../../src/cli/log/format.js";
 import { summarizePayload } from "../../../src/cli/log/payload.js";
+import { OutputClosed } from "../../../src/cli/output.js";
+import { runProgram } from "../../../src/cli/program.js";
 import { newNormalEntry } from "../../../src/core/messages.js";
 import { ConfChangeType, ConfChangeV2Schema, EntrySchema, EntryType } from "../../../src/gen/eraftpb_pb.js";
 import {
@@ -61,6 +63,23 @@ describe("log dump", () => {
       expect.stringMatching(/^ +5 +term 2 +normal +\d+ B +delete "city" +\[uncommitted\]$/),
       "4 entries, 0 damaged",
     ]);
+  });
+
+  test("reads no further while its reader has no room, and ends when that has gone", async () => {
+    const folder = await stoppedNode();
+    const log = await openLog(join(folder, "log"));
+    const more = Array.from({ length: 2_000 }, (_, at) => newNormalEntry(2n, BigInt(6 + at)));
+    await log.append(writeOf(more, 4, 2));
+    await log.close();
+    let lines = 0;
+    const status = await runProgram(["log", "dump", folder], {
+      line: () => {
+        lines += 1;
+      },
+      ...{ bytes: () => {}, note: () => {}, drained: () => Promise.reject(new OutputClosed()) },
+    });
+    expect(status).toBe(0);
+    expect(lines).toBeLessThan(1_000);
   });
 
   test("prints a range, and no more than was asked for", async () => {

@@ -164,6 +164,42 @@ test.each(QUESTIONS)(
   },
 );
 
+test("a node that does not say who the members are is asked once at a time, and not waited for for ever", async () => {
+  let asked = 0;
+  const node = createRouterTransport(({ service }) => {
+    service(KvService, { get: () => ({}) });
+    service(RaftMetricsService, {
+      members: (_, { signal }) => {
+        asked += 1;
+        return new Promise((_, reject) => signal.addEventListener("abort", () => reject(signal.reason)));
+      },
+    });
+  });
+  const client = new PlacementClient({ endpoints: "a:1", dialer: new FaultyNetwork(node) });
+  onTestFinished(() => client.close());
+  for (const minutes of [1, 2]) {
+    await vi.advanceTimersByTimeAsync(QUIET_MS);
+    await inTime(Promise.all(["a", "b", "c"].map((key) => client.get(key))));
+    await turnsUntil(() => asked >= minutes);
+    expect(asked).toBe(minutes);
+    await vi.advanceTimersByTimeAsync(QUIET_MS);
+  }
+});
+
+test("calls stay with the node that answered last, and leave it when it fails", async () => {
+  const { client, cluster, asked } = start(["a:1", "b:1", "c:1"]);
+  const askedWhileDown = async (...down: readonly string[]) => {
+    cluster.befall = (endpoint) => (down.includes(endpoint) ? "refused" : undefined);
+    asked.length = 0;
+    await inTime(client.get("k", { deadlineMs: 100 }).catch(() => undefined));
+    return asked.flatMap((call) => (call.endsWith("Get") ? call.slice(0, 3) : []));
+  };
+  expect(await askedWhileDown("a:1")).toEqual(["a:1", "b:1"]);
+  expect(await askedWhileDown()).toEqual(["b:1"]);
+  expect((await askedWhileDown("a:1", "b:1", "c:1")).slice(0, 3)).toEqual(["b:1", "a:1", "c:1"]);
+  expect(await askedWhileDown()).toEqual(["a:1"]);
+});
+
 test("a call to one node is repeated there and nowhere else, whoever leads, and others go where they went before", async () => {
   const { client, cluster, asked } = start(["a:1", "b:1", "c:1"]);
   const leader = { leaderId: 2n, leaderAddress: "b:1" };

@@ -1,0 +1,22 @@
+// Signals that are linked for a while.
+
+import { getEventListeners } from "node:events";
+import { expect, onTestFinished, test, vi } from "vitest";
+import { abortedWith } from "../../../src/placement/client/abort.js";
+
+test.each(["before", "after"])("a signal that fires %s it is linked passes its reason on", (when) => {
+  const [quiet, firing] = [new AbortController(), new AbortController()];
+  if (when === "before") firing.abort("why");
+  const { signal } = abortedWith(quiet.signal, undefined, firing.signal);
+  firing.abort("why");
+  expect(signal.reason).toBe("why");
+  expect(getEventListeners(quiet.signal, "abort")).toEqual([]);
+});
+
+test("one signal may end many calls without a warning of a leak", () => {
+  const warned = vi.spyOn(process, "emitWarning").mockImplementation(() => {});
+  onTestFinished(() => warned.mockRestore());
+  const { signal } = new AbortController();
+  for (let calls = 0; calls < 100; calls += 1) abortedWith(signal);
+  expect(warned).not.toHaveBeenCalled();
+});
