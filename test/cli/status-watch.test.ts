@@ -2,7 +2,6 @@
 
 import { Code, ConnectError, createRouterTransport } from "@connectrpc/connect";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
-import { runProgram } from "../../src/cli/program.js";
 import { RaftMetricsService, Role } from "../../src/gen/service_pb.js";
 import { inTime, SIMULATED_TIMERS } from "../support/simulated-time.js";
 import { callInMemory } from "./called-nodes.js";
@@ -45,23 +44,20 @@ test.each(["text", "json"])("what happens to a node is told when it happens, as 
 test("each node has its figures in its own lines, and one that is down from the start is told, too", async () => {
   const figures = { id: 7n, role: Role.FOLLOWER, term: 21n, leaderId: 8n };
   const metrics = { ...figures, lastIndex: 36n, commit: 35n, applied: 34n };
+  let watches = 0;
   const node = createRouterTransport(({ service }) =>
     service(RaftMetricsService, {
       metrics: () => metrics,
       watchMetrics: async function* () {
+        watches += 1;
+        if (watches === 3) process.emit("SIGHUP", "SIGHUP");
         yield metrics;
       },
     }),
   );
   callInMemory((endpoint) => (endpoint === "h:1" ? node : undefined));
-  const lines = new Set<string>();
-  const line = (text: string) => {
-    lines.add(text);
-    if (lines.size === 3) process.emit("SIGHUP", "SIGHUP");
-  };
-  const args = ["status", "--watch", "-e", "h:1,gone:1"];
-  expect(await inTime(runProgram(args, { line, bytes: () => {}, note: () => {} }))).toBe(0);
-  expect([...lines].toSorted()).toEqual([
+  const { lines } = await inTime(runInProcess("status", "--watch", "-e", "h:1,gone:1"));
+  expect([...new Set(lines)].toSorted()).toEqual([
     expect.stringMatching(/^gone:1 {2}no answer: .*ECONNREFUSED/),
     "h:1     no answer: the node ended the watch",
     "h:1     node 7  follower  term 21  leader 8  last 36  commit 35  applied 34",

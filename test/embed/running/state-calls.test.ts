@@ -107,11 +107,9 @@ test.each([
   );
   const clock = new ManualClock();
   const calls = new LeaderCalls({ node, clock, dialer: { dial: () => transport, neverSent: () => false } });
-  const written = errorOf(
-    new StateCalls({ node, calls, stateMachine: machine }).write("x", { deadlineMs: 100 }),
-  );
+  const written = errorOf(new StateCalls({ node, calls, stateMachine: machine }).write("x", { deadlineMs }));
   if (expected === "noLeader") await expect.poll(() => clock.timerCount, { interval: 5 }).toBeGreaterThan(0);
-  await clock.advance(expected === "noLeader" ? 100 : 0);
+  await clock.advance(expected === "noLeader" ? deadlineMs : 0);
   const error = await written;
   expect([error.code, error.mayBeApplied]).toEqual([expected, expected === "outcomeUnknown"]);
   expect(error.message).toMatch(message);
