@@ -30,21 +30,22 @@ test("a lease is relied on for nine tenths of its time from the last request tha
   const run = async (script: typeof answers extends fc.Arbitrary<infer T> ? T : never, random: number) => {
     const left = [...script];
     let endsMs = performance.now() + RELIABLE_MS;
-    let lastSentMs = performance.now();
+    // After a quarter to a third of its time, and after a failure again soon.
+    const renewalMs = TTL_MS * (1 / 4 + random / 12);
+    let dueMs = performance.now() + renewalMs;
     let revoked = 0;
+    /** Checked afterwards: a lease takes whatever `keep` throws for a failed renewal. */
+    const renewals: { id: bigint; deadlineMs: number; leftMs: number; sentMs: number; dueMs: number }[] = [];
     const keep = async (id: bigint, { deadlineMs }: { readonly deadlineMs: number }) => {
       const sent = readClocks();
       const sentMs = sent.steadyMs;
-      expect(id).toBe(7n);
-      expect(deadlineMs).toBeCloseTo(endsMs - sentMs);
-      // In the first third of its time, and after a failure again soon.
-      expect(sentMs - lastSentMs).toBeLessThanOrEqual(TTL_MS / 3 + 1);
+      renewals.push({ id, deadlineMs, leftMs: endsMs - sentMs, sentMs, dueMs });
       const { outcome, afterMs } = left.shift() ?? { outcome: "failed", afterMs: 0 };
       await new Promise((resolve) => setTimeout(resolve, afterMs));
-      lastSentMs = performance.now();
+      dueMs = performance.now() + TTL_MS / 20;
       if (outcome === "kept") {
         if (!lease.signal.aborted) endsMs = sentMs + RELIABLE_MS;
-        lastSentMs = sentMs + afterMs;
+        dueMs = sentMs + Math.max(afterMs, renewalMs);
         return { id, ttlMs: TTL_MS, sent };
       }
       if (outcome === "gone" && !lease.signal.aborted) endsMs = performance.now();
@@ -67,6 +68,12 @@ test("a lease is relied on for nine tenths of its time from the last request tha
     while (lostMs === undefined) {
       expect(lease.remainingMs).toBeCloseTo(endsMs - performance.now());
       await vi.advanceTimersToNextTimerAsync();
+    }
+    expect(renewals).not.toEqual([]);
+    for (const [at, { id, deadlineMs, leftMs, sentMs, dueMs }] of renewals.entries()) {
+      expect([id, deadlineMs], `renewal ${at}`).toEqual([7n, expect.closeTo(leftMs)]);
+      // Each of its timers is rounded.
+      expect(Math.abs(sentMs - dueMs), `renewal ${at} is due at ${dueMs}`).toBeLessThan(20);
     }
     expect(Math.abs(lostMs - endsMs)).toBeLessThanOrEqual(1);
     expect(lease.signal.reason).toMatchObject({ reason: "leaseLost" });

@@ -120,3 +120,34 @@ test("whose place in an election is written over without a lease is no candidate
   expect((await soon(leaders.next()))?.value?.text).toBe("two");
   await leaders.return(undefined);
 });
+
+test("a lock goes to its waiters in the order in which they came, whatever their keys are", async () => {
+  const { client } = await start();
+  const holders: bigint[] = [];
+  const first = await inTime(client.lock("job"));
+  const turns: Promise<void>[] = [];
+  // A key begins with the id of its lease.
+  for (const id of [9n, 5n, 7n]) {
+    const lease = await inTime(client.grantLease({ id, ttlMs: 600_000 }));
+    const isWaiting = new Promise((onWaiting) => {
+      const turn = client.lock("job", { lease, onWaiting }).then((lock) => {
+        holders.push(id);
+        return lock.release();
+      });
+      turns.push(turn.finally(() => onWaiting(undefined)));
+    });
+    await inTime(isWaiting);
+  }
+  expect(holders).toEqual([]);
+  await inTime(Promise.all([first.release(), ...turns]));
+  expect(holders).toEqual([9n, 5n, 7n]);
+});
+
+test("who gives up waiting has left the queue when it is told so, and need not wait for that", async () => {
+  const { client } = await start();
+  const held = await inTime(client.lock("job"));
+  const waiting = new AbortController();
+  const given = client.lock("job", { signal: waiting.signal, onWaiting: () => waiting.abort("enough") });
+  const leasesThen = given.catch(() => client.leases());
+  expect(await soon(leasesThen)).toMatchObject([{ id: held.lease.id }]);
+});

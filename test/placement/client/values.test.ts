@@ -15,6 +15,18 @@ test("numbers, lists and objects are read as they were written", () => {
   );
 });
 
+class Point {
+  readonly x = 1;
+}
+
+test.each<[string, ValueInput, string]>([
+  ["a date", new Date(0), '"1970-01-01T00:00:00.000Z"'],
+  ["an instance with fields", new Point(), '{"x":1}'],
+  ["an empty object without a prototype", Object.create(null), "{}"],
+])("%s is stored as JSON has it", (_, value, text) => {
+  expect(new StoredValue(toBytes(value)).text).toBe(text);
+});
+
 test.each<[string, ValueInput]>([
   ["not a number", Number.NaN],
   ["more than any number", Number.POSITIVE_INFINITY],
@@ -26,6 +38,8 @@ test.each<[string, ValueInput]>([
   ["numbers of two bytes", new Uint16Array(2)],
   ["a view of a buffer", new DataView(new ArrayBuffer(2))],
   ["a function", () => 1],
+  ["null", JSON.parse("null")],
+  ["an object with a bigint", { revision: 1n }],
 ])("%s is refused: JSON would keep something else", (_, value) => {
   expect(() => toBytes(value)).toThrow(expect.objectContaining({ reason: "invalidArgument" }));
 });

@@ -10,6 +10,7 @@ import { KvRecordSchema } from "../../../../src/gen/records_pb.js";
 import { TxnRequestSchema } from "../../../../src/gen/service_pb.js";
 import { operationMessage, type TxnStep } from "../../../../src/placement/client/kv.js";
 import { decodeResult, encodeEtcdTxn, encodeTxn } from "../../../../src/placement/kv/commands/kv-command.js";
+import { MAX_LEASED_VALUE_BYTES } from "../../../../src/placement/kv/kv-limits.js";
 import { memoryStore } from "../support.js";
 
 type Operation = MessageInitShape<typeof RequestOpSchema>;
@@ -113,6 +114,38 @@ test("a range in a transaction has a thousand entries at most", () => {
     const { txn } = run(encodeTxn(ownTxn({ kind: "range", keys: { prefix: "a" }, limit })));
     expect(txn?.results[0]?.result.value).toMatchObject({ entries: { length }, more: true });
   }
+});
+
+test.each<[string, TxnStep]>([
+  ["nothing large", { kind: "range", keys: { prefix: "a" }, keysOnly: true }],
+  ["a key", { kind: "get", key: "a0" }],
+  ["a range", { kind: "range", keys: { key: "a0" } }],
+  ["what a deletion tells", { kind: "deleteRange", keys: { key: "a0" }, previousEntries: true }],
+])("a range in a transaction has the room that was left by those before it: %s", (name, before) => {
+  const { run } = storeOf(["a", "b"], 6, MIB + 1_000);
+  const { txn } = run(encodeTxn(ownTxn(before, { kind: "range", keys: { prefix: "b" } })));
+  const length = name === "nothing large" ? 4 : 3;
+  expect(txn?.results[1]?.result.value).toMatchObject({ entries: { length }, more: true });
+});
+
+const EXISTS = { case: "exists", value: true } as const;
+const LEASED = { key: "k", leaseId: 1n, value: Buffer.alloc(MAX_LEASED_VALUE_BYTES + 1) };
+
+test.each<[string, MessageInitShape<typeof TxnRequestSchema>]>([
+  ["compare[0]: key is empty", { compare: [{ target: EXISTS }] }],
+  ["compare[0]: it has no target", { compare: [{ key: "k" }] }],
+  ["compare[0]: relation 99 is not", { compare: [{ key: "k", relation: JSON.parse("99"), target: EXISTS }] }],
+  ["failure[0]: key is empty", { failure: [{ operation: { case: "delete", value: {} } }] }],
+  ["failure[0]: value has 16,385 bytes", { failure: [{ operation: { case: "set", value: LEASED } }] }],
+  ["failure[0]: range is missing", { failure: [{ operation: { case: "deleteRange", value: {} } }] }],
+  ["failure[0]: it has no operation", { failure: [{}] }],
+])("a transaction that makes no sense changes nothing, whichever list would be done: %s", (problem, txn) => {
+  const { state, run } = storeOf([], 0, 0);
+  const success = [operationMessage({ kind: "set", key: "done", value: "" })];
+  const { rejected } = run(
+    encodeTxn(create(TxnRequestSchema, { compare: txn.compare ?? [], failure: txn.failure ?? [], success })),
+  );
+  expect([rejected, state.revision]).toEqual([expect.stringContaining(problem), 0n]);
 });
 
 const DUPLICATE = "etcdserver: duplicate key given in txn request";

@@ -20,7 +20,10 @@ const step = fc.oneof(
   },
   { weight: 1, arbitrary: fc.record({ do: fc.constant("compact" as const), back: fc.nat(6) }) },
   { weight: 2, arbitrary: fc.record({ do: fc.constant("wake" as const) }) },
-  { weight: 1, arbitrary: fc.record({ do: fc.constant("load" as const), kept: fc.nat(12) }) },
+  {
+    weight: 1,
+    arbitrary: fc.record({ do: fc.constant("load" as const), kept: fc.nat(12), isRestart: fc.boolean() }),
+  },
 );
 
 test("what is kept of the past is as it was, and what a key had is known for every revision that is kept", () => {
@@ -72,7 +75,8 @@ test("what is kept of the past is as it was, and what a key had is known for eve
           const changes = all
             .slice(first)
             .flatMap((events, at) => events.map((event) => ({ ...event, revision: BigInt(first + at + 1) })));
-          history = new KvHistory(LIMITS);
+          // Otherwise a snapshot has replaced the state of a node that runs.
+          if (each.isRestart) history = new KvHistory(LIMITS);
           history.load(BigInt(all.length), changes, (key) => now.get(key));
           history.compact(compacted);
           large = { at: large.at >= first ? large.at : -1, isSeen: false };
