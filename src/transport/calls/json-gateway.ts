@@ -182,12 +182,19 @@ function headersOf({ headers }: NodeRequest): Headers {
   return result;
 }
 
-/** What is about the body as it came, or about the connection, does not concern the handler. */
+/** About the body as it came, or about the connection. And the handler's answer is read here, so it must not be compressed. */
+const NOT_FORWARDED = [
+  "content-type",
+  "content-length",
+  "content-encoding",
+  "transfer-encoding",
+  "te",
+  "accept-encoding",
+];
+
 function forwarded(header: Headers): Headers {
   const result = new Headers(header);
-  for (const name of ["content-type", "content-length", "content-encoding", "transfer-encoding", "te"]) {
-    result.delete(name);
-  }
+  for (const name of NOT_FORWARDED) result.delete(name);
   return result;
 }
 
