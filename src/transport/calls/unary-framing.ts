@@ -54,9 +54,10 @@ function respondByConnect(
 ): void {
   const error = answer instanceof ConnectError ? answer : undefined;
   const body = answer instanceof ConnectError ? errorToJsonBytes(answer, undefined) : answer;
+  // An error that a handler passes on has the headers of the answer that it came in.
+  const given = [...(context.headersSet ?? []), ...(error?.metadata ?? [])];
   const headers = encodeHeaders(error === undefined ? 200 : codeToHttpStatus(error.code), [
-    ...(context.headersSet ?? []),
-    ...(error?.metadata ?? []),
+    ...given.filter(([name]) => name !== "content-type" && name !== "content-length"),
     ...[...(context.trailersSet ?? [])].map(([name, value]) => [`trailer-${name}`, value] as const),
     ["content-type", error === undefined ? "application/proto" : "application/json"],
     ["content-length", String(body.length)],

@@ -35,6 +35,13 @@ function routes(router: ConnectRouter): void {
             throw new ConnectError("grüße: no", Code.FailedPrecondition, { "x-meta": "a" }, [
               { desc: ErrorDetailSchema, value: { reason: "notLeader", leaderId: 3n } },
             ]);
+          case "relayed":
+            // As a client of Connect throws it: with the headers of the answer that it got.
+            throw new ConnectError("no", Code.NotFound, {
+              "content-type": "application/json",
+              "content-length": "3",
+              "x-meta": "a",
+            });
           case "unexpected":
             throw new Error("secret");
           case "headers":
@@ -177,6 +184,7 @@ const CASES: readonly Case[] = [
     headers: GRPC,
     body: frame(request(key)),
   })),
+  { title: "an error of another server", headers: CONNECT, body: request("relayed") },
   { title: "request headers", headers: { ...CONNECT, "x-request": "seen" }, body: request("headers") },
   {
     title: "gRPC request headers",
