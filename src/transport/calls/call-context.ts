@@ -39,6 +39,8 @@ export class CallContext implements HandlerContext, LazyCallContext, CallEnding 
   #values: ContextValues | undefined;
   #controller: AbortController | undefined;
   #unlink: Cancel | undefined;
+  /** Why the call is over; undefined: it is not. */
+  #finishedWith: unknown;
 
   constructor(init: CallContextInit) {
     this.#init = init;
@@ -128,11 +130,17 @@ export class CallContext implements HandlerContext, LazyCallContext, CallEnding 
   /** The call is over. */
   finish(reason?: unknown): void {
     this.#unlink?.();
-    this.#controller?.abort(reason ?? CALL_OVER);
+    this.#finishedWith = reason ?? CALL_OVER;
+    this.#controller?.abort(this.#finishedWith);
   }
 
   #link(): AbortController {
     const controller = new AbortController();
+    if (this.#finishedWith !== undefined) {
+      // Nothing would take its listeners and its timer away again.
+      controller.abort(this.#finishedWith);
+      return controller;
+    }
     const { caller, shutdownSignal } = this.#init;
     const onShutdown = (): void => controller.abort(shutdownSignal.reason);
     const onEnd = (): void => controller.abort(new ConnectError("the client ended the call", Code.Canceled));

@@ -1,5 +1,6 @@
 // By whatever way a call comes, its handler hears when nobody waits for it any more, and its caller hears why it has ended.
 
+import { getEventListeners } from "node:events";
 import { connect } from "node:http2";
 import { Code, ConnectError, type ConnectRouter } from "@connectrpc/connect";
 import { expect, onTestFinished, test, vi } from "vitest";
@@ -103,6 +104,18 @@ test("who asks for the signal of a call only when that is over finds out at once
   expect(signalOf(true).reason).toMatchObject({ code: Code.Canceled });
   shutdown.abort(new ConnectError("this node is shutting down", Code.Unavailable));
   expect(signalOf(false).reason).toMatchObject({ code: Code.Unavailable });
+});
+
+test("a signal that is first asked for after the answer has fired, and does not wait for the node to close", () => {
+  const shutdownSignal = new AbortController().signal;
+  const context = new CallContext({
+    ...{ method: KvService.method.get, protocolName: "connect", headers: {}, deadlineMs: undefined },
+    ...{ connection: connectionOf({}, () => undefined), shutdownSignal },
+    // As on an exchange, which goes on.
+    caller: { hasEnded: false, onEnd: () => () => undefined },
+  });
+  context.finish();
+  expect([context.signal.aborted, getEventListeners(shutdownSignal, "abort")]).toEqual([true, []]);
 });
 
 test.each([0, 600, 999])(
