@@ -47,6 +47,11 @@ export class ConnectionLimiter {
     this.#pendingHandshakes.delete(nameOf(caller));
   }
 
+  /** Cuts those that have not shown their protocol yet. */
+  destroyPending(): void {
+    for (const socket of this.#pendingHandshakes.values()) socket.destroy();
+  }
+
   #connected(socket: Socket): void {
     socket.setKeepAlive(true, KEEP_ALIVE_DELAY_MS);
     const { handshakeTimeoutMs, maxPendingHandshakes } = this.#options.limits;

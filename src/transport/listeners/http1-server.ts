@@ -117,7 +117,11 @@ function serve(options: Omit<Http1ServerOptions, keyof ListenTarget>) {
         shutdown,
         graceMs: options.shutdownGraceMs,
         endIdle: () => server.closeIdleConnections(),
-        destroyConnections: () => server.closeAllConnections(),
+        destroyConnections: () => {
+          server.closeAllConnections();
+          // Node counts a connection among these only when its TLS handshake is done.
+          connections.destroyPending();
+        },
       }),
   };
 }

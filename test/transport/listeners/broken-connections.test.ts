@@ -92,3 +92,15 @@ test.each(KINDS)("a listener lives on when the system takes no more connections 
   expect(listener.logger.lines.filter(({ level }) => level === "error")).toHaveLength(2);
   await requireServes(kind, listener);
 });
+
+test.each(KINDS)("a client that says nothing keeps no listener open beyond its grace: %j", async (kind) => {
+  const identity = kind.isSecure ? authority.issue("node") : undefined;
+  const listener = await listenForPages(kind.http, identity, {
+    handshakeTimeoutMs: Number.POSITIVE_INFINITY,
+  });
+  const accepted = once(listener.server, "connection");
+  const socket = connect(listener.address.port, "127.0.0.1").on("error", () => undefined);
+  onTestFinished(() => void socket.destroy());
+  await accepted;
+  await listener.close();
+});
