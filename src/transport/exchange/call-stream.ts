@@ -135,9 +135,10 @@ export class CallStream {
   #settle(response: Uint8Array): void {
     for (const { id, failed, body } of readResponse(response)) {
       const call = this.#underWay.get(id);
-      this.#underWay.delete(id);
       if (failed) call?.fail(connectErrorOf(fromBinary(CallErrorSchema, body)));
       else call?.succeed(body);
+      // Not earlier: if its error cannot be read, it fails with the stream.
+      this.#underWay.delete(id);
     }
   }
 

@@ -172,6 +172,14 @@ const ENDINGS: readonly Ending[] = [
     ...{ begun: "unknown", beingWritten: "unknown" },
   },
   {
+    how: "the error in an answer cannot be read",
+    end: ({ stream }) => {
+      stream.respond(CONNECT);
+      stream.write(encodeResponse([{ id: 1, failed: true, body: Uint8Array.of(0xff) }]));
+    },
+    ...{ begun: "unknown", beingWritten: "unknown" },
+  },
+  {
     how: "a proxy has lost the peer",
     end: ({ stream }) => {
       stream.respond({ ":status": 503 });
