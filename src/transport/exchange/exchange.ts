@@ -98,8 +98,7 @@ export class Exchange {
   /** The client has read some of its answers. */
   resume(): void {
     this.#congested = false;
-    this.#begin();
-    if (this.hasRoom) this.#options.onRoom();
+    this.#goOn();
   }
 
   /** The client is gone: calls under way are told, others do not begin. */
@@ -224,6 +223,10 @@ export class Exchange {
     for (const shared of inMessages(answers)) {
       if (!this.#options.send(encodeResponse(shared))) this.#congested = true;
     }
+    this.#goOn();
+  }
+
+  #goOn(): void {
     this.#begin();
     if (this.hasRoom) this.#options.onRoom();
     if (this.isIdle) this.#options.onIdle();

@@ -140,3 +140,18 @@ test("nothing is begun when the node closes, however long what is under way take
   await turns();
   expect([begun, ends]).toEqual([["slow"], [undefined, undefined]]);
 });
+
+test("when the node closes, the stream of a slow client ends as soon as that has read its answers", async () => {
+  const { answered, ends, openStream, close } = open();
+  const stream = openStream();
+  stream.sendWindow = 0;
+  stream.take(callOf(1, "quick"));
+  await turns();
+  // It waits for the client, and leads to no answer.
+  stream.take(Buffer.concat(encodeRequest([], [1])));
+  close();
+  stream.sendWindow = 1_000;
+  while (stream.sendFrame(16_384));
+  await turns();
+  expect([answered, ends]).toEqual([[1], [undefined]]);
+});
