@@ -534,6 +534,17 @@ describe("a peer's process", () => {
     expect(clock.timerCount).toBe(0);
   });
 
+  it("is not dialled when this one closes as soon as it has begun to watch", async () => {
+    const clock = new ManualClock();
+    const two = await start(2n);
+    const one = await start(1n, { sending: { clock } });
+    one.group(7n, addressesOf(one, two));
+    one.transport.liveness.watch(() => {});
+    await one.close();
+    await clock.settle();
+    expect([one.transport.metrics().peers, clock.timerCount]).toEqual([[], 0]);
+  });
+
   it("that is cut off for a moment is not lost", async () => {
     const one = await start(1n, { sending: { electionTimeoutMs: 2_000 } });
     const two = await start(2n, { sending: { electionTimeoutMs: 2_000 } });

@@ -127,6 +127,8 @@ export class ProcessLiveness implements PeerLiveness {
   }
 
   #tick(): void {
+    // The first one cannot be cancelled, and would dial peers for a transport that has closed.
+    if (this.#stopTicks === undefined) return;
     const peers = new Set(this.#options.peers());
     for (const id of this.#peers.keys()) {
       if (peers.has(id)) continue;
