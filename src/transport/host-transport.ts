@@ -184,6 +184,7 @@ class SharedTransport implements HostTransport, GroupServices {
   learnAddress(id: NodeId, address: string): void {
     if (this.#closed || id === this.#options.id || !isAddress(address)) return;
     const forgotten = this.#addresses.learn(id, address);
+    if (forgotten !== undefined) this.#incarnations.delete(forgotten);
     for (const changed of forgotten === undefined ? [id] : [id, forgotten]) {
       const peer = this.#peers.get(changed);
       if (peer !== undefined && peer.address !== this.#addresses.addressOf(changed)) this.#disconnect(peer);

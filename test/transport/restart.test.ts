@@ -198,6 +198,17 @@ describe("the membership", () => {
     }
   });
 
+  it("forgets the incarnation of a stranger with its address", async () => {
+    const one = await start({ id: 1n, limits: { maxLearnedAddresses: 1 } });
+    const two = await start({ id: 2n });
+    one.transport.learnAddress(2n, two.address);
+    one.transport.observeIncarnation(2n, "forgotten");
+    for (const id of [3n, 2n]) one.transport.learnAddress(id, two.address);
+    one.transport.send([heartbeat(1n, 2n)]);
+    one.transport.observeIncarnation(2n, "another");
+    expect(one.logger.count("info", "a peer restarted")).toBe(0);
+  });
+
   it("bounds what is remembered about strangers", async () => {
     const one = await start({ id: 1n, limits: { maxLearnedAddresses: 3 } });
     for (let id = 10n; id < 20n; id += 1n) {
