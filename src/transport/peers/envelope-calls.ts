@@ -81,7 +81,11 @@ export class EnvelopeCalls {
   async sendAlone(exchange: ExchangeClient, group: SendingGroup, message: Message): Promise<void> {
     const parts = [{ group, messages: [message] }];
     const memory = Buffer.allocUnsafe(envelopeBytesBound(parts, messageBytesBound(message)));
-    await this.#callOnceMoreIfClosing(exchange, { body: encodeEnvelope(parts, memory), deferrable: false });
+    const body = encodeEnvelope(parts, memory);
+    const answer = await this.#callOnceMoreIfClosing(exchange, { body, deferrable: false });
+    // Group 0 is rejected by an error of the whole call.
+    const rejection = group.id === 0n ? undefined : readRejections(answer).get(group.id);
+    if (rejection !== undefined) throw rejection;
   }
 
   async sendHeartbeat(exchange: ExchangeClient): Promise<void> {

@@ -168,3 +168,11 @@ test("who sends a message by itself hears what became of it", async () => {
   await expect(calls.sendAlone(exchange, groupOf(0n), heartbeat(1n, 2n))).rejects.toBe(FULL);
   expect(told).toEqual({ unreachable: [], removed: [] });
 });
+
+test("a message by itself fails when its group alone is rejected, which the answer of a good call says", async () => {
+  const { calls, exchange, groupOf } = open(TAKEN, rejecting(groupRejection(7n, FULL)), Uint8Array.of(0xff));
+  await calls.sendAlone(exchange, groupOf(7n), heartbeat(1n, 2n));
+  await expect(calls.sendAlone(exchange, groupOf(7n), heartbeat(1n, 2n))).rejects.toThrow("full");
+  // Other implementations answer anything to group 0.
+  await calls.sendAlone(exchange, groupOf(0n), heartbeat(1n, 2n));
+});
