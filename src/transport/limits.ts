@@ -52,6 +52,7 @@ export interface TransportLimits {
   /** Calls that the client of one HTTP/2 connection may cancel at once, and per second from then on; more end the connection. */
   readonly streamResetBurst: number;
   readonly streamResetsPerSecond: number;
+  /** `maxMessageBytes` counts where that is less. */
   readonly snapshotChunkBytes: number;
   readonly maxSnapshotBytes: number;
   /** At once, of all groups together; as many again that have at most 1 MiB. */

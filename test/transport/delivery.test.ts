@@ -75,7 +75,7 @@ describe("delivery between two nodes", () => {
   });
 
   it("delivers without any limits", async () => {
-    const names = Object.keys(DEFAULT_TRANSPORT_LIMITS).filter((name) => name !== "snapshotChunkBytes");
+    const names = Object.keys(DEFAULT_TRANSPORT_LIMITS);
     const limits = Object.fromEntries(names.map((name) => [name, Number.POSITIVE_INFINITY]));
     const one = await start({ id: 1n, limits });
     const two = await start({ id: 2n, limits });

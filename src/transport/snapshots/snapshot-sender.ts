@@ -273,7 +273,9 @@ export class SnapshotSender {
     const { limits } = this.#options;
     yield headerPart(target, encoded, false);
     const withinMs = limits.snapshotStallMs / CHUNKS_PER_STALL / (2 * limits.maxSnapshotSends);
-    const chunkBytes = this.#rateLimiter.pieceBytes(withinMs, limits.snapshotChunkBytes);
+    // The peer reads no larger chunk than its largest message.
+    const maxChunkBytes = Math.min(limits.snapshotChunkBytes, limits.maxMessageBytes, size);
+    const chunkBytes = this.#rateLimiter.pieceBytes(withinMs, maxChunkBytes);
     // The next piece is asked for when this one has left the process.
     const memory = new Uint8Array(chunkBytes);
     for (let offset = from; offset < size; ) {

@@ -5,6 +5,7 @@ import type { NodeId } from "../../../src/core/types.js";
 import { PlacementCenterService } from "../../../src/gen/service_pb.js";
 import type { Clock } from "../../../src/node/ports.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
+import type { TransportLimits } from "../../../src/transport/limits.js";
 import { listenHttp2 } from "../../../src/transport/listeners/http2-server.js";
 import { append, heartbeat, RecordingLogger, snapshotMessage, systemClock } from "../support/doubles.js";
 import { startTestHost } from "../support/hosts.js";
@@ -48,6 +49,21 @@ test("a snapshot that is stuck on its way holds no message up: it has a connecti
   await two.inbox.until(({ stepped }) => stepped.length === 2);
   expect(one.inbox.snapshotReports).toEqual([]);
   written.open();
+});
+
+test.each<Partial<TransportLimits>>([
+  { maxMessageBytes: 50_000, maxEnvelopeBytes: 50_000 },
+  { snapshotChunkBytes: Number.POSITIVE_INFINITY },
+])("a snapshot goes in chunks that its peer takes, with the limits %o", async (limits) => {
+  const one = await start({ id: 1n, limits });
+  const two = await start({ id: 2n, limits });
+  introduce(one, two);
+  one.snapshots.bodies.set("s-1", new Uint8Array(200_000));
+  one.transport.send([snapshotMessage(1n, 2n, "s-1", 200_000)]);
+  await one.inbox.until(({ snapshotReports }) => snapshotReports.length === 1);
+  expect(one.inbox.snapshotReports, one.transport.metrics().peers[0]?.lastError).toMatchObject([
+    { delivered: true },
+  ]);
 });
 
 test("the time in which a peer looks for what it has of a snapshot is none in which nothing moves here", async () => {
