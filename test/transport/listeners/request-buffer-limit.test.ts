@@ -7,6 +7,7 @@ import { create, toBinary } from "@bufbuild/protobuf";
 import { Code, ConnectError, type ConnectRouter } from "@connectrpc/connect";
 import fc from "fast-check";
 import { afterEach, describe, expect, it } from "vitest";
+import { Lease } from "../../../src/gen/etcd/rpc_pb.js";
 import { KvService, SetRequestSchema } from "../../../src/gen/service_pb.js";
 import { EXCHANGE_PATH, encodeRequest } from "../../../src/transport/exchange/exchange-codec.js";
 import { listenHttp1 } from "../../../src/transport/listeners/http1-server.js";
@@ -17,6 +18,7 @@ import {
 } from "../../../src/transport/listeners/request-buffer-limit.js";
 import { propertyRuns } from "../../support/property.js";
 import { RecordingLogger } from "../support/doubles.js";
+import { type OpenCall, openOnHttp1 } from "../support/ways.js";
 
 const KiB = 1024;
 const cleanups: (() => Promise<void>)[] = [];
@@ -235,6 +237,31 @@ describe("requests that are still arriving", () => {
     for (let more = 0; more < 100; more += 1) expect(await set("quick")).toEqual({ revision: "7" });
     answer.abort();
     expect(await slow).toEqual({ revision: "7" });
+  });
+
+  it("streams in JSON take up no room once they are over, although their handler has not read to the end", async () => {
+    const { leaseKeepAlive } = Lease.method;
+    const listener = await listenHttp1({
+      ...{ ...options(), limits: { maxRequestBufferBytes: 40 * KiB } },
+      gateway: new Map([[GATEWAY_PATH, leaseKeepAlive]]),
+      routes: (router) =>
+        router.rpc(leaseKeepAlive, async function* (requests) {
+          await requests[Symbol.asyncIterator]().next();
+          yield {};
+        }),
+    });
+    cleanups.push(() => listener.close());
+    const open = () => openOnHttp1(listener.address.port, { path: GATEWAY_PATH, type: "application/json" });
+    const statusOf = async (call: OpenCall) => {
+      call.request.end("{}".repeat(50));
+      const answer = await Promise.race([call.answer, call.closed.then(() => undefined)]);
+      await answer?.body.toArray();
+      return answer?.status ?? "cut off";
+    };
+    const slow = open();
+    await slow.arrival();
+    for (let more = 0; more < 8; more += 1) expect(await statusOf(open())).toBe(200);
+    expect(await statusOf(slow), "the oldest request, which is alone by now").toBe(200);
   });
 
   it.each([
