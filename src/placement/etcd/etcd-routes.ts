@@ -17,14 +17,17 @@ import { etcdWatch } from "./etcd-watch.js";
 /** Mounts etcd's services on a Connect router. What is not served answers Unimplemented. */
 export function etcdRoutes(parts: EtcdParts): (router: ConnectRouter) => void {
   const store = new EtcdStore(parts);
+  // Each port has a router of its own, and what these two count and keep is of the whole node.
+  const auth = etcdAuth(parts);
+  const maintenance = etcdMaintenance(parts, store);
   return (router) => {
     router.service(KV, etcdKv(parts, store));
     router.service(Watch, etcdWatch(parts, store));
     router.service(Lease, etcdLease(parts));
-    router.service(Auth, etcdAuth(parts));
+    router.service(Auth, auth);
     router.service(Lock, etcdLock(parts, store));
     router.service(Election, etcdElection(parts, store));
     router.service(Cluster, etcdCluster(parts));
-    router.service(Maintenance, etcdMaintenance(parts, store));
+    router.service(Maintenance, maintenance);
   };
 }

@@ -2,14 +2,19 @@
 
 import { connect } from "node:net";
 import { create, toBinary } from "@bufbuild/protobuf";
-import { Code, createClient } from "@connectrpc/connect";
+import { Code, createClient, createRouterTransport } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { Auth, KV } from "../../../src/gen/etcd/rpc_pb.js";
 import { KvLoginSchema } from "../../../src/gen/records_pb.js";
 import { KvService } from "../../../src/gen/service_pb.js";
+import { RaftNodeError } from "../../../src/node/errors.js";
+import { etcdRoutes } from "../../../src/placement/etcd/etcd-routes.js";
+import { Passwords } from "../../../src/placement/users/passwords.js";
 import { errorDetail } from "../../../src/services/connect-errors.js";
+import { FORWARDED_HEADER } from "../../../src/services/leader/forwarding.js";
 import { TestCluster } from "../cluster.js";
+import { startMemoryNode, turnsUntil } from "../memory-node.js";
 
 const GUESSES = 16;
 
@@ -84,4 +89,54 @@ test("a node that waits to be added sends users on to another one at once", asyn
   const headers = { host: "node-2.example", authorization: `Bearer ${madeUpLogin()}` };
   const error = await kv.get({ key: "a" }, { headers }).catch((thrown: unknown) => thrown);
   expect(errorDetail(error)?.reason).toBe("notMember");
+});
+
+/** A node with users and two ports. Every password is right, as soon as `letIn` was called. */
+async function startWithTwoPorts() {
+  const { parts } = await startMemoryNode(onTestFinished);
+  const routes = etcdRoutes(parts);
+  const ports = [
+    createClient(Auth, createRouterTransport(routes)),
+    createClient(Auth, createRouterTransport(routes)),
+  ] as const;
+  await ports[0].userAdd({ name: "root", options: { noPassword: true } });
+  await ports[0].userGrantRole({ user: "root", role: "root" });
+  await ports[0].authEnable({});
+  let letIn = (): void => {};
+  const checked = new Promise<boolean>((resolve) => {
+    letIn = () => resolve(true);
+  });
+  const isRight = vi.spyOn(Passwords.prototype, "isRight").mockReturnValue(checked);
+  onTestFinished(() => isRight.mockRestore());
+  return { parts, ports, isRight, letIn };
+}
+
+test("logins by all ports of a node share their limit, the queue of passwords and one key", async () => {
+  const { parts, ports, isRight, letIn } = await startWithTwoPorts();
+  const logins = ports.flatMap((port) => [1, 2, 3].map(() => port.authenticate({ name: "root" })));
+  await turnsUntil(() => isRight.mock.calls.length === logins.length);
+  expect.soft(isRight.mock.calls.length, "under way for one address").toBe(4);
+  letIn();
+  await Promise.all(logins);
+  expect.soft(new Set(isRight.mock.contexts).size, "queues of passwords").toBe(1);
+  expect(parts.machine.auth.state.loginKeys.length, "keys").toBe(1);
+});
+
+test("logins that another node sends on do not wait for each other: they are of many clients", async () => {
+  const { ports, isRight, letIn } = await startWithTwoPorts();
+  const headers = { [FORWARDED_HEADER]: "2" };
+  const logins = Array.from({ length: 6 }, () => ports[0].authenticate({ name: "root" }, { headers }));
+  await turnsUntil(() => isRight.mock.calls.length === logins.length);
+  expect.soft(isRight).toHaveBeenCalledTimes(logins.length);
+  letIn();
+  await Promise.all(logins);
+});
+
+test("a login is answered only when the asked node knows all that the leader did", async () => {
+  const { parts, ports, letIn } = await startWithTwoPorts();
+  letIn();
+  // The key is made by the first one.
+  await ports[0].authenticate({ name: "root" });
+  vi.spyOn(parts.node, "readIndex").mockRejectedValue(new RaftNodeError("noLeader", "it lags"));
+  await expect(ports[0].authenticate({ name: "root" })).rejects.toMatchObject({ code: Code.Unavailable });
 });

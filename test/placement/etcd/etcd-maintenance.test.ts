@@ -1,10 +1,11 @@
 // What etcd's clients are told of a node and its disk.
 
-import { createClient } from "@connectrpc/connect";
+import { Code, createClient, createRouterTransport } from "@connectrpc/connect";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { AlarmType, KV, Maintenance } from "../../../src/gen/etcd/rpc_pb.js";
 import type { SpaceState } from "../../../src/node/ports.js";
-import { startMemoryNode } from "../memory-node.js";
+import { etcdRoutes } from "../../../src/placement/etcd/etcd-routes.js";
+import { soon, startMemoryNode, turnsUntil } from "../memory-node.js";
 
 const NO_SPACE = { alarms: [AlarmType.NOSPACE], errors: ["etcdserver: no space"] };
 const TOLD: Readonly<Record<SpaceState, object>> = {
@@ -51,4 +52,34 @@ test("a node that is told to defragment gives back what is free of its file", as
   const before = machine.fileBytes;
   await createClient(Maintenance, transport).defragment({});
   expect(machine.fileBytes).toBeLessThan(before / 2);
+});
+
+test("defragmenting may take minutes, unlike other calls", async () => {
+  const { transport, parts } = await startMemoryNode(onTestFinished);
+  const compact = vi
+    .spyOn(parts.node, "compact")
+    .mockResolvedValue({ firstIndex: 1n, fileBytes: 0, freeBytes: 0 });
+  await createClient(Maintenance, transport).defragment({});
+  expect(compact.mock.calls[0]?.[0]?.deadlineMs).toBe(10 * 60_000);
+});
+
+test("there is no hash of a revision that is still to come", async () => {
+  const { transport, parts } = await startMemoryNode(onTestFinished);
+  const hashed = createClient(Maintenance, transport).hashKV({ revision: parts.machine.revision + 1n });
+  await expect(hashed).rejects.toMatchObject({
+    code: Code.OutOfRange,
+    rawMessage: "etcdserver: mvcc: required revision is a future revision",
+  });
+});
+
+test("backups are counted together, by whichever port they are asked for", async () => {
+  const { parts } = await startMemoryNode(onTestFinished);
+  const routes = etcdRoutes(parts);
+  const ports = [1, 2].map(() => createClient(Maintenance, createRouterTransport(routes)));
+  // None of them gets on.
+  const open = vi.spyOn(parts.node, "openSnapshot").mockReturnValue(new Promise(() => {}));
+  const begin = async (nth: number) => ports[nth % 2]?.snapshot({})[Symbol.asyncIterator]().next();
+  for (let nth = 0; nth < 4; nth += 1) void begin(nth);
+  await turnsUntil(() => open.mock.calls.length === 4);
+  await expect(soon(begin(4))).rejects.toThrow("etcdserver: too many requests");
 });
