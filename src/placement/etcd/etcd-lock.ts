@@ -4,7 +4,12 @@ import { create } from "@bufbuild/protobuf";
 import { Code, ConnectError, type HandlerContext, type ServiceImpl } from "@connectrpc/connect";
 import type { Election, LeaderKey } from "../../gen/etcd/election_pb.js";
 import type { Lock } from "../../gen/etcd/lock_pb.js";
-import { DeleteRangeRequestSchema, PutRequestSchema } from "../../gen/etcd/rpc_pb.js";
+import {
+  DeleteRangeRequestSchema,
+  PutRequestSchema,
+  TxnRequestSchema,
+  type TxnResponse,
+} from "../../gen/etcd/rpc_pb.js";
 import {
   GrantLeaseRequestSchema,
   KeepLeaseRequestSchema,
@@ -34,8 +39,8 @@ export function etcdLock(parts: EtcdParts, store: EtcdStore): ServiceImpl<typeof
     unlock: ({ key }, context) =>
       withEtcdErrors(async () => {
         const value = create(DeleteRangeRequestSchema, { key });
-        await store.single({ case: "requestDeleteRange", value }, context);
-        return { header: etcdHeader(parts, parts.machine.revision) };
+        const success = [{ request: { case: "requestDeleteRange", value } } as const];
+        return headerOf(await store.txn(create(TxnRequestSchema, { success }), context));
       }),
   };
 }
@@ -47,9 +52,9 @@ export function etcdElection(parts: EtcdParts, store: EtcdStore): ServiceImpl<ty
   const proclaim = async (leader: LeaderKey | undefined, value: Uint8Array, context: HandlerContext) => {
     const { key, revision, lease } = queueEntryOf(leader);
     const put = create(PutRequestSchema, { key, value, lease });
-    const { succeeded } = await queue.ifCreatedAt(revision, key, { case: "requestPut", value: put }, context);
-    if (!succeeded) throw new ConnectError("election: not leader", Code.FailedPrecondition);
-    return { header: etcdHeader(parts, parts.machine.revision) };
+    const answer = await queue.ifCreatedAt(revision, key, { case: "requestPut", value: put }, context);
+    if (!answer.succeeded) throw new ConnectError("election: not leader", Code.FailedPrecondition);
+    return headerOf(answer);
   };
 
   return {
@@ -74,8 +79,9 @@ export function etcdElection(parts: EtcdParts, store: EtcdStore): ServiceImpl<ty
       withEtcdErrors(async () => {
         const { key, revision } = queueEntryOf(leader);
         const value = create(DeleteRangeRequestSchema, { key });
-        await queue.ifCreatedAt(revision, key, { case: "requestDeleteRange", value }, context);
-        return { header: etcdHeader(parts, parts.machine.revision) };
+        return headerOf(
+          await queue.ifCreatedAt(revision, key, { case: "requestDeleteRange", value }, context),
+        );
       }),
   };
 }
@@ -110,6 +116,11 @@ function leaseProvider(parts: EtcdParts) {
       stop();
     }
   };
+}
+
+/** It has the revision of the write, which this node may not have applied yet. */
+function headerOf({ header }: TxnResponse): Pick<TxnResponse, "header"> {
+  return header === undefined ? {} : { header };
 }
 
 function queueEntryOf(leader: LeaderKey | undefined): QueueEntry & { readonly lease: bigint } {

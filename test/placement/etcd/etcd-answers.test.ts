@@ -28,7 +28,7 @@ import { etcdRoutes } from "../../../src/placement/etcd/etcd-routes.js";
 import { Passwords } from "../../../src/placement/users/passwords.js";
 import { LeaderCalls } from "../../../src/services/leader/leader-calls.js";
 import { callUnary } from "../../../src/services/unary.js";
-import { startMemoryNode } from "../memory-node.js";
+import { type MemoryNode, startMemoryNode } from "../memory-node.js";
 
 const bytes = (text: string) => Uint8Array.from(Buffer.from(text));
 
@@ -235,8 +235,29 @@ test("nothing is written before all members can read it, whichever call does", a
 const WRITES: readonly DescMethod[] = [
   ...[KV.method.put, KV.method.txn, KV.method.deleteRange, KV.method.compact, Lock.method.unlock],
   ...[Lease.method.leaseGrant, Lease.method.leaseRevoke, Maintenance.method.moveLeader],
+  ...[Election.method.proclaim, Election.method.resign],
   ...Auth.methods.filter(({ name }) => /Add|Delete|Grant|Revoke|Change|able$/.test(name)),
 ];
+
+/** A node with these parts that sends its writes on to the leader. */
+function followerOf(leader: Transport, parts: MemoryNode["parts"]): Transport {
+  const dialer = { dial: () => leader, neverSent: () => false };
+  const readIndex = () => parts.node.readIndex();
+  const node = { id: 2n, isLeader: false, leaderId: 1n, leaderAddress: "h:1", readIndex, on: () => () => {} };
+  const calls = new LeaderCalls({ node, dialer, clock: systemClock });
+  return createRouterTransport(etcdRoutes({ ...parts, calls }));
+}
+
+test("a write is answered with its own revision, also by a node that has not applied it yet", async () => {
+  const { transport: leader, parts } = await startNode();
+  const follower = followerOf(leader, (await startMemoryNode(onTestFinished)).parts);
+  for (const { method, ask } of STEPS) {
+    const changesKeys = WRITES.includes(method) && method.parent !== Auth && method.parent !== Maintenance;
+    const given = await ask(changesKeys ? follower : leader);
+    const header = { revision: parts.machine.revision };
+    if (changesKeys) expect.soft(given, method.name).toMatchObject({ header });
+  }
+});
 
 test("a write whose answer was lost is not sent again: etcd's clients give theirs no numbers", async () => {
   const { transport: leader, parts } = await startNode();
@@ -246,11 +267,7 @@ test("a write whose answer was lost is not sent again: etcd's clients give their
     await leader.unary(...given);
     throw new ConnectError("the connection broke", Code.Unavailable);
   };
-  const dialer = { dial: () => ({ ...leader, unary }), neverSent: () => false };
-  const readIndex = () => parts.node.readIndex();
-  const node = { id: 2n, isLeader: false, leaderId: 1n, leaderAddress: "h:1", readIndex, on: () => () => {} };
-  const calls = new LeaderCalls({ node, dialer, clock: systemClock });
-  const follower = createRouterTransport(etcdRoutes({ ...parts, calls }));
+  const follower = followerOf({ ...leader, unary }, parts);
   const tried = new Set<DescMethod>();
   for (const { method, ask } of STEPS) {
     if (!WRITES.includes(method)) {
