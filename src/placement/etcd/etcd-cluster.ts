@@ -2,7 +2,7 @@
 // from its operator, who has started it already: so the node at the address that etcd's clients name is asked for it.
 
 import { create } from "@bufbuild/protobuf";
-import { Code, type ServiceImpl } from "@connectrpc/connect";
+import { Code, type HandlerContext, type ServiceImpl } from "@connectrpc/connect";
 import type { Cluster } from "../../gen/etcd/rpc_pb.js";
 import {
   AddLearnerRequestSchema,
@@ -35,13 +35,15 @@ export function etcdCluster(parts: EtcdParts): ServiceImpl<typeof Cluster> {
   };
 
   /** Where etcd has words for what is wrong with a member, these. */
-  const change = (run: () => Promise<MembershipResponse>, id: bigint) =>
+  const change = (id: bigint, context: HandlerContext, run: () => Promise<MembershipResponse>) =>
     withEtcdErrors(async () => {
       try {
         return await answer((await run()).membership);
       } catch (error) {
         if (errorDetail(error)?.reason !== "membershipRefused") throw error;
-        if (isMember(node.membership, id)) throw error;
+        const isKnown = () => isMember(node.membership, id);
+        // This node may lag, and clients take a member that is not found for one that is removed.
+        if (isKnown() || (await calls.read(context, {}, isKnown).catch(() => true))) throw error;
         throw etcdError("etcdserver: member not found", Code.NotFound);
       }
     });
@@ -77,21 +79,21 @@ export function etcdCluster(parts: EtcdParts): ServiceImpl<typeof Cluster> {
         return { header, members, ...(member && { member }) };
       }),
     memberPromote: ({ ID }, context) =>
-      change(async () => {
+      change(ID, context, async () => {
         if (isVoter(node.membership, ID)) {
           throw etcdError("etcdserver: can only promote a learner member", Code.FailedPrecondition);
         }
         const request = create(PromoteLearnerRequestSchema, { nodeId: ID });
         return changes.promoteLearner(request, context);
-      }, ID),
+      }),
     memberRemove: ({ ID }, context) => {
       const request = create(RemoveNodeRequestSchema, { nodeId: ID });
-      return change(() => changes.removeNode(request, context), ID);
+      return change(ID, context, () => changes.removeNode(request, context));
     },
     memberUpdate: ({ ID, peerURLs }, context) =>
-      change(async () => {
+      change(ID, context, async () => {
         const request = create(UpdateAddressRequestSchema, { nodeId: ID, address: addressOf(peerURLs) });
         return changes.updateAddress(request, context);
-      }, ID),
+      }),
   };
 }

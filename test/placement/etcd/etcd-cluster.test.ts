@@ -5,6 +5,7 @@ import { Code, createClient } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { Cluster, Maintenance } from "../../../src/gen/etcd/rpc_pb.js";
+import { RaftNodeError } from "../../../src/node/errors.js";
 import { freePorts, TestCluster } from "../cluster.js";
 
 async function start() {
@@ -59,6 +60,21 @@ test("a linearizable list has the changes that the node learns of while it confi
   });
   const { members } = await cluster.memberList({ linearizable: true });
   expect(members.flatMap(({ peerURLs }) => peerURLs)).toEqual([url(1n), url(2n)]);
+});
+
+test("a member that the node has not heard of yet is not called unknown when its removal is refused", async () => {
+  const { nodes, cluster } = await start();
+  const { node } = nodes.node(1n);
+  // As a follower that lags sees it: first the leader's refusal, then the member.
+  vi.spyOn(node, "removeNode").mockImplementationOnce(async () => {
+    const readIndex = node.readIndex.bind(node);
+    vi.spyOn(node, "readIndex").mockImplementationOnce(async (options) => {
+      await node.addLearner(2n, nodes.address(2n), { force: true });
+      return readIndex(options);
+    });
+    throw new RaftNodeError("membershipRefused", "another change is under way");
+  });
+  await expect(cluster.memberRemove({ ID: 2n })).rejects.toThrow("another change is under way");
 });
 
 test("what the node's own administration refuses is refused, with what to do", async () => {
