@@ -26,6 +26,7 @@ import {
 } from "./membership/membership-calls.js";
 import {
   LONG_WORK_BUDGET,
+  requireState,
   SnapshotDownloads,
   type SnapshottedNode,
   snapshotInfo,
@@ -131,13 +132,4 @@ export async function changeLogLevel(logLevel: LogLevelControl | undefined, leve
   }
   if (level !== "") await logLevel.change(level);
   return { level: await logLevel.current(), levels: [...levels] };
-}
-
-/** Without members a node has no state, and waits for a cluster to bring it one. */
-function requireState({ membership }: AdministeredNode): void {
-  if (membership.voters.length > 0) return;
-  throw new ServiceError(
-    "notMember",
-    "this node waits to be added to a cluster and has no data yet: use another node",
-  );
 }

@@ -10,10 +10,11 @@ import {
 } from "../gen/service_pb.js";
 import { RaftNodeError } from "../node/errors.js";
 import { systemClock } from "../node/loop/system-clock.js";
-import { fromRecord } from "../node/membership/membership.js";
+import { fromRecord, type Membership } from "../node/membership/membership.js";
 import type { Clock, Snapshot } from "../node/ports.js";
 import type { CallOptions } from "../node/requests/calls.js";
 import type { OpenSnapshot, OpenSnapshotOptions } from "../node/requests/maintenance.js";
+import { ServiceError } from "./connect-errors.js";
 import { membershipMessage } from "./membership/membership-message.js";
 
 /** What is asked of the node here; a RaftNode fits. */
@@ -31,6 +32,15 @@ const MAX_DOWNLOADS = 4;
 const MAX_PAUSE_MS = 5 * 60_000;
 /** Many gigabytes take their time; the client's signal ends the waiting sooner. */
 export const LONG_WORK_BUDGET = { defaultDeadlineMs: 10 * 60_000, maxDeadlineMs: 60 * 60_000 };
+
+/** Without members a node has no state, and waits for a cluster to bring it one. */
+export function requireState({ membership }: { readonly membership: Membership }): void {
+  if (membership.voters.length > 0) return;
+  throw new ServiceError(
+    "notMember",
+    "this node waits to be added to a cluster and has no data yet: use another node",
+  );
+}
 
 export function snapshotInfo(snapshot: Snapshot, clusterId: string): SnapshotInfo {
   const descriptor: SnapshotDescriptor = fromBinary(SnapshotDescriptorSchema, snapshot.data);

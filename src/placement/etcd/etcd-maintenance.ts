@@ -10,7 +10,7 @@ import {
   SnapshotResponseSchema,
 } from "../../gen/etcd/rpc_pb.js";
 import { isVoter } from "../../node/membership/membership.js";
-import { LONG_WORK_BUDGET, SnapshotDownloads } from "../../services/snapshot-download.js";
+import { LONG_WORK_BUDGET, requireState, SnapshotDownloads } from "../../services/snapshot-download.js";
 import { callUnary } from "../../services/unary.js";
 import { encodeBackupTrailerForEtcd } from "../backup-trailer.js";
 import { etcdError, streamWithEtcdErrors, withEtcdErrors } from "./etcd-errors.js";
@@ -30,6 +30,7 @@ export function etcdMaintenance(
 
   /** A file for `placement-center snapshot restore`. */
   async function* backup(signal: AbortSignal) {
+    requireState(node);
     let trailer: Uint8Array = NO_BYTES;
     let remaining = 0n;
     const next = (blob: Uint8Array) => {

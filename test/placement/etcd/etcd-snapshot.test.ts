@@ -2,7 +2,7 @@
 
 import { writeFile } from "node:fs/promises";
 import { join } from "node:path";
-import { createClient } from "@connectrpc/connect";
+import { Code, createClient } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
 import { expect, onTestFinished, test } from "vitest";
 import { verifyBackup } from "../../../src/cli/backup/verify-backup.js";
@@ -30,4 +30,15 @@ test("a snapshot is a sound backup, and as long as etcd's tools want it", async 
     await writeFile(file, backup);
     expect(await verifyBackup(file)).toMatchObject({ revision: header?.revision });
   }
+});
+
+test("a node that waits to be added says that it has nothing to back up", async () => {
+  const cluster = await TestCluster.start(onTestFinished, 0, { spare: 1 });
+  await cluster.startNode(1n, { join: true });
+  const transport = createGrpcTransport({ baseUrl: `http://${cluster.address(1n)}` });
+  const blobs = createClient(Maintenance, transport).snapshot({})[Symbol.asyncIterator]();
+  await expect(blobs.next()).rejects.toMatchObject({
+    code: Code.Unavailable,
+    rawMessage: "this node waits to be added to a cluster and has no data yet: use another node",
+  });
 });
