@@ -16,15 +16,17 @@ export interface ClientsAddressesOptions {
   readonly clock: Clock;
 }
 
+type Addresses = ReadonlyMap<string, string>;
+
 const KEPT_MS = 5_000;
 /** Clients wait for it. */
 const RESPONSE_TIMEOUT_MS = 500;
 
 export class ClientsAddresses {
   readonly #options: ClientsAddressesOptions;
-  #known: ReadonlyMap<string, string> = new Map();
+  #known: Addresses = new Map();
   #asked:
-    | { readonly membership: Membership; readonly atMs: number; readonly done: Promise<void> }
+    | { readonly membership: Membership; readonly atMs: number; readonly found: Promise<Addresses> }
     | undefined;
 
   constructor(options: ClientsAddressesOptions) {
@@ -40,17 +42,19 @@ export class ClientsAddresses {
     const { membership } = node;
     const nowMs = clock.nowMs();
     if (this.#asked?.membership !== membership || nowMs - this.#asked.atMs >= KEPT_MS) {
-      this.#asked = { membership, atMs: nowMs, done: this.#ask(membership) };
+      this.#asked = { membership, atMs: nowMs, found: this.#ask(membership) };
     }
-    await this.#asked.done;
-    return this.#known;
+    return this.#asked.found;
   }
 
-  async #ask(membership: Membership): Promise<void> {
+  async #ask(membership: Membership): Promise<Addresses> {
     const found = [...membership.addresses].map(async ([id, address]): Promise<[string, string]> => {
       return [address, (await this.#askOne(id, address)) ?? this.#known.get(address) ?? address];
     });
-    this.#known = new Map(await Promise.all(found));
+    const addresses = new Map(await Promise.all(found));
+    // Newer members may have been asked meanwhile, and have answered sooner.
+    if (this.#asked?.membership === membership) this.#known = addresses;
+    return addresses;
   }
 
   /** Undefined: it did not answer. */

@@ -20,7 +20,7 @@ interface Member {
 }
 
 /** Node 1, and what answers at the addresses of the others; undefined: nobody does. */
-function setUp(answering: Record<string, Member | undefined>) {
+function setUp(answering: Record<string, Member | Promise<Member> | undefined>) {
   const clock = new ManualClock();
   const asked: string[] = [];
   const timeouts: (number | undefined)[] = [];
@@ -80,4 +80,25 @@ test("other members are asked at once", async () => {
   await list();
   node.membership = members(1n, 4n);
   expect(await list()).toEqual({ "h1:1": "h1:2379", "h4:1": "h4:2379" });
+});
+
+test("a late answer about earlier members does not replace what the present ones have said", async () => {
+  let answer = (): void => {};
+  const answering: Record<string, Member | Promise<Member> | undefined> = {
+    "h3:1": new Promise<Member>((resolve) => {
+      answer = () => resolve({ id: 3n, clientsAddress: "h3:2379" });
+    }),
+    "h4:1": { id: 4n, clientsAddress: "h4:2379" },
+  };
+  const { clock, node, list } = setUp(answering);
+  const earlier = list();
+  node.membership = members(1n, 4n);
+  const expected = { "h1:1": "h1:2379", "h4:1": "h4:2379" };
+  expect(await list()).toEqual(expected);
+  answer();
+  await earlier;
+  expect(await list()).toEqual(expected);
+  answering["h4:1"] = undefined;
+  clock.jump(5_000);
+  expect(await list(), "when the new member is silent").toEqual(expected);
 });
