@@ -12,7 +12,7 @@ import { Code, type ConnectRouter } from "@connectrpc/connect";
 import { ServerReflection, type ServerReflectionRequest } from "../gen/grpc/reflection/v1/reflection_pb.js";
 import { ServerReflection as ServerReflectionAlpha } from "../gen/grpc/reflection/v1alpha/reflection_pb.js";
 import { RaftNodeError } from "../node/errors.js";
-import { onAbortOf } from "../util/shared-signal.js";
+import { untilAborted } from "../util/until-aborted.js";
 import type { LeaderCalls } from "./leader/leader-calls.js";
 
 export interface ReflectionRoutesOptions {
@@ -49,7 +49,7 @@ export function reflectionRoutes(options: ReflectionRoutesOptions): (router: Con
     streams += 1;
     try {
       const index = new DescriptorIndex([...services(), ServerReflection, ServerReflectionAlpha]);
-      for await (const question of until(questions, signal)) {
+      for await (const question of untilAborted(questions, signal)) {
         yield {
           validHost: question.host,
           originalRequest: question,
@@ -172,18 +172,4 @@ function fileAnswer(file: DescFile | undefined, otherwise: string): Answer {
 
 function refusal(code: Code, message: string): Answer {
   return { case: "errorResponse", value: { errorCode: code, errorMessage: message } };
-}
-
-/** Ends when the signal fires, whether or not there is another one to come. */
-async function* until<T>(items: AsyncIterable<T>, signal: AbortSignal): AsyncGenerator<T> {
-  const iterator = items[Symbol.asyncIterator]();
-  while (!signal.aborted) {
-    // A race against one promise for all of them would keep each until the last.
-    const item = await new Promise<IteratorResult<T> | undefined>((resolve, reject) => {
-      const unlink = onAbortOf(signal, () => resolve(undefined));
-      iterator.next().then(resolve, reject).finally(unlink);
-    });
-    if (item === undefined || item.done === true) return;
-    yield item.value;
-  }
 }

@@ -16,6 +16,7 @@ import {
 } from "../../gen/service_pb.js";
 import { errorDetail } from "../../services/connect-errors.js";
 import { callUnary } from "../../services/unary.js";
+import { untilAborted } from "../../util/until-aborted.js";
 import { keyBytes } from "../kv/kv-key.js";
 import { MAX_LEASE_TTL_MS, MIN_LEASE_TTL_MS } from "../kv/kv-limits.js";
 import { leaseCalls } from "../kv/leases/kv-lease-calls.js";
@@ -74,7 +75,9 @@ export function etcdLease(parts: EtcdParts): ServiceImpl<typeof Lease> {
         return { header: etcdHeader(parts, revision) };
       }),
     leaseKeepAlive: (requests, context) =>
-      streamWithEtcdErrors(calls.stream(context, () => keepAlive(requests, context))),
+      streamWithEtcdErrors(
+        calls.stream(context, (signal) => keepAlive(untilAborted(requests, signal), context)),
+      ),
     leaseTimeToLive: (request, context) =>
       withEtcdErrors(() =>
         calls.write(context, {

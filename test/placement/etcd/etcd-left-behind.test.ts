@@ -1,7 +1,7 @@
 // What a node still holds when the callers of etcd's API have gone, wherever they were: nothing.
 
-import { createClient } from "@connectrpc/connect";
-import { expect, onTestFinished, test } from "vitest";
+import { Code, ConnectError, createClient } from "@connectrpc/connect";
+import { expect, onTestFinished, test, vi } from "vitest";
 import { Election } from "../../../src/gen/etcd/election_pb.js";
 import { Lock } from "../../../src/gen/etcd/lock_pb.js";
 import { KV, Lease, Watch } from "../../../src/gen/etcd/rpc_pb.js";
@@ -97,20 +97,36 @@ async function* forever<T>(first: T, signal: AbortSignal): AsyncGenerator<T> {
   await new Promise((resolve) => signal.addEventListener("abort", resolve, { once: true }));
 }
 
+type Open = (
+  transport: MemoryNode["transport"],
+  lease: bigint,
+  signal: AbortSignal,
+) => AsyncIterable<unknown>;
+
+const watch = { requestUnion: { case: "createRequest", value: { key: name } } } as const;
+const observe: Open = (transport, _, signal) =>
+  createClient(Election, transport).observe({ name }, { signal });
+const STREAMS: readonly (readonly [string, Open])[] = [
+  [
+    "a watch",
+    (transport, _, signal) => createClient(Watch, transport).watch(forever(watch, signal), { signal }),
+  ],
+  [
+    "a stream that keeps leases alive",
+    (transport, ID, signal) =>
+      createClient(Lease, transport).leaseKeepAlive(forever({ ID }, signal), { signal }),
+  ],
+  ["an observer of an election", observe],
+];
+
 test("streams that are left hold nothing, whether or not they have said something", async () => {
   const node = await start();
   const ID = await node.grant();
-  const watch = { requestUnion: { case: "createRequest", value: { key: name } } } as const;
-  const streams: readonly ((signal: AbortSignal) => AsyncIterable<unknown>)[] = [
-    (signal) => createClient(Watch, node.transport).watch(forever(watch, signal), { signal }),
-    (signal) => createClient(Lease, node.transport).leaseKeepAlive(forever({ ID }, signal), { signal }),
-    (signal) => createClient(Election, node.transport).observe({ name }, { signal }),
-  ];
-  for (const open of streams) {
+  for (const [, open] of STREAMS) {
     for (const isOccupied of [false, true]) {
       await (isOccupied ? node.occupy() : node.free());
       const leaving = new AbortController();
-      const answers = open(leaving.signal)[Symbol.asyncIterator]();
+      const answers = open(node.transport, ID, leaving.signal)[Symbol.asyncIterator]();
       const first = answers.next().catch(() => undefined);
       if (isOccupied) expect(await soon(first)).toMatchObject({ done: false });
       leaving.abort();
@@ -119,4 +135,61 @@ test("streams that are left hold nothing, whether or not they have said somethin
       expect(await node.left()).toEqual(NOTHING);
     }
   }
+});
+
+/** Resolves with the error, by which the client knows whether to go on at another node. */
+const endOf = (call: Promise<unknown>) => call.then(() => "no error", ConnectError.from);
+
+function signalOfTest(): AbortSignal {
+  const leaving = new AbortController();
+  onTestFinished(() => leaving.abort());
+  return leaving.signal;
+}
+
+const STOPPED = { code: Code.Unavailable, rawMessage: "etcdserver: server stopped" };
+
+test.each(STREAMS)(
+  "%s ends as soon as the node stops, also while there is nothing to say",
+  async (_, open) => {
+    const node = await start();
+    await node.occupy();
+    const answers = open(node.transport, await node.grant(), signalOfTest())[Symbol.asyncIterator]();
+    await answers.next();
+    const end = endOf(answers.next());
+    let turn = 0;
+    await turnsUntil(() => turn++ === 10);
+    await node.parts.calls.drain(0);
+    expect(await soon(end)).toMatchObject(STOPPED);
+  },
+);
+
+type Event = (node: MemoryNode) => unknown;
+
+test.each<[string, Event, object]>([
+  ["stops", ({ parts }) => parts.calls.drain(0), STOPPED],
+  [
+    "is cut off",
+    ({ parts }) => vi.spyOn(parts.node, "leaderId", "get").mockReturnValue(undefined),
+    { code: Code.Unavailable, rawMessage: "etcdserver: no leader" },
+  ],
+  [
+    "is removed",
+    ({ parts }) => vi.spyOn(parts.node, "isMember", "get").mockReturnValue(false),
+    { code: Code.Unavailable, rawMessage: expect.stringContaining("is not a member") },
+  ],
+])("no client waits for a lock or an election at a node that %s", async (_, happen, expected) => {
+  const node = await start();
+  await node.occupy();
+  const signal = signalOfTest();
+  const holders = observe(node.transport, 0n, signal)[Symbol.asyncIterator]();
+  await holders.next();
+  const ends = [endOf(holders.next())];
+  for (const [, wait] of WAITS) ends.push(endOf(wait(node.transport, await node.grant(), signal)));
+  await turnsUntil(() => node.held().watches === ends.length);
+  await happen(node);
+  for (let second = 0; second < 3; second += 1) {
+    await node.clock.advance(1_000);
+    await turnsUntil(() => [0, ends.length].includes(node.held().watches));
+  }
+  expect(await soon(Promise.all(ends))).toMatchObject(ends.map(() => expected));
 });
