@@ -19,7 +19,7 @@ import { KvWriter } from "../../../src/placement/kv/kv-writer.js";
 import { Logins } from "../../../src/placement/users/logins.js";
 import { Passwords } from "../../../src/placement/users/passwords.js";
 import { storeUsers } from "../../../src/placement/users/store-users.js";
-import { createToken, tokenLines } from "../../../src/services/access/access-tokens.js";
+import { createToken, TokenTable, tokenLines } from "../../../src/services/access/access-tokens.js";
 import { TestCluster } from "../cluster.js";
 import { temporaryFolder } from "../kv/support.js";
 import { startMemoryNode } from "../memory-node.js";
@@ -344,6 +344,23 @@ test("each change of users is authorized once more when the leader is up to date
   }
 });
 
+test("the log gets only hashes that the node has made, and none of an empty password", async () => {
+  const { transport, parts } = await startMemoryNode(onTestFinished);
+  const auth = createClient(Auth, transport);
+  const hash = vi.spyOn(Passwords.prototype, "hash").mockResolvedValue("a hash");
+  onTestFinished(() => hash.mockRestore());
+  const proposed = vi.spyOn(parts.writer, "propose");
+  const given = { password: "given password", hashedPassword: "given hash" };
+  await auth.userAdd({ name: "ann", ...given });
+  await auth.userAdd({ name: "bob", ...given, options: { noPassword: true } });
+  await auth.userChangePassword({ name: "ann", ...given });
+  const commands = proposed.mock.calls.map(([command]) => Buffer.from(command).toString());
+  expect.soft(commands.filter((command) => command.includes("given"))).toEqual([]);
+  expect.soft(parts.machine.auth.state.users.map(({ passwordHash }) => passwordHash)).toEqual(["a hash", ""]);
+  await expect.soft(auth.userAdd({ name: "eve" })).rejects.toThrow("the password is empty");
+  await expect.soft(auth.userChangePassword({ name: "ann" })).rejects.toThrow("the password is empty");
+});
+
 test("logins that come together share one key, and wrong passwords make none, so that they end no others", async () => {
   const { transport, parts } = await startMemoryNode(onTestFinished);
   const { machine, writer } = parts;
@@ -419,6 +436,14 @@ test("tokens of the node go on beside users, and help when a password is lost", 
   await expect(login("app")).rejects.toThrow("authentication failed");
   await operator.auth.userChangePassword({ name: "app", password: "for app" });
   await expect((await login("app")).kv.range({ key: bytes("other") })).rejects.toMatchObject(denied);
+});
+
+test("a node with tokens says that authentication is enabled, also without users", async () => {
+  const { parts } = await startMemoryNode(onTestFinished);
+  const tokens = new TokenTable([createToken("operator", ["admin"])]);
+  const service = etcdAuth({ ...parts, tokens: () => tokens });
+  const withTokens = createRouterTransport((router) => router.service(Auth, service));
+  expect(await createClient(Auth, withTokens).authStatus({})).toMatchObject({ enabled: true });
 });
 
 test("beside users, nodes get their tokens one after the other, and all of them go on", async () => {

@@ -127,6 +127,12 @@ test("the address for etcd's clients takes JSON and gRPC over TLS, by whichever 
   const etcd = new Etcd3({ hosts: url, credentials: { rootCertificate: Buffer.from(ca) } });
   onTestFinished(() => etcd.close());
   await etcd.put("a").value("1");
+  // Clients that look up the members go on at these.
+  const { members } = await etcd.cluster.memberList({});
+  expect(members.flatMap(({ clientURLs, peerURLs }) => [...clientURLs, ...peerURLs])).toEqual([
+    expect.stringMatching(/^https:/),
+    expect.stringMatching(/^https:/),
+  ]);
   const body = JSON.stringify({ key: base64("a") });
   const found = { kvs: [expect.objectContaining({ value: base64("1") })], count: "1" };
 
