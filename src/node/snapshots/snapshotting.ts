@@ -1,15 +1,16 @@
 // Makes snapshots of the state machine when a peer needs one, and compacts the log as far as they and the state machine make it
 // superfluous.
 
-import { create } from "@bufbuild/protobuf";
+import { create, equals } from "@bufbuild/protobuf";
 import { StorageError } from "../../core/errors.js";
 import { canRestorePeer } from "../../core/messages.js";
 import type { ProgressStatus } from "../../core/status.js";
 import { type LogIndex, maxOf, minOf, type NodeId } from "../../core/types.js";
 import { type Snapshot, type SnapshotMetadata, SnapshotMetadataSchema } from "../../gen/eraftpb_pb.js";
+import { MembershipRecordSchema } from "../../gen/records_pb.js";
 import { toError } from "../../util/thrown.js";
 import type { Applier } from "../loop/applier.js";
-import { confStateOf, type Membership, toRecord } from "../membership/membership.js";
+import { confStateOf, fromRecord, type Membership, toRecord } from "../membership/membership.js";
 import type { NodeContext } from "../node-context.js";
 import type {
   DurableLog,
@@ -21,6 +22,7 @@ import type {
 } from "../ports.js";
 import { LogRetention } from "./log-retention.js";
 import { OfferBackoff } from "./offer-backoff.js";
+import { descriptorOf } from "./snapshot-bodies.js";
 
 /** After a snapshot could not be made, the wish for one is ignored for this long. */
 const RETRY_MS = 1_000;
@@ -81,6 +83,7 @@ interface PinnedState {
 export class Snapshotting {
   readonly #logRetention: LogRetention;
   readonly #offers: OfferBackoff;
+  readonly #foundAtStart: Snapshot | undefined;
   /** What the snapshot that is being made will contain. */
   #pinnedIndex: LogIndex | undefined;
   /** Peers hold the log: not worth another look before so much is applied. */
@@ -110,6 +113,7 @@ export class Snapshotting {
     const { maxRetainedEntries = maxHeldEntries } = compaction;
     this.#logRetention = new LogRetention({ progress, isActive, keepEntries, maxRetainedEntries });
     this.#offers = new OfferBackoff(context.clock);
+    this.#foundAtStart = parts.snapshots.latest();
   }
 
   /**
@@ -122,10 +126,29 @@ export class Snapshotting {
     const latest = snapshots.latest();
     const firstIndex = log.storage.firstIndex();
     this.#logRetention.begin(to);
-    if (latest === undefined || !canRestorePeer(to, latest, { requestIndex, firstIndex }))
+    if (
+      latest === undefined ||
+      !canRestorePeer(to, latest, { requestIndex, firstIndex }) ||
+      this.#mayPredateRewrite(latest)
+    )
       this.#request(requestIndex, to);
     else if (this.#offers.tryOffer(to)) return latest;
     throw new StorageError("snapshotTemporarilyUnavailable");
+  }
+
+  /**
+   * The membership of a stopped node may have been rewritten by hand. No entry says so: a peer that got an earlier snapshot would
+   * keep the old members and addresses.
+   */
+  #mayPredateRewrite(snapshot: Snapshot): boolean {
+    if (this.#foundAtStart === undefined) return false;
+    const { snapshotId, membership } = descriptorOf(snapshot);
+    if (membership === undefined || snapshotId !== descriptorOf(this.#foundAtStart).snapshotId) return false;
+    return !equals(
+      MembershipRecordSchema,
+      toRecord(fromRecord(membership)),
+      toRecord(this.parts.membership()),
+    );
   }
 
   /** The core asks again, so that a wish may be forgotten. */

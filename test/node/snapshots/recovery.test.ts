@@ -8,7 +8,7 @@ import { SILENT } from "../../../src/node/options.js";
 import type { Snapshot } from "../../../src/node/ports.js";
 import { recover } from "../../../src/node/snapshots/recovery.js";
 import { ManualClock } from "../../support/node-clock.js";
-import { bootstrapMembership } from "../../support/node-harness.js";
+import { bootstrapMembership, ELECTION_MS, Group } from "../../support/node-harness.js";
 import { MemoryLog, MemorySnapshots } from "../../support/node-log.js";
 import { NotebookMachine } from "../../support/node-machine.js";
 
@@ -149,4 +149,39 @@ test("a snapshot that is newer than the log's membership brings its own, and sta
   const newer = await snapshots.create(snapshot.metadata, membership, (sink) => sink(Buffer.from("[]")));
   expect(await recovered(disk, new NotebookMachine())).toMatchObject({ index: 45n, voters: [1n, 2n] });
   expect(snapshots.latest()).toBe(newer);
+});
+
+test.each([
+  { made: "before members were left out by hand", isOneLost: true, port: 7000, anew: 1 },
+  { made: "before addresses were changed by hand", isOneLost: false, port: 8000, anew: 1 },
+  { made: "before a mere restart", isOneLost: false, port: 7000, anew: 0 },
+])("a snapshot made $made brings no outdated membership to a peer", async ({ isOneLost, port, anew }) => {
+  const group = await Group.led(IDS, { compaction: { afterEntries: 4, keepEntries: 2 } });
+  const [leader, follower, other] = [group.at(1n), group.at(2n), group.at(3n)];
+  group.network.isolate(follower.id);
+  for (let n = 0; n < 20; n += 1) await group.propose(leader.id, `c${n}`);
+  await group.settled(leader.node.takeSnapshot());
+  const stopped = [leader, follower, other].map(({ id }) => group.crash(id));
+  group.network.heal();
+  // As `placement-center recover` does it: in the logs alone.
+  const survivors = stopped.filter(({ id }) => !isOneLost || id !== other.id);
+  const membership = bootstrapMembership(survivors.map(({ id }) => id));
+  for (const member of membership.addresses) member.address = `node-${member.id}:${port}`;
+  let created = 0;
+  for (const station of survivors) {
+    const log = station.log.afterCrash();
+    await group.settled(log.saveMembership(membership));
+    const { node } = await group.restart({ ...station, log });
+    node.on("snapshot", ({ kind }) => {
+      if (kind === "created" && node.id === leader.id) created += 1;
+    });
+    // Only the node that has the snapshot can be elected.
+    if (station.id === follower.id) await group.elect();
+  }
+  await group.clock.advance(3 * ELECTION_MS);
+  const { node, machine } = group.at(follower.id);
+  expect(machine.commands).toHaveLength(20);
+  expect(node.membership).toEqual(group.node(leader.id).membership);
+  expect(created, "snapshots that were made anew").toBe(anew);
+  await group.stop();
 });
