@@ -6,12 +6,14 @@ import { randomBytes } from "node:crypto";
 import { closeSync, openSync } from "node:fs";
 import { readdir, readFile, rm, writeFile } from "node:fs/promises";
 import { createConnection, createServer, type Server } from "node:net";
-import { join } from "node:path";
+import { basename, join } from "node:path";
 import { StorageFault } from "./storage-fault.js";
 
 const PREFIX = "lock-";
 /** What a claim ends with that is a file and no socket. */
 const FILE_ENDING = ".pid";
+/** Stale claims are deleted, and the folder may have been named by mistake: nothing else must pass for one. */
+const CLAIM_NAME = /^lock-\d+-[0-9a-f]{12}(\.pid)?$/;
 /** Longer paths do not fit into the address of a socket; the smallest limit of all systems is 103. */
 const MAX_SOCKET_PATH_BYTES = 100;
 const CONNECT_TIMEOUT_MS = 5_000;
@@ -40,7 +42,7 @@ export class FolderLock {
       let found = false;
       for (const name of await readdir(dir)) {
         const file = join(dir, name);
-        if (!name.startsWith(PREFIX)) continue;
+        if (!CLAIM_NAME.test(name)) continue;
         if (file === lock.#file) found = true;
         else if (await isAlive(file)) throw locked(dir, name);
         else await rm(file, { force: true });
@@ -81,7 +83,7 @@ export class FolderLock {
  */
 export async function findHolder(dir: string): Promise<{ claim: string; pid: number } | undefined> {
   for (const name of await readdir(dir)) {
-    if (name.startsWith(PREFIX) && (await isAlive(join(dir, name)))) {
+    if (CLAIM_NAME.test(name) && (await isAlive(join(dir, name)))) {
       return { claim: name, pid: Number(name.split("-")[1]) };
     }
   }
@@ -143,7 +145,7 @@ async function withShortPath<T>(
   if (process.platform !== "linux") return undefined;
   const descriptor = openSync(dir, "r");
   try {
-    return await use(`/proc/self/fd/${descriptor}/${file.slice(dir.length + 1)}`);
+    return await use(`/proc/self/fd/${descriptor}/${basename(file)}`);
   } finally {
     closeSync(descriptor);
   }

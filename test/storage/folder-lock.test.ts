@@ -125,6 +125,26 @@ test.skipIf(process.platform !== "linux")("is a socket however long the path of 
   }
 });
 
+test.skipIf(process.platform !== "linux").each(["/", "/.", "//"])(
+  "is the same lock for a long path that ends with %s",
+  async (ending) => {
+    const dir = join(await temporaryFolder(), "x".repeat(120));
+    await mkdir(dir);
+    const lock = await FolderLock.acquire(dir + ending);
+    expect(await findHolder(dir)).toMatchObject({ pid: process.pid });
+    await lock.release();
+    expect(await readdir(dir)).toEqual([]);
+  },
+);
+
+test("leaves alone what only has a name like that of a claim", async () => {
+  const dir = await temporaryFolder();
+  const files = ["lock-1.sh", "lock-2024-01", "lock-service.pid"];
+  for (const name of files) await writeFile(join(dir, name), "mine");
+  await (await FolderLock.acquire(dir)).release();
+  expect((await readdir(dir)).toSorted()).toEqual(files);
+});
+
 test.each([
   { answer: "ECONNREFUSED", held: false },
   { answer: "ENOENT", held: false },
@@ -134,7 +154,7 @@ test.each([
   { answer: "nothing", held: true },
 ])("a socket that answers with $answer is taken for a living one: $held", async ({ answer, held }) => {
   const dir = await temporaryFolder();
-  await writeFile(join(dir, "lock-7-00"), "");
+  await writeFile(join(dir, "lock-7-0123456789ab"), "");
   const connect = vi.spyOn(Socket.prototype, "connect").mockImplementation(function (this: Socket) {
     queueMicrotask(() => {
       if (answer === "nothing") this.emit("timeout");
@@ -143,7 +163,7 @@ test.each([
     return this;
   });
   onTestFinished(() => connect.mockRestore());
-  expect(await findHolder(dir)).toEqual(held ? { claim: "lock-7-00", pid: 7 } : undefined);
+  expect(await findHolder(dir)).toEqual(held ? { claim: "lock-7-0123456789ab", pid: 7 } : undefined);
 });
 
 test("a socket lets go of whoever connects, and outlives what the system cannot accept", async () => {
@@ -238,7 +258,7 @@ describe("a claim that is a file", () => {
   /** Whether it keeps others out: who asks and who tries must hear the same. */
   const isHeld = async (claim: string, kind: LockKind): Promise<boolean> => {
     const dir = await temporaryFolder();
-    await writeFile(join(dir, `lock-${process.pid}-00.pid`), claim);
+    await writeFile(join(dir, `lock-${process.pid}-0123456789ab.pid`), claim);
     const holder = await findHolder(dir);
     const fault: unknown = await FolderLock.acquire(dir, kind).then(
       (lock) => lock.release(),
