@@ -1,6 +1,6 @@
 // Receives the body of one snapshot into a partial file that outlives a broken connection.
 
-import { type FileHandle, open, rename, rm } from "node:fs/promises";
+import { constants, type FileHandle, open, rename, rm } from "node:fs/promises";
 import { dirname } from "node:path";
 import type { SnapshotDescriptor } from "../../gen/records_pb.js";
 import type { SnapshotReceiver } from "../../node/ports.js";
@@ -62,7 +62,7 @@ export class FileReceiver implements SnapshotReceiver {
     events: ReceiverEvents,
     previous: FileReceiver | undefined,
   ): Promise<FileReceiver> {
-    const handle = await openForWriting(files.part);
+    const handle = await open(files.part, constants.O_RDWR | constants.O_CREAT);
     try {
       const { size } = await handle.stat();
       const received = size > Number(descriptor.sizeBytes) ? 0 : size;
@@ -174,14 +174,6 @@ export class FileReceiver implements SnapshotReceiver {
 
   #fault(code: "incomplete" | "tooLarge" | "superseded", problem: string, remedy: string): StorageFault {
     return new StorageFault(code, { file: this.#partFile, problem, remedy });
-  }
-}
-
-async function openForWriting(file: string): Promise<FileHandle> {
-  try {
-    return await open(file, "r+");
-  } catch {
-    return open(file, "wx+");
   }
 }
 

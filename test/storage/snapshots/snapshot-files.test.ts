@@ -419,6 +419,19 @@ describe("what a crash or a bad disk leaves behind", () => {
     expect(readdirSync(dir)).toEqual([`${snapshotId}.snap`]);
   });
 
+  test("a partial file that cannot be opened fails with the reason, and is continued later", async () => {
+    const { files, receiver, snapshot, body } = await transfer();
+    await receiver.write(0, body.subarray(0, 10));
+    await receiver.suspend();
+    const failures = [Object.assign(new Error("permission denied"), { code: "EACCES" })];
+    const receiving = beforeFileOperations(
+      () => files.receive(describeOf(snapshot)),
+      (name) => (name === "open" && failures.length > 0 ? Promise.reject(failures.pop()) : undefined),
+    );
+    await expect(receiving).rejects.toThrow("permission denied");
+    expect(later(await files.receive(describeOf(snapshot))).receivedBytes).toBe(10);
+  });
+
   test.each(["gone", "cut", "changed"])(
     "one whose file is %s when somebody reads it is received anew, and can be read then",
     async (how) => {
