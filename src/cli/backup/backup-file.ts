@@ -29,6 +29,8 @@ export class BackupFile {
   static async open(path: string): Promise<BackupFile> {
     const handle = await openForReading(path);
     try {
+      // Its end is read first, which a pipe does not allow.
+      if (!(await handle.stat()).isFile()) throw unreadableBackup(`${path} is not a regular file`);
       const own = await readBackupTrailer(path, handle);
       if (own !== undefined) return new BackupFile(path, own, "backup", handle);
       return new BackupFile(path, await readNodeSnapshot(path, handle), "node", handle);
@@ -73,15 +75,16 @@ export function damagedBackup(path: string, problem: string): CommandError {
   );
 }
 
+/** It may well be sound. */
+export function unreadableBackup(problem: string): CommandError {
+  return new CommandError(ExitStatus.failed, `the backup cannot be read: ${problem}`, "backupUnreadable");
+}
+
 async function openForReading(path: string): Promise<FileHandle> {
   try {
     return await open(path, "r");
   } catch (error) {
-    throw new CommandError(
-      ExitStatus.failed,
-      `the backup cannot be read: ${messageOf(error)}`,
-      "backupUnreadable",
-    );
+    throw unreadableBackup(messageOf(error));
   }
 }
 

@@ -1,7 +1,7 @@
 // Makes the data folder of one member of a new cluster out of a backup, with nothing running: exactly what a node has that
 // was sent the backup as a snapshot. Every member begins from the same backup, at the same place of the log.
 
-import { readdir, rename, rmdir } from "node:fs/promises";
+import { mkdir, readdir, realpath, rename, rmdir, stat } from "node:fs/promises";
 import { dirname, join, resolve } from "node:path";
 import { create } from "@bufbuild/protobuf";
 import { newConfState, newHardState } from "../../core/messages.js";
@@ -46,7 +46,8 @@ export async function restoreBackup(
   request: RestoreRequest,
   progress: (what: string, doneBytes: number, ofBytes: bigint) => void,
 ): Promise<BackupContents> {
-  const folder = resolve(request.folder);
+  // A link stays one: it may lead to the disk that the data is to be on.
+  const folder = await realpath(request.folder).catch(() => resolve(request.folder));
   await requireEmptyFolder(folder);
   requireMember(request);
   const backup = await BackupFile.open(request.file);
@@ -58,7 +59,7 @@ export async function restoreBackup(
       // Another command may just have ended.
       await requireEmptyFolder(folder);
       const contents = await verifyBackup(request.file, (done, of) => progress("checked", done, of));
-      await makeFolderDurable(building);
+      await mkdir(building, { mode: await modeFor(folder) });
       await requireFreeSpace(building, backup.info.sizeBytes);
       await fillFolder(building, request, backup, progress);
       await moveIntoPlace(building, folder);
@@ -104,6 +105,16 @@ export async function fillFolder(
     await store.restore(index, newBody("restored"));
   } finally {
     await store.close();
+  }
+}
+
+/** The new folder takes the place of an empty one: it must be open to no more users than that. */
+async function modeFor(folder: string): Promise<number> {
+  try {
+    return ((await stat(folder)).mode & 0o777) | 0o700;
+  } catch (error) {
+    if (codeOf(error) === "ENOENT") return 0o777;
+    throw error;
   }
 }
 

@@ -50,7 +50,7 @@ export async function saveBackup(
       // Another command may just have ended.
       if (!request.overwrite) await requireNoFile(file);
       const info = await download(client, endpoint, partial, request.signal, progress);
-      const contents = await verifyBackup(partial);
+      const contents = await verifyBackup(partial, () => request.signal.throwIfAborted());
       if (contents.revision < least) {
         throw new CommandError(
           ExitStatus.unavailable,

@@ -1,9 +1,13 @@
 // What a backup holds: read from its beginning, or all of it with every checksum on the way.
 
 import type { KvStoreState } from "../../gen/records_pb.js";
-import { KvSnapshotInvalid, readSnapshot } from "../../placement/kv/disk/kv-snapshot-format.js";
+import {
+  KvSnapshotInvalid,
+  KvSnapshotTooNew,
+  readSnapshot,
+} from "../../placement/kv/disk/kv-snapshot-format.js";
 import { StorageFault } from "../../storage/storage-fault.js";
-import { BackupFile, damagedBackup } from "./backup-file.js";
+import { BackupFile, damagedBackup, unreadableBackup } from "./backup-file.js";
 
 export interface BackupContents {
   /** Of the store. */
@@ -58,6 +62,9 @@ async function explained<T>(path: string, read: () => Promise<T>): Promise<T> {
   try {
     return await read();
   } catch (error) {
+    if (error instanceof KvSnapshotTooNew) {
+      throw unreadableBackup(`${path}: ${error.message}; use a newer version of this command`);
+    }
     if (error instanceof KvSnapshotInvalid || error instanceof StorageFault) {
       throw damagedBackup(path, error.message);
     }

@@ -24,6 +24,11 @@ export const TERM = 3n;
 /** The same for all tests: to make it takes longer than most of them. */
 let body: Promise<Buffer> | undefined;
 
+function usualBody(): Promise<Buffer> {
+  body ??= newBody();
+  return body;
+}
+
 async function newBody(): Promise<Buffer> {
   const folder = temporaryFolder(onTestFinished);
   const machine = await KvStateMachine.open({ dir: join(folder, "kv") });
@@ -39,12 +44,12 @@ async function newBody(): Promise<Buffer> {
   return bytes;
 }
 
-/** A file with a few keys, as `snapshot save` would write it, unless its description is to say something else. */
+/** A file with a few keys, as `snapshot save` would write it, unless its description or its body is to be another. */
 export async function newBackup(
   described: Partial<SnapshotInfo> = {},
+  otherBody?: Buffer,
 ): Promise<{ readonly folder: string; readonly file: string }> {
-  body ??= newBody();
-  const bytes = await body;
+  const bytes = otherBody ?? (await usualBody());
   const folder = temporaryFolder(onTestFinished);
   const file = join(folder, "backup");
   const handle = await open(file, "w");

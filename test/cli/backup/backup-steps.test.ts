@@ -1,7 +1,15 @@
 // Saving and restoring a backup, with each step failing once: what was there before stays as it was, nothing else is left, and the same
 // again comes to what it would have come to at once. And while others try the same at each step: they are refused, and harm nothing.
 
-import { existsSync, mkdirSync, readdirSync, readFileSync, statSync, writeFileSync } from "node:fs";
+import {
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  statSync,
+  symlinkSync,
+  writeFileSync,
+} from "node:fs";
 import fileSystem from "node:fs/promises";
 import { syncBuiltinESMExports } from "node:module";
 import { join } from "node:path";
@@ -239,6 +247,21 @@ describe("a backup that is saved", () => {
     await expect(saveBackup(client, request, quiet)).rejects.toMatchObject({ reason: "interrupted" });
     expect(readdirSync(target)).toEqual([]);
   });
+
+  test("is given up also when all of it has come, and the older one stays", async () => {
+    const { served, target, file } = await setUp();
+    writeFileSync(file, "older");
+    const controller = new AbortController();
+    const parts: Parts = function* (from) {
+      yield* allParts(from);
+      controller.abort();
+    };
+    const request = saveRequest(file, { signal: controller.signal });
+    const saved = saveBackup(clientOf(served, { parts }).client, request, quiet);
+    await expect(saved).rejects.toMatchObject({ reason: "interrupted" });
+    expect(readdirSync(target)).toEqual(["backup"]);
+    expect(readFileSync(file, "utf8")).toBe("older");
+  });
 });
 
 describe("a node that is restored", () => {
@@ -337,6 +360,24 @@ describe("a node that is restored", () => {
     expect(await refusalOf({}, join(data, "mine"))).toMatch(/cannot be used/);
     expect(readFileSync(join(data, "mine"), "utf8")).toBe("mine");
     expect(readdirSync(folder).toSorted()).toEqual(["backup", "node"]);
+  });
+
+  test("is where a link to an empty folder leads", async () => {
+    const { folder, file } = await newBackup();
+    const [link, real] = [join(folder, "link"), join(folder, "real")];
+    mkdirSync(real);
+    symlinkSync(real, link);
+    await restoreBackup(restoreRequest(file, link), quiet);
+    for (const path of [link, real])
+      expect(readdirSync(path).toSorted(), path).toEqual(["kv", "log", "snapshots"]);
+  });
+
+  test("is closed to those to whom the empty folder was closed", async () => {
+    const { folder, file } = await newBackup();
+    const data = join(folder, "node");
+    mkdirSync(data, { mode: 0o700 });
+    await restoreBackup(restoreRequest(file, data), quiet);
+    expect((statSync(data).mode & 0o777).toString(8)).toBe("700");
   });
 
   test("has its folder for good", async () => {

@@ -1,20 +1,32 @@
 // Backup files without any cluster: whatever byte is damaged and wherever the file is cut off, it is refused; a node's own
 // snapshot files can be read too; and a restore that was cut short leaves nothing that a node would start with.
 
-import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
+import { execFileSync } from "node:child_process";
+import {
+  closeSync,
+  existsSync,
+  mkdirSync,
+  openSync,
+  readdirSync,
+  readFileSync,
+  writeFileSync,
+} from "node:fs";
 import { join } from "node:path";
-import { create } from "@bufbuild/protobuf";
+import { create, toBinary } from "@bufbuild/protobuf";
 import { createRouterTransport } from "@connectrpc/connect";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { BackupFile } from "../../../src/cli/backup/backup-file.js";
 import { restoreBackup } from "../../../src/cli/backup/restore-backup.js";
 import { verifyBackup } from "../../../src/cli/backup/verify-backup.js";
 import { CommandError } from "../../../src/cli/exit-status.js";
+import { KvSnapshotHeaderSchema } from "../../../src/gen/records_pb.js";
 import { MembershipSchema, RaftAdminService } from "../../../src/gen/service_pb.js";
 import { PlacementClient } from "../../../src/placement/client/client.js";
+import { NEWEST_COMMAND_FORMAT } from "../../../src/placement/kv/commands/kv-command.js";
 import { KvStateMachine } from "../../../src/placement/kv/kv-state-machine.js";
 import { startPlacementCenter } from "../../../src/placement/server.js";
 import { formatAddress } from "../../../src/services/address.js";
+import { crc32 } from "../../../src/storage/checksum.js";
 import { SnapshotFiles } from "../../../src/storage/snapshots/snapshot-files.js";
 import { callInMemory } from "../called-nodes.js";
 import { runInProcess } from "../recorded-output.js";
@@ -90,6 +102,42 @@ test.each([{ index: INDEX + 1n }, { sizeBytes: 100n }, { checksum: 1 }])(
   },
 );
 
+test.each([
+  { formatVersion: 1_000, commandFormat: 1 },
+  { formatVersion: 5, commandFormat: NEWEST_COMMAND_FORMAT + 1 },
+])("a backup of a newer version is not called damaged: %o", async ({ formatVersion, commandFormat }) => {
+  const header = create(KvSnapshotHeaderSchema, { formatVersion, state: { commandFormat } });
+  const payload = toBinary(KvSnapshotHeaderSchema, header);
+  // The first frame: its kind, length and checksum.
+  const head = Buffer.alloc(9, 1);
+  head.writeUInt32BE(payload.length, 1);
+  head.writeUInt32BE(crc32(payload), 5);
+  const { file } = await newBackup({}, Buffer.concat([head, payload]));
+  for (const command of ["verify", "status"]) {
+    const { status, notes } = await runInProcess("snapshot", command, file);
+    expect(notes).not.toContain("damaged");
+    expect([status, notes]).toEqual([1, expect.stringContaining("use a newer version")]);
+  }
+});
+
+test.skipIf(process.platform !== "linux").each(["pipe", "folder"])(
+  "a %s in place of a backup is refused, and not called damaged",
+  async (kind) => {
+    const path = join((await newBackup()).folder, kind);
+    if (kind === "folder") mkdirSync(path);
+    else {
+      execFileSync("mkfifo", [path]);
+      // Whoever opens a pipe waits for a writer.
+      const writer = openSync(path, "r+");
+      onTestFinished(() => closeSync(writer));
+    }
+    await expect(verifyBackup(path)).rejects.toMatchObject({
+      reason: "backupUnreadable",
+      message: expect.stringContaining(`${path} is not a regular file`),
+    });
+  },
+);
+
 test("a snapshot from a node's own folder is read as well, and makes a node", async () => {
   const { folder, file } = await newBackup();
   await restoreBackup(restoreRequest(file, join(folder, "first")), quiet);
@@ -127,7 +175,7 @@ test("what an earlier attempt has left behind is no obstacle, and what a folder 
   const data = join(folder, "node");
   mkdirSync(`${data}.restoring/log`, { recursive: true });
   mkdirSync(`${data}.restoring.lock`);
-  writeFileSync(`${data}.restoring.lock/lock-1-dead`, "");
+  writeFileSync(`${data}.restoring.lock/lock-1-0123456789ab`, "");
   mkdirSync(data);
   await restoreBackup(restoreRequest(file, data), quiet);
   expect(readdirSync(data).toSorted()).toEqual(["kv", "log", "snapshots"]);

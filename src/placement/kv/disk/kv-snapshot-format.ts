@@ -46,6 +46,9 @@ export class KvSnapshotInvalid extends Error {
   override readonly name = "KvSnapshotInvalid";
 }
 
+/** Its header is intact, and asks for a newer version. */
+export class KvSnapshotTooNew extends KvSnapshotInvalid {}
+
 /** Writes what `pin` holds. Memory: about one page of records, or one record if it is larger. */
 export async function writeSnapshot(pin: KvPin, sink: SnapshotSink): Promise<void> {
   const { state } = pin;
@@ -202,12 +205,11 @@ function readHeader(payload: Buffer): KvStoreState {
   const { formatVersion, state } = fromBinary(KvSnapshotHeaderSchema, payload);
   const isKnown = formatVersion >= OLDEST_FORMAT_VERSION && formatVersion <= FORMAT_VERSION;
   if (!isKnown || state === undefined) {
-    throw new KvSnapshotInvalid(
-      `the snapshot has format version ${formatVersion}, this program reads ${OLDEST_FORMAT_VERSION} to ${FORMAT_VERSION}`,
-    );
+    const problem = `the snapshot has format version ${formatVersion}, this program reads ${OLDEST_FORMAT_VERSION} to ${FORMAT_VERSION}`;
+    throw formatVersion > FORMAT_VERSION ? new KvSnapshotTooNew(problem) : new KvSnapshotInvalid(problem);
   }
   const problem = commandFormatProblem(state.commandFormat);
-  if (problem !== undefined) throw new KvSnapshotInvalid(`the snapshot cannot be used here: ${problem}`);
+  if (problem !== undefined) throw new KvSnapshotTooNew(`the snapshot cannot be used here: ${problem}`);
   return state;
 }
 
