@@ -113,6 +113,7 @@ test("what is refused changes nothing, and keeps nobody from doing it right", as
   );
   expect(await refused(folder, ...confirmed, "--members", "2=b:1")).toMatch(/^1: .*lack node 1 itself/);
   expect(await refused(join(folder, "none"), ...confirmed)).toMatch(/^1: .*no such folder/);
+  expect(await refused(join(folder, "log"), ...confirmed)).toMatch(/^1: .*name the data folder/);
   const running = await openLog(join(folder, "log"));
   expect(await refused(folder, ...confirmed)).toMatch(/^1: .*in use/);
   await running.close();
@@ -140,6 +141,19 @@ test("it is written down for good what is done, before that and after it", async
   expect(audits(folder)).toHaveLength(1);
   // Each time the file and its folder.
   expect(steps.join(" ")).toMatch(/writeFile sync sync\b.*\bwriteFile sync sync$/);
+});
+
+test("a disk that is full after the change does not hide that it was made, nor what was written down", async () => {
+  const folder = await stoppedNode();
+  let writes = 0;
+  const { status, notes } = await beforeFileOperations(
+    () => runInProcess("recover", folder, "--confirm", CLUSTER),
+    (step) => (step === "writeFile" && ++writes === 2 ? Promise.reject(new Error("ENOSPC")) : undefined),
+  );
+  expect(await stateOf(folder)).toEqual(ALONE);
+  expect([status, notes]).toEqual([1, expect.stringMatching(/node 1 is recovered.*ENOSPC/)]);
+  const written = audits(folder).map((name) => readFileSync(join(folder, name), "utf8"));
+  expect(written).toEqual([expect.stringContaining('"state":"begun"')]);
 });
 
 /** Of this process, until the test is over. */
@@ -180,6 +194,12 @@ test.each([
     "with another survivor",
     ["--members", "1=a:1,3=c:1"],
     /on node 3, then start all of them, then add new nodes/,
+  ],
+  ["as another cluster", ["--new-cluster-id", "reborn"], /^next: set cluster-id to reborn, then start it, /],
+  [
+    "with another survivor, as another cluster",
+    ["--members", "1=a:1,3=c:1", "--new-cluster-id", "reborn"],
+    /same --members and --new-cluster-id on node 3, then set cluster-id to reborn, then start all of them/,
   ],
   [
     "with all, at new addresses",

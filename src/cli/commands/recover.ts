@@ -111,11 +111,16 @@ function isMove({ membership }: RewriteFacts, after: Rewritten): boolean {
 
 function nextStep(facts: RewriteFacts, after: Rewritten): string {
   const others = membersOf(after.membership).filter(({ id }) => id !== facts.identity.nodeId);
+  const { clusterId } = after.identity;
+  const isRenamed = clusterId !== facts.identity.clusterId;
+  const options = isRenamed ? "--members and --new-cluster-id" : "--members";
+  const rename = isRenamed ? [`set cluster-id to ${clusterId}`] : [];
   const steps = [
     ...(others.length === 0
-      ? ["start it as before"]
+      ? [...rename, isRenamed ? "start it" : "start it as before"]
       : [
-          `run this with the same --members on ${others.map(({ id }) => `node ${id}`).join(" and ")}`,
+          `run this with the same ${options} on ${others.map(({ id }) => `node ${id}`).join(" and ")}`,
+          ...rename,
           "start all of them",
         ]),
     ...(isMove(facts, after) ? [] : ["add new nodes with new ids and empty folders (docs/operations.md)"]),

@@ -1,6 +1,6 @@
 // What was done to a data folder by hand, when, by whom and how it was confirmed: kept in the folder for later questions.
 
-import { open } from "node:fs/promises";
+import { open, rename, rm } from "node:fs/promises";
 import { hostname, userInfo } from "node:os";
 import { join } from "node:path";
 import type { HardState } from "../../gen/eraftpb_pb.js";
@@ -48,15 +48,27 @@ export async function writeAudit(
     },
     log: { boundary, lastIndex, commit: hardState.commit, membershipEntries },
   };
-  const handle = await open(file, "w");
-  try {
-    await handle.writeFile(`${toJsonLine(content)}\n`);
-    await handle.sync();
-  } finally {
-    await handle.close();
-  }
+  await replaceFile(file, `${toJsonLine(content)}\n`);
   await syncFolder(folder);
   return file;
+}
+
+/** What the file says stays until the new text is on disk. */
+async function replaceFile(file: string, text: string): Promise<void> {
+  const unfinished = `${file}.tmp`;
+  try {
+    const handle = await open(unfinished, "w");
+    try {
+      await handle.writeFile(text);
+      await handle.sync();
+    } finally {
+      await handle.close();
+    }
+    await rename(unfinished, file);
+  } catch (error) {
+    await rm(unfinished, { force: true }).catch(() => {});
+    throw error;
+  }
 }
 
 function hardStateOf({ term, vote, commit }: HardState): object {

@@ -1,12 +1,15 @@
 // Makes a stopped node the beginning of a cluster again when the others are lost for good.
 
+import { dirname, resolve } from "node:path";
 import { FolderLock } from "../../storage/folder-lock.js";
 import { StorageFault } from "../../storage/storage-fault.js";
+import { findLogFile } from "../../storage/tools/inspect-log.js";
 import {
   MembershipRewrite,
   type RewriteFacts,
   type Rewritten,
 } from "../../storage/tools/membership-rewrite.js";
+import { messageOf } from "../../util/thrown.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
 import { type Confirmation, writeAudit } from "./audit-file.js";
 
@@ -29,7 +32,7 @@ export interface Recovered {
 
 /**
  * @param confirm is shown what would be done, and says whether and how that was agreed to.
- * @throws CommandError, with nothing changed, unless it was agreed to and can be done
+ * @throws CommandError, with nothing changed, unless it was agreed to and can be done; but `auditUnwritable` after the change
  */
 export async function recover(
   request: RecoverRequest,
@@ -40,6 +43,7 @@ export async function recover(
   try {
     // The data folder as well as the log in it: a node takes both.
     lock = await FolderLock.acquire(request.folder);
+    requireDataFolder(request.folder);
     rewrite = await MembershipRewrite.open(request.folder, request.group);
     const { facts } = rewrite;
     const after = rewrite.plan({ members: membersAfter(request, facts), clusterId: request.newClusterId });
@@ -47,7 +51,12 @@ export async function recover(
     const startedAt = new Date();
     await writeAudit(request.folder, startedAt, "begun", facts, after, confirmation);
     await rewrite.apply(after);
-    const auditFile = await writeAudit(request.folder, startedAt, "done", facts, after, confirmation);
+    const auditFile = await writeAudit(request.folder, startedAt, "done", facts, after, confirmation).catch(
+      (error: unknown) => {
+        const problem = `node ${facts.identity.nodeId} is recovered, but its audit file could not be completed: ${messageOf(error)}`;
+        throw new CommandError(ExitStatus.failed, problem, "auditUnwritable");
+      },
+    );
     return { facts, after, auditFile };
   } catch (error) {
     throw explain(error, request.folder);
@@ -55,6 +64,16 @@ export async function recover(
     await rewrite?.close();
     await lock?.release();
   }
+}
+
+/** Other tools also take the log's own folder. Here its lock would be taken twice, and the folder seem to be in use. */
+function requireDataFolder(folder: string): void {
+  if (resolve(dirname(findLogFile(folder))) !== resolve(folder)) return;
+  throw new CommandError(
+    ExitStatus.failed,
+    `${folder} is the folder of a log: name the data folder of the node, the one that was given with --data`,
+    "notLmdb",
+  );
 }
 
 function membersAfter(request: RecoverRequest, facts: RewriteFacts): ReadonlyMap<bigint, string> {
