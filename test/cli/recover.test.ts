@@ -5,6 +5,7 @@ import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { PassThrough } from "node:stream";
 import { expect, onTestFinished, test } from "vitest";
+import { FolderLock } from "../../src/storage/folder-lock.js";
 import { MembershipRewrite } from "../../src/storage/tools/membership-rewrite.js";
 import {
   entriesOf,
@@ -117,6 +118,10 @@ test("what is refused changes nothing, and keeps nobody from doing it right", as
   const running = await openLog(join(folder, "log"));
   expect(await refused(folder, ...confirmed)).toMatch(/^1: .*in use/);
   await running.close();
+  // As a node that has just been started, and is about to open its log.
+  const starting = await FolderLock.acquire(folder);
+  expect(await refused(folder, ...confirmed)).toMatch(/^1: .*in use/);
+  await starting.release();
   expect(await stateOf(folder)).toEqual(BEFORE);
   expect(audits(folder)).toEqual([]);
 
@@ -217,6 +222,17 @@ test("a node that never had members has nothing to recover", async () => {
   const { status, notes } = await runInProcess("recover", folder, "--confirm", CLUSTER);
   expect([status, notes]).toEqual([1, expect.stringContaining("never belonged to a cluster")]);
   expect(audits(folder)).toEqual([]);
+});
+
+test("a node whose address is not known has to be given one", async () => {
+  const folder = await temporaryFolder();
+  const addresses = MEMBERS.addresses.filter(({ id }) => id !== 1n);
+  await (await openLog(join(folder, "log"), { bootstrap: { ...MEMBERS, addresses } })).close();
+  const recover = (...options: readonly string[]) =>
+    runInProcess("recover", folder, "--confirm", CLUSTER, ...options);
+  expect(await recover()).toMatchObject({ status: 2, notes: expect.stringContaining("give --address") });
+  await recover("--address", "new:1");
+  expect((await stateOf(folder)).members).toEqual(["1 at new:1"]);
 });
 
 test("of several groups, the one that is named gets other members", async () => {

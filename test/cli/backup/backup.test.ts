@@ -138,6 +138,23 @@ test.skipIf(process.platform !== "linux").each(["pipe", "folder"])(
   },
 );
 
+test("verify and restore refuse a backup that is damaged at its end", async () => {
+  const { folder, file } = await newBackup();
+  const said = async (...args: readonly string[]): Promise<unknown> => {
+    const { status, notes } = await runInProcess("snapshot", ...args, "--json");
+    return [status, JSON.parse(notes)];
+  };
+  const backup = await BackupFile.open(file);
+  await backup.close();
+  const end = Number(backup.info.sizeBytes);
+  writeFileSync(file, readFileSync(file).fill(0xff, end - 1, end));
+  const refusal = [1, { error: { reason: "backupDamaged" } }];
+  expect(await said("verify", file)).toMatchObject(refusal);
+  const node = ["--id", "1", "--data", join(folder, "node"), "--members", "1=a:1", "--cluster-id", "new"];
+  expect(await said("restore", file, ...node)).toMatchObject(refusal);
+  expect(readdirSync(folder)).toEqual(["backup"]);
+});
+
 test("a snapshot from a node's own folder is read as well, and makes a node", async () => {
   const { folder, file } = await newBackup();
   await restoreBackup(restoreRequest(file, join(folder, "first")), quiet);
