@@ -39,6 +39,7 @@ export class ApplyHandler implements ApplyObserver {
     const { events, logger, metrics, peers, requests, role: roleBefore } = this.runtime;
     const removed = peers.adopt(membership);
     requests.reads.membershipChanged();
+    requests.confChanges.membershipChanged();
     metrics.count("membershipChanges");
     const told = { index: membership.index, voters: membership.voters.map(String) };
     if (removed) logger.warn(told, "this node was removed from its group: stop it");

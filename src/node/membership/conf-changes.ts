@@ -55,6 +55,17 @@ export class ConfChanges {
     for (const pending of this.#entries.takeQueued()) this.#propose(node, pending);
   }
 
+  /**
+   * Changes that are still queued were checked and encoded for the membership before. Raft would let them pass now: a new address
+   * for a node that has just been removed would add it again.
+   */
+  membershipChanged(): void {
+    for (const { call } of this.#entries.takeQueued()) {
+      this.context.metrics.count("membershipRefusals");
+      call.reject(new RaftNodeError("membershipRefused", "another change was applied meanwhile; retry"));
+    }
+  }
+
   /** An entry that changes no membership was applied: a change that waited at its place has lost it. */
   passed(entry: Entry): void {
     const own = this.#entries.takeApplied(entry);

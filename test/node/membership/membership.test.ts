@@ -242,6 +242,40 @@ test("a second change while one is pending is refused and changes nothing", asyn
   await group.stop();
 });
 
+test("a change is refused when another one is applied between its check and its proposal", async () => {
+  const { group, leader } = await ledGroup([1n]);
+  const { node, log } = leader;
+  await done(group, node.addLearner(4n, addressOf(4n)));
+  log.held = true;
+  const removed = node.removeNode(4n);
+  await group.clock.settle();
+  log.release();
+  await group.clock.settle();
+  expect(log.waiting.at(-1), "the removal is being saved").toMatch(/^membership=/);
+  // Node 4 is still a member now, but no longer in the node's next turn.
+  const moved = node.updateAddress(4n, "elsewhere:1");
+  log.held = false;
+  log.release();
+  await group.settled(Promise.all([removed, moved]));
+  expect(node.membership.learners, "the removed node does not come back").toEqual([]);
+  expect(await errorOf(moved)).toMatchObject({ code: "membershipRefused", mayBeApplied: false });
+  await group.stop();
+});
+
+test("a listener that hears of a membership may change it at once", async () => {
+  const { group, leader } = await ledGroup([1n]);
+  const { node } = leader;
+  const next = new Promise<Membership>((resolve) => {
+    const cancel = node.on("membership", () => {
+      cancel();
+      resolve(node.addLearner(5n, addressOf(5n)));
+    });
+  });
+  await done(group, node.addLearner(4n, addressOf(4n)));
+  expect((await done(group, next)).learners).toEqual([4n, 5n]);
+  await group.stop();
+});
+
 test("changes that make no sense are refused before they reach the log", async () => {
   const { group, leader, followers } = await ledGroup();
   const { node } = leader;
