@@ -2,7 +2,7 @@
 // the same way as a leader's, so that a crash leaves the old or the new.
 
 import { create, toBinary } from "@bufbuild/protobuf";
-import type { NodeId } from "../../core/types.js";
+import type { NodeId, Term } from "../../core/types.js";
 import { ConfStateSchema, SnapshotMetadataSchema, SnapshotSchema } from "../../gen/eraftpb_pb.js";
 import { MembershipRecordSchema, SnapshotDescriptorSchema } from "../../gen/records_pb.js";
 import { toError } from "../../util/thrown.js";
@@ -89,12 +89,8 @@ function nextMembership(
 ): Promise<Membership> {
   let cancel: Cancel = () => {};
   const call = runtime.calls.open<Membership>("membership", options, {
-    expired: () =>
-      new RaftNodeError(
-        "deadlineExceeded",
-        `this node has received messages of a group in term ${runtime.term}, and waits for its leader to add it;  ` +
-          "if that group no longer exists, stop this node, empty its data folder and start it again",
-      ),
+    // With a log, the membership is only on its way to the disk.
+    expired: () => (runtime.coreStatus().lastIndex > 0n ? undefined : waitsForLeader(runtime.term)),
     outcome: () => "the group may have been created",
     ended: () => cancel(),
   });
@@ -106,6 +102,14 @@ function nextMembership(
     }
   });
   return call.promise;
+}
+
+function waitsForLeader(term: Term): RaftNodeError {
+  return new RaftNodeError(
+    "deadlineExceeded",
+    `this node has received messages of a group in term ${term}, and waits for its leader to add it; ` +
+      "if that group no longer exists, stop this node, empty its data folder and start it again",
+  );
 }
 
 /** As raft takes it over. */

@@ -90,6 +90,19 @@ test("asked for other members before it has answered, a node keeps to the first"
   await group.stop();
 });
 
+test("a node whose disk is too slow for the deadline does not advise to empty its data folder", async () => {
+  const group = await waiting(1n);
+  const { node, log } = group.at(1n);
+  log.held = true;
+  const late = errorOf(node.initialize(membersOf(1n), { deadlineMs: TICK_MS }));
+  await group.settled(late);
+  expect((await late).message).toBe("the deadline passed; the group may have been created");
+  log.held = false;
+  log.release();
+  await group.elect();
+  await group.stop();
+});
+
 test("a node that voted for a group waits to be brought in by it, and says so when that does not come", async () => {
   const group = await waiting(1n, 2n);
   const began = group.node(1n).initialize(membersOf(1n, 2n));
