@@ -88,7 +88,9 @@ export class MemoryStateMachine<S extends MemoryState = MemoryState> implements 
   async restore(appliedIndex: LogIndex, body: AsyncIterable<Uint8Array>): Promise<void> {
     const chunks: Uint8Array[] = [];
     for await (const chunk of body) chunks.push(chunk);
-    this.state.restore(Buffer.concat(chunks));
+    const restored: unknown = this.state.restore(Buffer.concat(chunks));
+    // An async function passes for one that returns nothing. Commands must not be applied to the old state meanwhile.
+    if (restored instanceof Promise) await restored;
     this.#appliedIndex = appliedIndex;
   }
 

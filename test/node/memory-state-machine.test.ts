@@ -133,6 +133,15 @@ test("a snapshot that returns nothing fails, and is not taken for an empty state
   );
 });
 
+test("a restore that is async, as its type allows, is waited for, and its error is passed on", async () => {
+  const restore = async () => {
+    throw new Error("not a snapshot");
+  };
+  const machine = new MemoryStateMachine({ apply: () => undefined, snapshot: () => "", restore });
+  await expect(machine.restore(7n, streamOf([]))).rejects.toThrow("not a snapshot");
+  expect(machine.appliedIndex).toBe(0n);
+});
+
 test.each(["apply", "snapshot", "restore"])("a state without a function %s is refused at once", (name) => {
   const state = { apply: () => undefined, snapshot: () => "", restore: () => {}, [name]: undefined };
   const make = () => Reflect.construct(MemoryStateMachine, [state]);
