@@ -24,6 +24,7 @@ export interface NodeLimits {
   readonly inboxCapacityBytes: number;
   /** Proposals that may be queued or waiting for their result; more are refused with `inboxFull`. */
   readonly maxPendingProposals: number;
+  /** Of all of them. A single command that is larger is refused with `tooLarge`. */
   readonly maxPendingProposalBytes: number;
   /** Of one command; larger ones are refused with `tooLarge`, as is what fits into no message to the other members (`maxMessageBytes`). */
   readonly maxProposalBytes: number;

@@ -135,7 +135,8 @@ export class Proposals {
   }
 
   #validate(data: Uint8Array): void {
-    const maxBytes = this.options.maxCommandBytes();
+    // What is larger than all that may wait would never find room, however often it is sent.
+    const maxBytes = Math.min(this.options.maxCommandBytes(), this.options.maxPendingBytes);
     if (!isBytes(data)) {
       throw new RaftNodeError("invalidArgument", "a command must be bytes, as in Buffer.from(text)");
     }

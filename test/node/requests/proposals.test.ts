@@ -3,6 +3,7 @@
 
 import { expect, test } from "vitest";
 import type { RaftNodeError } from "../../../src/node/errors.js";
+import type { NodeLimits } from "../../../src/node/options.js";
 import type { RaftNode } from "../../../src/node/raft-node.js";
 import type { CallOptions } from "../../../src/node/requests/calls.js";
 import {
@@ -58,15 +59,18 @@ test("a node that knows no leader refuses a command without a hint", async () =>
   await group.stop();
 });
 
-test("commands that are empty or too large are refused", async () => {
-  const group = await Group.led([1n], { limits: { maxProposalBytes: 4 } });
-  const { node } = group.at(1n);
-  expect(await codeOf(node.propose(new Uint8Array(0)))).toBe("invalidArgument");
-  expect(await codeOf(node.propose(bytesOf("12345")))).toBe("tooLarge");
-  expect(await codeOf(node.propose(bytesOf("1"), { deadlineMs: 0 }))).toBe("invalidArgument");
-  expect(await group.propose(1n, "1234")).toMatch(/^1234@/);
-  await group.stop();
-});
+test.each<Partial<NodeLimits>>([{ maxProposalBytes: 4 }, { maxPendingProposalBytes: 4 }])(
+  "commands that are empty or too large are refused: %o",
+  async (limits) => {
+    const group = await Group.led([1n], { limits });
+    const { node } = group.at(1n);
+    expect(await codeOf(node.propose(new Uint8Array(0)))).toBe("invalidArgument");
+    expect(await codeOf(node.propose(bytesOf("12345")))).toBe("tooLarge");
+    expect(await codeOf(node.propose(bytesOf("1"), { deadlineMs: 0 }))).toBe("invalidArgument");
+    expect(await group.propose(1n, "1234")).toMatch(/^1234@/);
+    await group.stop();
+  },
+);
 
 test("a command that fits into no message is refused as soon as there is anybody to send it to", async () => {
   const group = await Group.of([]);
