@@ -428,10 +428,18 @@ export class RaftNode implements AsyncDisposable {
    * @throws AggregateError of what did not close in time; `stopped` resolves all the same.
    */
   stop(options?: StopOptions): Promise<void> {
-    this.#stopping ??= stopInOrder(this.#runtime, options).finally(() => {
-      this.#runtime.events.end();
-      this.#resolveStopped();
+    if (this.#stopping !== undefined) return this.#stopping;
+    let follow: (stop: Promise<void>) => void = () => {};
+    // Set first: the stop may tell listeners at once, and they may call this again.
+    this.#stopping = new Promise((resolve) => {
+      follow = resolve;
     });
+    follow(
+      stopInOrder(this.#runtime, options).finally(() => {
+        this.#runtime.events.end();
+        this.#resolveStopped();
+      }),
+    );
     return this.#stopping;
   }
 

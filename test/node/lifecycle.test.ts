@@ -119,7 +119,7 @@ test("what a node counts is what has happened", async () => {
 test("listeners hear of leaders and roles, can be cancelled, and cannot break the node", async () => {
   const group = await Group.of(IDS);
   const heard: string[] = [];
-  const { node } = group.at(1n);
+  const { node, warnings } = group.at(1n);
   const cancel = node.on("leader", ({ leaderId, term }) => heard.push(`leader ${leaderId} in ${term}`));
   node.on("role", ({ role }) => heard.push(role));
   let times = 0;
@@ -136,6 +136,10 @@ test("listeners hear of leaders and roles, can be cancelled, and cannot break th
   });
   await group.elect();
   expect(heard.some((line) => line.startsWith("leader "))).toBe(true);
+  expect(warnings).toEqual([
+    "an event listener threw an error Error: a listener of bad manners",
+    "an event listener threw an error Error: one that has them later",
+  ]);
   cancel();
   cancel();
   const count = heard.filter((line) => line.startsWith("leader ")).length;
@@ -215,6 +219,22 @@ test("a node closes its transport, its log and its state machine, in that order,
   ]);
   await group.stop();
 });
+
+test.each([0, TICK_MS])(
+  "a listener that stops a node which is stopping closes nothing again: handOverMs %i",
+  async (handOverMs) => {
+    const group = await Group.led([1n]);
+    const { node, events } = group.at(1n);
+    node.on("role", () => void node.stop());
+    await group.settled(node.stop({ handOverMs }));
+    expect(events.filter((event) => event.endsWith(".close"))).toEqual([
+      "transport.close",
+      "log.close",
+      "machine.close",
+    ]);
+    await group.stop();
+  },
+);
 
 test("what is pending when a node stops ends with nodeStopped, and nothing new is taken", async () => {
   const { group, leader } = await ledGroup();
