@@ -8,6 +8,7 @@ import type { Snapshot, SnapshotReader } from "../ports.js";
 import type { Runtime } from "../runtime.js";
 import { isSamePosition, openBody } from "../snapshots/snapshot-bodies.js";
 import type { CallOptions } from "./calls.js";
+import { nodeStopped } from "./request-errors.js";
 
 const MAX_OPEN_ATTEMPTS = 3;
 
@@ -70,7 +71,9 @@ export async function compactLog(runtime: Runtime, options: CompactLogOptions): 
   const work = async () => {
     await runtime.snapshotting.compact(options.upTo);
     if (options.file !== true) return false;
+    requireOpen(runtime);
     const isKept = (await log.compactFile?.()) === false;
+    requireOpen(runtime);
     try {
       await stateMachine.compactFile?.();
     } catch (error) {
@@ -83,6 +86,11 @@ export async function compactLog(runtime: Runtime, options: CompactLogOptions): 
   const fileKept = await waitFor(runtime, options, work, "the work continues");
   const { fileBytes, freeBytes } = log.stats?.() ?? { fileBytes: 0, freeBytes: 0 };
   return withJson({ firstIndex: log.storage.firstIndex(), fileBytes, freeBytes, fileKept });
+}
+
+/** A stop does not wait for the compaction of files: log and state machine may be closed by now. */
+function requireOpen({ state }: Runtime): void {
+  if (state !== "running") throw nodeStopped("not all files were compacted");
 }
 
 /** For work that is not begun again and not given up because a caller stops waiting for it. */

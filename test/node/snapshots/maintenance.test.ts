@@ -1,6 +1,6 @@
 // Snapshots and compactions that a caller asks for, when the disk is slow or fails, and when the node stops meanwhile.
 
-import { expect, test } from "vitest";
+import { expect, test, vi } from "vitest";
 import { errorOf, Group, type Station, TICK_MS } from "../../support/node-harness.js";
 
 /** One voter with some commands in its log. */
@@ -128,5 +128,33 @@ test("nor while the log is being compacted", async () => {
   log.release();
   await group.settled(stopped);
   expect(log.closed).toBe(true);
+  await group.stop();
+});
+
+test("a node that has stopped while the log's file was compacted leaves the closed state alone", async () => {
+  const { group, node, log, machine } = await writtenTo();
+  let finish = () => {};
+  const compacting = new Promise<boolean>((resolve) => {
+    finish = () => resolve(false);
+  });
+  const compactFile = vi.fn(async () => {});
+  Object.assign(log, { compactFile: () => compacting });
+  Object.assign(machine, { compactFile });
+  const compacted = errorOf(node.compact({ file: true }));
+  await group.clock.settle();
+  await group.stop();
+  finish();
+  await group.clock.settle();
+  expect((await compacted).code).toBe("nodeStopped");
+  expect(compactFile).not.toHaveBeenCalled();
+});
+
+test("files of the state that cannot be compacted while space is short are warned of, and the node goes on", async () => {
+  const { group, node, log, machine, warnings } = await writtenTo();
+  Object.assign(machine, { compactFile: () => Promise.reject(new Error("no room for a copy")) });
+  log.space.found("full");
+  await group.clock.settle();
+  expect(node.status().state).toBe("running");
+  expect(warnings).toContain("the files of the state machine could not be compacted");
   await group.stop();
 });
