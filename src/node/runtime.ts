@@ -100,8 +100,9 @@ export class Runtime implements NodeContext {
     this.#applier = this.#makeApplier();
     this.snapshotting = this.#makeSnapshotting();
     this.#ticker = this.#makeTicker();
-    this.#spaceMonitor = new SpaceMonitor(this, this.#node, automaticTransfer);
+    // Before anything is watched: if it throws, the log is the caller's again.
     this.#transport = options.transport(this.#makePeerInbox());
+    this.#spaceMonitor = new SpaceMonitor(this, this.#node, automaticTransfer);
     this.#loop = this.#makeLoop();
     this.#sleep = this.#makeSleep();
     this.#feed = this.#makeFeed();

@@ -1,0 +1,78 @@
+// A transport, log, snapshot store or state machine that fails or hangs at one step: the node tells why, and leaves nothing behind.
+
+import { expect, test, vi } from "vitest";
+import { RaftNode } from "../../src/node/raft-node.js";
+import { ManualClock } from "../support/node-clock.js";
+import {
+  addressOf,
+  bootstrapMembership,
+  codeOf,
+  errorOf,
+  Group,
+  type Station,
+} from "../support/node-harness.js";
+import { MemoryLog, MemorySnapshots } from "../support/node-log.js";
+import { bytesOf, NotebookMachine } from "../support/node-machine.js";
+
+const BROKEN = new Error("it is broken");
+
+test.each<readonly [string, (station: Station) => void]>([
+  ["installed", ({ snapshots }) => vi.spyOn(snapshots, "install").mockRejectedValue(BROKEN)],
+  ["opened", ({ snapshots }) => vi.spyOn(snapshots, "openRead").mockRejectedValue(BROKEN)],
+  ["restored", ({ machine }) => vi.spyOn(machine, "restore").mockRejectedValue(BROKEN)],
+  ["followed by its membership", ({ log }) => vi.spyOn(log, "saveMembership").mockRejectedValue(BROKEN)],
+])("a leader's snapshot that cannot be %s ends the node, with that error", async (_, breakStep) => {
+  const group = await Group.led([1n]);
+  const blank = await group.add(2n);
+  breakStep(blank);
+  await group.settled(group.node(1n).addLearner(2n, addressOf(2n)));
+  await group.settled(blank.node.fatal, 20);
+  expect(blank.node.status()).toMatchObject({ state: "failed", member: false });
+  expect(await blank.node.fatal).toBe(BROKEN);
+  await group.stop();
+});
+
+test("a membership that cannot be saved ends the node, and does not come into force", async () => {
+  const group = await Group.led([1n]);
+  const { node, log } = group.at(1n);
+  vi.spyOn(log, "saveMembership").mockRejectedValue(BROKEN);
+  const added = node.addLearner(2n, addressOf(2n));
+  await group.settled(added);
+  expect(node.status()).toMatchObject({ state: "failed", membership: { learners: [] } });
+  expect(await errorOf(added)).toMatchObject({ code: "outcomeUnknown", cause: BROKEN });
+  await group.stop();
+});
+
+test("a state machine that hangs is named, and does not keep a node from stopping", async () => {
+  const group = await Group.led([1n]);
+  const { node, log, machine } = group.at(1n);
+  machine.gate = new Promise(() => {});
+  const write = codeOf(node.propose(bytesOf("x")));
+  await group.clock.settle();
+  const stopped = node.stop({ handOverMs: 0, closeMs: 200 }).catch((error: unknown) => error);
+  await group.clock.advance(199);
+  expect([await write, machine.closed], "it is not closed while it may still answer").toEqual([
+    "nodeStopped",
+    false,
+  ]);
+  await group.clock.advance(1);
+  expect([log.closed, machine.closed]).toEqual([true, true]);
+  expect(await stopped).toMatchObject({
+    errors: [{ message: "the calls under way did not close within 200 ms" }],
+  });
+});
+
+test("a node whose transport cannot be made leaves the log to its caller", async () => {
+  const clock = new ManualClock();
+  const log = MemoryLog.bootstrap(clock, bootstrapMembership([1n]));
+  const starting = RaftNode.start({
+    ...{ id: 1n, clusterId: "test", clock, log },
+    snapshots: new MemorySnapshots("s"),
+    stateMachine: new NotebookMachine(),
+    transport: () => {
+      throw new Error("no certificate");
+    },
+  });
+  await expect(starting).rejects.toThrow("no certificate");
+  expect({ isWatched: log.space.isWatched, closed: log.closed }).toEqual({ isWatched: false, closed: false });
+});
