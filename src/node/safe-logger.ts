@@ -11,13 +11,13 @@ export function safeLogger(logger: Logger): Logger {
       try {
         logger[level](shown, message);
       } catch {
-        logPlain(logger, level, shown, message);
+        logPlain(logger, level, fields, message);
       }
     };
   return { debug: log("debug"), info: log("info"), warn: log("warn"), error: log("error") };
 }
 
-/** Once more, for loggers that cannot write a bigint. */
+/** Once more, for loggers that cannot write a bigint, and errors whose properties only the original can tell (DOMException). */
 function logPlain(logger: Logger, level: keyof Logger, fields: object, message: string): void {
   try {
     logger[level](Object(toJson(fields)), message);

@@ -1,6 +1,7 @@
 // Loggers of programs: whatever they do with a line, the node goes on, and the line is there if it can be.
 
 import { expect, test } from "vitest";
+import { toJson } from "../../src/core/json-view.js";
 import { DataLossDetected } from "../../src/node/errors.js";
 import { SILENT } from "../../src/node/options.js";
 import type { Logger } from "../../src/node/ports.js";
@@ -55,4 +56,12 @@ test("an error whose class was renamed is logged under both names", () => {
   expect(JSON.parse(line.slice("error told ".length))).toMatchObject({
     error: { type: "DataLossDetected", name: "MemoryLost" },
   });
+});
+
+test("a line is not lost for an error whose properties are private, as those of an abort are", () => {
+  const lines: unknown[] = [];
+  // Reads the error's name and message, as most loggers do.
+  const logger = safeLogger({ ...SILENT, error: (fields) => lines.push(toJson(fields)) });
+  logger.error({ error: AbortSignal.abort().reason }, "told");
+  expect(lines).toMatchObject([{ error: { name: "AbortError" } }]);
 });
