@@ -45,8 +45,13 @@ async function catchUpWithLog(parts: RecoveryParts, boundary: bigint): Promise<v
   }
   logger.info({ index, boundary, applied: stateMachine.appliedIndex }, "restoring the state from a snapshot");
   const body = await openBody(snapshot, snapshots);
-  // Without the entries that the log lacks the old state is of no use, and it may take the room that the new one needs.
-  if (stateMachine.appliedIndex > 0n) await stateMachine.clear?.();
+  try {
+    // Without the entries that the log lacks the old state is of no use, and it may take the room that the new one needs.
+    if (stateMachine.appliedIndex > 0n) await stateMachine.clear?.();
+  } catch (error) {
+    await body.close();
+    throw error;
+  }
   const membership = await restoreFrom(snapshot, body, stateMachine);
   if (membership.index > log.membership.index) await log.saveMembership(toRecord(membership));
 }

@@ -116,6 +116,17 @@ test.each([
   },
 );
 
+test("a state that cannot be cleared lets no node start, nor keeps the snapshot open", async () => {
+  const disk = await diskWithSnapshot();
+  const { log, snapshots, snapshot } = disk;
+  void log.append({ snapshot, entries: [], hardState: newHardState(3n, 0n, 50n), mustSync: true });
+  const stateMachine = Object.assign(new NotebookMachine({ appliedIndex: 7n, commands: ["old"] }), {
+    clear: () => Promise.reject(new Error("read-only")),
+  });
+  await expect(recovered(disk, stateMachine)).rejects.toThrow("read-only");
+  expect(snapshots.readers.size, "open snapshots").toBe(0);
+});
+
 /** The snapshot is at 50. A log that is left out has just begun: it ends at 1. */
 test.each([
   { state: 7n, logAfter: 60n, problem: /the entries in between are lost/ },
