@@ -54,7 +54,7 @@ export class ManualClock implements Clock {
       this.#fire(next);
       await this.settle();
     }
-    this.#nowMs = endMs;
+    this.#nowMs = Math.max(this.#nowMs, endMs);
   }
 
   /** Time that a call takes that does not wait. */
@@ -66,7 +66,9 @@ export class ManualClock implements Clock {
   async stall(durationMs: number): Promise<void> {
     await this.settle();
     this.#nowMs += durationMs;
-    for (const timer of [...this.#timers]) if (timer.atMs <= this.#nowMs) this.#fire(timer);
+    for (const timer of [...this.#timers]) {
+      if (this.#timers.has(timer) && timer.atMs <= this.#nowMs) this.#fire(timer);
+    }
     await this.settle();
   }
 
