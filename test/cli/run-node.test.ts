@@ -61,7 +61,11 @@ afterEach(() => {
   vi.doUnmock(LOG_OUTPUT);
 });
 
-const says = (what: string) => turnsUntil(() => said.includes(what));
+/** Not for a number of turns: the disk takes as many as it likes. */
+async function says(what: string): Promise<void> {
+  while (!said.includes(what)) await new Promise((resolve) => setImmediate(resolve));
+}
+
 const listeners = () => [...SIGNALS, "message", "disconnect"].map((event) => process.listenerCount(event));
 
 async function start() {

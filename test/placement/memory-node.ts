@@ -82,7 +82,7 @@ interface Held {
   readonly watches: number;
 }
 
-/** Without time that passes, what has not happened after so many turns of the event loop never does. */
+/** What waits neither for time nor for disk, sockets or threads, and has not happened after so many turns of the event loop, never does. */
 const PATIENCE_TURNS = 5_000;
 
 /** Undefined: it does not come. */

@@ -6,7 +6,12 @@ import { create } from "@bufbuild/protobuf";
 import fc from "fast-check";
 import { expect, test } from "vitest";
 import { KvRecordSchema } from "../../../../src/gen/records_pb.js";
-import { KeyRangeSchema, type WatchEvent, type WatchResponse } from "../../../../src/gen/service_pb.js";
+import {
+  KeyRangeSchema,
+  type WatchEvent,
+  WatchEvent_Kind,
+  type WatchResponse,
+} from "../../../../src/gen/service_pb.js";
 import { systemClock } from "../../../../src/node/loop/system-clock.js";
 import { KvHistory, type KvHistoryLimits } from "../../../../src/placement/kv/history/kv-history.js";
 import {
@@ -106,6 +111,36 @@ test("a watch tells nothing more once the node may not", async () => {
   append(history, "k");
   await expect(watch.next()).rejects.toThrow("no member any more");
   await expect(watchOf(history, { requireServing }).next()).rejects.toThrow("no member any more");
+});
+
+test("nor does it say, when it is ended, how far it has come", async () => {
+  const clock = new ManualClock();
+  const history = new KvHistory({}, clock);
+  const controller = new AbortController();
+  const { signal } = controller;
+  const watch = watchOf(history, { clock, signal, requireServing: () => signal.throwIfAborted() });
+  await watch.next();
+  const last = watch.next();
+  await clock.settle();
+  append(history, "other");
+  controller.abort(new Error("no member any more"));
+  await expect(last).rejects.toThrow("no member any more");
+});
+
+test("a watch that waits hears at once of what a snapshot has brought, and of no earlier value unasked", async () => {
+  const clock = new ManualClock();
+  const history = new KvHistory({}, clock);
+  const watch = watchOf(history, { clock });
+  await watch.next();
+  const told: WatchEvent[] = [];
+  void watch.next().then(({ value }) => told.push(...(value?.events ?? [])));
+  await clock.settle();
+  const previous = create(KvRecordSchema, { value: Buffer.from("secret"), version: 1n });
+  history.load(1n, [{ revision: 1n, key: "k", previous }], () => undefined);
+  await clock.settle();
+  expect(told.map(({ kind, entry, previous }) => [kind, entry?.key, previous])).toEqual([
+    [WatchEvent_Kind.DELETE, "k", undefined],
+  ]);
 });
 
 test("the history knows whether anybody waits for what is applied", async () => {
@@ -274,8 +309,16 @@ test.each([
   // What can be done without another turn of the event loop.
   await new Promise((resolve) => setImmediate(resolve));
   expect(told).toBeLessThan(10);
+  // And so on in each turn that follows.
+  const turns = [told];
+  const look = () => {
+    turns.push(told);
+    if (told < 100) clock.soon(look);
+  };
+  clock.soon(look);
   await clock.settle();
   expect(told).toBe(100);
+  expect(Math.max(...turns.map((count, at) => count - (turns[at - 1] ?? 0))), `${turns}`).toBeLessThan(20);
 });
 
 test("watches that wait for their turn are told what a large revision has replaced, whatever comes meanwhile", async () => {
@@ -317,6 +360,22 @@ test("progress is told when nothing was for its interval, with all that was look
     await clock.advance(1);
     expect(await next).toEqual([revision, 0]);
   }
+});
+
+test("the interval until progress is told runs from the last change that was told, whatever wakes the watch", async () => {
+  const clock = new ManualClock();
+  const history = new KvHistory({}, clock);
+  const watch = watchOf(history, { clock, progressIntervalMs: 1_000 });
+  await watch.next();
+  await clock.advance(700);
+  append(history, "k");
+  expect(await nextOf(watch)).toEqual([1n, 1]);
+  const toldMs = watch.next().then(() => clock.nowMs());
+  const changedMs = clock.nowMs();
+  await clock.advance(400);
+  history.wakeAll();
+  await clock.advance(2_000);
+  expect((await toldMs) - changedMs).toBe(1_000);
 });
 
 test.each(HUNDRED)(
