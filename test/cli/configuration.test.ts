@@ -102,7 +102,8 @@ describe("a setting", () => {
   });
 
   test("counts as not set when its variable is empty", () => {
-    const given = gatherSettings(undefined, { PLACEMENT_HTTP: "", PLACEMENT_TICK_MS: "" }, NO_FLAGS);
+    const environment = { PLACEMENT_CONFIG: "", PLACEMENT_HTTP: "", PLACEMENT_TICK_MS: "" };
+    const given = gatherSettings(undefined, environment, NO_FLAGS);
     expect(settingValue(given, SETTINGS.http)).toBeUndefined();
     expect(settingValue(given, SETTINGS.tickMs)).toBe(100);
   });

@@ -56,7 +56,7 @@ export function gatherSettings(
   flags: ReadonlyMap<string, string>,
 ): ConfiguredSettings {
   const given = new Map<string, ConfiguredValue>();
-  const path = file ?? environment[CONFIG_VARIABLE];
+  const path = file ?? (environment[CONFIG_VARIABLE] || undefined);
   if (path !== undefined) for (const [key, found] of readFile(path)) given.set(key, found);
   for (const [key, found] of readEnvironment(environment)) {
     const inFile = given.get(key);
@@ -126,7 +126,7 @@ function parseFile(path: string): object {
   }
 }
 
-/** Lists and tables are taken where the flag takes a list: `members = { 1 = "host:port" }`. */
+/** Only the members may be a table: `members = { 1 = "host:port" }`. */
 function toText(path: string, key: string, value: unknown): string {
   if (typeof value === "string") return value;
   if (typeof value === "bigint" || typeof value === "boolean" || typeof value === "number")
