@@ -163,7 +163,10 @@ async function checkSnapshots(
   const dir = join(folder, "snapshots");
   const found: Finding[] = [];
   let newest = 0n;
-  const names = await readdir(dir).catch((): string[] => []);
+  const names = await readdir(dir).catch((error: unknown): string[] => {
+    if (!isMissing(error)) found.push(faultFinding("snapshot", folder, error));
+    return [];
+  });
   for (const name of names.filter((candidate) => candidate.endsWith(".snap"))) {
     try {
       const { index, bytes } = await checkSnapshot(join(dir, name));
@@ -181,7 +184,11 @@ async function checkSnapshots(
 /** Of all groups but group 0: only what is wrong is said of each. */
 async function checkSnapshotsOfGroups(folder: string): Promise<Finding[]> {
   const findings: Finding[] = [];
-  for (const id of await groupsWithFolder(folder)) {
+  const ids = await groupsWithFolder(folder).catch((error: unknown): bigint[] => {
+    findings.push(faultFinding("snapshot", folder, error));
+    return [];
+  });
+  for (const id of ids) {
     findings.push(...(await checkSnapshots(groupFolder(folder, id))).found);
   }
   const wrong = findings.filter(({ severity }) => severity !== "ok");

@@ -126,6 +126,19 @@ test("snapshots of groups are looked at too, and a rewritten membership is told"
   expect(await complaintsAbout(data)).toEqual([damaged, damaged]);
 });
 
+test.each(["snapshots", "groups", "groups/7/snapshots"])(
+  "%s that cannot be listed are a problem",
+  async (name) => {
+    const data = await restoredNode();
+    const path = join(data, name);
+    mkdirSync(path, { recursive: true });
+    // Unlike missing permissions, a file in the place of the folder stops root too.
+    rmSync(path, { recursive: true });
+    writeFileSync(path, "");
+    expect(await complaintsAbout(data)).toEqual([expect.stringMatching(/^problem snapshot: ENOTDIR/)]);
+  },
+);
+
 const MIB = 1024 ** 2;
 
 test.each([
