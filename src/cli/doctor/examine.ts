@@ -1,8 +1,9 @@
 // Repeats an examination for `doctor --wait-ms`, until everything is as it is to be.
 
-import type { Finding } from "../../diagnosis/finding.js";
+import { type Finding, problem } from "../../diagnosis/finding.js";
 import type { Clock } from "../../node/ports.js";
 import { delay } from "../../util/delay.js";
+import { CommandError, ExitStatus } from "../exit-status.js";
 
 export interface Examined {
   readonly findings: readonly Finding[];
@@ -25,7 +26,12 @@ export async function examine(
 ): Promise<Examined> {
   const untilMs = clock.nowMs() + waitMs;
   for (;;) {
-    const findings = await check();
+    const findings = await check().catch((error: unknown) => {
+      // A node may go away between two questions, as in a restart.
+      const isUnavailable = error instanceof CommandError && error.exitStatus === ExitStatus.unavailable;
+      if (!isUnavailable || clock.nowMs() >= untilMs) throw error;
+      return [problem("reachable", "cluster", error.message, "check again")];
+    });
     // An operator may be about to solve a problem; what else does not pass by itself is not waited for.
     const left = findings.filter(
       ({ severity, passes }) => severity === "problem" || (waitMs > 0 && passes === true),

@@ -26,6 +26,12 @@ interface HostAnswer {
   readonly answer: ProcessesResponse;
 }
 
+interface Listing {
+  readonly groups: readonly GroupReport[];
+  /** Processes that have not listed theirs. */
+  readonly silent: ReadonlySet<bigint>;
+}
+
 /** Of which groups. */
 export type GroupSelection = "all" | "unhealthy" | { readonly id: GroupId };
 
@@ -51,9 +57,11 @@ export function queryHost(options: ClientOptions, selection: GroupSelection): Pr
     const [best] = answers.toSorted((a, b) => answered(b) - answered(a));
     if (best === undefined) return undefined;
     if (typeof selection === "string" && !(await hasSeveralGroups(best, timeoutMs))) return undefined;
-    const { groups, silent: late } = await groupsOf(best, selection, timeoutMs);
+    const others = answers.filter((other) => other !== best && clusterOf(other) === clusterOf(best));
+    const list = (host: HostAnswer) => groupsOf(host, selection, timeoutMs);
+    const { groups, silent: late, discovered } = await groupsOfAll([best, ...others], list, ask);
     // Nodes of several clusters may have the same ids.
-    const known = [...groupBy(answers, clusterOf)].flatMap(([clusterId, some]) => {
+    const known = [...groupBy([...answers, ...discovered], clusterOf)].flatMap(([clusterId, some]) => {
       const reports = together(some.flatMap(({ answer }) => answer.processes));
       return clusterId === clusterOf(best) ? reports.map((report) => withoutLate(report, late)) : reports;
     });
@@ -66,8 +74,11 @@ export function queryHost(options: ClientOptions, selection: GroupSelection): Pr
 export async function queryOneGroup(options: ClientOptions, id: GroupId): Promise<HostFacts | undefined> {
   const host = await queryHost(options, { id });
   if (host === undefined || host.groups.length > 0) return host;
-  const nodes = host.processes.map((process) => process.id).join(", ");
-  throw new CommandError(ExitStatus.failed, `there is no group ${id} on the nodes ${nodes}`);
+  const nodes = host.processes.flatMap(({ metrics, id: nodeId }) => (metrics === undefined ? [] : nodeId));
+  const silent = host.processes.flatMap(({ metrics, address }) => (metrics === undefined ? address : []));
+  const unknown = silent.length === 0 ? "" : `; no answer from ${silent.join(", ")}`;
+  const problem = `there is no group ${id} on the nodes ${nodes.join(", ")}${unknown}`;
+  throw new CommandError(ExitStatus.failed, problem);
 }
 
 function clusterOf({ answer: { id, processes } }: HostAnswer): string | undefined {
@@ -79,19 +90,56 @@ function answered({ answer }: HostAnswer): number {
 }
 
 async function hasSeveralGroups({ client, endpoint, answer }: HostAnswer, timeoutMs: number) {
-  const counted = answer.processes.flatMap(({ groups }) => groups ?? []);
-  if (counted.every(({ running, opening, failed, removed }) => running + opening + failed + removed === 0)) {
-    return true;
-  }
+  if (!answer.processes.some(hasGroups)) return true;
   const request = { fromId: 1n, limit: 1, allProcesses: true };
   return (await orFail(endpoint, client.groups(request, { timeoutMs }))).groups.length > 0;
+}
+
+function hasGroups({ groups }: ProcessReport): boolean {
+  return groups !== undefined && groups.running + groups.opening + groups.failed + groups.removed > 0;
+}
+
+/**
+ * A process answers only for those that it shares a group with. Others are found through the other endpoints, and through the
+ * processes whose groups have members that are not known yet.
+ * @param endpoints of one cluster; the first one is always asked
+ */
+async function groupsOfAll(
+  endpoints: readonly HostAnswer[],
+  list: (host: HostAnswer) => Promise<Listing>,
+  ask: (address: string) => Promise<HostAnswer[]>,
+): Promise<Listing & { readonly discovered: readonly HostAnswer[] }> {
+  // Grows while it is read.
+  const hosts = [...endpoints];
+  const listed = new Set<bigint>();
+  const pages: (readonly GroupReport[])[] = [];
+  const silent = new Set<bigint>();
+  for (const host of hosts) {
+    const unlisted = host.answer.processes.filter(({ id }) => !listed.has(id));
+    if (host !== hosts[0] && !unlisted.some(hasGroups)) continue;
+    const listing = await list(host);
+    const reports = listing.groups.filter(({ processId }) => !listed.has(processId));
+    pages.push(reports);
+    for (const id of listing.silent) if (!listed.has(id)) silent.add(id);
+    for (const { id } of unlisted) listed.add(id);
+    const known = new Set(hosts.flatMap(({ answer }) => answer.processes.map(({ id }) => id)));
+    const knowingMore = new Set(
+      reports
+        .filter(({ voters, learners }) => [...voters, ...learners].some((id) => !known.has(id)))
+        .map(({ processId }) => processId),
+    );
+    const next = unlisted.filter(({ id }) => knowingMore.has(id));
+    hosts.push(...(await Promise.all(next.map(({ address }) => ask(address)))).flat());
+  }
+  const groups = pages.flat().sort((a, b) => Number(a.id - b.id) || Number(a.processId - b.processId));
+  return { groups, silent, discovered: hosts.slice(endpoints.length) };
 }
 
 async function groupsOf(
   { client, endpoint }: HostAnswer,
   selection: GroupSelection,
   timeoutMs: number,
-): Promise<{ readonly groups: readonly GroupReport[]; readonly silent: ReadonlySet<bigint> }> {
+): Promise<Listing> {
   const all: GroupReport[] = [];
   const silent = new Set<bigint>();
   const only = typeof selection === "object" ? selection.id : undefined;

@@ -9,10 +9,12 @@ import {
   RaftHostService,
   RaftMetricsService,
 } from "../../../src/gen/service_pb.js";
+import { inTime, SIMULATED_TIMERS } from "../../support/simulated-time.js";
 import { callInMemory } from "../called-nodes.js";
 import { runInProcess } from "../recorded-output.js";
 
 afterEach(() => {
+  vi.useRealTimers();
   vi.restoreAllMocks();
 });
 
@@ -114,6 +116,89 @@ test("of endpoints of two clusters, neither hides the other, though their nodes 
       1,
       expect.stringMatching(/^problem +identity .* several clusters: .*1 belongs to/),
     ]);
+  }
+});
+
+/**
+ * Groups 1 to 3 on seven processes, in a chain: each process knows only those that it shares a group with.
+ * @param failed the process whose members have failed
+ */
+function chain(failed?: bigint) {
+  const reports = [1n, 2n, 3n].flatMap((id) => {
+    const voters = [2n * id - 1n, 2n * id, 2n * id + 1n];
+    return voters.map((processId) => {
+      const state = processId === failed ? GroupState.FAILED : GroupState.RUNNING;
+      return { id, processId, state, voters, leaderId: 2n * id };
+    });
+  });
+  const hostOf = (self: bigint): Host => {
+    const known = new Set(reports.flatMap(({ processId, voters }) => (processId === self ? voters : [])));
+    return {
+      processes: () => ({ id: self, processes: [...known].map((id) => processOf(id)) }),
+      groups: ({ fromId, unhealthy }) => ({
+        groups: reports.filter(
+          ({ id, processId }) => id >= fromId && known.has(processId) && (!unhealthy || processId === failed),
+        ),
+      }),
+    };
+  };
+  return hosts(Object.fromEntries(reports.map(({ processId: id }) => [`h:${id}`, hostOf(id)])));
+}
+
+test.each<[string, string[], string]>([
+  ["h:1", [], "7 nodes, 3 groups"],
+  ["h:1,h:7", [], "7 nodes, 3 groups"],
+  ["h:1", ["--group", "2"], "5 nodes, 1 group"],
+  ["h:1,h:7", ["--group", "3"], "6 nodes, 1 group"],
+])("doctor finds the members that share no group with %s %j", async (endpoints, flags, found) => {
+  chain();
+  const { lines } = await runInProcess("doctor", "-e", endpoints, ...flags);
+  expect(lines.filter((line) => !line.startsWith("ok"))).toEqual(["healthy, 0 warnings"]);
+  expect(lines[0]).toContain(found);
+});
+
+test.each([3n, 7n])(
+  "status lists each unhealthy group of every endpoint once: on node %s",
+  async (failed) => {
+    chain(failed);
+    const { lines } = await runInProcess("status", "-e", "h:1,h:4,h:7", "--json");
+    expect(lines.filter((line) => line.includes('"group":'))).toEqual(
+      (failed === 3n ? [1, 2] : [3]).map((group) =>
+        expect.stringContaining(`"group":"${group}","id":"${failed}"`),
+      ),
+    );
+  },
+);
+
+test("a group is only said to be missing on nodes that have answered", async () => {
+  const processes: MessageInitShape<typeof ProcessReportSchema>[] = [
+    processOf(1n),
+    { id: 2n, address: "h:2", problem: "it did not answer" },
+  ];
+  hosts({ "h:1": { processes: () => ({ id: 1n, processes }), groups: () => ({}) } });
+  expect(await runInProcess("status", "-e", "h:1,h:9", "--group", "7")).toMatchObject({
+    status: 1,
+    notes: "error: there is no group 7 on the nodes 1; no answer from h:9, h:2",
+  });
+});
+
+test("doctor goes on waiting when a process goes away while it is asked, as in a restart", async () => {
+  vi.useFakeTimers(SIMULATED_TIMERS);
+  let failures = 0;
+  const groups = () => {
+    failures -= 1;
+    if (failures >= 0) throw new ConnectError("shutting down", Code.Unavailable);
+    return { groups: [{ id: 1n }] };
+  };
+  hosts({ "h:1": { groups } });
+  for (const [waitMs, times, status] of [
+    [0, 1, 4],
+    [60_000, 1, 0],
+    [1_000, Number.POSITIVE_INFINITY, 4],
+  ] as const) {
+    failures = times;
+    const ended = await inTime(runInProcess("doctor", "-e", "h:1", "--wait-ms", String(waitMs)));
+    expect(ended.status, `within ${waitMs} ms: ${ended.notes}`).toBe(status);
   }
 });
 
