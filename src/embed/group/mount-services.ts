@@ -23,10 +23,12 @@ export interface GroupServices {
   readonly readiness: Readiness;
 }
 
+/** @param onRoutesError is told what the `routes` of the program throw. If it returns, the group is served without them */
 export function mountServices<M extends StateMachine>(
   { id, host, options, cleanup }: GroupStartup<M>,
   { dialer }: StartedNode<M>,
   context: EmbedContext<M>,
+  onRoutesError: (error: unknown) => void,
 ): GroupServices {
   const { clock, incarnation, access, network, diskProbe, version } = host;
   const { node, calls, stateMachine, metrics } = context;
@@ -34,7 +36,7 @@ export function mountServices<M extends StateMachine>(
   const recentLoad = new RecentLoad(clock, node);
   cleanup.add(async () => recentLoad.stop());
   const readiness = new Readiness({ node, probeDisk: () => diskProbe.probe() });
-  const mounts = [
+  const mounts: ((router: ConnectRouter) => void)[] = [
     adminRoutes({ ...membershipOptions(id, host, context), node, logLevel: host.options.logLevel }),
     metricsRoutes({
       ...{ node, calls, version, clock, incarnation, dialer },
@@ -46,9 +48,15 @@ export function mountServices<M extends StateMachine>(
       load: () => loadMessages(recentLoad),
     }),
     accessRoutes({ calls, identify: (caller) => access.identify(caller) }),
-    ...(options.routes === undefined ? [] : [options.routes(context)]),
   ];
-  const services = servicesOf(mounts);
+  const services = [...servicesOf(mounts)];
+  try {
+    const own = options.routes === undefined ? [] : [options.routes(context)];
+    services.push(...servicesOf(own).filter((service) => !services.includes(service)));
+    mounts.push(...own);
+  } catch (error) {
+    onRoutesError(error);
+  }
   const names = services.map(({ typeName }) => typeName);
   mounts.push(healthRoutes({ readiness, calls, clock, services: () => names }));
   mounts.push(reflectionRoutes({ calls, services: () => [...services, Health] }));

@@ -21,7 +21,7 @@ export interface OpenGroup<M extends StateMachine> {
   /** What a program has of it. */
   readonly group: RaftGroup<M>;
   readonly started: StartedNode<M>;
-  /** Made when first asked for: most groups are never called by clients. */
+  /** Made when first asked for: most groups are never called by clients. @throws what `routes` throws */
   readonly services: () => GroupServices;
   /** For calls that name the group, from clients. */
   readonly clientRoutes: Routes;
@@ -56,11 +56,14 @@ export async function openGroup<M extends StateMachine>(
     const { stateCalls } = started;
     let services: GroupServices | undefined;
     let closing: Promise<void> | undefined;
-    const mounted = (): GroupServices => {
-      services ??= mountServices(startup, started, context);
+    const mounted = (onRoutesError: (error: unknown) => void): GroupServices => {
+      services ??= mountServices(startup, started, context, onRoutesError);
       return services;
     };
-    const clientRoutes: Routes = (router) => mounted().clientRoutes(router);
+    // Within a call, a throw would break a connection that calls to other groups share.
+    const logRoutesError = (error: unknown): void =>
+      logger.error({ error }, "the routes of a group could not be mounted: it is served without them");
+    const clientRoutes: Routes = (router) => mounted(logRoutesError).clientRoutes(router);
     return {
       group: {
         ...context,
@@ -69,7 +72,10 @@ export async function openGroup<M extends StateMachine>(
         read: (reader, call) => stateCalls.read(reader, call),
       },
       started,
-      services: mounted,
+      services: () =>
+        mounted((error) => {
+          throw error;
+        }),
       clientRoutes,
       routes: (router) => {
         clientRoutes(router);

@@ -23,6 +23,8 @@ import type { GroupView } from "./raft-host.js";
 
 export interface ManagedHost {
   groups(): readonly GroupView[];
+  /** Of this process, as its groups know it; undefined: it is a member of none. */
+  memberAddress(): string | undefined;
   balanceLeaders(): Promise<BalanceResult>;
 }
 
@@ -51,7 +53,7 @@ export function hostServiceRoutes(host: HostProcess, managed: ManagedHost): Rout
       balanceLeaders: async () => create(BalanceLeadersResponseSchema, await managed.balanceLeaders()),
       processes: async ({ onlyAsked }, context) => {
         const others = onlyAsked ? [] : await reportsOfOthers(host, context);
-        const processes = [ownReport(host, managed.groups()), ...others];
+        const processes = [ownReport(host, managed.groups(), managed.memberAddress()), ...others];
         processes.sort((a, b) => (a.id < b.id ? -1 : 1));
         return create(ProcessesResponseSchema, { id, processes });
       },

@@ -109,7 +109,15 @@ function serveGroups<M extends StateMachine>(
 ) {
   const views = () => groups.list().map(viewOf);
   const readiness = new HostReadiness(host, groups);
-  const hostRoutes = hostServiceRoutes(host, { groups: views, balanceLeaders: () => balance.run() });
+  const memberAddress = () =>
+    groups
+      .list()
+      .flatMap(({ open }) => open?.started.node.membership.addresses.get(host.options.id) || [])[0];
+  const hostRoutes = hostServiceRoutes(host, {
+    groups: views,
+    memberAddress,
+    balanceLeaders: () => balance.run(),
+  });
   const toPeers = peerRoutes(host, (id) => groups.join(id));
   const withoutGroup = routesWithoutGroup(host);
   const routesOf = (id: GroupId, from: "routes" | "clientRoutes"): Routes | undefined =>

@@ -312,15 +312,16 @@ describe("what stands in the way is a sentence, and nothing is left open", () =>
     expect(await say(await embed({ dataDir }), "fine")).toBe("fine");
   });
 
-  test("a state machine that cannot be opened", async () => {
+  const fail = (): never => {
+    throw new Error("the embedder's own words");
+  };
+
+  test.each<readonly [string, Partial<EmbedOptions<TextStateMachine>>]>([
+    ["a state machine that cannot be opened", { stateMachine: async () => fail() }],
+    ["routes that cannot be mounted", { routes: () => fail }],
+  ])("%s", async (_, options) => {
     const dataDir = temporaryFolder();
-    const broken = embed({
-      dataDir,
-      stateMachine: async () => {
-        throw new Error("the embedder's own words");
-      },
-    });
-    await expect(broken).rejects.toThrow("the embedder's own words");
+    await expect(embed({ dataDir, ...options })).rejects.toThrow("the embedder's own words");
     const embedded = await embed({ dataDir });
     expect(await say(embedded, "fine")).toBe("fine");
   });

@@ -26,6 +26,7 @@ import {
   transportTo,
 } from "../../services/nodes.js";
 import { TextStateMachine } from "../../support/text-state-machine.js";
+import { RecordingLogger } from "../../transport/support/doubles.js";
 
 const SHARD: GroupOptions<TextStateMachine> = { stateMachine: () => new TextStateMachine() };
 
@@ -115,6 +116,41 @@ test("a process tells of itself the same, whichever group is asked for, and whoe
   }
   // Peers show by the same word which run of theirs it is.
   expect(seen.mock.calls).toContainEqual([1n, own.incarnation]);
+});
+
+test("a process names the address that its groups have for it, unless its program has named one", async () => {
+  const [at] = await addressesFor(1);
+  if (at === undefined) throw new Error("one was made");
+  // Never dialled: the group has no other member.
+  const member = { id: at.id, address: "localhost:7001" };
+  for (const advertise of [undefined, "localhost:7002"]) {
+    const { host } = await start(at, { advertise });
+    const operators = createClient(RaftHostService, transportTo(at));
+    const named = async () => (await operators.processes({})).processes.map(({ address }) => address);
+    expect(await named()).toEqual([advertise ?? at.address]);
+    await host.createGroup({ id: 7, members: [member] });
+    expect(await named()).toEqual([advertise ?? member.address]);
+    await host.close();
+  }
+});
+
+test("routes of a group that cannot be mounted are logged, and its other services answer", async () => {
+  const [at] = await addressesFor(1);
+  if (at === undefined) throw new Error("one was made");
+  const logger = new RecordingLogger();
+  const fail = (): never => {
+    throw new Error("a mistake of the program");
+  };
+  const group = (id: bigint) => ({ ...SHARD, routes: id === 7n ? fail : () => fail });
+  const { host } = await start(at, { logger, group });
+  const metrics = createClient(RaftMetricsService, transportTo(at));
+  for (const id of [7, 8]) {
+    await host.createGroup({ id, members: [at] });
+    const headers = { [GROUP_HEADER]: String(id) };
+    expect((await metrics.metrics({}, { headers })).membership?.members).toMatchObject([{ id: at.id }]);
+  }
+  const logged = logger.lines.filter(({ message }) => message.includes("routes"));
+  expect(logged).toMatchObject(["7", "8"].map((group) => ({ level: "error", fields: { group } })));
 });
 
 test("who names no group is told to, whatever is asked, where there is no group 0", async () => {

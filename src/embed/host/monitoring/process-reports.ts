@@ -31,10 +31,16 @@ export function processMetrics(host: HostProcess): MetricsResponse {
   });
 }
 
-export function ownReport(host: HostProcess, groups: readonly GroupView[]): ProcessReport {
+/** @param memberAddress where its groups reach it */
+export function ownReport(
+  host: HostProcess,
+  groups: readonly GroupView[],
+  memberAddress: string | undefined,
+): ProcessReport {
   return create(ProcessReportSchema, {
     id: host.options.id,
-    address: advertisedAddress(host.options),
+    // Commands call it there. What is made from `listen` may be a name that only this machine knows.
+    address: host.options.advertise ?? memberAddress ?? advertisedAddress(host.options),
     metrics: processMetrics(host),
     groups: countGroups(groups),
   });
