@@ -25,6 +25,7 @@ import { SnapshotSpace } from "../../src/storage/snapshots/snapshot-space.js";
 import { failEachFileOperation } from "../support/failing-files.js";
 import { propertyRuns } from "../support/property.js";
 import { TextStateMachine } from "../support/text-state-machine.js";
+import { RecordingLogger } from "../transport/support/doubles.js";
 import { begin, SELF, start, TEXT, temporaryFolder } from "./host.js";
 
 /** It is never dialled: nothing is sent before an election. */
@@ -240,6 +241,17 @@ test("a process starts whatever file operation fails: one group is missing at mo
   expect(outcomes.filter(({ running, left }) => running < (left > 0 ? 2 : 1))).toEqual([]);
   // One of them could not be deleted, and the other was.
   expect(outcomes).toContainEqual({ running: 2, left: 1 });
+});
+
+test("a group that cannot be opened at the start is logged with its id and the cause", async () => {
+  const { dataDir, groups: before } = await start();
+  await before.open(7n, begin());
+  await before.close();
+  const logger = new RecordingLogger();
+  opening.node();
+  await start(dataDir, {}, undefined, { logger });
+  const errors = logger.lines.filter(({ level }) => level === "error");
+  expect(errors).toMatchObject([{ fields: { group: "7", error: { message: IN_THE_WAY.message } } }]);
 });
 
 test("a process that cannot close a part closes all others, and its folder is free for the next", async () => {

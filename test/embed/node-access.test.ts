@@ -4,9 +4,10 @@
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import type { DescMethod } from "@bufbuild/protobuf";
-import { afterAll, expect, test } from "vitest";
-import { NodeAccess, type NodeAccessOptions } from "../../src/embed/access.js";
+import { create, type DescMethod } from "@bufbuild/protobuf";
+import { ConnectError } from "@connectrpc/connect";
+import { afterAll, expect, onTestFinished, test } from "vitest";
+import { NodeAccess, type NodeAccessOptions, type StoreRules } from "../../src/embed/access.js";
 import { KvService, PlacementCenterService } from "../../src/gen/service_pb.js";
 import { SILENT } from "../../src/node/options.js";
 import { AccessConfigInvalid, createToken, tokenLines } from "../../src/services/access/access-tokens.js";
@@ -19,7 +20,8 @@ const peerTokenFile = join(dir, "peer.token");
 const brokenFile = join(dir, "broken");
 const peer = createToken("nodes", ["peer"]);
 const shop = createToken("shop", ["client"]);
-writeFileSync(tokensFile, [peer, shop].flatMap((token) => tokenLines(token)).join("\n"));
+const limited = createToken("carts", ["client"], { prefixes: ["carts/"] });
+writeFileSync(tokensFile, [peer, shop, limited].flatMap((token) => tokenLines(token)).join("\n"));
 writeFileSync(peerTokenFile, peer.token, { mode: 0o600 });
 writeFileSync(brokenFile, "no token", { mode: 0o600 });
 afterAll(() => rmSync(dir, { recursive: true, force: true }));
@@ -130,6 +132,35 @@ const WARNINGS = {
   hasNamelessPeers: /^tokens without peer names/,
   isForeign: /^the peer token of this node is not among its own/,
 };
+
+// Programs that were written for earlier versions use the former names.
+test.each(["current", "former"])("a store has its say in a refusal, by the %s names", async (names) => {
+  const own = new ConnectError("in the words of the store");
+  let isFiltered = false;
+  const translateError = () => own;
+  const filterRequest = () => isFiltered;
+  const rules: StoreRules = {
+    keyUses: () => undefined,
+    ...(names === "current"
+      ? { translateError, filterRequest }
+      : { wording: translateError, withhold: filterRequest }),
+  };
+  const access = await load({ access: { tokensFile, peerTokenFile }, rules: () => rules });
+  onTestFinished(() => access.close());
+  const method = KvService.method.get;
+  const connection = {
+    remoteAddress: "10.0.0.9",
+    isCertified: false,
+    isEncrypted: true,
+    certificateNames: [],
+  };
+  const authorization = `Bearer ${limited.token}`;
+  const admission = await access.guard({ method, connection, authorization, host: undefined });
+  const request = () => admission?.authorizeRequest?.(create(method.input));
+  expect(request).toThrow(own.message);
+  isFiltered = true;
+  expect(request).not.toThrow();
+});
 
 test("a node starts only where it can tell its friends, and then strangers get in only if it was told so", async () => {
   let started = 0;

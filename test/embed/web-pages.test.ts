@@ -53,6 +53,14 @@ test("a file is read once, also for many at once, and read again when that faile
     expect([status, body, headers.get("content-type")]).toEqual([200, text, "text/html"]);
     expect(headers.get("content-encoding")).toBe(encodings[at] === "identity" ? null : "gzip");
   }
+  expect(Object.fromEntries(answers[0]?.headers ?? [])).toMatchObject({
+    // No other site may put the console's buttons under a click.
+    "content-security-policy": expect.stringContaining("frame-ancestors 'none'"),
+    "x-content-type-options": "nosniff",
+    // Browsers and proxies would keep the script of the version before, or give gzip to who cannot read it.
+    "cache-control": "no-cache",
+    vary: "accept-encoding",
+  });
   const etag = answers[0]?.headers.get("etag") ?? "";
   expect(await ask("/page", "GET", { "if-none-match": etag })).toMatchObject({ status: 304, body: "" });
   expect(await ask("/page", "GET", { "if-none-match": '"older"' })).toMatchObject({
@@ -95,6 +103,9 @@ test("probes are open to all, pages to whom they are meant for, and a page that 
   expect(await codes()).toEqual([200, 200, 200, 200, 500, 404]);
   expect((await ask("/metrics")).body).not.toContain("secret");
   expect(logger.lines.map(({ level }) => level)).toEqual(["error", "error"]);
+  expect((await ask("/readyz")).headers.get("cache-control"), "a proxy must not answer for it").toBe(
+    "no-store",
+  );
   alive = false;
   expect(await codes()).toEqual([503, 503, 200, 200, 500, 404]);
   expect((await ask("/livez")).body).toBe("the node has failed: restart it\n");
