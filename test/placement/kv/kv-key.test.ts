@@ -28,3 +28,10 @@ test("any bytes come back as they were, and no two keys have the same text", () 
     propertyRuns(300),
   );
 });
+
+test("text beside bytes that are none stays text, so that its prefixes find the key", () => {
+  const [text, stray] = ["aü€\ue000\uffff𝄞\u{10ffff}", Buffer.of(0xff)];
+  const key = Buffer.concat([Buffer.from(text), stray, Buffer.from(text)]);
+  expect(keyText(key)).toBe(`${text}${keyText(stray)}${text}`);
+  expect(keyBytes(keyText(key))).toEqual(key);
+});
