@@ -100,7 +100,12 @@ export async function acquireLock(
 ): Promise<Lock> {
   signal?.throwIfAborted();
   const { prefix } = queuePrefix(name);
-  const lease = shared ?? (await client.grantLease({ ttlMs, signal }));
+  const lease =
+    shared ??
+    (await client.grantLease({ ttlMs, signal }).catch((error: unknown) => {
+      signal?.throwIfAborted();
+      throw error;
+    }));
   // Another one for each call, so that two calls with one lease do not share the lock.
   const key = `${prefix}${lease.id.toString(16)}-${randomBytes(8).toString("hex")}`;
   const free = () =>
@@ -237,13 +242,20 @@ async function readQueue(
   keysOnly: boolean,
   signal: AbortSignal | undefined,
 ): Promise<{ readonly entries: readonly KeyedEntry[]; readonly revision: bigint }> {
-  const entries: KeyedEntry[] = [];
+  let entries: KeyedEntry[] = [];
   let pageToken: Uint8Array | undefined;
   for (;;) {
-    const page = await client.range(queuePrefix(name), { keysOnly, pageToken, signal });
-    entries.push(...page.entries.filter(isContender));
-    pageToken = page.nextPageToken;
-    if (pageToken === undefined) return { entries, revision: page.revision };
+    try {
+      const page = await client.range(queuePrefix(name), { keysOnly, pageToken, signal });
+      entries.push(...page.entries.filter(isContender));
+      pageToken = page.nextPageToken;
+      if (pageToken === undefined) return { entries, revision: page.revision };
+    } catch (error) {
+      if (!isCompacted(error) || pageToken === undefined) throw error;
+      // The revision of the first page is forgotten: a newer one does as well.
+      entries = [];
+      pageToken = undefined;
+    }
   }
 }
 

@@ -14,23 +14,35 @@ afterEach(() => {
   vi.useRealTimers();
 });
 
+function compacted(): Error {
+  const forgotten = new ServiceError("compacted", "too long ago");
+  return toConnectError(forgotten, "read", { leaderId: undefined, leaderAddress: undefined });
+}
+
 async function start() {
   const { transport } = await startMemoryNode(onTestFinished);
   const network = new FaultyNetwork(transport);
   const client = new PlacementClient({ endpoints: "node:1", dialer: network, random: () => 0 });
   onTestFinished(() => client.close());
-  const forgotten = new ServiceError("compacted", "too long ago");
   /** The next watch that is asked for hears that. Resolves when there is another one. */
   const forgetOnce = () => {
     let watches = 0;
     network.befall = (method) => {
       if (method === "Watch") watches += 1;
       if (method !== "Watch" || watches > 1) return undefined;
-      throw toConnectError(forgotten, "read", { leaderId: undefined, leaderAddress: undefined });
+      throw compacted();
     };
     return () => turnsUntil(() => watches > 1);
   };
-  return { client, forgetOnce };
+  return { client, network, forgetOnce };
+}
+
+/** Before those of all contenders, and more than one page of a range holds. */
+async function fillFirstPage(client: PlacementClient): Promise<void> {
+  for (let part = 0; part < 10; part += 1) {
+    const keys = Array.from({ length: 128 }, (_, at) => `job/!${part * 128 + at}`);
+    await inTime(client.txn({ success: keys.map((key) => ({ kind: "set", key, value: "" })) }));
+  }
 }
 
 test("a lock without a name is nobody's, and takes no lease", async () => {
@@ -44,10 +56,7 @@ test("a lock without a name is nobody's, and takes no lease", async () => {
 
 test("a lock has one holder, however many other keys stand before its own", async () => {
   const { client } = await start();
-  for (let part = 0; part < 10; part += 1) {
-    const keys = Array.from({ length: 128 }, (_, at) => `job/!${part * 128 + at}`);
-    await inTime(client.txn({ success: keys.map((key) => ({ kind: "set", key, value: "" })) }));
-  }
+  await fillFirstPage(client);
   const held = await inTime(client.lock("job"));
   const waitedFor: string[] = [];
   const next = client.lock("job", { onWaiting: (key) => waitedFor.push(key) });
@@ -70,6 +79,19 @@ test("who waits for a lock gets it, also when the past is forgotten meanwhile", 
   expect(waitedFor).toEqual([held.key]);
   await inTime(held.release());
   expect((await inTime(next)).revision).toBeGreaterThan(held.revision);
+});
+
+test("a queue whose revision is forgotten between two of its pages is read again", async () => {
+  const { client, network } = await start();
+  await fillFirstPage(client);
+  let pages = 0;
+  network.befall = (method) => {
+    if (method === "Range") pages += 1;
+    if (method === "Range" && pages === 2) throw compacted();
+    return undefined;
+  };
+  const outcome = await inTime(client.lock("job")).then(() => "held", String);
+  expect([outcome, pages]).toEqual(["held", 4]);
 });
 
 test("who observes an election hears of each leader once, also when the past is forgotten meanwhile", async () => {
@@ -150,4 +172,14 @@ test("who gives up waiting has left the queue when it is told so, and need not w
   const given = client.lock("job", { signal: waiting.signal, onWaiting: () => waiting.abort("enough") });
   const leasesThen = given.catch(() => client.leases());
   expect(await soon(leasesThen)).toMatchObject([{ id: held.lease.id }]);
+});
+
+test("who gives up before it has a lease hears its own reason, too", async () => {
+  const { client, network } = await start();
+  const waiting = new AbortController();
+  network.befall = (method) => {
+    if (method === "GrantLease") waiting.abort("enough");
+    return "refused";
+  };
+  await expect(inTime(client.lock("job", { signal: waiting.signal }))).rejects.toBe("enough");
 });
