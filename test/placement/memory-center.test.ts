@@ -11,6 +11,7 @@ test("a client that is closed takes nothing from the others; the center ends the
   await one.close();
   await expect(one.get("a")).rejects.toMatchObject({ outcome: "notApplied" });
   await expect(one.set("a", "2")).rejects.toMatchObject({ reason: "aborted", outcome: "notApplied" });
+  await expect(one.downloadSnapshot("node:1").next()).rejects.toMatchObject({ reason: "aborted" });
   expect((await two.get("a"))?.text).toBe("1");
   expect((await center.client().get("a"))?.text).toBe("1");
   await center.close();

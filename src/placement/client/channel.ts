@@ -184,11 +184,20 @@ export class ClientChannel {
     return this.calls.run({ changes: true, retryUnknown: false, endpoint }, options, send);
   }
 
-  async *stream<T>(endpoint: string, open: (transport: Transport) => AsyncIterable<T>): AsyncGenerator<T> {
+  /** @param signal the caller's, which `open` listens to */
+  async *stream<T>(
+    endpoint: string,
+    signal: AbortSignal | undefined,
+    open: (transport: Transport) => AsyncIterable<T>,
+  ): AsyncGenerator<T> {
     parseAddress(endpoint, "endpoint");
     try {
       yield* open(this.#dialer.dial(endpoint));
     } catch (error) {
+      if (this.calls.closed || signal?.aborted === true) {
+        const why = this.calls.closed ? "the client was closed" : "the caller cancelled the call";
+        throw new PlacementError(why, "aborted", "notApplied", endpoint, error);
+      }
       if (error instanceof SnapshotStreamInvalid) {
         throw new PlacementError(error.message, "snapshotDamaged", "notApplied", endpoint, error);
       }

@@ -64,7 +64,7 @@ export class ClusterAdministration {
       // Watches have no deadline: 0 stands for none.
       const call = { timeoutMs: 0, signal: ending.signal };
       try {
-        const answers = channel.stream(endpoint, (transport) =>
+        const answers = channel.stream(endpoint, signal, (transport) =>
           createClient(RaftMetricsService, transport).watchMetrics({ intervalMs }, call),
         );
         for await (const answer of answers) yield withJson(answer);
@@ -137,7 +137,7 @@ export class ClusterAdministration {
     { take = false, signal }: DownloadSnapshotOptions = {},
   ): AsyncGenerator<SnapshotPart> {
     return cancellable(signal, (ending) =>
-      this.channel.stream(endpoint, (transport) => downloadSnapshot(transport, take, ending)),
+      this.channel.stream(endpoint, signal, (transport) => downloadSnapshot(transport, take, ending)),
     );
   }
 

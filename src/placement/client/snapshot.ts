@@ -1,6 +1,6 @@
 // Downloads the body of a node's snapshot as a stream; checks the offset of each chunk, and the checksum at the end.
 
-import { createClient, type Transport } from "@connectrpc/connect";
+import { Code, ConnectError, createClient, type Transport } from "@connectrpc/connect";
 import { type DownloadSnapshotResponse, RaftAdminService, type SnapshotInfo } from "../../gen/service_pb.js";
 import { crc32 } from "../../storage/checksum.js";
 
@@ -28,7 +28,12 @@ export async function* downloadSnapshot(
   take: boolean,
   ending: AbortController,
 ): AsyncGenerator<SnapshotPart> {
-  const abort = () => ending.abort();
+  let silence: ConnectError | undefined;
+  const abort = () => {
+    const problem = `nothing of the snapshot has come for ${IDLE_TIMEOUT_MS / 60_000} minutes`;
+    silence = new ConnectError(problem, Code.DeadlineExceeded);
+    ending.abort();
+  };
   let timer = setTimeout(abort, IDLE_TIMEOUT_MS);
   try {
     // A large body takes its time: 0 stands for no deadline.
@@ -41,6 +46,8 @@ export async function* downloadSnapshot(
       timer = setTimeout(abort, IDLE_TIMEOUT_MS);
     }
     body.requireComplete();
+  } catch (error) {
+    throw silence ?? error;
   } finally {
     clearTimeout(timer);
   }

@@ -60,10 +60,9 @@ test.each(Object.entries(STREAMS))("a snapshot %s", async (_, [parts, problem]) 
   else expect(outcome).toMatchObject({ reason: "snapshotDamaged", message: problem, endpoint: "node:1" });
 });
 
-test("a node that is silent for ten minutes is given up, and a caller may take all the time it wants", async () => {
-  vi.useFakeTimers(SIMULATED_TIMERS);
-  onTestFinished(() => void vi.useRealTimers());
-  const node = createRouterTransport((router) =>
+/** It sends half of the body. */
+function stallingNode() {
+  return createRouterTransport((router) =>
     router.service(RaftAdminService, {
       downloadSnapshot: async function* (_, { signal }) {
         yield info();
@@ -72,7 +71,12 @@ test("a node that is silent for ten minutes is given up, and a caller may take a
       },
     }),
   );
-  const network = new FaultyNetwork(node);
+}
+
+test("a node that is silent for ten minutes is given up, and a caller may take all the time it wants", async () => {
+  vi.useFakeTimers(SIMULATED_TIMERS);
+  onTestFinished(() => void vi.useRealTimers());
+  const network = new FaultyNetwork(stallingNode());
   const client = new PlacementClient({ endpoints: "node:1", dialer: network });
   const parts = client.downloadSnapshot("node:1");
   for (const kind of ["info", "body"]) {
@@ -83,8 +87,24 @@ test("a node that is silent for ten minutes is given up, and a caller may take a
   await vi.advanceTimersByTimeAsync(599_000);
   expect(network.open).toBe(1);
   await vi.advanceTimersByTimeAsync(1_000);
-  expect(await next).toMatchObject({ outcome: "notApplied", endpoint: "node:1" });
+  expect(await next).toMatchObject({
+    reason: "deadlineExceeded",
+    message: "node:1: nothing of the snapshot has come for 10 minutes",
+    outcome: "notApplied",
+    endpoint: "node:1",
+  });
   await turnsUntil(() => network.open === 0);
   expect([network.open, vi.getTimerCount()]).toEqual([0, 0]);
   await client.close();
+});
+
+test("a download that its caller ends blames neither the node nor the connection", async () => {
+  const client = new PlacementClient({ endpoints: "node:1", dialer: new FaultyNetwork(stallingNode()) });
+  onTestFinished(() => client.close());
+  const leaving = new AbortController();
+  const parts = client.downloadSnapshot("node:1", { signal: leaving.signal });
+  for (const kind of ["info", "body"]) expect((await parts.next()).value).toMatchObject({ kind });
+  const next = parts.next();
+  leaving.abort();
+  await expect(next).rejects.toMatchObject({ reason: "aborted", outcome: "notApplied" });
 });
