@@ -69,6 +69,7 @@ export interface WatchContext {
   readonly onResponse: (endpoint: string, isFirst: boolean) => void;
 }
 
+/** What nodes take 0 for. */
 const DEFAULT_PROGRESS_MS = 10_000;
 /** After so many progress intervals without a response, another node is tried. */
 const SILENT_INTERVALS = 2;
@@ -100,7 +101,7 @@ export async function* watchKeys(
   while (!isOver()) {
     const endpoints = context.endpoints();
     const endpoint = endpoints[at % endpoints.length] ?? "";
-    const stream = new WatchStream(options.progressIntervalMs, signal);
+    const stream = new WatchStream(options.progressIntervalMs || DEFAULT_PROGRESS_MS, signal);
     /** Of a revision whose other events are still to come. */
     const pendingEvents: WatchEvent[] = [];
     let isReached = false;
@@ -204,7 +205,7 @@ class WatchStream {
   readonly #abort = () => this.#controller.abort();
   #timer: NodeJS.Timeout | undefined;
 
-  constructor(progressIntervalMs = DEFAULT_PROGRESS_MS, signal: AbortSignal) {
+  constructor(progressIntervalMs: number, signal: AbortSignal) {
     this.#controller = abortedWith(signal);
     this.#silenceMs = Math.max(progressIntervalMs * SILENT_INTERVALS, MIN_SILENCE_MS);
     // Watches have no deadline: 0 stands for none.

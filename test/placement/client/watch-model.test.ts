@@ -140,6 +140,27 @@ test("a watch leaves a node that is silent for two progress intervals, and gives
   await updates.return(undefined);
 });
 
+test("a progress interval of 0 is the default one, to the client as to the node", async () => {
+  vi.useFakeTimers(SIMULATED_TIMERS);
+  onTestFinished(() => void vi.useRealTimers());
+  async function* watch(_: WatchRequest, { signal }: { readonly signal: AbortSignal }) {
+    yield responseOf([], 1n, false);
+    await new Promise((resolve) => signal.addEventListener("abort", resolve, { once: true }));
+  }
+  const network = new FaultyNetwork(createRouterTransport((router) => router.service(KvService, { watch })));
+  const client = new PlacementClient({ endpoints: "node:1", dialer: network });
+  onTestFinished(() => client.close());
+  const updates = client.watch({ key: "a" }, { progressIntervalMs: 0 });
+  await updates.next();
+  const streams = vi.spyOn(network, "befall");
+  const next = updates.next();
+  await vi.advanceTimersByTimeAsync(19_900);
+  expect(streams).not.toHaveBeenCalled();
+  await inTime(next);
+  expect(streams).toHaveBeenCalledWith("Watch");
+  await updates.return(undefined);
+});
+
 test("a change says whether its key was new, or what it had before was left out", async () => {
   const entry = { key: "a", modRevision: 2n };
   async function* watch() {
