@@ -3,6 +3,7 @@
 
 import { createRouterTransport, type Interceptor, type Transport } from "@connectrpc/connect";
 import type { KvRecord } from "../gen/records_pb.js";
+import { RaftNodeError } from "../node/errors.js";
 import { systemClock } from "../node/loop/system-clock.js";
 import { LeaderCalls } from "../services/leader/leader-calls.js";
 import { encodeInput } from "../transport/exchange/exchange-transport.js";
@@ -11,10 +12,12 @@ import { abortedWith } from "./client/abort.js";
 import { PlacementClient } from "./client/client.js";
 import type { ClientDialer, PlacementClientOptions } from "./client/options.js";
 import { encodeAllowFormat, NEWEST_COMMAND_FORMAT } from "./kv/commands/kv-command.js";
+import { commandLimitBytes, DEFAULT_MAX_VALUE_BYTES } from "./kv/kv-limits.js";
 import { kvRoutes } from "./kv/kv-service.js";
 import { type KvRangeQuery, KvState } from "./kv/kv-state.js";
 
 const NODE = { id: 1n, leaderId: 1n, leaderAddress: "in-memory:1", isLeader: true, term: 1n } as const;
+const MAX_COMMAND_BYTES = commandLimitBytes(DEFAULT_MAX_VALUE_BYTES);
 
 /** As a connection does. */
 const refuseUnsendable: Interceptor = (next) => async (request) => {
@@ -112,6 +115,10 @@ export class MemoryPlacementCenter implements AsyncDisposable {
   }
 
   #apply(data: Uint8Array) {
+    if (data.length > MAX_COMMAND_BYTES) {
+      const problem = `a command may have ${MAX_COMMAND_BYTES} bytes, this one has ${data.length}`;
+      throw new RaftNodeError("tooLarge", problem);
+    }
     this.#appliedIndex += 1n;
     const index = this.#appliedIndex;
     const [result = new Uint8Array()] = this.#state.apply([{ index, term: NODE.term, data }]);

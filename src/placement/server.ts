@@ -14,6 +14,7 @@ import { etcdRoutes } from "./etcd/etcd-routes.js";
 import { filterWatchRequest } from "./etcd/etcd-watch.js";
 import { startAutoCompaction } from "./kv/history/kv-auto-compaction.js";
 import { kvKeyUses } from "./kv/kv-key-uses.js";
+import { commandLimitBytes } from "./kv/kv-limits.js";
 import { kvMetrics } from "./kv/kv-metrics.js";
 import { kvRoutes } from "./kv/kv-service.js";
 import { KvStateMachine } from "./kv/kv-state-machine.js";
@@ -37,10 +38,6 @@ export interface PlacementCenter extends AsyncDisposable {
   stop(): Promise<void>;
 }
 
-/** Key, framing and log overhead of a command beside its value. */
-const COMMAND_OVERHEAD_BYTES = 64 * 1024;
-const MIN_PROPOSAL_BYTES = 1.5 * 1024 * 1024;
-
 /** Why a node could not start: certificates, tokens, and addresses that need them. Opens neither its addresses nor its folder. */
 export function findPlacementProblems(config: PlacementConfig): Promise<readonly unknown[]> {
   const { etcd, members, ...options } = checkPlacementConfig(config);
@@ -57,7 +54,7 @@ export async function startPlacementCenter(config: PlacementConfig): Promise<Pla
   const checked = checkPlacementConfig(config);
   const { limits, space, etcd, autoCompaction, console: consoleMode, ...common } = checked;
   const { logger } = common;
-  const maxCommandBytes = Math.max(MIN_PROPOSAL_BYTES, limits.maxValueBytes + COMMAND_OVERHEAD_BYTES);
+  const maxCommandBytes = commandLimitBytes(limits.maxValueBytes);
   const embedded = await embedRaftNode({
     ...common,
     clients: etcd,

@@ -77,6 +77,8 @@ describe.each(Object.entries(PLACES))("%s", (_, open) => {
       "not of version and value": () => client.txn({ compare, success: [{ kind: "delete", key: "a" }] }),
       'a relation is equal, notEqual, less, greater, not ">"': () =>
         client.txn({ compare: [JSON.parse('{ "key": "a", "relation": ">", "exists": true }')], success: [] }),
+      'a step is set, delete, deleteRange, get or range, not "put"': () =>
+        client.txn({ success: [JSON.parse('{ "kind": "put", "key": "a", "value": "2" }')] }),
       "limit must be 1 or higher, is 0": () => client.deleteRange({ prefix: "" }, { limit: 0 }),
     };
     for (const [message, call] of Object.entries(mistakes)) {
@@ -237,6 +239,13 @@ describe.each(Object.entries(PLACES))("%s", (_, open) => {
     const { client } = setUp();
     await expect(client.set("k".repeat(2_000), "")).rejects.toMatchObject({ reason: "invalidArgument" });
     await expect(client.set("k", new Uint8Array(2 ** 21))).rejects.toMatchObject({ reason: "tooLarge" });
+    const value = new Uint8Array(800_000);
+    await expect(
+      client.txn({ success: ["a", "b"].map((key) => ({ kind: "set", key, value })) }),
+    ).rejects.toMatchObject({
+      reason: "tooLarge",
+      message: expect.stringContaining("a command may have 1572864 bytes"),
+    });
     await expect(client.keepLease(404n)).rejects.toMatchObject({ reason: "leaseNotFound" });
     const { modRevision } = await client.set("k", "1");
     expect(await client.set("k", "2", { ifModRevision: 0n })).toMatchObject({ refused: true, modRevision });

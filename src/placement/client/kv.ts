@@ -266,8 +266,11 @@ export function operationMessage(
       const { keys, limit = 0, keysOnly = false } = step;
       return { operation: { case: "range", value: { range: space.range(keys), limit, keysOnly } } };
     }
-    default:
-      return assertNever(step);
+    default: {
+      // Programs without types get here.
+      const kind: unknown = Reflect.get(step satisfies never, "kind");
+      throw invalidArgument(`a step is set, delete, deleteRange, get or range, not ${JSON.stringify(kind)}`);
+    }
   }
 }
 

@@ -8,6 +8,15 @@ export const DEFAULT_MAX_VALUE_BYTES = 1024 * 1024;
 /** The most that this option may allow. */
 export const MAX_VALUE_BYTES = 8 * 1024 * 1024;
 
+/** Key, framing and log overhead of a command beside its value. */
+const COMMAND_OVERHEAD_BYTES = 64 * 1024;
+const MIN_COMMAND_LIMIT_BYTES = 1.5 * 1024 * 1024;
+
+/** How large a command may be, and so a transaction as a whole. Not part of the state machine either. */
+export function commandLimitBytes(maxValueBytes: number): number {
+  return Math.max(MIN_COMMAND_LIMIT_BYTES, maxValueBytes + COMMAND_OVERHEAD_BYTES);
+}
+
 /** What is wrong with a key, as a sentence; undefined when nothing is. */
 export function keyProblem(key: string): string | undefined {
   if (key === "") return `key is empty: give 1 to ${MAX_KEY_BYTES.toLocaleString("en")} bytes of UTF-8`;
