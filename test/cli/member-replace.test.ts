@@ -3,6 +3,7 @@
 
 import { expect, onTestFinished, test } from "vitest";
 import { TestCluster } from "../placement/cluster.js";
+import { onceAllAnswer } from "../services/nodes.js";
 import { runInProcess } from "./recorded-output.js";
 
 test("the leader is replaced by a new node, and doing it again changes nothing", async () => {
@@ -29,9 +30,14 @@ test("the leader is replaced by a new node, and doing it again changes nothing",
   expect((await runInProcess("member", "replace", leaderId, ...endpoints)).status).toBe(2);
 
   const replace = ["member", "replace", leaderId, "--with", `4=${address}`, "--json", ...endpoints];
-  const done = await runInProcess(...replace);
-  expect(done.status, done.notes).toBe(0);
-  expect(done.notes).toMatch(
+  let notes = "";
+  const done = await onceAllAnswer(async () => {
+    const ran = await runInProcess(...replace);
+    notes += `${ran.notes}\n`;
+    if (ran.status !== 0) throw new Error(ran.notes);
+    return ran;
+  });
+  expect(notes).toMatch(
     /node 4 is added[\s\S]*node 4 has caught up[\s\S]*leadership was transferred[\s\S]*is removed/,
   );
   const { members }: { members: { id: string; learner: boolean }[] } = JSON.parse(done.lines[0] ?? "");

@@ -260,7 +260,7 @@ describe("operating", () => {
     await ok("put", "with-four", "members");
     expect(await ok("get", "with-four", "-e", address)).toBe("members");
 
-    const after = await okJson("member", "remove", "4");
+    const after: unknown = JSON.parse(await untilItWorks("member", "remove", "4", "--json"));
     expect(after).toMatchObject({ members: [{ id: "1" }, { id: "2" }, { id: "3" }], joint: false });
     fourth.signal("SIGTERM");
     expect((await fourth.finished).status).toBe(0);
@@ -373,9 +373,10 @@ async function keysOf(prefix: string, count: number): Promise<string> {
 }
 
 /** A learner may be promoted when it has caught up; until then the cluster says that it has not. */
-async function untilItWorks(...args: readonly string[]): Promise<void> {
+async function untilItWorks(...args: readonly string[]): Promise<string> {
   const deadline = AbortSignal.timeout(30_000);
   let last = await run(args, env);
   while (last.status !== 0 && !deadline.aborted) last = await run(args, env);
   expect(last.status, last.stderr).toBe(0);
+  return last.stdout;
 }

@@ -19,6 +19,7 @@ import { PlacementClient } from "../../src/placement/client/client.js";
 import { ACCESS_ROLES, methodName, rolesFor } from "../../src/services/access/access-policy.js";
 import { createToken, tokenLines } from "../../src/services/access/access-tokens.js";
 import { CLUSTER_HEADER, FROM_HEADER } from "../../src/transport/headers.js";
+import { onceAllAnswer } from "../services/nodes.js";
 import { createAuthority, type Identity } from "../transport/support/certificates.js";
 import { TestCluster } from "./cluster.js";
 
@@ -150,7 +151,7 @@ test("what nodes tell each other is taken from those with a name, of this cluste
     deadlineMs: 15_000,
   });
   onTestFinished(() => admin.close());
-  await admin.remove(removed);
+  await onceAllAnswer(() => admin.remove(removed));
   const from = { [FROM_HEADER]: `${removed}` };
   const [somebody, node] = [open(authority.issue("somebody")), open(authority.issue("node"))];
   const token = bearer(tokens.get("peer")?.token);

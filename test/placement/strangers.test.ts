@@ -9,6 +9,7 @@ import { KV, Watch, WatchRequestSchema } from "../../src/gen/etcd/rpc_pb.js";
 import { KvService, ReadConsistency } from "../../src/gen/service_pb.js";
 import { PlacementClient } from "../../src/placement/client/client.js";
 import { errorDetail } from "../../src/services/connect-errors.js";
+import { onceAllAnswer } from "../services/nodes.js";
 import { TestCluster } from "./cluster.js";
 
 const consistency = ReadConsistency.SERIALIZABLE;
@@ -40,7 +41,7 @@ test("a node that was removed, or waits to be added, answers no read", async () 
   // Begun while it was a member, with ten minutes to the next mark.
   const watch = kvOf(removed).watch({ range, progressIntervalMs: 600_000 })[Symbol.asyncIterator]();
   expect((await watch.next()).value?.revision).toBe(1n);
-  await client.remove(removed);
+  await onceAllAnswer(() => client.remove(removed));
   expect(await reasonOf(watch.next())).toBe("notMember");
   await client.delete("k");
   await cluster.startNode(4n, { join: true });

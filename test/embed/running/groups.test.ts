@@ -278,7 +278,7 @@ describe("a group", () => {
     const leader = await leaderOf(hosts, 7);
     await leader.node.addLearner(fourth.at.id, fourth.at.address);
     await expect.poll(() => fourth.host.group(7)?.stateMachine.text).toBe("before");
-    await leader.node.promote(4n);
+    await onceAllAnswer(() => leader.node.promote(4n));
     expect(await fourth.host.group(7)?.read(textOf)).toBe("before");
 
     const successor = await leaderOf(hosts, 7);

@@ -217,6 +217,17 @@ describe("what is remembered", () => {
     expect(kinds).toEqual(["expired", "expired", "known", "known", "known", "new"]);
   });
 
+  test("loses the lowest number first, in whatever order the writes came, and follows a leap at once", () => {
+    const sessions = new KvSessions({ maxResults: 3 });
+    for (const sequence of [3n, 1n, 4n, 2n]) sessions.record(writeId(1, sequence), 1n, 1n, result);
+    const kinds = () => [1n, 2n, 3n, 4n].map((sequence) => sessions.admit(writeId(1, sequence)).kind);
+    expect(kinds()).toEqual(["expired", "known", "known", "known"]);
+    // No node could count that far.
+    const far = 2n ** 63n;
+    sessions.record(writeId(1, far, { finishedBelow: far }), 2n, 2n, result);
+    expect(new Set(kinds())).toEqual(new Set(["expired"]));
+  });
+
   test("is what the client has not finished, in whatever steps it moves on", () => {
     const step = fc.record({ skipped: fc.nat(5), open: fc.nat(12) });
     fc.assert(

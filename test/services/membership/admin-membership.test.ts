@@ -43,7 +43,9 @@ describe.each(PROTOCOLS)("membership over %s", (protocol) => {
       leader.node.status().progress.every(({ matched }) => matched >= (grown.membership?.index ?? 0n));
     await expect.poll(caughtUp).toBe(true);
     // Two voters change: joint consensus, left when the answer comes.
-    const voters = await admin.changeMembership({ members: [{ id: 1n }, { id: 2n }, { id: 3n }] });
+    const voters = await onceAllAnswer(() =>
+      admin.changeMembership({ members: [{ id: 1n }, { id: 2n }, { id: 3n }] }),
+    );
     expect(voters.membership?.members.map(({ learner }) => learner)).toEqual([false, false, false]);
     expect(voters.membership?.joint).toBe(false);
     expect(leader.node.membership.voters).toEqual([1n, 2n, 3n]);
