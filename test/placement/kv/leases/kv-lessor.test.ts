@@ -3,7 +3,7 @@
 
 import { create, toBinary } from "@bufbuild/protobuf";
 import fc from "fast-check";
-import { describe, expect, test } from "vitest";
+import { describe, expect, test, vi } from "vitest";
 import { KvLeaseSchema, type KvRecord, KvRecordSchema } from "../../../../src/gen/records_pb.js";
 import { RaftNodeError } from "../../../../src/node/errors.js";
 import {
@@ -143,6 +143,22 @@ async function outcomeOf(keeping: Promise<number>): Promise<number | string> {
     throw error;
   });
 }
+
+test("a leader that was replaced, and does not know it yet, tells nothing of leases", async () => {
+  for (const ask of [(lessor: Lessor) => lessor.list(), (lessor: Lessor) => lessor.find(1n)]) {
+    const world = new World();
+    await expect(ask(world.first.lessor)).resolves.toBeTruthy();
+    world.elect(1);
+    await expect(ask(world.first.lessor), `${ask}`).rejects.toBeInstanceOf(RaftNodeError);
+  }
+});
+
+test("a lease ends also while the disk is too full for other commands", async () => {
+  const world = new World();
+  const propose = vi.spyOn(world.first, "propose");
+  await world.clock.advance(TTL_MS + SLACK_MS);
+  expect(propose).toHaveBeenCalledWith(expect.anything(), expect.objectContaining({ essential: true }));
+});
 
 test("leases that are over together leave room for other commands, and all of them end", async () => {
   const world = new World();

@@ -41,3 +41,34 @@ test("a node of any version goes on where one of any other version has ended a p
   expect(Buffer.from(encodePageToken(start)).equals(token)).toBe(true);
   expect(decodePageToken(token)).toEqual(start);
 });
+
+test("the token of another range leads to no key outside of the one that is asked for", async () => {
+  const machine = await KvStateMachine.open({ dir: temporaryFolder(onTestFinished) });
+  onTestFinished(() => machine.close());
+  const keys = ["a", "b", "mine/1", "mine/2", "mine/3", "z"];
+  await applyAll(
+    machine,
+    keys.map((key, at) => setCommand(BigInt(at + 1), key, "v")),
+  );
+  // Keys that are still in memory are found in another way than those in the file.
+  await machine.flush();
+  const range = { range: { case: "prefix", value: "mine/" } } as const;
+  const pageAfter = (after: string) => {
+    const pageToken = encodePageToken({ revision: machine.revision, after });
+    const page = readRange(machine, create(RangeRequestSchema, { range, pageToken, limit: 2 }));
+    return [...page.entries.map(({ key }) => key), page.nextPageToken.length > 0 ? "more" : "end"];
+  };
+  expect(["a", "mine/1", "n"].map(pageAfter)).toEqual([
+    ["mine/1", "mine/2", "more"],
+    ["mine/2", "mine/3", "end"],
+    ["end"],
+  ]);
+});
+
+test.each([
+  ["without a key", "010000000000000102"],
+  ["of another format", "02000000000000010261"],
+  ["with too long a key", `010000000000000102${"61".repeat(1_025)}`],
+])("a token %s is refused", (_, hex) => {
+  expect(() => decodePageToken(Buffer.from(hex, "hex"))).toThrow("page_token is not one");
+});

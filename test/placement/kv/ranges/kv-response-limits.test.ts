@@ -14,6 +14,7 @@ import {
   WatchEventSchema,
   WatchResponseSchema,
 } from "../../../../src/gen/service_pb.js";
+import { operationMessage, type TxnStep } from "../../../../src/placement/client/kv.js";
 import { decodeResult, encodeTxn } from "../../../../src/placement/kv/commands/kv-command.js";
 import { txnProblem } from "../../../../src/placement/kv/commands/kv-transaction.js";
 import {
@@ -156,4 +157,54 @@ test("a transaction that is let in has an answer that fits; one that is not woul
     }),
     propertyRuns(25),
   );
+});
+
+const get = (key: string): TxnStep => ({ kind: "get", key });
+const rangeOf = (prefix: string): TxnStep => ({ kind: "range", keys: { prefix } });
+const deletionOf = (prefix: string, previousEntries: boolean): TxnStep => ({
+  kind: "deleteRange",
+  keys: { prefix },
+  previousEntries,
+});
+const THREE = ["a1", "a2", "a3"].map(get);
+
+// Each key has 1 MiB, of which an answer holds three; `huge` has 5 MiB.
+test.each<[string, readonly TxnStep[], readonly string[] | "refused"]>([
+  ["reads four keys", [...THREE, get("b1")], "refused"],
+  ["reads a fourth that it has deleted", [{ kind: "delete", key: "b1" }, ...THREE, get("b1")], []],
+  ["reads a fourth that it has made small", [{ kind: "set", key: "b1", value: "" }, ...THREE, get("b1")], []],
+  [
+    "reads a fourth that it has made",
+    [{ kind: "set", key: "c", value: bytesOfSize(MIB) }, ...THREE, get("c")],
+    "refused",
+  ],
+  ["wants to hear of what it deletes", [...THREE, deletionOf("b", true)], "refused"],
+  ["does not want to hear of what it deletes", [...THREE, deletionOf("b", false)], []],
+  ["reads one value that is larger than an answer", [{ kind: "delete", key: "c" }, get("huge")], []],
+  ["lists one value that is larger than an answer", [rangeOf("huge")], ["1, all"]],
+  ["lists what fits", [rangeOf("b")], ["2, all"]],
+  ["lists more than fits", [rangeOf("b"), rangeOf("a")], ["2, all", "1, more"]],
+  ["lists before it reads what fills the answer", [rangeOf("b"), ...THREE], ["0, more"]],
+  ["lists before it deletes what fills the answer", [rangeOf("b"), deletionOf("a", true)], ["0, more"]],
+  ["lists when the answer is full", [rangeOf("a"), rangeOf("b")], ["3, all", "0, more"]],
+])("a transaction that %s", (_, steps, expected) => {
+  const { state, records, apply } = memoryStore();
+  for (const name of ["a1", "a2", "a3", "b1", "b2", "huge"]) {
+    records.set(name, create(KvRecordSchema, { value: bytesOfSize(name === "huge" ? 5 * MIB : MIB) }));
+  }
+  // One comparison that fails is enough for the second list.
+  const compare = [true, false].map((value) => ({ key: "a1", target: { case: "exists" as const, value } }));
+  const txn = create(TxnRequestSchema, { compare, failure: steps.map((step) => operationMessage(step)) });
+  const problem = txnResponseProblem(
+    { restoredRevisions: [], get: (name) => records.get(name), range: (query) => state.range(query) },
+    txn,
+  );
+  const ranges = () =>
+    limitTxnResponse(decodeResult(apply(encodeTxn(txn))).txn ?? expect.fail()).results.flatMap(
+      ({ result }) =>
+        result.case === "range"
+          ? `${result.value.entries.length}, ${result.value.more ? "more" : "all"}`
+          : [],
+    );
+  expect(problem === undefined ? ranges() : "refused").toEqual(expected);
 });
