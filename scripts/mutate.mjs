@@ -1,4 +1,4 @@
-// `npm run mutate [-- [--again] FILE|FOLDER ...]`: changes the core and the runtime in thousands of small ways, one at a time, and
+// `npm run mutate [-- [--again] FILE|FOLDER ...]`: changes the code in thousands of small ways, one at a time, and
 // sees whether a test fails each time. Prints the mutants that no test noticed, and the score of each folder. With `--report` it
 // only prints the score of what was run last for each file; with `--again` it tries only those that were not noticed
 // then or are new. Ends with 1 if a part misses what mutation/parts.mjs asks of it.
@@ -41,10 +41,10 @@ async function main(args) {
 
 /** @returns what became of each mutant; undefined when tests fail without any. */
 async function mutate(part, mutated, again) {
-  const sources = filesUnder(part.sources, ".ts");
+  const sources = mutableFiles(part);
   const tests = part.tests
     .flatMap((folder) => filesUnder(folder, ".test.ts"))
-    .filter((file) => !part.notRun.includes(file) && !file.endsWith(".long.test.ts"));
+    .filter((file) => !isAmong(part.notRun, file) && !file.endsWith(".long.test.ts"));
   const { contents, mutants } = await instrument(root, sources, mutated);
   const bundle = (replaced) => bundleTests(root, sources, tests, replaced);
 
@@ -140,7 +140,11 @@ function writeReport(file, results) {
 }
 
 function mutableFiles({ sources, notMutated }) {
-  return filesUnder(sources, ".ts").filter((file) => !notMutated.includes(file));
+  return filesUnder(sources, ".ts").filter((file) => !isAmong(notMutated, file));
+}
+
+function isAmong(paths, file) {
+  return paths.some((path) => file === path || file.startsWith(`${path}/`));
 }
 
 /** The files that an argument names. Says what is wrong with an argument that names none. */
@@ -148,7 +152,7 @@ function targetFiles(target) {
   const path = relative(root, resolve(process.env.INIT_CWD ?? process.cwd(), target))
     .split(sep)
     .join("/");
-  const files = PARTS.flatMap(mutableFiles).filter((file) => file === path || file.startsWith(`${path}/`));
+  const files = PARTS.flatMap(mutableFiles).filter((file) => isAmong([path], file));
   const folders = PARTS.map(({ sources }) => sources).join(" or ");
   if (files.length === 0) console.error(`${target} names no file of ${folders} that can be mutated`);
   return files;

@@ -8,13 +8,18 @@ const LOOK_EVERY_MS = 200;
 /** A test that takes this long, or so many times as long as without a mutant, will not end. */
 const MIN_TEST_MS = 3_000;
 const TIME_FACTOR = 5;
+/** A new worker compiles all code first. */
+const MAX_LOADING_MS = 30_000;
+/** Failed tests leave mocks, timers and files behind. */
+const MUTANTS_PER_WORKER = 150;
 const MAX_HEAP_MB = 512;
 const NO_MUTANT = "none";
 
 export class Bench {
   #bundle;
   #worker;
-  /** How many tests of the present mutant have ended. */
+  #mutantsOfWorker = 0;
+  /** Which test of the present mutant runs; -1: code is being loaded. */
   #progress = new Int32Array(new SharedArrayBuffer(4));
   #tests = [];
   #coverage = { static: {}, perTest: {} };
@@ -54,7 +59,9 @@ export class Bench {
   async runMutant(mutant) {
     const tests = this.#testsOf(mutant);
     if (tests.length === 0) return { status: "not covered", tests: 0 };
-    Atomics.store(this.#progress, 0, 0);
+    if (this.#mutantsOfWorker >= MUTANTS_PER_WORKER) await this.close();
+    this.#mutantsOfWorker += 1;
+    Atomics.store(this.#progress, 0, -1);
     const answer = await this.#ask({ kind: "mutant", mutant, tests }, tests);
     if (answer === undefined) return { status: "timeout", tests: tests.length };
     if (answer.failed === undefined) return { status: "survived", tests: tests.length };
@@ -64,8 +71,10 @@ export class Bench {
   }
 
   async close() {
-    await this.#worker?.terminate();
+    const worker = this.#worker;
     this.#worker = undefined;
+    this.#mutantsOfWorker = 0;
+    await worker?.terminate();
   }
 
   /** Cheapest first, but before them those that have seen through many. What the core does on loading concerns all. */
@@ -97,7 +106,7 @@ export class Bench {
           seen = done;
           since = performance.now();
         } else if (tests !== undefined) {
-          const limitMs = Math.max(MIN_TEST_MS, (tests[done]?.ms ?? 0) * TIME_FACTOR);
+          const limitMs = done < 0 ? MAX_LOADING_MS : Math.max(MIN_TEST_MS, tests[done].ms * TIME_FACTOR);
           if (performance.now() - since > limitMs) giveUp();
         }
       }, LOOK_EVERY_MS);
@@ -107,8 +116,7 @@ export class Bench {
         settle(value);
       };
       const giveUp = (error) => {
-        this.#worker = undefined;
-        void worker.terminate();
+        void this.close();
         if (tests === undefined) finish(reject, error);
         else finish(resolve, undefined);
       };

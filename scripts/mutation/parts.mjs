@@ -1,8 +1,8 @@
-// What is mutated, and which tests have to notice it. It pays for code whose tests need no disk, socket or real time: thousands of
+// What is mutated, and which tests have to notice it. It pays for code whose tests need no socket, process or real time: thousands of
 // runs then take minutes.
 
 /**
- * - `notMutated`, `notRun`: files of `sources` and `tests` that are left out.
+ * - `notMutated`, `notRun`: files and folders of `sources` and `tests` that are left out.
  * - `env`: shortens long tests. A mutant that lives takes every test that comes by it.
  * - `minScore`: the share of the mutants that tests must notice. Without it, each of the others must be explained in survivors.md.
  */
@@ -27,5 +27,33 @@ export const PARTS = [
       "test/node/storm.test.ts",
     ],
     minScore: 0.87,
+  },
+  {
+    sources: "src/placement/client",
+    // They need real connections.
+    notMutated: ["src/placement/client/credentials.ts", "src/placement/client/idle-connections.ts"],
+    tests: ["test/placement/client"],
+    notRun: [],
+    env: { PROPERTY_RUNS: "20" },
+    minScore: 0.75,
+  },
+  {
+    sources: "src/placement/kv",
+    // A mutant of the first two could delete files. The tests of the others are elsewhere, or not run here.
+    notMutated: [
+      "src/placement/kv/disk",
+      "src/placement/kv/kv-state-machine.ts",
+      "src/placement/kv/commands/kv-etcd-check.ts",
+      "src/placement/kv/commands/kv-etcd-range.ts",
+      "src/placement/kv/commands/kv-etcd-txn.ts",
+      "src/placement/kv/commands/kv-wire.ts",
+      "src/placement/kv/kv-key-uses.ts",
+      "src/placement/kv/kv-service.ts",
+    ],
+    tests: ["test/placement/kv"],
+    // The first start processes, the other needs many runs.
+    notRun: ["test/placement/kv/disk", "test/placement/kv/commands/kv-wire.test.ts"],
+    env: { PROPERTY_RUNS: "15" },
+    minScore: 0.8,
   },
 ];

@@ -1,8 +1,12 @@
 // As much of Vitest as the tests of the mutated parts use, without its runner: thousands of runs in one process have to be
 // cheap, and a test is nothing but a name and a function here. The assertions are Vitest's own.
 
+import { setTimeout as sleep } from "node:timers/promises";
 import { chai, JestAsymmetricMatchers, JestChaiExpect, JestExtend, setState } from "@vitest/expect";
-import { fn, spyOn } from "@vitest/spy";
+
+export { vi } from "./vi.mjs";
+
+const POLL_MS = 20;
 
 /** The tests that the file being loaded defines. */
 let tests = [];
@@ -10,8 +14,6 @@ let tests = [];
 let suites = [];
 /** What the running test has asked to be done at its end. */
 let finishers = [];
-
-export const vi = { fn, spyOn };
 
 export function onTestFinished(hook) {
   finishers.push(hook);
@@ -67,6 +69,8 @@ function repeated(define, spread) {
 
 test.each = repeated(test, true);
 test.for = repeated(test, false);
+test.runIf = (condition) => (condition ? test : Object.assign(() => {}, { each: () => () => {} }));
+test.skipIf = (condition) => test.runIf(!condition);
 describe.each = repeated(describe, true);
 describe.for = repeated(describe, false);
 
@@ -87,5 +91,21 @@ chai.use(JestAsymmetricMatchers);
 export function expect(value, message) {
   return chai.expect(value, message);
 }
-Object.assign(expect, chai.expect);
+Object.assign(expect, chai.expect, { soft: expect, poll });
 setState({ assertionCalls: 0, isExpectingAssertions: false, expectedAssertionsNumber: null }, expect);
+
+/** Without a time limit of its own: the bench ends what takes too long. */
+function poll(read) {
+  const until =
+    (matcher) =>
+    async (...args) => {
+      for (;;) {
+        try {
+          return expect(await read())[matcher](...args);
+        } catch {
+          await sleep(POLL_MS);
+        }
+      }
+    };
+  return new Proxy({}, { get: (_, matcher) => until(matcher) });
+}

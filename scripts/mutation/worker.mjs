@@ -80,14 +80,15 @@ async function runMutant({ mutant, tests }) {
   const collected = new Map();
   const { files, collect } = load();
   for (const [done, { file, position, name, hits }] of tests.entries()) {
-    Atomics.store(progress, 0, done);
     try {
+      Atomics.store(progress, 0, -1);
       switches.hitCount = 0;
       switches.hitLimit = Number.POSITIVE_INFINITY;
       if (!collected.has(file)) collected.set(file, collect(files[file]));
       switches.hitLimit = (hits + 1) * HITS_FACTOR;
       const test = collected.get(file)[position];
       if (test?.name !== name) return { failed: `${file} > ${name}` };
+      Atomics.store(progress, 0, done);
       await runToEnd(test.run);
     } catch {
       return { failed: `${file} > ${name}` };
