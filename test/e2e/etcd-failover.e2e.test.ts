@@ -4,7 +4,7 @@
 import { join } from "node:path";
 import { Etcd3, EtcdLockFailedError } from "etcd3";
 import { expect, onTestFailed, onTestFinished, test } from "vitest";
-import { clusterPorts, pidOfNode, start, temporaryFolder } from "./support.js";
+import { clusterPorts, pidOfNode, processGone, start, temporaryFolder } from "./support.js";
 
 /** Begins something, waits until the leader was killed, and goes on with it. */
 type Habit = (connect: () => Etcd3, killed: () => Promise<void>) => Promise<void>;
@@ -115,8 +115,10 @@ test("etcd3 goes on with everything when the leader is killed", async () => {
   let kill = () => {};
   const dead = new Promise<void>((resolve) => {
     kill = () => {
-      process.kill(pidOfNode(folder, Number(leader)), "SIGKILL");
-      resolve();
+      const pid = pidOfNode(folder, Number(leader));
+      process.kill(pid, "SIGKILL");
+      // etcd3 has four attempts: two could go to the dead node, and two be sent on to it by nodes that do not know yet.
+      resolve(processGone(pid));
     };
   });
   const killed = () => {
