@@ -439,8 +439,8 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "backup of an earlier snapshot",
     why: "it lacks what was acknowledged since",
-    find: "const latest = options.take === true ? undefined : snapshots.latest();",
-    replace: "const latest = options.take === true ? snapshots.latest() : undefined;",
+    find: "let latest = options.take === true ? undefined : snapshots.latest();",
+    replace: "let latest = options.take === true ? snapshots.latest() : undefined;",
     theme: "restored backups",
   },
   {
