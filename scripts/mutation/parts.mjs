@@ -35,7 +35,7 @@ export const PARTS = [
     tests: ["test/placement/client"],
     notRun: [],
     env: { PROPERTY_RUNS: "20" },
-    minScore: 0.75,
+    minScore: 0.76,
   },
   {
     sources: "src/placement/kv",
@@ -54,6 +54,6 @@ export const PARTS = [
     // The first start processes, the other needs many runs.
     notRun: ["test/placement/kv/disk", "test/placement/kv/commands/kv-wire.test.ts"],
     env: { PROPERTY_RUNS: "15" },
-    minScore: 0.8,
+    minScore: 0.86,
   },
 ];
