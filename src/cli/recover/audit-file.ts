@@ -1,10 +1,10 @@
 // What was done to a data folder by hand, when, by whom and how it was confirmed: kept in the folder for later questions.
 
-import { open, rename, rm } from "node:fs/promises";
 import { hostname, userInfo } from "node:os";
 import { join } from "node:path";
+import { DurableTextFile } from "../../embed/files/durable-text-file.js";
 import type { HardState } from "../../gen/eraftpb_pb.js";
-import { syncFolder } from "../../storage/storage-files.js";
+import { SILENT } from "../../node/options.js";
 import type { RewriteFacts, Rewritten } from "../../storage/tools/membership-rewrite.js";
 import { membersOf } from "../log/format.js";
 import { toJsonLine } from "../output.js";
@@ -48,27 +48,8 @@ export async function writeAudit(
     },
     log: { boundary, lastIndex, commit: hardState.commit, membershipEntries },
   };
-  await replaceFile(file, `${toJsonLine(content)}\n`);
-  await syncFolder(folder);
+  await new DurableTextFile(file, SILENT).write(`${toJsonLine(content)}\n`);
   return file;
-}
-
-/** What the file says stays until the new text is on disk. */
-async function replaceFile(file: string, text: string): Promise<void> {
-  const unfinished = `${file}.tmp`;
-  try {
-    const handle = await open(unfinished, "w");
-    try {
-      await handle.writeFile(text);
-      await handle.sync();
-    } finally {
-      await handle.close();
-    }
-    await rename(unfinished, file);
-  } catch (error) {
-    await rm(unfinished, { force: true }).catch(() => {});
-    throw error;
-  }
 }
 
 function hardStateOf({ term, vote, commit }: HardState): object {

@@ -1,6 +1,6 @@
 // A small text file that is replaced atomically: after a crash it holds an old text or the new one, never a part of one.
 
-import { open, readFile, rename } from "node:fs/promises";
+import { open, readFile, rename, rm } from "node:fs/promises";
 import { dirname } from "node:path";
 import type { Logger } from "../../node/ports.js";
 import { syncFolder } from "../../storage/storage-files.js";
@@ -27,14 +27,19 @@ export class DurableTextFile {
   /** Resolves when it is on the disk. */
   async write(text: string): Promise<void> {
     const unfinished = `${this.file}.tmp`;
-    const handle = await open(unfinished, "w");
     try {
-      await handle.writeFile(text);
-      await handle.sync();
-    } finally {
-      await handle.close();
+      const handle = await open(unfinished, "w");
+      try {
+        await handle.writeFile(text);
+        await handle.sync();
+      } finally {
+        await handle.close();
+      }
+      await rename(unfinished, this.file);
+    } catch (error) {
+      await rm(unfinished, { force: true }).catch(() => {});
+      throw error;
     }
-    await rename(unfinished, this.file);
     await syncFolder(dirname(this.file));
   }
 

@@ -44,3 +44,7 @@ export async function rename(from: string, to: string): Promise<void> {
     disk.texts.delete(from);
   });
 }
+
+export async function rm(path: string): Promise<void> {
+  diskOf(path).texts.delete(path);
+}
