@@ -41,13 +41,10 @@ export async function bundleTests(root, sourceFiles, testFiles, contents) {
 function replaceFiles(plugin, root, contents) {
   plugin.onResolve({ filter: /^vitest$/ }, () => ({ path: TEST_API }));
   // What is no code of the project is loaded once, not for every mutant.
-  plugin.onResolve(
-    { filter: /^(@vitest|@sinonjs|@bufbuild|@connectrpc|commander$|fast-check|lmdb$)/ },
-    ({ path }) => ({
-      path,
-      external: true,
-    }),
-  );
+  plugin.onResolve({ filter: /^(@vitest|@sinonjs|@bufbuild|@connectrpc|fast-check|lmdb$)/ }, ({ path }) => ({
+    path,
+    external: true,
+  }));
   plugin.onLoad({ filter: /\.ts$/ }, ({ path }) => {
     const file = relative(root, path).split(sep).join("/");
     const code = contents.get(file) ?? readFileSync(path, "utf8");
