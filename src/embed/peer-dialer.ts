@@ -18,6 +18,7 @@ import { SessionPool } from "../transport/sessions/session-pool.js";
 import type { StreamSource } from "../transport/sessions/stream-response.js";
 import {
   classifyFailure,
+  DeadlineBeforeSending,
   describeError,
   type FailureClass,
   TransportError,
@@ -101,6 +102,7 @@ export class ConnectDialer implements PeerDialer {
     // A bare Connect code may come from a proxy; only what was seen here is proof.
     const localError = error instanceof ConnectError ? error.cause : error;
     if (!(localError instanceof Error) || localError instanceof ConnectError) return false;
+    if (localError instanceof DeadlineBeforeSending) return true;
     const failure = classifyFailure(localError);
     return failure === "refused" || failure === "closing";
   }

@@ -51,6 +51,13 @@ export class EarlierFailure extends TransportError {
   }
 }
 
+/** The deadline passed while the call waited for a connection, or for room on it: the peer has seen nothing of it. */
+export class DeadlineBeforeSending extends TransportError {
+  constructor(deadlineMs: number) {
+    super("deadline", `the call could not be sent within ${deadlineMs} ms`);
+  }
+}
+
 const BY_NODE_CODE: ReadonlyMap<string, FailureClass> = new Map([
   ["ECONNREFUSED", "refused"],
   ["ENOTFOUND", "refused"],

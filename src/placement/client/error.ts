@@ -108,8 +108,12 @@ export function failureOf(
     retryAfterMs: 0,
     cause,
   };
-  if (neverSent(error)) return { ...common, reason: "unreachable", notApplied: true, isRetryable: true };
   const code = error instanceof ConnectError ? error.code : Code.Unknown;
+  const isLate = code === Code.DeadlineExceeded;
+  if (neverSent(error)) {
+    const reason = isLate ? "deadlineExceeded" : "unreachable";
+    return { ...common, reason, notApplied: true, isRetryable: true };
+  }
   if (REFUSING_CODES.has(code)) {
     // An answer that is too large for this side is no refusal.
     const isAnswered = error instanceof ConnectError && error.cause instanceof TransportError;
@@ -118,7 +122,7 @@ export function failureOf(
     if (code === Code.Unimplemented) return { ...refused, isRetryable: true, isPermanentThere: true };
     return { ...refused, isRetryable: false };
   }
-  const reason = code === Code.DeadlineExceeded ? "deadlineExceeded" : "connectionLost";
+  const reason = isLate ? "deadlineExceeded" : "connectionLost";
   return { ...common, reason, notApplied: !changes, isRetryable: true };
 }
 

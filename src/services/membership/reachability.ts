@@ -105,15 +105,9 @@ function requireKnownFormat(found: FoundNode, address: string, { commandFormat }
 
 function whyNot(error: unknown, timeoutMs: number, neverSent: boolean): string {
   const { code, rawMessage } = ConnectError.from(error);
-  if (neverSent) return `nothing answers there (${rawMessage})`;
-  switch (code) {
-    case Code.DeadlineExceeded:
-      return `nothing answered there within ${timeoutMs} ms`;
-    case Code.Unavailable:
-      return `nothing answers there (${rawMessage})`;
-    default:
-      return `the server there does not identify itself as a node (${rawMessage})`;
-  }
+  if (code === Code.DeadlineExceeded) return `nothing answered there within ${timeoutMs} ms`;
+  if (neverSent || code === Code.Unavailable) return `nothing answers there (${rawMessage})`;
+  return `the server there does not identify itself as a node (${rawMessage})`;
 }
 
 function refused(who: string, address: string, why: string, cause?: unknown): RaftNodeError {

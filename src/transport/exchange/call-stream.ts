@@ -87,6 +87,7 @@ export class CallStream {
     const sentAtMs = this.options.clock.nowMs();
     for (const call of calls) {
       this.#underWay.set(call.id, call);
+      call.isSent = true;
       call.onAbandoned = (timedOut) => this.#abandon(call, timedOut, sentAtMs);
     }
     const message = encodeRequest(calls, [], this.streamHeaders);

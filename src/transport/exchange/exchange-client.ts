@@ -145,6 +145,7 @@ export class ExchangeClient {
 
   async #sendSingle(call: PendingCall): Promise<void> {
     if (call.isOver) return;
+    call.isSent = true;
     try {
       call.succeed(await this.#singleCalls.call(call));
     } catch (error) {

@@ -4,7 +4,7 @@ import type { Cancel, Clock } from "../../node/ports.js";
 import { onAbortOf } from "../../util/shared-signal.js";
 import type { SingleCall } from "../calls/single-calls.js";
 import { MAX_31_BITS } from "../limits.js";
-import { TransportError } from "../transport-errors.js";
+import { DeadlineBeforeSending, TransportError } from "../transport-errors.js";
 
 export interface UnaryCall {
   readonly path: string;
@@ -24,6 +24,8 @@ export class PendingCall implements SingleCall {
   readonly body: Uint8Array;
   readonly deferrable: boolean | undefined;
   isOver = false;
+  /** The peer may have seen it. */
+  isSent = false;
   /** Called when it is given up by this side after it was sent. */
   onAbandoned: (timedOut: boolean) => void = () => {};
   readonly #signal: AbortSignal | undefined;
@@ -48,7 +50,8 @@ export class PendingCall implements SingleCall {
     this.#signal = signal;
     if (deadlineMs !== undefined) {
       this.#cancelDeadline = clock.after(deadlineMs, () => {
-        this.fail(new TransportError("deadline", `no answer within ${deadlineMs} ms`));
+        if (this.isSent) this.fail(new TransportError("deadline", `no answer within ${deadlineMs} ms`));
+        else this.fail(new DeadlineBeforeSending(deadlineMs));
         this.onAbandoned(true);
       });
     }

@@ -3,7 +3,7 @@
 
 import { EventEmitter, once } from "node:events";
 import { createServer, type ServerHttp2Session, type ServerHttp2Stream } from "node:http2";
-import type { AddressInfo } from "node:net";
+import { type AddressInfo, createServer as createTcpServer, type Socket } from "node:net";
 import { endStreamFlag } from "@connectrpc/connect/protocol-connect";
 import { expect, onTestFinished, test } from "vitest";
 import { ConnectDialer } from "../../../src/embed/peer-dialer.js";
@@ -66,6 +66,10 @@ function readCalls(stream: ServerHttp2Stream, onCall: (answer: () => void) => vo
   });
 }
 
+function refuseExchange(stream: ServerHttp2Stream): void {
+  stream.respond({ ":status": 404 }, { endStream: true });
+}
+
 function answerSingly(stream: ServerHttp2Stream, bytes: number): void {
   const answer = Buffer.alloc(FRAME_PREFIX_BYTES + bytes);
   writeFramePrefix(answer, bytes);
@@ -76,9 +80,12 @@ function answerSingly(stream: ServerHttp2Stream, bytes: number): void {
 
 /**
  * Serves all streams as it should, but the first one as told. Resolves with its address.
- * @param answerBytes of calls that come one by one
+ * @param serveSingle calls that come one by one
  */
-async function peer(serveFirst: (stream: ServerHttp2Stream) => void, answerBytes = 0): Promise<string> {
+async function peer(
+  serveFirst: (stream: ServerHttp2Stream) => void,
+  serveSingle = (stream: ServerHttp2Stream) => answerSingly(stream, 0),
+): Promise<string> {
   const server = createServer();
   const sessions = new Set<ServerHttp2Session>();
   server.on("session", (session) => sessions.add(session.on("error", () => undefined)));
@@ -86,7 +93,7 @@ async function peer(serveFirst: (stream: ServerHttp2Stream) => void, answerBytes
   server.on("stream", (stream, { ":path": path }) => {
     stream.on("error", () => undefined);
     if (path === EXCHANGE_PATH) serve(stream);
-    else answerSingly(stream, answerBytes);
+    else serveSingle(stream);
     serve = (next) => {
       next.respond(CONNECT);
       readCalls(next, (answer) => answer());
@@ -253,6 +260,66 @@ test.each(ENDINGS)("every call on a stream learns the truth when $how", async ({
   });
 });
 
+test("a write whose deadline passes while it still connects is not applied", async () => {
+  const { clock, passDeadline } = heldDeadline();
+  const dialer = new ConnectDialer({
+    clock,
+    limits: { closeGraceMs: 1, connectTimeoutMs: 10 * DEADLINE_MS },
+  });
+  // As a frozen process: the kernel accepts the connection, and nobody speaks.
+  const server = createTcpServer().listen(0, "127.0.0.1");
+  await once(server, "listening");
+  const address = `127.0.0.1:${(server.address() as AddressInfo).port}`;
+  const call = callUnary(
+    dialer.dial(address),
+    KvService.method.set,
+    { key: "k" },
+    { timeoutMs: DEADLINE_MS },
+  );
+  const [socket] = (await once(server, "connection")) as [Socket];
+  onTestFinished(async () => {
+    socket.destroy();
+    server.close();
+    await dialer.close();
+  });
+  passDeadline();
+  const error = await call.catch((thrown: unknown) => thrown);
+  expect(failureOf(error, address, true, (failed) => dialer.neverSent(failed))).toMatchObject({
+    reason: "deadlineExceeded",
+    notApplied: true,
+    isRetryable: true,
+  });
+});
+
+test("a write whose deadline passes while it waits for room on its stream is not applied", async () => {
+  const { clock, passDeadline } = heldDeadline();
+  const dialer = new ConnectDialer({ clock, limits: { closeGraceMs: 1 } });
+  onTestFinished(() => dialer.close());
+  const opened = new EventEmitter();
+  const address = await peer((stream) => void opened.emit("stream", stream.pause()));
+  void write(dialer, address, MANY_BYTES);
+  await once(opened, "stream");
+  const waiting = write(dialer, address, SOME_BYTES, DEADLINE_MS);
+  await turn();
+  passDeadline();
+  expect(await waiting).toBe("notApplied");
+});
+
+test("a write that went by itself to a peer without exchanges is unknown after its deadline", async () => {
+  const { clock, passDeadline } = heldDeadline();
+  const dialer = new ConnectDialer({ clock, limits: { closeGraceMs: 1 } });
+  onTestFinished(() => dialer.close());
+  const calls = new EventEmitter();
+  const address = await peer(refuseExchange, (stream) => {
+    if (!calls.emit("call")) answerSingly(stream, 0);
+  });
+  expect(await write(dialer, address, 1)).toBe("answered");
+  const call = write(dialer, address, 1, DEADLINE_MS);
+  await once(calls, "call");
+  passDeadline();
+  expect(await call).toBe("unknown");
+});
+
 test("a stream on which nothing was heard is given back when nobody waits for it any more", async () => {
   const { clock, passDeadline } = heldDeadline();
   const dialer = new ConnectDialer({ clock });
@@ -293,7 +360,7 @@ test.each<[string, number, readonly Outcome[]]>([
 test("a write whose answer is too large is not said to be refused", async () => {
   const dialer = new ConnectDialer({ limits: { maxMessageBytes: 1_000, maxEnvelopeBytes: 1_000 } });
   onTestFinished(() => dialer.close());
-  const address = await peer((stream) => stream.respond({ ":status": 404 }, { endStream: true }), 100_000);
+  const address = await peer(refuseExchange, (stream) => answerSingly(stream, 100_000));
   expect(await write(dialer, address, 1)).toBe("unknown");
 });
 
