@@ -142,6 +142,16 @@ describe("what is tried again", () => {
     );
   });
 
+  test("a watch that was never answered ends where no node's certificate is trusted", async () => {
+    const authority = createAuthority("theirs");
+    const nodes = await Promise.all([1, 2].map((id) => scripted([], authority.issue(`node-${id}`))));
+    const addresses = nodes.map(({ address }) => address);
+    const ca = createAuthority("ours").certificate;
+    const failure = await failureOf(clientOf(addresses, { tls: { ca } }).watch({ key: "k" }).next());
+    expect(failure).toMatchObject({ reason: "unreachable", outcome: "notApplied" });
+    expect(failure.message).toMatch(/not among those trusted here/);
+  });
+
   test("certificates that are renewed are used for the next connection", async () => {
     const [ours, theirs] = [createAuthority("ours"), createAuthority("theirs")];
     const node = await scripted([], theirs.issue("node-1"));

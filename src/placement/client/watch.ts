@@ -14,6 +14,7 @@ import {
 import { systemClock } from "../../node/loop/system-clock.js";
 import type { PeerDialer } from "../../services/leader/forwarding.js";
 import { encodeInput } from "../../transport/exchange/exchange-transport.js";
+import { isTlsMismatch } from "../../transport/transport-errors.js";
 import { type Backoff, backoffMs } from "../../util/backoff.js";
 import { delay } from "../../util/delay.js";
 import { abortedWith } from "./abort.js";
@@ -82,8 +83,8 @@ const RESUMABLE: ReadonlySet<string> = new Set(["compacted", "watcherTooSlow"]);
 
 /**
  * Ends when the signal fires or the client is closed.
- * @throws PlacementError: `compacted` when no node that can be asked keeps the changes from the revision on; `invalidArgument` and the
- *   like when going on elsewhere would not help.
+ * @throws PlacementError: `compacted` when no node that can be asked keeps the changes from the revision on; `unreachable` when
+ *   certificates keep it from every node from the start; `invalidArgument` and the like when going on elsewhere would not help.
  */
 export async function* watchKeys(
   context: WatchContext,
@@ -147,10 +148,13 @@ export async function* watchKeys(
 class WatchFailures {
   /** The nodes that have said that the revision is too long ago. */
   readonly #compactedAt = new Set<string>();
+  /** The nodes at which a certificate was refused. Undefined once the watch was answered: then it outlasts a botched renewal. */
+  #mismatchedAt: Set<string> | undefined = new Set();
   #count = 0;
 
   clear(): void {
     this.#compactedAt.clear();
+    this.#mismatchedAt = undefined;
     this.#count = 0;
   }
 
@@ -162,7 +166,9 @@ class WatchFailures {
     const isCompacted =
       endpoints.every((known) => this.#compactedAt.has(known)) ||
       (isCompactedHere && this.#count >= ROUNDS_BEFORE_COMPACTED * endpoints.length);
-    if (!isCompacted && (RESUMABLE.has(reason) || isRetryable)) return;
+    if (isTlsMismatch(cause)) this.#mismatchedAt?.add(endpoint);
+    const isMisconfigured = endpoints.every((known) => this.#mismatchedAt?.has(known) === true);
+    if (!isCompacted && !isMisconfigured && (RESUMABLE.has(reason) || isRetryable)) return;
     throw new PlacementError(message, reason, "notApplied", endpoint, cause);
   }
 

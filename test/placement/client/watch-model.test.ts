@@ -94,6 +94,35 @@ test("a watch waits before it tries again, also where no connection can even be 
   await client.close();
 });
 
+test.each([
+  { when: "it was answered before", endpoints: ["a:1"], answersFirst: true },
+  { when: "another node is merely down", endpoints: ["a:1", "down:1"], answersFirst: false },
+])("a watch outlasts a certificate that is refused when $when", async ({ endpoints, answersFirst }) => {
+  vi.useFakeTimers(SIMULATED_TIMERS);
+  onTestFinished(() => void vi.useRealTimers());
+  async function* watch() {
+    yield responseOf([], 1n, false);
+  }
+  const node = createRouterTransport((router) => router.service(KvService, { watch }));
+  let answers = answersFirst ? 1 : 0;
+  let refusals = 0;
+  const dial = (address: string) => {
+    answers -= 1;
+    if (answers >= 0 || refusals >= 10) return node;
+    refusals += 1;
+    const code = address === "down:1" ? "ECONNREFUSED" : "CERT_HAS_EXPIRED";
+    throw Object.assign(new Error(code), { code });
+  };
+  const dialer = { dial, neverSent: () => true, close: async () => {} };
+  const client = new PlacementClient({ endpoints, dialer, random: () => 0 });
+  onTestFinished(() => client.close());
+  const updates = client.watch({ key: "a" });
+  if (answersFirst) await inTime(updates.next());
+  expect((await inTime(updates.next())).value).toMatchObject({ revision: 1n });
+  expect(refusals).toBe(10);
+  await updates.return(undefined);
+});
+
 test("a watch leaves a node that is silent for two progress intervals, and gives its caller all the time it wants", async () => {
   vi.useFakeTimers(SIMULATED_TIMERS);
   onTestFinished(() => {
