@@ -139,12 +139,25 @@ async function requireEmptyFolder(folder: string): Promise<void> {
       "folderUnusable",
     );
   }
+  if (await isMountPoint(folder)) {
+    throw new CommandError(
+      ExitStatus.failed,
+      `${folder} is a mount point, which a restore cannot replace: give a folder in it, such as --data ${join(folder, "data")}, also when you start the node; nothing was changed`,
+      names.length === 0 ? "folderUnusable" : "folderNotEmpty",
+    );
+  }
   if (names.length === 0) return;
   throw new CommandError(
     ExitStatus.failed,
     `${folder} is not empty: a node is only restored into a new folder; nothing was changed`,
     "folderNotEmpty",
   );
+}
+
+/** The new folder is built beside the old one and renamed, which only works within one file system. */
+async function isMountPoint(folder: string): Promise<boolean> {
+  const [own, parent] = await Promise.all([stat(folder), stat(dirname(folder))]);
+  return own.dev !== parent.dev;
 }
 
 function requireMember({ nodeId, members }: RestoreRequest): void {

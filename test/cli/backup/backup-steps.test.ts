@@ -6,6 +6,7 @@ import {
   mkdirSync,
   readdirSync,
   readFileSync,
+  realpathSync,
   statSync,
   symlinkSync,
   writeFileSync,
@@ -362,6 +363,28 @@ describe("a node that is restored", () => {
     expect(readdirSync(folder).toSorted()).toEqual(["backup", "node"]);
   });
 
+  test.each([
+    { holds: [], reason: "folderUnusable" },
+    { holds: ["lost+found"], reason: "folderNotEmpty" },
+  ])(
+    "is refused at once where a volume with $holds is mounted, and says where it can be",
+    async ({ holds, reason }) => {
+      const { folder, file } = await newBackup();
+      const volume = join(realpathSync(folder), "volume");
+      mkdirSync(volume);
+      for (const name of holds) mkdirSync(join(volume, name));
+      mountAt(volume);
+      const progress = vi.fn();
+      await expect(restoreBackup(restoreRequest(file, volume, { members }), progress)).rejects.toMatchObject({
+        reason,
+        message: expect.stringContaining(`--data ${join(volume, "data")}`),
+      });
+      expect(progress).not.toHaveBeenCalled();
+      await restoreBackup(restoreRequest(file, join(volume, "data"), { members }), quiet);
+      expect(readdirSync(volume).toSorted()).toEqual(["data", ...holds]);
+    },
+  );
+
   test("is where a link to an empty folder leads", async () => {
     const { folder, file } = await newBackup();
     const [link, real] = [join(folder, "link"), join(folder, "real")];
@@ -400,3 +423,18 @@ describe("a node that is restored", () => {
     expect(readdirSync(folder)).toEqual(["backup"]);
   });
 });
+
+/** All that is within the folder seems to be on another device: mounting a real one takes root. */
+function mountAt(folder: string): void {
+  const { stat } = fileSystem;
+  const mounted = vi.spyOn(fileSystem, "stat").mockImplementation(async (path) => {
+    const stats = await stat(path);
+    if (String(path).startsWith(folder)) stats.dev += 1;
+    return stats;
+  });
+  syncBuiltinESMExports();
+  onTestFinished(() => {
+    mounted.mockRestore();
+    syncBuiltinESMExports();
+  });
+}
