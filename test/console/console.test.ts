@@ -4,7 +4,7 @@ import { create } from "@bufbuild/protobuf";
 import { describe, expect, test } from "vitest";
 import { recentLoad } from "../../src/console/cluster/load.js";
 import { endOf, visible, visibleName } from "../../src/console/keys/key-names.js";
-import { editableOf, formsOf, shown, withLineEnds } from "../../src/console/keys/value-forms.js";
+import { editableOf, formsOf, preview, shown, withLineEnds } from "../../src/console/keys/value-forms.js";
 import { locksOf } from "../../src/console/leases/locks.js";
 import { bytes, duration } from "../../src/console/parts/format.js";
 import { ClusterResponseSchema, LeaseInfoSchema } from "../../src/gen/service_pb.js";
@@ -116,4 +116,25 @@ test("the load of several leaders in a row is one line", () => {
 test("sizes and times are short", () => {
   expect([0, 1_023, 1_536, 5 * 1024 ** 3].map(bytes)).toEqual(["0 B", "1023 B", "1.5 KiB", "5 GiB"]);
   expect([900, 61_000, 86_400_000, 200_000_000].map(duration)).toEqual(["0 s", "1 min", "1 day", "2 days"]);
+});
+
+describe("the preview of a value", () => {
+  test.each(["ü", "語", "🚀"])(
+    "of a long text of %s is its beginning, wherever a character is cut",
+    (letter) => {
+      for (const lead of ["", "a", "aa", "aaa"]) {
+        const first = lead + letter.repeat(120 - lead.length);
+        expect(preview(encode(lead + letter.repeat(500)))).toBe(`${first} …`);
+        expect(preview(encode(first))).toBe(first);
+      }
+    },
+  );
+
+  test("says that there is more, also where line ends are shown by their numbers", () => {
+    expect(preview(encode("a\n".repeat(61)))).toBe(`${"a\\u{a}".repeat(60)} …`);
+  });
+
+  test("of other bytes says how many they are", () => {
+    expect(preview(new Uint8Array(600).fill(0x80))).toBe("600 bytes that are no text");
+  });
 });

@@ -5,12 +5,10 @@ import type { KeyValue } from "../../gen/service_pb.js";
 import { kv } from "../calls.js";
 import { count } from "../parts/format.js";
 import { useLoaded } from "../parts/use-loaded.js";
-import { visible } from "./key-names.js";
 import { readFresh } from "./read-fresh.js";
-import { textOf } from "./value-forms.js";
+import { preview } from "./value-forms.js";
 
 const MAX_CHANGES = 10;
-const PREVIEW = 120;
 
 interface Changes {
   readonly entries: readonly KeyValue[];
@@ -58,12 +56,4 @@ export function KeyChanges({ name, modRevision }: { readonly name: string; reado
       <p class="hint">{end}</p>
     </>
   );
-}
-
-/** On one line. */
-export function preview(value: Uint8Array): string {
-  const text = textOf(value.subarray(0, PREVIEW * 4));
-  if (text === undefined) return `${count(value.length)} bytes that are no text`;
-  const line = visible(text.slice(0, PREVIEW));
-  return line.length < text.length ? `${line} …` : line;
 }

@@ -8,9 +8,9 @@ import { count } from "../parts/format.js";
 import { untilSilent } from "../parts/until-silent.js";
 import { pause } from "../parts/use-polled.js";
 import { linkTo } from "../router.js";
-import { preview } from "./key-changes.js";
 import { visibleName } from "./key-names.js";
 import { readFresh } from "./read-fresh.js";
+import { preview } from "./value-forms.js";
 
 /** Who looks may not, and asking again does not help. */
 const PERMANENT_CODES: readonly Code[] = [Code.PermissionDenied, Code.Unauthenticated];

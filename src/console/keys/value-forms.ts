@@ -1,10 +1,13 @@
 // The forms in which a value is shown: as text, as JSON, or byte by byte.
 
-import { visibleLines } from "./key-names.js";
+import { count } from "../parts/format.js";
+import { visible, visibleLines } from "./key-names.js";
 
 export type ValueForm = "text" | "json" | "bytes";
 
 const BYTES_A_LINE = 16;
+const PREVIEW_CHARACTERS = 120;
+const MAX_CHARACTER_BYTES = 4;
 const CONTROLS = /(?![\t\n\r])\p{Cc}/u;
 
 /** Undefined: it is no text. */
@@ -15,6 +18,22 @@ export function textOf(value: Uint8Array): string | undefined {
   } catch {
     return undefined;
   }
+}
+
+/** The beginning, on one line. */
+export function preview(value: Uint8Array): string {
+  let end = PREVIEW_CHARACTERS * MAX_CHARACTER_BYTES;
+  // Half a character would make all of it no text.
+  for (let back = 1; back < MAX_CHARACTER_BYTES && isContinuation(value[end]); back += 1) end -= 1;
+  const text = textOf(value.subarray(0, end));
+  if (text === undefined) return `${count(value.length)} bytes that are no text`;
+  const first = [...text].slice(0, PREVIEW_CHARACTERS).join("");
+  const isCut = first.length < text.length || end < value.length;
+  return isCut ? `${visible(first)} …` : visible(first);
+}
+
+function isContinuation(byte = 0): boolean {
+  return (byte & 0xc0) === 0x80;
 }
 
 export interface EditableText {
