@@ -1,7 +1,7 @@
 // Six kinds of tests: what only computes, in seconds; parts with their disks, sockets and processes, and long random runs; groups of
 // nodes in one process; processes of their own; pages in a browser; and what takes long, because it breaks things again and again.
-// Each kind begins when the one before has ended. Groups and processes wait most of the time, so
-// more of them run at once than there are cores.
+// Each kind begins when the one before has ended. Tests wait for disks, sockets and timers, so more of them run at once than a
+// small machine has cores.
 
 import { fileURLToPath } from "node:url";
 import { defineConfig } from "vitest/config";
@@ -50,7 +50,7 @@ interface Project {
 
 /** Vitest begins with what took longest the last time, but in a new checkout it does not know. */
 const LONGEST =
-  /\/(operations|package|jepsen|cluster\.e2e|etcd-auth|watch|leases|group-logs|simulation)\.[^/]*test\.ts$/;
+  /\/(operations|package|jepsen|cluster\.e2e|etcd-auth|watch|leases|group-logs|simulation|pairs)\.[^/]*test\.ts$/;
 
 class LongestFirst extends BaseSequencer {
   override async sort(files: TestSpecification[]): Promise<TestSpecification[]> {
@@ -87,11 +87,11 @@ export default defineConfig({
           name: "unit",
           include: ["test/**/*.test.ts"],
           exclude: [LONG, PROCESSES, BROWSER, ...CLUSTERS, ...PARTS],
-          maxWorkers: 2,
+          maxWorkers: 3,
         },
       ],
-      [{ ...BUILT, ...IN_PROCESS, name: "parts", include: PARTS, exclude: [LONG], maxWorkers: 3 }],
-      [{ ...BUILT, ...IN_PROCESS, name: "cluster", include: CLUSTERS, exclude: [LONG], maxWorkers: 6 }],
+      [{ ...BUILT, ...IN_PROCESS, name: "parts", include: PARTS, exclude: [LONG], maxWorkers: 6 }],
+      [{ ...BUILT, ...IN_PROCESS, name: "cluster", include: CLUSTERS, exclude: [LONG], maxWorkers: 8 }],
       [{ ...BUILT, name: "e2e", include: [PROCESSES], exclude: [LONG], maxWorkers: 4 }],
       [{ ...BUILT, name: "browser", include: [BROWSER], exclude: [], maxWorkers: 4 }],
       [{ ...BUILT, name: "long", include: [LONG], exclude: [], maxWorkers: 3 }],

@@ -15,7 +15,12 @@ const scratch = mkdtempSync(join(tmpdir(), "raft-node-check-"));
 const coreLimitBytes = 40_000;
 
 /** Steps that run tests, and the npm scripts that do so. */
-const TEST_SCRIPTS = { tests: "test", "tests in a browser": "test:browser", "long tests": "test:long" };
+const TEST_SCRIPTS = {
+  tests: "test",
+  "end-to-end tests": "test:e2e",
+  "tests in a browser": "test:browser",
+  "long tests": "test:long",
+};
 
 /** Each returns true when the step passed, and prints what a person needs to mend it when not. */
 const steps = [
