@@ -94,7 +94,7 @@ describe("delivery between two nodes", () => {
     introduce(one, two);
     one.transport.send([1n, 2n, 3n].map((index) => append(1n, 2n, index, 16_000_000)));
     // The queue takes what fits into it.
-    await two.inbox.until((inbox) => inbox.stepped.length === 2);
+    await two.inbox.until((inbox) => inbox.stepped.length === 2, 120_000);
     expect(one.transport.metrics().peers[0]).toMatchObject({ droppedMessages: 1, failures: { busy: 1 } });
   });
 

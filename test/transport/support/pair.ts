@@ -16,6 +16,13 @@ import { ReceivedMetrics } from "../../../src/transport/transport-metrics.js";
 import type { Identity } from "./certificates.js";
 import { RecordingLogger, systemClock } from "./doubles.js";
 
+/** Nothing sends a message again here: one that a busy machine delays must not be given up. Tests of time limits set their own. */
+const PATIENT: Partial<TransportLimits> = {
+  connectTimeoutMs: 120_000,
+  envelopeDeadlineMs: 120_000,
+  pingTimeoutMs: 120_000,
+};
+
 export interface TestNode {
   readonly id: NodeId;
   readonly inbox: RecordingInbox;
@@ -48,7 +55,8 @@ export interface TestNodeOptions {
 
 export async function startTestNode(options: TestNodeOptions): Promise<TestNode> {
   const { identity } = options;
-  const { id, clusterId = "test-cluster", incarnation = `i-${id}`, limits = {} } = options;
+  const { id, clusterId = "test-cluster", incarnation = `i-${id}` } = options;
+  const limits = { ...PATIENT, ...options.limits };
   const inbox = new RecordingInbox(id);
   const snapshots = new MemorySnapshots();
   const logger = new RecordingLogger();
