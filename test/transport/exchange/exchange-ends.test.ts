@@ -31,6 +31,8 @@ const SOME_BYTES = 66_000;
 /** More than such a stream takes. */
 const MANY_BYTES = 500_000;
 const DEADLINE_MS = 60_000;
+/** No other time limit ends a call, however busy the machine is. */
+const DEADLINE_ONLY = { closeGraceMs: 1, connectTimeoutMs: 600_000, pingTimeoutMs: 600_000 };
 const TOO_LARGE = '{"error":{"code":"resource_exhausted","message":"too large"}}';
 const CONNECT = { ":status": 200, "content-type": "application/connect+proto" };
 
@@ -262,10 +264,7 @@ test.each(ENDINGS)("every call on a stream learns the truth when $how", async ({
 
 test("a write whose deadline passes while it still connects is not applied", async () => {
   const { clock, passDeadline } = heldDeadline();
-  const dialer = new ConnectDialer({
-    clock,
-    limits: { closeGraceMs: 1, connectTimeoutMs: 10 * DEADLINE_MS },
-  });
+  const dialer = new ConnectDialer({ clock, limits: DEADLINE_ONLY });
   // As a frozen process: the kernel accepts the connection, and nobody speaks.
   const server = createTcpServer().listen(0, "127.0.0.1");
   await once(server, "listening");
@@ -293,7 +292,7 @@ test("a write whose deadline passes while it still connects is not applied", asy
 
 test("a write whose deadline passes while it waits for room on its stream is not applied", async () => {
   const { clock, passDeadline } = heldDeadline();
-  const dialer = new ConnectDialer({ clock, limits: { closeGraceMs: 1 } });
+  const dialer = new ConnectDialer({ clock, limits: DEADLINE_ONLY });
   onTestFinished(() => dialer.close());
   const opened = new EventEmitter();
   const address = await peer((stream) => void opened.emit("stream", stream.pause()));
@@ -307,7 +306,7 @@ test("a write whose deadline passes while it waits for room on its stream is not
 
 test("a write that went by itself to a peer without exchanges is unknown after its deadline", async () => {
   const { clock, passDeadline } = heldDeadline();
-  const dialer = new ConnectDialer({ clock, limits: { closeGraceMs: 1 } });
+  const dialer = new ConnectDialer({ clock, limits: DEADLINE_ONLY });
   onTestFinished(() => dialer.close());
   const calls = new EventEmitter();
   const address = await peer(refuseExchange, (stream) => {
