@@ -8,11 +8,13 @@ import { delimiter, dirname, join, relative } from "node:path";
 import { fileURLToPath } from "node:url";
 import { gzipSync } from "node:zlib";
 import { checkDocs } from "./docs.mjs";
+import { readTestReport } from "./test-report.mjs";
 
 const root = dirname(dirname(fileURLToPath(import.meta.url)));
 const scratch = mkdtempSync(join(tmpdir(), "raft-node-check-"));
 /** What a browser may have to load for the core, minified and gzipped, without the protobuf runtime. */
 const coreLimitBytes = 40_000;
+const MAX_FAILURES_SHOWN = 10;
 
 /** Steps that run tests, and the npm scripts that do so. */
 const TEST_SCRIPTS = {
@@ -61,37 +63,22 @@ async function runAll() {
   for (const { title, passed, seconds } of results) {
     console.log(`${passed ? "ok    " : "FAILED"} ${title} (${seconds} s)`);
   }
-  const failedSteps = results.filter((result) => !result.passed);
-  console.log(`\n${countLine(failedSteps.map(({ title }) => title))}`);
-  return failedSteps.length === 0 ? 0 : 1;
+  const outcomes = results.map(outcomeOf);
+  const failures = outcomes.flatMap((outcome) => outcome.failures);
+  // Again at the end: that is what people read, and all that some CI systems keep.
+  for (const failure of failures.slice(0, MAX_FAILURES_SHOWN)) console.log(`\nFAILED ${failure}`);
+  const sum = (count) => outcomes.reduce((total, outcome) => total + outcome[count], 0);
+  const skipped = sum("skipped") > 0 ? `, ${sum("skipped")} skipped` : "";
+  console.log(`\n${sum("passed")} passed, ${failures.length} failed${skipped}`);
+  return results.every((result) => result.passed) ? 0 : 1;
 }
 
-/** `N passed, N failed`, of the tests; another step that failed counts as one more that failed. */
-function countLine(failedSteps) {
-  const total = { passed: 0, failed: 0, skipped: 0 };
-  for (const title of failedSteps) if (!(title in TEST_SCRIPTS)) total.failed += 1;
-  for (const title of Object.keys(TEST_SCRIPTS)) {
-    const { passed, failed, skipped } = countsOf(reportOf(title));
-    total.passed += passed;
-    total.skipped += skipped;
-    // The run can fail with every test passed: an uncaught error.
-    total.failed += failedSteps.includes(title) ? Math.max(failed, 1) : failed;
-  }
-  return `${total.passed} passed, ${total.failed} failed${total.skipped > 0 ? `, ${total.skipped} skipped` : ""}`;
-}
-
-function countsOf(path) {
-  if (!existsSync(path)) return { passed: 0, failed: 1, skipped: 0 };
-  const report = JSON.parse(readFileSync(path, "utf8"));
-  // A file that could not even be loaded has no test that could fail.
-  const brokenFiles = report.testResults.filter(
-    (file) => file.status === "failed" && file.assertionResults.every((test) => test.status !== "failed"),
-  ).length;
-  return {
-    passed: report.numPassedTests,
-    failed: report.numFailedTests + brokenFiles,
-    skipped: report.numPendingTests + report.numTodoTests,
-  };
+/** Tests are counted; another step that failed counts as one failure. */
+function outcomeOf({ title, passed }) {
+  if (!(title in TEST_SCRIPTS)) return { passed: 0, skipped: 0, failures: passed ? [] : [title] };
+  const outcome = readTestReport(reportOf(title), root);
+  if (passed || outcome.failures.length > 0) return outcome;
+  return { ...outcome, failures: [`${title}: an error outside of any test; see "Unhandled Errors" above`] };
 }
 
 function reportOf(title) {
