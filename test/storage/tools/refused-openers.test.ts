@@ -28,8 +28,8 @@ function filesIn(dir: string): Record<string, string> {
   const files = names.toSorted().map((name) => {
     const path = join(dir, name);
     const stats = statSync(path);
-    // lmdb notes its readers there whenever it likes.
-    const hasContents = stats.isFile() && !name.endsWith(".mdb-lock");
+    // lmdb notes its readers there whenever it likes. During a rewrite that file has a second name.
+    const hasContents = stats.isFile() && !name.includes(".mdb-lock");
     return [name, `inode ${stats.ino}, checksum ${hasContents ? crc32(readFileSync(path)) : "none"}`];
   });
   return Object.fromEntries(files);
