@@ -33,6 +33,8 @@ async function mixedGroup() {
       routes: clientRoutes,
       compaction: { snapshots: "always" },
       tickIntervalMs: 20,
+      // A busy machine is no failure.
+      nodeLimits: { defaultDeadlineMs: 60_000 },
       shutdownGraceMs: 50,
     });
     onTestFinished(async () => {

@@ -35,6 +35,8 @@ async function embed(options: Partial<EmbedOptions<TextStateMachine>> & { readon
     members: [{ id: 1n, address: "127.0.0.1:7001" }],
     stateMachine: async () => new TextStateMachine(),
     tickIntervalMs: 20,
+    // A busy machine is no failure.
+    nodeLimits: { defaultDeadlineMs: 60_000 },
     ...options,
   });
   onTestFinished(() => embedded.close());

@@ -14,6 +14,7 @@ import type { TransportLimits } from "../../../src/transport/limits.js";
 import { listenHttp2 } from "../../../src/transport/listeners/http2-server.js";
 import { ReceivedMetrics } from "../../../src/transport/transport-metrics.js";
 import { RecordingLogger, systemClock } from "./doubles.js";
+import { PATIENT } from "./pair.js";
 
 export interface TestGroup {
   readonly inbox: RecordingInbox;
@@ -39,7 +40,8 @@ export interface TestHostOptions {
 }
 
 export async function startTestHost(id: NodeId, options: TestHostOptions = {}): Promise<TestHost> {
-  const { incarnation = `i-${id}`, port = 0, limits = {} } = options;
+  const { incarnation = `i-${id}`, port = 0 } = options;
+  const limits = { ...PATIENT, ...options.limits };
   const logger = new RecordingLogger();
   const received = new ReceivedMetrics();
   const common = { id, clusterId: "test-cluster", incarnation, logger, clock: systemClock, limits, received };

@@ -17,7 +17,7 @@ import type { Identity } from "./certificates.js";
 import { RecordingLogger, systemClock } from "./doubles.js";
 
 /** Nothing sends a message again here: one that a busy machine delays must not be given up. Tests of time limits set their own. */
-const PATIENT: Partial<TransportLimits> = {
+export const PATIENT: Partial<TransportLimits> = {
   connectTimeoutMs: 120_000,
   envelopeDeadlineMs: 120_000,
   pingTimeoutMs: 120_000,
