@@ -3,7 +3,8 @@
 
 import { copyFileSync } from "node:fs";
 import { join } from "node:path";
-import { create, fromBinary } from "@bufbuild/protobuf";
+import { create, fromBinary, type MessageInitShape, toBinary } from "@bufbuild/protobuf";
+import { open } from "lmdb";
 import { expect, onTestFinished, test } from "vitest";
 import { type KvStoreState, KvStoreStateSchema } from "../../../../src/gen/records_pb.js";
 import { WriteIdSchema } from "../../../../src/gen/service_pb.js";
@@ -13,9 +14,14 @@ import {
   encodeSet,
   NEWEST_COMMAND_FORMAT,
 } from "../../../../src/placement/kv/commands/kv-command.js";
-import { decodeRecord } from "../../../../src/placement/kv/disk/kv-record-codec.js";
+import {
+  decodeRecord,
+  encodeRecord,
+  RecordArena,
+} from "../../../../src/placement/kv/disk/kv-record-codec.js";
 import { KvStore } from "../../../../src/placement/kv/disk/kv-store.js";
 import { KvStateMachine } from "../../../../src/placement/kv/kv-state-machine.js";
+import { environmentOptions } from "../../../../src/storage/lmdb/environment-options.js";
 import { findDatabase, readTreeLeniently } from "../../../../src/storage/lmdb/lenient-tree.js";
 import { LmdbFile } from "../../../../src/storage/lmdb/lmdb-file.js";
 import { openFiles } from "../../../support/open-files.js";
@@ -62,6 +68,41 @@ test.each<[string, Partial<KvStoreState>, string, RegExp[]]>([
   expect(fault).toMatchObject({ code, file: join(copy, FILE) });
   for (const word of words) expect(fault).toHaveProperty("message", expect.stringMatching(word));
   if (process.platform === "linux") expect(openFiles(copy)).toEqual([]);
+});
+
+function encodedState(state: MessageInitShape<typeof KvStoreStateSchema>): Buffer {
+  return Buffer.from(toBinary(KvStoreStateSchema, create(KvStoreStateSchema, state)));
+}
+
+test.each<[string, string, string, Buffer, string, string]>([
+  [
+    "of a newer format",
+    "about",
+    "state",
+    encodedState({ fileFormat: 4 }),
+    "version",
+    "in format 4; this one",
+  ],
+  ["with metadata of another kind", "about", "other/12345678", Buffer.of(), "corrupt", "is out of place"],
+  ["with a lease of too short an id", "about", "lease/1234567", Buffer.of(), "corrupt", "is out of place"],
+  ["with a lease of too long an id", "about", "lease/123456789", Buffer.of(), "corrupt", "is out of place"],
+  [
+    "with a page of changes under a wrong key",
+    "past",
+    "1234567890123",
+    Buffer.of(),
+    "corrupt",
+    "out of place",
+  ],
+])("a file %s is refused before LMDB opens it", async (_name, database, name, body, code, problem) => {
+  const path = join(await filled(), FILE);
+  const root = open<Buffer, Buffer>(environmentOptions(path));
+  const key = Buffer.from(name);
+  await root
+    .openDB(database, { encoding: "binary", keyEncoding: "binary" })
+    .put(key, encodeRecord(key, body, new RecordArena()));
+  await root.close();
+  await expect(KvStore.open(path)).rejects.toMatchObject({ code, message: expect.stringContaining(problem) });
 });
 
 /** At this, every version looks before it opens a file. */

@@ -1,0 +1,226 @@
+// The body of a snapshot, frame by frame. Frames are made here by hand, as members and backups of other versions have them.
+
+import { setImmediate as nextTurn } from "node:timers/promises";
+import { crc32 } from "node:zlib";
+import { create, fromBinary, type MessageInitShape, toBinary } from "@bufbuild/protobuf";
+import { describe, expect, test } from "vitest";
+import {
+  KvLeaseSchema,
+  KvSnapshotHeaderSchema,
+  KvSnapshotTrailerSchema,
+  KvStoreStateSchema,
+} from "../../../../src/gen/records_pb.js";
+import { NEWEST_COMMAND_FORMAT } from "../../../../src/placement/kv/commands/kv-command.js";
+import {
+  bodyForNewStore,
+  KvSnapshotInvalid,
+  KvSnapshotTooNew,
+  readSnapshot,
+  writeSnapshot,
+} from "../../../../src/placement/kv/disk/kv-snapshot-format.js";
+import type { KvPin } from "../../../../src/placement/kv/disk/kv-store.js";
+import { inChunks } from "../support.js";
+
+type State = MessageInitShape<typeof KvStoreStateSchema>;
+
+const [HEADER, RECORD, TRAILER, SESSION, LEASE] = [1, 2, 3, 4, 5];
+const COUNTS = { recordCount: 2n, sessionCount: 1n, leaseCount: 1n };
+
+function bigEndian(value: number, bytes: number): Buffer {
+  const encoded = Buffer.alloc(bytes);
+  encoded.writeUIntBE(value, 0, bytes);
+  return encoded;
+}
+
+function frame(kind: number, ...parts: readonly Uint8Array[]): Buffer {
+  const payload = Buffer.concat(parts);
+  return Buffer.concat([
+    Buffer.of(kind),
+    bigEndian(payload.length, 4),
+    bigEndian(crc32(payload), 4),
+    payload,
+  ]);
+}
+
+function sealed(key: Uint8Array, body: Uint8Array = Buffer.from("body")): Buffer {
+  return Buffer.concat([bigEndian(crc32(Buffer.concat([key, body])), 4), body]);
+}
+
+function header(state: State = COUNTS, formatVersion = 3): Buffer {
+  return frame(
+    HEADER,
+    toBinary(KvSnapshotHeaderSchema, create(KvSnapshotHeaderSchema, { formatVersion, state })),
+  );
+}
+
+function trailer(counts: Partial<typeof COUNTS> = COUNTS): Buffer {
+  return frame(TRAILER, toBinary(KvSnapshotTrailerSchema, create(KvSnapshotTrailerSchema, counts)));
+}
+
+function storedRecord(name: string) {
+  const key = Buffer.from(name);
+  return { key, encoded: sealed(key) };
+}
+
+function record(name: string, sealedFor = name): Buffer {
+  return frame(RECORD, bigEndian(name.length, 2), Buffer.from(name), storedRecord(sealedFor).encoded);
+}
+
+function storedMetadata(kind: "lease" | "session", byte: number) {
+  const id = Buffer.alloc(kind === "lease" ? 8 : 16, byte);
+  const body = toBinary(KvLeaseSchema, create(KvLeaseSchema, { ttlMs: 1_000 }));
+  return { kind, id, encoded: sealed(Buffer.concat([Buffer.from(`${kind}/`), id]), body) };
+}
+
+function metadata(kind: "lease" | "session", byte = 1, sealedFor = byte): Buffer {
+  const { id } = storedMetadata(kind, byte);
+  return frame(kind === "lease" ? LEASE : SESSION, id, storedMetadata(kind, sealedFor).encoded);
+}
+
+const CONTENT = [metadata("lease"), metadata("session"), record("a"), record("b")];
+const WHOLE = [header(), ...CONTENT, trailer()];
+
+const bodyOf = (frames: readonly Buffer[], chunkBytes = 16) => inChunks(Buffer.concat(frames), chunkBytes);
+
+async function partsOf(body: AsyncIterable<Uint8Array>) {
+  const parts = [];
+  for await (const part of readSnapshot(body)) parts.push(part);
+  return parts;
+}
+
+describe("writing", () => {
+  /** It has `CONTENT`, a record to a page. */
+  function pinOf(state: State): KvPin {
+    const records = ["a", "b"].map(storedRecord);
+    return {
+      state: create(KvStoreStateSchema, state),
+      metadata: () => [storedMetadata("lease", 1), storedMetadata("session", 1)],
+      page: (after = Buffer.alloc(0)) => records.filter(({ key }) => key.compare(after) > 0).slice(0, 1),
+      release: () => {},
+    };
+  }
+
+  test("hands on each frame when the one before was taken, and ends when the last one is", async () => {
+    const steps: string[] = [];
+    await writeSnapshot(pinOf(COUNTS), async (chunk) => {
+      steps.push(Buffer.from(chunk).toString("hex"));
+      await nextTurn();
+      steps.push("taken");
+    });
+    expect(steps).toEqual(WHOLE.flatMap((each) => [each.toString("hex"), "taken"]));
+  });
+
+  test.each(Object.keys(COUNTS))("gives no trailer to a store whose %s is wrong", async (count) => {
+    const kinds: unknown[] = [];
+    const written = writeSnapshot(pinOf({ ...COUNTS, [count]: 7n }), async ([kind]) => void kinds.push(kind));
+    await expect(written).rejects.toThrow(
+      /^the store announces .*7.*holds 2 records, 1 sessions and 1 leases/,
+    );
+    expect(kinds).not.toContain(TRAILER);
+  });
+});
+
+describe("reading", () => {
+  test.each([1, 2, 3, 4, 5])("takes format version %i", async (version) => {
+    expect(await partsOf(bodyOf([header(COUNTS, version), ...CONTENT, trailer()]))).toEqual([
+      { kind: "header", state: create(KvStoreStateSchema, COUNTS) },
+      { kind: "about", record: storedMetadata("lease", 1) },
+      { kind: "about", record: storedMetadata("session", 1) },
+      { kind: "record", record: storedRecord("a") },
+      { kind: "record", record: storedRecord("b") },
+    ]);
+  });
+
+  test("takes the longest key that there can be", async () => {
+    const counts = { recordCount: 1n };
+    const key = "k".repeat(1_024);
+    const [, part] = await partsOf(bodyOf([header(counts), record(key), trailer(counts)], 1_000));
+    expect(part).toEqual({ kind: "record", record: storedRecord(key) });
+  });
+
+  const wrongChecksum = Buffer.concat([record("a").subarray(0, -1), Buffer.from("?")]);
+  const endless = Buffer.concat([Buffer.of(RECORD), bigEndian(2 ** 31, 4), bigEndian(0, 4)]);
+  const NO_ORDER = "leases and sessions are not in order, before its records";
+
+  test.each<[string, readonly Buffer[], string]>([
+    ["nothing", [], "ends before its trailer"],
+    ["no header", WHOLE.slice(1), "must have one header"],
+    ["two headers", [header(), ...WHOLE], "must have one header"],
+    ["a header of no version", [header(COUNTS, 0)], "has format version 0, this program reads 1 to 5"],
+    ["a header without a state", [frame(HEADER, Buffer.of(8, 3))], "has format version 3"],
+    ["no trailer", WHOLE.slice(0, -1), "ends before its trailer"],
+    ["two trailers", [...WHOLE, trailer()], "goes on behind its trailer"],
+    ["a record behind its trailer", [...WHOLE, record("c")], "goes on behind its trailer"],
+    ["a byte behind its trailer", [...WHOLE, Buffer.of(0)], "ends in the middle of a frame"],
+    ["a frame of an unknown kind", [header(), frame(6), ...WHOLE.slice(1)], "frame of unknown kind 6"],
+    ["a frame that was changed", [header(), wrongChecksum], "a frame fails its checksum"],
+    ["a frame that nobody could wait for", [header(), endless], "a frame is too long"],
+    ["records out of order", [header(), record("b"), record("a")], "not in key order"],
+    ["a record twice", [header(), record("a"), record("a")], "not in key order"],
+    ["a record of one byte", [header(), frame(RECORD, Buffer.of(0))], "without a proper key"],
+    ["an empty key", [header(), record("")], "without a proper key"],
+    ["too long a key", [header(), record("k".repeat(1_025))], "without a proper key"],
+    ["half a key", [header(), frame(RECORD, bigEndian(2, 2), Buffer.from("k"))], "without a proper key"],
+    ["leases out of order", [header(), metadata("lease", 2), metadata("lease", 1)], NO_ORDER],
+    ["a session twice", [header(), metadata("session"), metadata("session")], NO_ORDER],
+    ["a lease behind a session", [header(), metadata("session"), metadata("lease", 2)], NO_ORDER],
+    ["a session behind a record", [header(), record("a"), metadata("session")], NO_ORDER],
+    ["an id for a lease", [header(), frame(LEASE, Buffer.alloc(8))], "a lease without a proper id"],
+    ["an id for a session", [header(), frame(SESSION, Buffer.alloc(16))], "a session without a proper id"],
+    ...Object.keys(COUNTS).flatMap((count): [string, Buffer[], string][] => {
+      const wrong = { ...COUNTS, [count]: 7n };
+      return [
+        [`a wrong ${count} in its header`, [header(wrong), ...CONTENT, trailer()], "the snapshot announces"],
+        [`a wrong ${count} at its end`, [header(), ...CONTENT, trailer(wrong)], "the end of the snapshot"],
+      ];
+    }),
+  ])("refuses a body with %s", async (_, frames, problem) => {
+    const reading = partsOf(bodyOf(frames));
+    await expect(reading).rejects.toThrow(problem);
+    await expect(reading).rejects.toBeInstanceOf(KvSnapshotInvalid);
+    await expect(reading).rejects.not.toBeInstanceOf(KvSnapshotTooNew);
+  });
+
+  test.each([
+    ["record", record("a", "b")],
+    ["lease", metadata("lease", 1, 2)],
+    ["session", metadata("session", 1, 2)],
+  ])("refuses a %s that was damaged before it got into its frame", async (_, damaged) => {
+    await expect(partsOf(bodyOf([header(), damaged]))).rejects.toMatchObject({ code: "checksum" });
+  });
+
+  test.each([
+    ["frames", header(COUNTS, 6)],
+    ["commands", header({ commandFormat: NEWEST_COMMAND_FORMAT + 1 }, 5)],
+  ])("tells %s of a newer version from damage", async (_, first) => {
+    await expect(partsOf(bodyOf([first]))).rejects.toBeInstanceOf(KvSnapshotTooNew);
+  });
+});
+
+describe("the body for a new store", () => {
+  const SKIPPED = 1_000_000_007n;
+
+  test.each([
+    { commandFormat: 0, revision: 7n, restoredRevisions: [], restored: false },
+    { commandFormat: 1, revision: 7n, restoredRevisions: [], restored: false },
+    { commandFormat: 2, revision: SKIPPED, restoredRevisions: [], restored: false },
+    { commandFormat: 3, revision: SKIPPED, restoredRevisions: [], restored: false },
+    { commandFormat: 4, revision: SKIPPED, restoredRevisions: [SKIPPED], restored: true },
+  ])(
+    "is what the versions that know commands of format $commandFormat make of it, in chunks of any size",
+    async ({ restored, ...begun }) => {
+      const counts = { ...COUNTS, leaseCount: 2n };
+      const first = header({ ...counts, commandFormat: begun.commandFormat, revision: 7n });
+      const frames = [first, metadata("lease", 0), ...CONTENT, trailer(counts)];
+      for (const chunkBytes of [1, 10, first.length, 1_000]) {
+        const [head, ...rest] = await partsOf(bodyForNewStore(bodyOf(frames, chunkBytes)));
+        expect(head).toEqual({ kind: "header", state: create(KvStoreStateSchema, { ...counts, ...begun }) });
+        const stored = rest.flatMap((part) => (part.kind === "header" ? [] : [part.record]));
+        for (const { encoded } of stored.slice(0, 2)) {
+          expect(fromBinary(KvLeaseSchema, encoded.subarray(4))).toMatchObject({ ttlMs: 1_000, restored });
+        }
+        expect(stored.slice(2)).toEqual([storedMetadata("session", 1), storedRecord("a"), storedRecord("b")]);
+      }
+    },
+  );
+});
