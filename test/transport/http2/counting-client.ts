@@ -63,6 +63,10 @@ export class NearSocket extends Socket {
   override _writev(pieces: { readonly chunk: Uint8Array }[], done: () => void): void {
     this._write(Buffer.concat(pieces.map(({ chunk }) => chunk)), "", done);
   }
+
+  override _final(done: () => void): void {
+    done();
+  }
 }
 
 export interface ClientStream {

@@ -71,6 +71,65 @@ test("what a table has no room for is forgotten, the oldest first", () => {
   expect(() => decoder.decode(Buffer.from([0xbe]))).toThrow("no header field with index 62");
 });
 
+test("fields that are never to be indexed, or not this time, leave the table as it is", () => {
+  const decoder = new HeaderDecoder(10_000);
+  // `authorization` is the 23rd of the static table, and four bits say no more than 15.
+  const fields = [0x00, 0x10].flatMap((kind) => [kind | 15, 8, 1, 0x61]);
+  expect(decoder.decode(Buffer.from(fields))).toEqual([
+    ["authorization", "a"],
+    ["authorization", "a"],
+  ]);
+  expect(() => decoder.decode(Buffer.from([0xbe]))).toThrow("no header field with index 62");
+});
+
+test("a list may be as long as the limit, and one that is longer changes the table all the same", () => {
+  // Each counts as 34 bytes.
+  const added = (letters: string) =>
+    Buffer.from([...letters].map((each) => `\x40\x01${each}\x01${each}`).join(""));
+  const decoder = new HeaderDecoder(68);
+  expect(decoder.decode(added("ab"))).toHaveLength(2);
+  expect(decoder.decode(added("cdef"))).toBeUndefined();
+  expect(decoder.decode(Buffer.from([0xbe]))).toEqual([["f", "f"]]);
+  expect(new HeaderDecoder(67).decode(added("ab"))).toBeUndefined();
+});
+
+test("values of every length and every status are read as they were written, and names in lower case", () => {
+  const decoder = new HeaderDecoder(100_000);
+  // Where their length takes another byte.
+  for (const length of [0, 126, 127, 128, 254, 255, 256, 16_510, 16_511, 16_512]) {
+    const value = "é".repeat(length);
+    expect(decoder.decode(encodeTrailers([["X-Value", value]])), `${length} bytes`).toEqual([
+      ["x-value", value],
+    ]);
+  }
+  for (let status = 200; status < 600; status += 1)
+    expect(decoder.decode(encodeHeaders(status, []))).toEqual([[":status", String(status)]]);
+});
+
+test("requests that share their headers cannot change them for each other, and inherit none", () => {
+  const headers = new RequestHeaderReader(10_000).read(Buffer.concat([REQUEST, literal("constructor", "a")]));
+  expect(Object.isFrozen(headers)).toBe(true);
+  expect(Object.entries(headers).at(-1)).toEqual(["constructor", "a"]);
+});
+
+test("a connection remembers a few small header blocks, however many come, and no large one", () => {
+  const reader = new RequestHeaderReader(100_000);
+  const read = (...bytes: readonly number[]) => reader.read(Buffer.from([...REQUEST, ...bytes]));
+  const first = read();
+  expect(read()).toBe(first);
+  for (let nth = 0; nth < 16; nth += 1) read(...literal("x-nth", String(nth)));
+  expect(read()).not.toBe(first);
+  // `accept-encoding: gzip, deflate` is one byte on the wire.
+  const many = Buffer.alloc(100, 0x90);
+  expect(read(...many)).not.toBe(read(...many));
+});
+
+test("blocks that differ only in bytes which are no text have headers of their own", () => {
+  const reader = new RequestHeaderReader(10_000);
+  const methods = [0x82, 0x83].map((method) => reader.read(Buffer.from([method, 0x86, 0x84])));
+  expect(methods).toMatchObject([{ ":method": "GET" }, { ":method": "POST" }]);
+});
+
 test("a text in Huffman's code ends with ones, and with less than a byte of them", () => {
   expect(decodeHuffman(Buffer.from("1f", "hex"))).toBe("a");
   expect(decodeHuffman(Buffer.from("18", "hex"))).toBeUndefined();

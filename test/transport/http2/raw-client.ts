@@ -86,7 +86,7 @@ export interface RawClient {
   close(): Promise<void>;
 }
 
-const LIMITS: ServerConnectionLimits = {
+export const LIMITS: ServerConnectionLimits = {
   ...{ maxConcurrentStreams: 10, streamWindowBytes: 100_000, sessionWindowBytes: 200_000 },
   ...{ streamResetBurst: 20, streamResetsPerSecond: 1 },
 };

@@ -3,25 +3,20 @@
 
 import { afterEach, expect, test } from "vitest";
 import type { ServerStream } from "../../../src/transport/http2/server-stream.js";
+import { body, get, OK, post, readyConnection, room, settings } from "./near-connection.js";
 import {
   ACK,
-  END_HEADERS,
   END_STREAM,
   frame,
   PREFACE,
   type RawClient,
-  REQUEST,
   rawClient,
   SETTINGS,
   Type,
   uint32,
 } from "./raw-client.js";
 
-const OK = Buffer.from([0x88]);
 const WINDOW = 65_535;
-const get = (id: number) => frame(Type.headers, END_HEADERS | END_STREAM, id, REQUEST);
-const post = (id: number) => frame(Type.headers, END_HEADERS, id, REQUEST);
-const room = (id: number, bytes: number) => frame(Type.windowUpdate, 0, id, uint32(bytes));
 
 let client: RawClient | undefined;
 afterEach(() => client?.close());
@@ -138,4 +133,80 @@ test("a request that is paused comes to a stop, and goes on where it was", async
   expect((await client.next(Type.windowUpdate))?.streamId).toBe(1);
   client.send(piece, frame(Type.data, END_STREAM, 1, Buffer.alloc(5)));
   expect((await client.next(Type.data))?.payload.toString()).toBe("40005");
+});
+
+test("a request may fill its window to the last byte, and its client hears of room when half of it is free", async () => {
+  const { hears, stream } = await readyConnection({ streamWindowBytes: 1_000 });
+  await hears(post(1));
+  expect(await hears(body(1, 499))).toEqual([]);
+  expect(await hears(body(1, 1))).toEqual(["WINDOW_UPDATE 1: 500"]);
+  stream(1).pause();
+  expect(await hears(body(1, 1_000))).toEqual([]);
+  expect(await hears(body(1, 1))).toEqual(["RST_STREAM 1: FLOW_CONTROL_ERROR"]);
+});
+
+test.each([
+  ["has come in full", () => [frame(Type.data, END_STREAM, 1)]],
+  ["was cancelled", () => [frame(Type.rstStream, 0, 1, uint32(8))]],
+])("a request that %s is given no more room", async (_, ending) => {
+  const { hears, stream } = await readyConnection({ streamWindowBytes: 1_000 });
+  await hears(post(1));
+  stream(1).pause();
+  expect(await hears(body(1, 1_000), ...ending())).toEqual([]);
+  stream(1).resume();
+  expect(await hears()).toEqual([]);
+});
+
+test.each([
+  [70_000, 70_000],
+  // No setting makes it smaller than it is at first.
+  [1_000, WINDOW],
+])(
+  "with a session window of %i bytes, all requests together may hold %i",
+  async (sessionWindowBytes, most) => {
+    const { hears, served } = await readyConnection({ sessionWindowBytes });
+    const ids = [1, 3, 5, 7, 9];
+    await hears(...ids.map(post));
+    for (const stream of served.values()) stream.pause();
+    expect(await hears(...ids.map((id) => body(id, most / ids.length)))).toEqual([]);
+    expect(await hears(body(1, 1))).toEqual([
+      "GOAWAY after 9: FLOW_CONTROL_ERROR DATA exceeds the flow-control window of the connection",
+    ]);
+  },
+);
+
+test("the window of answers is the last one that was set, whatever else is set later", async () => {
+  const { hears, stream } = await readyConnection();
+  await hears(settings([4, 5], [4, 10], [3, 20]), get(1), settings([3, 30]), settings(), get(3));
+  for (const id of [1, 3]) stream(id).write(Buffer.alloc(100));
+  expect(await hears()).toEqual(["DATA 1: 10 bytes", "DATA 3: 10 bytes"]);
+  expect(await hears(settings([4, 25]))).toEqual(["SETTINGS, ACK", "DATA 1: 15 bytes", "DATA 3: 15 bytes"]);
+  // It owes 20 bytes now.
+  expect(await hears(settings([4, 5]), room(1, 20))).toEqual(["SETTINGS, ACK"]);
+  expect(await hears(room(1, 1))).toEqual(["DATA 1: 1 bytes"]);
+});
+
+test("answers that wait for room on the connection take turns, a frame each", async () => {
+  const { hears, stream } = await readyConnection();
+  await hears(get(1), get(3), get(5));
+  stream(1).write(Buffer.alloc(WINDOW));
+  for (const id of [3, 5]) stream(id).end(Buffer.alloc(20_000));
+  await hears();
+  expect(await hears(room(0, 40_000))).toEqual([
+    "DATA 3: 16384 bytes",
+    "DATA 5: 16384 bytes",
+    "DATA 3: 3616 bytes, END_STREAM",
+    "DATA 5: 3616 bytes, END_STREAM",
+  ]);
+});
+
+test("for a client that gives room and does not read, an answer waits where it is counted", async () => {
+  const { hears, socket, stream } = await readyConnection();
+  await hears(get(1), room(0, 1_000_000), room(1, 1_000_000));
+  socket.isRead = false;
+  stream(1).end(Buffer.alloc(1_000_000));
+  await hears();
+  expect(stream(1).writableLength).toBeGreaterThan(800_000);
+  socket.isRead = true;
+  await expect.poll(() => stream(1).hasEnded, { interval: 1 }).toBe(true);
 });

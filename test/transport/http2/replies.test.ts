@@ -1,0 +1,157 @@
+// All that a connection says in reply to its client, and all that it does when it ends.
+
+import { describe, expect, test } from "vitest";
+import { body, get, newConnection, OK, post, readyConnection, room, settings } from "./near-connection.js";
+import { ACK, END_HEADERS, END_STREAM, frame, PREFACE, SETTINGS, Type, uint32 } from "./raw-client.js";
+
+const MAX_WINDOW = 0x7fff_ffff;
+const WINDOW = 65_535;
+const PING = frame(Type.ping, 0, 0, Buffer.from("12345678"));
+const cancel = (id: number) => frame(Type.rstStream, 0, id, uint32(8));
+const FORBIDDEN = frame(Type.pushPromise, END_HEADERS, 1, uint32(2));
+const COMPLAINT = "a client must not send PUSH_PROMISE";
+
+test.each([
+  [WINDOW + 1, ["WINDOW_UPDATE 0: 1"]],
+  [WINDOW, []],
+  [1_000, []],
+])("a connection with a window of %i bytes tells its limits first", async (sessionWindowBytes, more) => {
+  const { hears } = newConnection({ maxConcurrentStreams: 7, streamWindowBytes: 900, sessionWindowBytes });
+  expect(await hears()).toEqual(["SETTINGS 3=7 4=900 6=65536", ...more]);
+});
+
+test("a connection is ready with its client's first settings, once", async () => {
+  const { hears, events } = newConnection();
+  await hears(PREFACE);
+  expect(events).toEqual([]);
+  await hears(SETTINGS, SETTINGS);
+  expect(events).toEqual(["ready"]);
+});
+
+test.each([
+  ["PING", [PING], ["PING 12345678, ACK"]],
+  ["the answer to a PING", [frame(Type.ping, ACK, 0, Buffer.alloc(8))], []],
+  ["the answer to SETTINGS", [frame(Type.settings, ACK, 0)], []],
+  ["the lowest settings", [settings([2, 0], [4, 0], [5, 16_384])], ["SETTINGS, ACK"]],
+  ["the highest settings", [settings([2, 1], [4, MAX_WINDOW], [5, 2 ** 24 - 1])], ["SETTINGS, ACK"]],
+  ["the largest windows", [room(0, MAX_WINDOW - WINDOW), room(1, MAX_WINDOW - WINDOW)], []],
+  ["room with the reserved bit", [room(0, 2 ** 31 + 1), room(1, 2 ** 31 + 1)], []],
+  ["GOAWAY", [frame(Type.goaway, 0, 0, Buffer.alloc(8))], []],
+  ["what crossed the end of another request", [get(3), cancel(3), room(3, 1), cancel(3)], []],
+  ["DATA after the end of another request", [get(3), body(3, 1)], ["RST_STREAM 3: STREAM_CLOSED"]],
+  ["HEADERS after the end of another request", [get(3), get(3)], ["RST_STREAM 3: STREAM_CLOSED"]],
+  [
+    "a setting that makes another window too large",
+    [get(3), room(3, MAX_WINDOW - WINDOW), settings([4, WINDOW + 1])],
+    ["RST_STREAM 3: FLOW_CONTROL_ERROR", "SETTINGS, ACK"],
+  ],
+])("a request goes on beside %s", async (_, sent, replies) => {
+  const { hears, stream, events } = await readyConnection();
+  expect(await hears(post(1), ...sent)).toEqual(replies);
+  expect({ hasEnded: stream(1).hasEnded, events }).toEqual({ hasEnded: false, events: [] });
+});
+
+test("the first header block says that there is no table, and long ones go on in further frames", async () => {
+  const { hears, stream } = await readyConnection();
+  await hears(get(1), get(3), get(5));
+  stream(1).respond(OK);
+  stream(3).respond(Buffer.alloc(16_384), true);
+  stream(5).respond(Buffer.alloc(2 * 16_384 + 1), true);
+  expect(await hears()).toEqual([
+    "HEADERS 1: 2 bytes, END_HEADERS",
+    "HEADERS 3: 16384 bytes, END_STREAM, END_HEADERS",
+    "HEADERS 5: 16384 bytes, END_STREAM",
+    "CONTINUATION 5: 16384 bytes",
+    "CONTINUATION 5: 1 bytes, END_HEADERS",
+  ]);
+});
+
+describe("what costs the server more than its client", () => {
+  test.each<[string, (id: number) => Buffer[]]>([
+    ["settings", () => [SETTINGS]],
+    ["cancelled calls", (id) => [post(id), cancel(id)]],
+    ["cancellations of a call that is over", () => [cancel(1)]],
+    ["malformed requests", (id) => [frame(Type.headers, END_HEADERS | END_STREAM, id)]],
+    ["broken rules of a stream", (id) => [post(id), room(id, 0)]],
+    ["requests beyond their number", (id) => (id === 3 ? [get(3), get(5)] : [get(id + 2)])],
+  ])("is let pass as often as the limit says, and no more: %s", async (_, framesOf) => {
+    // The first settings count, too, and so does the first call.
+    const { hears, events } = await readyConnection({ streamResetBurst: 5, maxConcurrentStreams: 1 });
+    await hears(post(1), cancel(1), ...[3, 5, 7].flatMap(framesOf));
+    expect(events).toEqual([]);
+    expect(await hears(...framesOf(9))).toEqual([expect.stringMatching(/^GOAWAY .* ENHANCE_YOUR_CALM/)]);
+  });
+
+  test("is not what the server gives up itself, nor PINGs whose answers are read", async () => {
+    const { hears, stream, events } = await readyConnection({ streamResetBurst: 1 });
+    await hears(get(1), get(3));
+    for (const id of [1, 3]) stream(id).reset(0);
+    await hears(Buffer.alloc(1_100 * PING.length, PING));
+    expect(events).toEqual([]);
+  });
+});
+
+describe("a connection that closes", () => {
+  test("says so once, and ends when the last answer is out", async () => {
+    const { hears, connection, socket, stream } = await readyConnection();
+    await hears(get(1), get(3));
+    connection.close();
+    connection.close();
+    stream(1).end();
+    expect(await hears(get(5))).toEqual([
+      "GOAWAY after 3: NO_ERROR",
+      "DATA 1: 0 bytes, END_STREAM",
+      "RST_STREAM 5: REFUSED_STREAM",
+    ]);
+    expect(socket.writableEnded).toBe(false);
+    stream(3).end(Buffer.alloc(7));
+    expect(await hears()).toEqual(["DATA 3: 7 bytes, END_STREAM"]);
+    expect(socket.writableEnded).toBe(true);
+  });
+
+  test("to make room does not wait for its client to leave", async () => {
+    const { hears, connection, socket } = await readyConnection();
+    connection.closeIfIdle();
+    expect(await hears()).toEqual(["GOAWAY after 0: NO_ERROR"]);
+    expect(socket.destroyed).toBe(true);
+  });
+});
+
+describe("a connection that fails", () => {
+  test("tells both sides why, ends its calls at once, and takes nothing more in", async () => {
+    const { hears, connection, socket, served, stream, events } = await readyConnection();
+    await hears(post(1));
+    socket.emit("data", Buffer.concat([get(3), FORBIDDEN, get(5)]));
+    expect([...connection.streams]).toEqual([]);
+    connection.close();
+    expect(await hears(get(7))).toEqual([`GOAWAY after 3: PROTOCOL_ERROR ${COMPLAINT}`]);
+    expect([...served.keys()]).toEqual([1, 3]);
+    expect(events).toEqual([`ConnectionError: ${COMPLAINT}`]);
+    expect({ stream: stream(1).hasEnded, socket: socket.destroyed }).toEqual({ stream: true, socket: true });
+  });
+
+  test("keeps the words of an unexpected error to itself", async () => {
+    const { hears, stream, events } = await readyConnection();
+    await hears(post(1));
+    stream(1).receive({
+      data: () => {
+        throw new Error("secret");
+      },
+      end: () => undefined,
+    });
+    expect(await hears(body(1, 1))).toEqual(["GOAWAY after 1: INTERNAL_ERROR"]);
+    expect(events).toEqual(["Error: secret"]);
+  });
+
+  test.each([
+    ["gets its last words", 10, false],
+    ["is cut off", 100_000, true],
+  ])("and has a slow client: that %s when %i bytes wait for it", async (_, bytes, isCut) => {
+    const { hears, socket, stream } = await readyConnection();
+    await hears(get(1), room(0, bytes), room(1, bytes));
+    socket.isRead = false;
+    stream(1).write(Buffer.alloc(bytes));
+    await hears(FORBIDDEN);
+    expect(socket.destroyed).toBe(isCut);
+  });
+});
