@@ -1,0 +1,375 @@
+// Each way in which the structure of an LMDB file can be wrong, by itself: the reader that believes nothing names it, and the one that
+// goes on past damage names it too, and loses nothing else.
+
+import { describe, expect, test } from "vitest";
+import { findDatabase, type KeySpan, readTreeLeniently } from "../../../src/storage/lmdb/lenient-tree.js";
+import { LmdbFile, type TreeInfo } from "../../../src/storage/lmdb/lmdb-file.js";
+import { verifyLmdbFile } from "../../../src/storage/lmdb/lmdb-verify.js";
+import { StorageFault } from "../../../src/storage/storage-fault.js";
+import { openFiles } from "../../support/open-files.js";
+import {
+  child,
+  DrawnFile,
+  described,
+  HEADER,
+  KIND,
+  LARGE_VALUE,
+  LAST_PAGE,
+  LETTERS,
+  large,
+  META,
+  NODE,
+  node,
+  numbers,
+  PAGE_BYTES,
+  TRANSACTION,
+} from "./drawn-file.js";
+
+type Damage = (file: DrawnFile) => unknown;
+
+function saved(damage: Damage): Promise<string> {
+  const file = new DrawnFile();
+  damage(file);
+  return file.save();
+}
+
+describe("the reader that believes nothing", () => {
+  const ignore = (): void => {};
+  const verdictOn = (path: string, databases = ["letters"], optional?: ReadonlySet<string>) =>
+    verifyLmdbFile(path, ignore, new Map(databases.map((name) => [name, ignore])), optional).then(
+      () => "sound",
+      (error: unknown) =>
+        error instanceof StorageFault ? `${error.code} at ${error.key}: ${error.problem}` : error,
+    );
+
+  test("gives all records of a sound file to their visitors, and counts its pages", async () => {
+    const path = await new DrawnFile().save();
+    const seen: string[] = [];
+    const visitor = (name: string) => (key: Buffer, value: Buffer) => seen.push(`${name} ${key}=${value}`);
+    const report = await verifyLmdbFile(path, visitor("root"), new Map([["letters", visitor("letter")]]));
+    expect(seen).toEqual([
+      "root record=R",
+      ...["a=A", "b=BB", "c=C", "d=", "e=E", `f=${LARGE_VALUE}`].map((record) => `letter ${record}`),
+    ]);
+    expect(report).toEqual({
+      fileBytes: (LAST_PAGE + 1) * PAGE_BYTES,
+      pageBytes: PAGE_BYTES,
+      usedPages: 12,
+      freePages: 5,
+      transaction: BigInt(TRANSACTION),
+    });
+  });
+
+  test("wants the databases that it is told of and no others; those that are optional may be missing", async () => {
+    const path = await new DrawnFile().save();
+    expect(await verdictOn(path, [])).toBe('corrupt at "letters": there should be no such database');
+    expect(await verdictOn(path, ["letters", "more"])).toBe('corrupt at "more": the database is missing');
+    expect(await verdictOn(path, ["letters", "more"], new Set(["more"]))).toBe("sound");
+    if (process.platform === "linux") expect(openFiles(path)).toEqual([]);
+  });
+
+  test.each<[string, Damage]>([
+    ["an empty database", (file) => file.letters({})],
+    ["a list without free pages", (file) => file.free(numbers(0), numbers(1, 12, 7))],
+    [
+      "a range of free pages whose first one was taken back",
+      (file) => file.free(numbers(2, -2, 0), numbers(1, -2)),
+    ],
+    [
+      "a key in a branch that is smaller than all behind it",
+      (file) => file.branch(4, child("", 5), child("dd", 6)),
+    ],
+    ["a first key in a branch, which means nothing", (file) => file.branch(6, child("z", 9))],
+    [
+      "free pages behind its end",
+      (file) => Object.assign(file, { bytes: file.bytes.subarray(0, 12 * PAGE_BYTES) }),
+    ],
+  ])("takes a file with %s", async (_, change) => {
+    expect(await verdictOn(await saved(change))).toBe("sound");
+  });
+
+  const NOT_A_VALUE = "a leaf refers to it as the first page of a value, and it is not";
+  const FOREIGN_TREE = "it describes a tree of a kind that this program does not write";
+  const FREE_LIST = "the list of free pages";
+
+  test.each<[string, string, Damage]>([
+    ["the database letters", "it has no root, but is not empty", (file) => file.letters({ depth: 1 })],
+    ["the database letters", "it has no root, but is not empty", (file) => file.letters({ entries: 1 })],
+    ["the database letters", "it cannot be 0 pages deep", (file) => file.letters({ ...LETTERS, depth: 0 })],
+    ["the database letters", "it cannot be 33 pages deep", (file) => file.letters({ ...LETTERS, depth: 33 })],
+    ["the database letters", "it has 6 entries, not 5", (file) => file.letters({ ...LETTERS, entries: 5 })],
+    ["page 7", "a leaf where a branch should be", (file) => file.letters({ ...LETTERS, depth: 4 })],
+    ["page 5", "a branch where a leaf should be", (file) => file.letters({ ...LETTERS, depth: 2 })],
+    ["page 6", "a branch without children", (file) => file.branch(6)],
+    ["page 8", "it is used twice", (file) => file.branch(6, child("", 8))],
+    ["page 3", "it is used twice", (file) => file.branch(6, child("", 3))],
+    ["page 2", "it is used twice", (file) => file.branch(6, child("", 2))],
+    ["page 1", "there is no such page", (file) => file.branch(6, child("", 1))],
+    ["page 17", "there is no such page", (file) => file.branch(6, child("", LAST_PAGE + 1))],
+    [`page ${2 ** 32 + 9}`, "there is no such page", (file) => file.branch(6, child("", 2 ** 32 + 9))],
+    ["page 8", "it is marked as page 7", (file) => file.set(8, HEADER.number, 7)],
+    [
+      "page 8",
+      "it is of no known kind (flags 3)",
+      (file) => file.set(8, HEADER.kind, KIND.leaf | KIND.branch),
+    ],
+    ["page 2", "it was written after the newest transaction", (file) => file.set(2, HEADER.transaction, 6)],
+    ["page 3", "it was written after the newest transaction", (file) => file.set(3, HEADER.transaction, 6)],
+
+    ["page 8", "its free space cannot lie between 5 and 468", (file) => file.set(8, HEADER.lower, 5)],
+    ["page 8", "its free space cannot lie between 470 and 468", (file) => file.set(8, HEADER.lower, 470)],
+    ["page 8", "its free space cannot lie between 4 and 490", (file) => file.set(8, HEADER.upper, 490)],
+    ["page 8", "its nodes take 20 bytes, not 22", (file) => file.set(8, HEADER.upper, 466)],
+    ["page 8", "node 0 cannot begin at 477", (file) => file.set(8, HEADER.firstNode, 477)],
+    ["page 8", "node 0 cannot begin at 466", (file) => file.set(8, HEADER.firstNode, 466)],
+    ["page 8", "node 0 cannot begin at 482", (file) => file.set(8, HEADER.firstNode, 482)],
+    ["page 8", "node 0 reaches beyond the page", (file) => file.leaf(8, node("c", "C", NODE.plain, 2))],
+    [
+      "page 8",
+      "node 0 reaches beyond the page",
+      (file) => file.leaf(8, node("c", "C", NODE.plain, 2 ** 16 + 1)),
+    ],
+    ["page 8", "a node is of no known kind (flags 4)", (file) => file.leaf(8, node("c", "C", 4))],
+
+    [
+      "page 8",
+      "key 1 is not greater than the one before it",
+      (file) => file.leaf(8, node("c", ""), node("c", "")),
+    ],
+    [
+      "page 8",
+      "its first key is smaller than its parent says",
+      (file) => file.leaf(8, node("bb", ""), node("d", "")),
+    ],
+    [
+      "page 9",
+      "its first key is smaller than its parent says",
+      (file) => file.leaf(9, node("dd", ""), large("f")),
+    ],
+    [
+      "page 8",
+      "its keys do not follow on those of the page before it",
+      (file) => file.branch(5, child("", 7), child("b", 8)),
+    ],
+    [
+      "page 6",
+      "its keys do not follow on those of the page before it",
+      (file) => file.branch(4, child("", 5), child("cc", 6)),
+    ],
+
+    [
+      "page 9",
+      "a value of 512 bytes cannot take the pages it claims",
+      (file) => file.leaf(9, large("f", { pages: 3 })),
+    ],
+    ["page 10", "it is used twice", (file) => file.leaf(9, large("e"), large("f"))],
+    ["page 16", "there is no such page", (file) => file.leaf(9, large("f", { first: 16n }))],
+    ["page 10", NOT_A_VALUE, (file) => file.leaf(9, large("f", { transaction: 4 }))],
+    [
+      "page 10",
+      NOT_A_VALUE,
+      (file) => {
+        file.leaf(9, large("f", { transaction: 6 }));
+        file.set(10, HEADER.transaction, 6);
+      },
+    ],
+
+    [
+      "page 3",
+      "the description of a tree is truncated",
+      (file) => file.leaf(3, node("letters\0", numbers(0), NODE.tree)),
+    ],
+    ["page 3", FOREIGN_TREE, (file) => file.letters({ ...LETTERS, flags: 4 })],
+    [
+      '"c"',
+      "a value should be here, not a database",
+      (file) => file.leaf(8, node("c", described({}), NODE.tree)),
+    ],
+
+    ["page 2", "key 0 has 4 bytes, not 8", (file) => file.leaf(2, node("four", numbers(0)))],
+    [
+      "page 2",
+      "key 1 is not greater than the one before it",
+      (file) => file.leaf(2, node(numbers(256), numbers(0)), node(numbers(255), numbers(0))),
+    ],
+    [
+      "page 2",
+      "key 1 is not greater than the one before it",
+      (file) => file.leaf(2, node(numbers(255), numbers(0)), node(numbers(255), numbers(0))),
+    ],
+    [FREE_LIST, "it holds a tree", (file) => file.leaf(2, node(numbers(1), described({}), NODE.tree))],
+    [FREE_LIST, "a record cannot hold -1 page numbers", (file) => file.free(numbers(), numbers(0))],
+    [FREE_LIST, "a record cannot hold -2 page numbers", (file) => file.free(numbers(-2, 12), numbers(0))],
+    [FREE_LIST, "a record cannot hold 2 page numbers", (file) => file.free(numbers(2, 12), numbers(0))],
+    [FREE_LIST, "it lists pages 1 to 1, which do not exist", (file) => file.free(numbers(1, 1), numbers(0))],
+    [
+      FREE_LIST,
+      "it lists pages 16 to 17, which do not exist",
+      (file) => file.free(numbers(2, -2, 16), numbers(0)),
+    ],
+    ["page 2", "it is in use although listed as free", (file) => file.free(numbers(1, 2), numbers(0))],
+    [
+      "page 11",
+      "it is in use although listed as free",
+      (file) => file.free(numbers(0), numbers(3, 12, 0, 11)),
+    ],
+
+    ["meta page 0", "a page cannot have 256 bytes", (file) => file.setMeta(META.pageBytes, 256)],
+    ["meta page 0", "a page cannot have 768 bytes", (file) => file.setMeta(META.pageBytes, 768)],
+    [
+      "meta page 0",
+      "a page cannot have 65536 bytes",
+      (file) => file.page(0).writeUInt32LE(65_536, META.pageBytes),
+    ],
+    [
+      "meta page 1",
+      "the two meta pages do not agree on the size of a page",
+      (file) => file.set(1, META.pageBytes, 1024),
+    ],
+    ["meta page 0", "its last page cannot be 0", (file) => file.set(0, META.lastPage, 0)],
+    ["meta page 0", FOREIGN_TREE, (file) => file.setMeta(META.mainTree, 8)],
+    ["meta page 0", FOREIGN_TREE, (file) => file.setMeta(META.mainTree + 4, 4)],
+    [
+      "meta page 1",
+      "transactions 0 and 5 cannot have followed one another",
+      (file) => file.set(0, META.transaction, 0),
+    ],
+    [
+      "meta page 1",
+      "transactions 4 and 0 cannot have followed one another",
+      (file) => file.set(1, META.transaction, 0),
+    ],
+  ])("refuses a file by %s: %s", async (place, problem, damage) => {
+    expect(await verdictOn(await saved(damage))).toBe(`corrupt at ${place}: ${problem}`);
+  });
+
+  test.each([
+    { bytes: PAGE_BYTES + 100, problem: "it ends before its two meta pages" },
+    { bytes: 3 * PAGE_BYTES + 20, problem: "page 3 lies behind its end" },
+    { bytes: 12 * PAGE_BYTES - 1, problem: "page 10 lies behind its end" },
+  ])("refuses a file that is cut off after $bytes bytes", async ({ bytes, problem }) => {
+    const path = await saved((file) => Object.assign(file, { bytes: file.bytes.subarray(0, bytes) }));
+    await expect(verifyLmdbFile(path, ignore, new Map([["letters", ignore]]))).rejects.toMatchObject({
+      code: "truncated",
+      problem: `the file is too short (${bytes} bytes): ${problem}`,
+    });
+  });
+});
+
+test.each([
+  { transactions: [4, 5], newest: 1 },
+  { transactions: [6, 5], newest: 0 },
+  { transactions: [0, 1], newest: 1 },
+  { transactions: [0, 0], newest: 0 },
+])(
+  "of meta pages with the transactions $transactions, page $newest counts",
+  async ({ transactions, newest }) => {
+    const path = await saved((drawn) => {
+      for (const [page, transaction] of transactions.entries()) {
+        drawn.set(page, META.transaction, transaction);
+        drawn.set(page, META.lastPage, 100 + page);
+      }
+    });
+    const file = LmdbFile.open(path);
+    file.close();
+    expect(file.meta.lastPage).toBe(100 + newest);
+  },
+);
+
+describe("the reader that goes on past damage", () => {
+  /** The keys of "letters" that are read, and what is said in between. */
+  const read = async (damage: Damage, span?: KeySpan): Promise<string> => {
+    const file = LmdbFile.open(await saved(damage));
+    try {
+      const tree: TreeInfo | undefined = findDatabase(file, "letters");
+      if (tree === undefined) return "no database";
+      const items = [...readTreeLeniently(file, tree, span)].map((item) => {
+        if (item.kind !== "damage") return item.kind === "tree" ? `tree ${item.key}` : item.key;
+        return `[${item.key === undefined ? "" : `the value of ${item.key}, `}${item.place}: ${item.problem}]`;
+      });
+      return items.join(" ");
+    } finally {
+      file.close();
+    }
+  };
+  const withoutF = (problem: string) => `a b c d e [the value of f, "f": ${problem}]`;
+  const withF = (file: DrawnFile, f: Buffer) => file.leaf(9, node("e", "E"), f);
+
+  test.each<[string, Damage]>([
+    ["a b c d e f", () => {}],
+    ["", (file) => file.letters({})],
+    [
+      "no database",
+      (file) => file.leaf(3, node("letters\0", "a value"), node("other\0", described({}), NODE.tree)),
+    ],
+    ["a b [page 8: it is marked as page 7] e f", (file) => file.set(8, HEADER.number, 7)],
+    ["a b [page 8: it is of no known kind (flags 4)] e f", (file) => file.set(8, HEADER.kind, KIND.overflow)],
+    ["a b [page 8: it cannot hold 245 nodes] e f", (file) => file.set(8, HEADER.lower, 490)],
+    ["a b [page 8: node 0 reaches beyond the page] d e f", (file) => file.set(8, HEADER.firstNode, 482)],
+    ["a b [page 8: node 0 reaches beyond the page] d e f", (file) => file.set(8, PAGE_BYTES - 4, 3)],
+    ["[page 5: node 0 reaches beyond the page] c d e f", (file) => file.set(5, HEADER.firstNode, 482)],
+    ["a b [page 7: it is used twice] e f", (file) => file.branch(5, child("", 7), child("c", 7))],
+    ["a b [page 17: there is no such page] e f", (file) => file.branch(5, child("", 7), child("c", 17))],
+    [
+      "a b [page 8: a node is of no known kind (flags 4)] e f",
+      (file) => file.leaf(8, node("c", described({}), 4)),
+    ],
+    [
+      "a b [page 8: a node is of no known kind (flags 2)] e f",
+      (file) => file.leaf(8, node("c", "C", NODE.tree)),
+    ],
+    ["a b tree c e f", (file) => file.leaf(8, node("c", described({}), NODE.tree))],
+    [
+      'a b [the value of c, "c": its value reaches beyond the page] d e f',
+      (file) => file.leaf(8, node("c", "C", NODE.plain, 2), node("d", "")),
+    ],
+    [
+      'a b [the value of c, "c": its value reaches beyond the page] e f',
+      (file) => file.leaf(8, node("c", numbers(10, 5), NODE.large, 1)),
+    ],
+    [
+      withoutF("a value of 512 bytes cannot take the pages it claims"),
+      (file) => withF(file, large("f", { pages: 1 })),
+    ],
+    [
+      withoutF("a value of 512 bytes cannot take the pages it claims"),
+      (file) => withF(file, large("f", { first: 2n ** 60n })),
+    ],
+    [withoutF("page 10: it is marked as page 11"), (file) => file.set(10, HEADER.number, 11)],
+    [withoutF("page 10 does not begin a value"), (file) => file.set(10, HEADER.kind, KIND.leaf)],
+    [withoutF("page 10: there is no such page"), (file) => file.setMeta(META.lastPage, 10)],
+    [
+      withoutF("page 10: there is no such page"),
+      (file) => Object.assign(file, { bytes: file.bytes.subarray(0, 12 * PAGE_BYTES - 1) }),
+    ],
+  ])("reads: %s", async (found, damage) => {
+    expect(await read(damage)).toBe(found);
+  });
+
+  test("names a tree that it cannot read as a lost value", async () => {
+    const found = await read((file) => file.leaf(8, node("c", described({ flags: 4 }), NODE.tree)));
+    expect(found).toMatch(/^a b \[the value of c, "c": .* a tree of a kind that .*\] e f$/);
+  });
+
+  test("does not follow branches without end", async () => {
+    const found = await read((file) => {
+      file.bytes = Buffer.concat([file.bytes], 100 * PAGE_BYTES);
+      file.setMeta(META.lastPage, 99);
+      file.branch(6, child("", 20));
+      for (let page = 20; page < 99; page += 1) file.branch(page, child("", page + 1));
+    });
+    expect(found).toBe("a b c d [page 50: the tree is deeper than any tree can be]");
+  });
+
+  test.each([
+    { from: "a", to: "b", found: "a b" },
+    { from: "b", to: "c", found: "a b c d" },
+    { from: "c", to: "d", found: "c d" },
+    { from: "d", to: undefined, found: "c d e f" },
+    { from: "e", to: "e", found: "e f" },
+  ])("reads only the pages that may hold keys from $from to $to", async ({ from, to, found }) => {
+    const span = { from: Buffer.from(from), to: to === undefined ? undefined : Buffer.from(to) };
+    // The first key of a branch means nothing.
+    expect(await read((file) => file.branch(5, child("z", 7), child("c", 8)), span)).toBe(found);
+  });
+});
