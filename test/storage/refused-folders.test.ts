@@ -4,14 +4,12 @@
 import { readFileSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { toBinary } from "@bufbuild/protobuf";
-import { open } from "lmdb";
 import { expect, test } from "vitest";
 import { newHardState } from "../../src/core/messages.js";
 import { HardStateSchema } from "../../src/gen/eraftpb_pb.js";
 import { crc32ByTable } from "../../src/storage/checksum.js";
 import { findHolder } from "../../src/storage/folder-lock.js";
 import { LogEnvironment } from "../../src/storage/lmdb/environment.js";
-import { environmentOptions } from "../../src/storage/lmdb/environment-options.js";
 import type { GroupChange } from "../../src/storage/lmdb/group-change.js";
 import { loadLogFile } from "../../src/storage/log/loading/load-log.js";
 import { RECORD_KEYS, type RecordKey } from "../../src/storage/log/records/keys.js";
@@ -24,7 +22,7 @@ import { StorageFault } from "../../src/storage/storage-fault.js";
 import { LogInspector } from "../../src/storage/tools/inspect-log.js";
 import { verifyLog } from "../../src/storage/tools/verify-log.js";
 import { openFiles } from "../support/open-files.js";
-import { recordsIn } from "./stored-records.js";
+import { putRaw, recordsIn } from "./stored-records.js";
 import {
   changeOf,
   contents,
@@ -61,17 +59,6 @@ function patched(sound: Buffer, patch: (bytes: Buffer) => void): Buffer {
   const bytes = Buffer.from(sound);
   patch(bytes);
   return bytes;
-}
-
-/** @param name of the database; undefined: the root database */
-async function putRaw(file: string, name: string | undefined, key: Buffer, value: Buffer): Promise<void> {
-  const root = open<Buffer, Buffer>({ ...environmentOptions(file), pageSize: PAGE_BYTES });
-  const database =
-    name === undefined
-      ? root
-      : root.openDB<Buffer, Buffer>({ name, encoding: "binary", keyEncoding: "binary", cache: false });
-  root.transactionSync(() => void database.put(key, value));
-  await root.close();
 }
 
 function committedTo(index: bigint): Uint8Array {

@@ -11,7 +11,7 @@ import { MembershipRecordSchema, SnapshotDescriptorSchema } from "../../src/gen/
 import { crc32ByTable } from "../../src/storage/checksum.js";
 import { SnapshotFiles } from "../../src/storage/snapshots/snapshot-files.js";
 import { recordsIn } from "./stored-records.js";
-import { MEMBERS, openGroup, openGroups, temporaryFolder } from "./support.js";
+import { entriesOf, MEMBERS, openGroup, openGroups, temporaryFolder, writeOf } from "./support.js";
 
 type Part = Uint8Array | string;
 
@@ -116,6 +116,18 @@ test("a log holds what is written down, of group 0 and of others", async () => {
     ({ name, value }) => [name, value.toString("hex")] as const,
   );
   expect(new Map(found)).toEqual(expected);
+});
+
+test("the state of a group is where it stands among all entries, its positions, and its hard state", async () => {
+  const dir = await temporaryFolder();
+  const logs = await openGroups(dir);
+  const log = await openGroup(logs, 7n);
+  await log.append({ ...writeOf(entriesOf(2, 9, 2)), hardState: newHardState(5n, 3n, 6n) });
+  await log.append(writeOf(entriesOf(8, 10, 2)));
+  await log.compact(4n);
+  await logs.close();
+  const state = recordsIn(join(dir, "raft.mdb")).find(({ name }) => name.endsWith("/raft/state"));
+  expect(state?.value).toEqual(record("/raft/state", u64(12, 4, 2, 10, 5, 3, 6), u64(7)));
 });
 
 test("the file of a snapshot is its body, its description, and how long that is", async () => {

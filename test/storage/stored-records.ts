@@ -1,7 +1,17 @@
 // Every record that is in an LMDB file, found by itself, so that tests need no list of them; and how one is damaged.
 
+import { open } from "lmdb";
+import type { Entry, HardState } from "../../src/gen/eraftpb_pb.js";
+import { environmentOptions } from "../../src/storage/lmdb/environment-options.js";
 import { databaseName, readTreeLeniently } from "../../src/storage/lmdb/lenient-tree.js";
 import { LmdbFile, type TreeInfo } from "../../src/storage/lmdb/lmdb-file.js";
+import {
+  entryRecordBytes,
+  groupChecksum,
+  HARD_STATE_BYTES,
+  writeEntryRecord,
+} from "../../src/storage/log/records/record-codec.js";
+import { newRecordMemory } from "../../src/storage/log/records/record-memory.js";
 
 export interface StoredRecord {
   /** The database and the key. */
@@ -34,4 +44,29 @@ export function damaged(file: Buffer, part: Buffer): Buffer {
     bytes[last] = (bytes[last] ?? 0) ^ 1;
   }
   return bytes;
+}
+
+/**
+ * Writes to a file behind the back of the program; without a value, the key is deleted.
+ * @param name of the database; undefined: the root database
+ */
+export async function putRaw(
+  file: string,
+  name: string | undefined,
+  key: Buffer,
+  value?: Buffer,
+): Promise<void> {
+  const root = open<Buffer, Buffer>({ ...environmentOptions(file), noSync: true });
+  const database =
+    name === undefined
+      ? root
+      : root.openDB<Buffer, Buffer>({ name, encoding: "binary", keyEncoding: "binary", cache: false });
+  root.transactionSync(() => void (value === undefined ? database.remove(key) : database.put(key, value)));
+  await root.close();
+}
+
+/** The record that a group writes for an entry. */
+export function recordOf(entry: Entry, groupId = 0n, hardState?: HardState): Buffer {
+  const memory = newRecordMemory(entryRecordBytes(entry) + HARD_STATE_BYTES);
+  return memory.bytes.subarray(0, writeEntryRecord(entry, memory, 0, groupChecksum(groupId), hardState));
 }

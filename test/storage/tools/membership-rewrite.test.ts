@@ -1,12 +1,16 @@
 // Rewriting the membership of a stopped node's log: what changes, what stays, and everything that keeps it from being
 // done. Real logs on disk.
 
+import { readFileSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
 import { describe, expect, onTestFinished, test } from "vitest";
-import { newHardState, newNormalEntry } from "../../../src/core/messages.js";
+import { newConfState, newHardState, newNormalEntry } from "../../../src/core/messages.js";
 import { EntryType } from "../../../src/gen/eraftpb_pb.js";
+import { findHolder } from "../../../src/storage/folder-lock.js";
 import { LogInspector } from "../../../src/storage/tools/inspect-log.js";
 import { MembershipRewrite, type RewriteTarget } from "../../../src/storage/tools/membership-rewrite.js";
 import { openFiles } from "../../support/open-files.js";
+import { damaged } from "../stored-records.js";
 import {
   contents,
   entriesOf,
@@ -39,8 +43,8 @@ async function stoppedLog(change?: number): Promise<string> {
   return dir;
 }
 
-async function openRewrite(dir: string): Promise<MembershipRewrite> {
-  const rewrite = await MembershipRewrite.open(dir);
+async function openRewrite(dir: string, groupId?: bigint): Promise<MembershipRewrite> {
+  const rewrite = await MembershipRewrite.open(dir, groupId);
   onTestFinished(() => rewrite.close());
   return rewrite;
 }
@@ -51,6 +55,28 @@ async function rewriteTo(dir: string, target: RewriteTarget): Promise<void> {
   await rewrite.close();
   if (process.platform === "linux") expect(openFiles(dir)).toEqual([]);
 }
+
+test("it tells what the log says, and which of its entries change the membership in either way", async () => {
+  const dir = await temporaryFolder();
+  const logs = await openGroups(dir);
+  const log = await openGroup(logs, 7n);
+  const types = [EntryType.EntryNormal, EntryType.EntryConfChange, EntryType.EntryConfChangeV2];
+  const entries = types.map((entryType, at) => ({ ...newNormalEntry(3n, BigInt(at + 6)), entryType }));
+  const hardState = newHardState(3n, 2n, 7n);
+  await log.append({ ...writeOf([...entriesOf(2, 5, 2), ...entries]), hardState });
+  await log.compact(4n);
+  await logs.close();
+  expect((await openRewrite(dir, 7n)).facts).toEqual({
+    file: join(dir, "raft.mdb"),
+    groupId: 7n,
+    identity: { clusterId: "test-cluster", nodeId: 1n },
+    hardState,
+    membership: MEMBERS,
+    boundary: 4n,
+    lastIndex: 8n,
+    membershipEntries: [7n, 8n],
+  });
+});
 
 describe("alone", () => {
   test("the node is its only voter, in a new term, with every entry and its commit index", async () => {
@@ -144,6 +170,16 @@ describe("of several survivors", () => {
     expect(log.storage.initialState().hardState.term).toBe(4n);
   });
 
+  test("each writes the same, in whatever order they are named", async () => {
+    const rewrite = await openRewrite(await stoppedLog());
+    const members = new Map([10n, 1n, 2n].map((id) => [id, `new-${id}:4001`]));
+    const voters = [1n, 2n, 10n];
+    expect(rewrite.plan({ members }).membership).toMatchObject({
+      confState: newConfState({ voters }),
+      addresses: voters.map((id) => ({ id, address: `new-${id}:4001` })),
+    });
+  });
+
   test("none may hold a change of the membership in its log", async () => {
     const rewrite = await openRewrite(await stoppedLog(18));
     expect(rewrite.facts.membershipEntries).toEqual([18n]);
@@ -161,6 +197,18 @@ describe("nothing is changed", () => {
     const dir = await stoppedLog();
     await openLog(dir);
     await expect(MembershipRewrite.open(dir)).rejects.toMatchObject({ code: "locked" });
+  });
+
+  test.each([
+    { part: "17/3 ", key: "/raft/entry/17", says: "move the folder away" },
+    { part: "test-cluster", key: "/raft/identity", says: "recover another node" },
+  ])("in a log whose $key is damaged, and the folder is free", async ({ part, key, says }) => {
+    const dir = await stoppedLog();
+    const file = join(dir, "raft.mdb");
+    writeFileSync(file, damaged(readFileSync(file), Buffer.from(part)));
+    const message = expect.stringContaining(says);
+    await expect(MembershipRewrite.open(dir)).rejects.toMatchObject({ code: "checksum", key, message });
+    expect(await findHolder(dir)).toBeUndefined();
   });
 
   test("by planning alone; and while it is planned no node can be started", async () => {

@@ -1,0 +1,390 @@
+// Records that are missing, unknown or wrong in a file whose pages are sound: which groups a node refuses, and all that a tool says.
+
+import { mkdirSync, readFileSync, renameSync, writeFileSync } from "node:fs";
+import { dirname, join } from "node:path";
+import { toBinary } from "@bufbuild/protobuf";
+import { describe, expect, onTestFinished, test } from "vitest";
+import { newConfState, newHardState, newNormalEntry, newSnapshot } from "../../../src/core/messages.js";
+import { MembershipRecordSchema } from "../../../src/gen/records_pb.js";
+import { loadLogFile } from "../../../src/storage/log/loading/load-log.js";
+import { groupEntryKey, groupRecordKey } from "../../../src/storage/log/records/group-keys.js";
+import {
+  entryKey,
+  GROUP_RECORD_KEYS,
+  type GroupRecordKey,
+  RECORD_KEYS,
+  type RecordKey,
+} from "../../../src/storage/log/records/keys.js";
+import { sealRecord } from "../../../src/storage/log/records/record-codec.js";
+import { encodeIndex } from "../../../src/storage/log/records/record-values.js";
+import { StorageFault } from "../../../src/storage/storage-fault.js";
+import { findLogFile, LogInspector } from "../../../src/storage/tools/inspect-log.js";
+import { verifyLog } from "../../../src/storage/tools/verify-log.js";
+import { DrawnFile, described, HEADER, NODE, node } from "../lmdb/drawn-file.js";
+import { putRaw, recordOf } from "../stored-records.js";
+import {
+  contents,
+  entriesOf,
+  MEMBERS,
+  numbered,
+  openGroup,
+  openGroups,
+  temporaryFolder,
+  writeOf,
+} from "../support.js";
+
+const SNAPSHOT = newSnapshot(2n, 1n, newConfState({ voters: [1n, 2n, 3n] }));
+const HARD_STATE = newHardState(3n, 1n, 6n);
+const JUNK = Buffer.from("no record at all");
+
+let sound: Buffer | undefined;
+
+/** Groups 0, 7 and 8 hold entries 5 to 9 of term 2, committed up to 6; of 7 and 8, entries 3 and 4 are left over. Group 9 was removed. */
+async function writeSoundFile(): Promise<Buffer> {
+  const dir = await temporaryFolder();
+  const logs = await openGroups(dir);
+  for (const groupId of [7n, 8n, 9n, 0n]) {
+    const log = await openGroup(logs, groupId);
+    await log.append({
+      snapshot: SNAPSHOT,
+      entries: entriesOf(3, 9, 2),
+      hardState: HARD_STATE,
+      mustSync: true,
+    });
+    await log.compact(4n);
+  }
+  await logs.removeGroup(9n);
+  await logs.close();
+  return readFileSync(join(dir, "raft.mdb"));
+}
+
+type Edit = (file: string) => Promise<void>;
+
+async function fileWith(...edits: readonly Edit[]): Promise<string> {
+  sound ??= await writeSoundFile();
+  const file = join(await temporaryFolder(), "raft.mdb");
+  writeFileSync(file, sound);
+  for (const edit of edits) await edit(file);
+  return file;
+}
+
+// Without a value, each of these deletes.
+function record(key: string, value?: Buffer): Edit {
+  return (file) => putRaw(file, undefined, Buffer.from(key), value);
+}
+
+function sealed(key: RecordKey, payload: Uint8Array): Edit {
+  return record(key, sealRecord(key, payload));
+}
+
+function entry(index: bigint, value?: Buffer): Edit {
+  return (file) => putRaw(file, "entries", entryKey(index), value);
+}
+
+function entryOfTerm(index: bigint, term: bigint): Edit {
+  return entry(index, recordOf(newNormalEntry(term, index)));
+}
+
+function ofGroups(key: Buffer, value?: Buffer): Edit {
+  return (file) => putRaw(file, "groups", key, value);
+}
+
+function recordOfGroup(groupId: bigint, key: GroupRecordKey, value?: Buffer): Edit {
+  return ofGroups(groupRecordKey(groupId, key), value);
+}
+
+function entryOfSeven(index: bigint, value?: Buffer): Edit {
+  return ofGroups(groupEntryKey(Number(index) - 2, 7n, index), value);
+}
+
+async function inspect(file: string, group?: bigint): Promise<LogInspector> {
+  const inspector = await LogInspector.open(file, { group, exclusive: true });
+  onTestFinished(() => inspector.close());
+  return inspector;
+}
+
+async function problemsOf(file: string, group?: bigint): Promise<string[]> {
+  const { problems, problemCount } = await verifyLog(await inspect(file, group));
+  expect(problemCount).toBe(problems.length);
+  return problems.map(({ place, problem }) => `${place}: ${problem}`);
+}
+
+async function refusalsOf(file: string): Promise<string[]> {
+  const found = await loadLogFile(file).then(
+    ({ groups }) => [...groups],
+    (error: unknown) => [["all", error] as const],
+  );
+  return found.flatMap(([whom, fault]) => {
+    if (fault instanceof StorageFault) return [`${whom}: ${fault.code} at ${fault.key}`];
+    return fault instanceof Error ? [`${whom}: ${fault}`] : [];
+  });
+}
+
+const LOST = "missing or damaged although it belongs to the log";
+const CHANGED = "the checksum does not match: the record was damaged after it was written";
+const membersAsOf = (index: bigint) =>
+  sealed(RECORD_KEYS.confState, toBinary(MembershipRecordSchema, { ...MEMBERS, index }));
+
+test.each<[string, readonly Edit[], readonly string[], readonly string[]]>([
+  ["nothing wrong", [], [], []],
+  [
+    "damage to what is outside of the logs",
+    [entryOfSeven(4n, JUNK), ofGroups(groupEntryKey(19, 9n, 7n), JUNK)],
+    [],
+    [],
+  ],
+  ["a damaged note that a group was removed", [recordOfGroup(9n, GROUP_RECORD_KEYS.removed, JUNK)], [], []],
+  ["a membership as of the last entry", [membersAsOf(9n)], [], []],
+  [
+    "a membership as of a later entry",
+    [membersAsOf(10n)],
+    [],
+    ["/raft/conf_state: the membership is as of index 10, but the log ends at 9"],
+  ],
+  [
+    "a later format",
+    [sealed(RECORD_KEYS.format, encodeIndex(3n))],
+    ["all: version at /raft/format"],
+    ["/raft/format: the log has format version 3, this program reads versions 1 and 2"],
+  ],
+  [
+    "no identity",
+    [record(RECORD_KEYS.identity)],
+    ["all: inconsistent at /raft/identity"],
+    ["/raft/identity: the record is missing"],
+  ],
+  ...[
+    RECORD_KEYS.boundary,
+    RECORD_KEYS.firstIndex,
+    RECORD_KEYS.lastIndex,
+    RECORD_KEYS.hardState,
+    RECORD_KEYS.confState,
+  ].map((key): [string, Edit[], string[], string[]] => [
+    `no ${key}`,
+    [record(key)],
+    [`0: inconsistent at ${key}`],
+    [`${key}: the record is missing`],
+  ]),
+  [
+    "a damaged snapshot record",
+    [record(RECORD_KEYS.snapshot, JUNK)],
+    ["0: checksum at /raft/snapshot"],
+    ["/raft/snapshot: the checksum does not match"],
+  ],
+  [
+    "an unknown record",
+    [record("/raft/later", JUNK)],
+    ['0: inconsistent at "/raft/later"'],
+    ['"/raft/later": the key is unknown to this program'],
+  ],
+  [
+    "a first index and a last one before the place where it was cut",
+    [sealed(RECORD_KEYS.firstIndex, encodeIndex(4n)), sealed(RECORD_KEYS.lastIndex, encodeIndex(3n))],
+    ["0: inconsistent at /raft/first_index"],
+    [
+      "/raft/first_index: the first index is 4, but the log is compacted up to 4",
+      "/raft/last_index: the last index is 3, but the log is compacted up to 4",
+      "/raft/hard_state: the commit index 6 lies outside of the log [5, 3]",
+    ],
+  ],
+  ["no first entry", [entry(5n)], ["0: gap at /raft/entry/5"], [`/raft/entry/5: ${LOST}`]],
+  [
+    "two damaged entries, and one missing behind them",
+    [entry(6n, JUNK), entry(8n, JUNK), entry(9n)],
+    ["0: checksum at /raft/entry/6"],
+    [`/raft/entry/6: ${CHANGED}`, `/raft/entry/8: ${CHANGED}`, `/raft/entry/8 to 9: 2 entries are ${LOST}`],
+  ],
+  [
+    "a term lower than where it was cut",
+    [entryOfTerm(5n, 1n)],
+    ["0: inconsistent at /raft/entry/5"],
+    ["/raft/entry/5: its term 1 is lower than the term 2 before it"],
+  ],
+  [
+    "another key among the entries",
+    [(file) => putRaw(file, "entries", Buffer.from("other"), JUNK)],
+    ['all: inconsistent at "other"'],
+    ['"other": the key is not that of an entry'],
+  ],
+  [
+    "another key among those of the groups",
+    [ofGroups(Buffer.from("other"), JUNK)],
+    ['all: inconsistent at "other"'],
+    ['"other": the key is unknown to this program'],
+  ],
+  [
+    "an unknown record of a group",
+    [ofGroups(groupRecordKey(7n, GROUP_RECORD_KEYS.state).fill("X", 15), JUNK)],
+    ['7: inconsistent at "/group/7/raft/XXXXX"'],
+    ['"/group/7/raft/XXXXX": the key is unknown to this program'],
+  ],
+  [
+    "entries of a group that has no records",
+    [ofGroups(groupEntryKey(99, 5n, 2n), recordOf(newNormalEntry(1n, 2n), 5n))],
+    ["5: inconsistent at /group/5/raft/state"],
+    ["/group/5/raft/state: the record is missing"],
+  ],
+  [
+    "something wrong in each of two groups",
+    [entryOfSeven(8n), recordOfGroup(8n, GROUP_RECORD_KEYS.confState)],
+    ["7: gap at /group/7/raft/entry/8", "8: inconsistent at /group/8/raft/conf_state"],
+    [
+      "/group/7/raft/entry/8: the entry is missing although it belongs to the log",
+      "/group/8/raft/conf_state: the record is missing",
+    ],
+  ],
+])("a file with %s", async (_, edits, refusals, problems) => {
+  const file = await fileWith(...edits);
+  expect({ refusals: await refusalsOf(file), problems: await problemsOf(file) }).toEqual({
+    refusals,
+    problems,
+  });
+});
+
+describe("a node", () => {
+  test("goes on with the other groups when it refuses group 0", async () => {
+    const logs = await openGroups(dirname(await fileWith(entry(7n, JUNK))));
+    expect(logs.groupIds).toEqual([0n, 7n, 8n]);
+    await expect(openGroup(logs, 0n)).rejects.toMatchObject({ code: "checksum" });
+    const log = await openGroup(logs, 7n);
+    await log.append(writeOf(entriesOf(10, 11, 3)));
+    expect(contents(log)).toEqual([...numbered(5, 9, 2), ...numbered(10, 11, 3)]);
+  });
+
+  test.each([
+    ["nothing", [], { size: 10, dead: 11 }],
+    ["a record", [recordOfGroup(7n, GROUP_RECORD_KEYS.state, JUNK)], { size: 12, dead: 9 }],
+    ["an entry", [entryOfSeven(6n, JUNK)], { size: 12, dead: 9 }],
+  ])("keeps all entries of a group that it refuses: %s is damaged", async (_, edits, counts) => {
+    const { size, dead } = (await loadLogFile(await fileWith(...edits))).shared;
+    expect({ size, dead }).toEqual(counts);
+  });
+
+  test("deletes what a crash has left before the log and behind it, whatever is in it", async () => {
+    const file = await fileWith(entryOfTerm(4n, 2n), entryOfTerm(10n, 1n), entryOfTerm(12n, 1n));
+    expect(await verifyLog(await inspect(file))).toMatchObject({ problems: [], entries: 5, leftovers: 3 });
+    await entry(3n, JUNK)(file);
+    const logs = await openGroups(dirname(file));
+    await expect.poll(() => logs.stats().batches, { interval: 1 }).toBe(1);
+    await logs.close();
+    expect(await verifyLog(await inspect(file))).toMatchObject({ problems: [], entries: 5, leftovers: 0 });
+  });
+});
+
+describe("a tool", () => {
+  test("shows the records of the group that it is asked for, and which groups there are", async () => {
+    const own = [RECORD_KEYS.snapshot, RECORD_KEYS.confState, RECORD_KEYS.hardState].map((key) =>
+      record(key),
+    );
+    const file = await fileWith(...own);
+    const { records, groups, groupId } = await inspect(file, 7n);
+    expect({ groupId, ...groups }).toEqual({
+      groupId: 7n,
+      groupIds: [7n, 8n],
+      removed: [9n],
+      isComplete: true,
+    });
+    expect(records).toEqual({
+      formatVersion: 2n,
+      identity: { clusterId: "test-cluster", nodeId: 1n },
+      boundary: { index: 4n, term: 2n },
+      firstIndex: 5n,
+      lastIndex: 9n,
+      hardState: HARD_STATE,
+      membership: { ...MEMBERS, index: 2n },
+      snapshot: SNAPSHOT,
+    });
+    expect((await inspect(await fileWith())).records).toEqual(records);
+  });
+
+  test.each([
+    { group: 0n, leftovers: 0, otherGroups: 2 },
+    { group: 7n, leftovers: 2, otherGroups: 0 },
+  ])("checks the other groups with group 0 only: group $group", async ({ group, ...counts }) => {
+    const report = await verifyLog(await inspect(await fileWith(), group));
+    expect(report).toMatchObject({ problems: [], entries: 5, committed: 2, uncommitted: 3, ...counts });
+  });
+
+  test.each<[readonly string[], readonly Edit[]]>([
+    [
+      [`/group/7/raft/entry/7: ${CHANGED}`],
+      [entryOfSeven(7n, JUNK), recordOfGroup(8n, GROUP_RECORD_KEYS.state)],
+    ],
+    [["/group/7/raft/conf_state: the record is missing"], [recordOfGroup(7n, GROUP_RECORD_KEYS.confState)]],
+    [["/raft/identity: the checksum does not match"], [record(RECORD_KEYS.identity, JUNK)]],
+    [['"other": the key is unknown to this program'], [ofGroups(Buffer.from("other"), JUNK)]],
+    [
+      ["/group/7/raft/entry/7: its term 2 is lower than the term 3 before it"],
+      [entryOfSeven(6n, recordOf(newNormalEntry(3n, 6n), 7n))],
+    ],
+    [
+      ["/group/8/raft/entry/10: the key is damaged: the entry is of group 7"],
+      [ofGroups(groupEntryKey(99, 8n, 10n), recordOf(newNormalEntry(2n, 10n), 7n))],
+    ],
+  ])("says of group 7: %j", async (problems, edits) => {
+    expect(await problemsOf(await fileWith(...edits), 7n)).toEqual(problems);
+  });
+
+  test.each([
+    { key: RECORD_KEYS.snapshot, standings: "leftover committed committed uncommitted" },
+    { key: RECORD_KEYS.hardState, standings: "leftover unknown unknown unknown" },
+    { key: RECORD_KEYS.boundary, standings: "unknown unknown unknown unknown" },
+    { key: RECORD_KEYS.lastIndex, standings: "unknown unknown unknown unknown" },
+  ])("knows no more of entries than it can without $key", async ({ key, standings }) => {
+    const inspector = await inspect(await fileWith(entryOfTerm(4n, 2n), record(key)));
+    const shown = [...inspector.items({ to: 7n })].map((item) =>
+      item.kind === "entry" ? item.standing : item.place,
+    );
+    expect(shown.join(" ")).toBe(standings);
+  });
+
+  test("tells a group that was removed from one that never was there, also where others may be lost", async () => {
+    const [whole, unclear] = [await fileWith(), await fileWith(ofGroups(Buffer.from("h"), JUNK))];
+    for (const file of [whole, unclear]) {
+      await expect(inspect(file, 9n)).rejects.toMatchObject({
+        code: "removed",
+        problem: "group 9 was removed",
+      });
+    }
+    await expect(inspect(whole, 5n)).rejects.toMatchObject({
+      code: "inconsistent",
+      problem: "there is no group 5",
+    });
+    expect((await inspect(unclear, 5n)).problems).toContainEqual({
+      place: "/group/5/raft/state",
+      problem: "the record is missing",
+    });
+  });
+
+  test("names what is wrong with the databases and the pages of a file", async () => {
+    const drawn = new DrawnFile();
+    const path = join(await temporaryFolder(), "raft.mdb");
+    const shown = async (): Promise<string[]> => {
+      writeFileSync(path, drawn.bytes);
+      return (await problemsOf(path)).filter((problem) => !problem.endsWith("the record is missing"));
+    };
+    const unknown = [
+      '"letters\\u0000": there should be no such database',
+      "the database entries: it is missing",
+    ];
+    expect(await shown()).toEqual(expect.arrayContaining(unknown));
+    drawn.leaf(3, node("entries\0", described({ depth: 1, root: 7 }), NODE.tree), node("lost", "", 4));
+    drawn.leaf(7, node("a", described({}), NODE.tree));
+    drawn.set(2, HEADER.number, 7);
+    expect(await shown()).toEqual([
+      "page 3: a node is of no known kind (flags 4)",
+      "page 2: it is marked as page 7",
+      '"a": a tree stands where an entry should',
+    ]);
+  });
+
+  test("looks for the log in the folder of its own first, and takes no folder for it", async () => {
+    const file = await fileWith();
+    const inner = join(dirname(file), "log", "raft.mdb");
+    mkdirSync(inner, { recursive: true });
+    expect(findLogFile(dirname(file))).toBe(file);
+    renameSync(inner, `${inner}-folder`);
+    writeFileSync(inner, "");
+    expect(findLogFile(dirname(file))).toBe(inner);
+  });
+});
