@@ -15,7 +15,7 @@ import {
   RECORD_KEYS,
   type RecordKey,
 } from "../../../src/storage/log/records/keys.js";
-import { sealRecord } from "../../../src/storage/log/records/record-codec.js";
+import { groupChecksum, sealRecord } from "../../../src/storage/log/records/record-codec.js";
 import { encodeIndex } from "../../../src/storage/log/records/record-values.js";
 import { StorageFault } from "../../../src/storage/storage-fault.js";
 import { findLogFile, LogInspector } from "../../../src/storage/tools/inspect-log.js";
@@ -170,6 +170,24 @@ test.each<[string, readonly Edit[], readonly string[], readonly string[]]>([
     [record(RECORD_KEYS.snapshot, JUNK)],
     ["0: checksum at /raft/snapshot"],
     ["/raft/snapshot: the checksum does not match"],
+  ],
+  [
+    "an intact record that cannot be decoded",
+    [sealed(RECORD_KEYS.boundary, Buffer.of(1))],
+    ["0: inconsistent at /raft/boundary"],
+    ["/raft/boundary: the record cannot be decoded"],
+  ],
+  [
+    "an intact record of a group that cannot be decoded",
+    [
+      recordOfGroup(
+        7n,
+        GROUP_RECORD_KEYS.state,
+        sealRecord(GROUP_RECORD_KEYS.state, JUNK, groupChecksum(7n)),
+      ),
+    ],
+    ["7: inconsistent at /group/7/raft/state"],
+    ["/group/7/raft/state: the record cannot be decoded"],
   ],
   [
     "an unknown record",

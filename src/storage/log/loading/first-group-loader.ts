@@ -43,18 +43,18 @@ export class FirstGroupLoader {
 
 function readRecords(records: SealedRecords): Omit<LoadedLog, "terms" | "garbage"> {
   records.requireOnly(KNOWN_KEYS);
-  const boundary = decodePosition(records.read(RECORD_KEYS.boundary));
-  const firstIndex = decodeIndex(records.read(RECORD_KEYS.firstIndex));
-  const lastIndex = decodeIndex(records.read(RECORD_KEYS.lastIndex));
-  const hardState = fromBinary(HardStateSchema, records.read(RECORD_KEYS.hardState));
+  const boundary = records.read(RECORD_KEYS.boundary, decodePosition);
+  const firstIndex = records.read(RECORD_KEYS.firstIndex, decodeIndex);
+  const lastIndex = records.read(RECORD_KEYS.lastIndex, decodeIndex);
+  const hardState = records.read(RECORD_KEYS.hardState, (payload) => fromBinary(HardStateSchema, payload));
   const [found] = contradictions({ boundary, firstIndex, lastIndex, hardState });
   if (found !== undefined) throw records.fault(found.key, found.problem);
   return {
     extent: { boundary, last: lastIndex },
     hardState,
-    membership: fromBinary(MembershipRecordSchema, records.read(RECORD_KEYS.confState)),
+    membership: records.read(RECORD_KEYS.confState, (payload) => fromBinary(MembershipRecordSchema, payload)),
     snapshot: records.has(RECORD_KEYS.snapshot)
-      ? fromBinary(SnapshotSchema, records.read(RECORD_KEYS.snapshot))
+      ? records.read(RECORD_KEYS.snapshot, (payload) => fromBinary(SnapshotSchema, payload))
       : undefined,
   };
 }

@@ -32,14 +32,16 @@ export class GroupLoader {
     records.requireOnly(KNOWN_KEYS);
     this.#records = records;
     this.#checksum = groupChecksum(groupId);
-    const state = decodeGroupState(records.read(GROUP_RECORD_KEYS.state));
+    const state = records.read(GROUP_RECORD_KEYS.state, decodeGroupState);
     this.#boundary = state.extent.boundary;
     this.sequence = state.sequence;
     this.#replay = new EntryReplay(file, groupId, state);
     this.#rest = {
-      membership: fromBinary(MembershipRecordSchema, records.read(GROUP_RECORD_KEYS.confState)),
+      membership: records.read(GROUP_RECORD_KEYS.confState, (payload) =>
+        fromBinary(MembershipRecordSchema, payload),
+      ),
       snapshot: records.has(GROUP_RECORD_KEYS.snapshot)
-        ? fromBinary(SnapshotSchema, records.read(GROUP_RECORD_KEYS.snapshot))
+        ? records.read(GROUP_RECORD_KEYS.snapshot, (payload) => fromBinary(SnapshotSchema, payload))
         : undefined,
     };
   }

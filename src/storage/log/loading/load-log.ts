@@ -173,9 +173,9 @@ class FileLoader {
   #begin(): void {
     if (this.#first !== undefined) return;
     const records = new SealedRecords(this.file, 0n, this.#records);
-    const version = decodeIndex(records.read(RECORD_KEYS.format));
+    const version = records.read(RECORD_KEYS.format, decodeIndex);
     requireVersion(this.file, version);
-    const found = decodeIdentity(records.read(RECORD_KEYS.identity));
+    const found = records.read(RECORD_KEYS.identity, decodeIdentity);
     if (this.identity !== undefined) requireIdentity(this.file, found, this.identity);
     this.#isShared = version === BigInt(GROUPS_FORMAT_VERSION);
     this.#first = faultOr(() => new FirstGroupLoader(this.file, records));

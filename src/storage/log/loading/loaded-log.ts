@@ -35,13 +35,17 @@ export class SealedRecords {
     return this.records.has(key);
   }
 
-  /** The payload of a record. @throws StorageFault when it is missing or damaged */
-  read(key: RecordKey | GroupRecordKey): Uint8Array {
+  /** What a record says. @throws StorageFault when it is missing, damaged, or cannot be decoded */
+  read<T>(key: RecordKey | GroupRecordKey, decode: (payload: Uint8Array) => T): T {
     const record = this.records.get(key);
     if (record === undefined) throw this.fault(key, "the record is missing");
     const payload = unsealRecord(key, record, groupChecksum(this.groupId));
     if (payload === undefined) throw damagedRecord(this.file, groupKeyName(this.groupId, key));
-    return new Uint8Array(payload);
+    try {
+      return decode(new Uint8Array(payload));
+    } catch {
+      throw this.fault(key, "the record cannot be decoded");
+    }
   }
 
   /** @throws StorageFault when there is a record that is none of this program */
