@@ -7,6 +7,7 @@ import { ManualClock } from "../../src/testing/manual-clock.js";
 import { TransportError } from "../../src/transport/transport-errors.js";
 import { ReceivedMetrics, ROUND_TRIP_BOUNDS_MS, RpcMetrics } from "../../src/transport/transport-metrics.js";
 import { propertyRuns } from "../support/property.js";
+import { systemClock } from "./support/doubles.js";
 
 /** How often each came. */
 function tally(names: readonly string[]): Record<string, number> {
@@ -16,7 +17,7 @@ function tally(names: readonly string[]): Record<string, number> {
 test("every call to a peer is counted once, and its time only where its answer came at once", async () => {
   const clock = new ManualClock();
   const metrics = new RpcMetrics(clock);
-  const times = [0, ...ROUND_TRIP_BOUNDS_MS.flatMap((bound) => [bound, bound * 1.5]), 1e6];
+  const times = [0, ...ROUND_TRIP_BOUNDS_MS.flatMap((bound) => [bound, bound * 1.5]), 1e6, 1];
   const outcomes = ["answered", "answered late", "busy", "deadline"] as const;
   const calls = times.flatMap((ms) => outcomes.map((outcome) => ({ ms, outcome })));
   const measured: number[] = [];
@@ -88,4 +89,27 @@ test("calls of each peer are counted by themselves, and of 256 at most", () => {
   for (let id = 300n; id > 0n; id -= 1n) many.from(id).sendRaftMessage.begin();
   const known = many.view().received.map(({ from }) => Number(from));
   expect(known).toEqual(Array.from({ length: 256 }, (_, nth) => nth + 1));
+});
+
+test("round trips are counted as etcd's are: up to and with each bound, from 0.1 ms on, doubling", async () => {
+  expect([ROUND_TRIP_BOUNDS_MS[0], ROUND_TRIP_BOUNDS_MS[1], ROUND_TRIP_BOUNDS_MS.at(-1)]).toEqual([
+    0.1, 0.2, 3_276.8,
+  ]);
+  let nowMs = 0;
+  const metrics = new RpcMetrics({ ...systemClock, nowMs: () => nowMs });
+  const before = metrics.view();
+  for (const bound of ROUND_TRIP_BOUNDS_MS) {
+    nowMs = 0;
+    await metrics.measure(async () => {
+      nowMs = bound;
+    });
+  }
+  expect(metrics.view().duration.counts).toEqual([...ROUND_TRIP_BOUNDS_MS.map(() => 1), 0]);
+  expect(new Set(before.duration.counts), "what was shown stays as it was").toEqual(new Set([0]));
+});
+
+test("failures are counted in the classes that the owner of the counts has for them", async () => {
+  const metrics = new RpcMetrics(new ManualClock(), () => "busy");
+  await expect(metrics.measure(() => Promise.reject(new Error("no")))).rejects.toThrow("no");
+  expect(metrics.view().failures).toEqual({ busy: 1 });
 });

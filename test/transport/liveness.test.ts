@@ -51,6 +51,40 @@ describe("a process", () => {
     expect(clock.timerCount).toBe(1);
   });
 
+  it("is asked at once when the first one watches, no more often for a second one, and until the last one has gone", async () => {
+    const { clock, peer, liveness, watch } = setUp();
+    const cancels = [watch(), watch()];
+    await clock.settle();
+    expect(peer.asked).toBe(1);
+    for (const cancel of cancels) {
+      const { asked } = peer;
+      await clock.advance(1_000);
+      expect([peer.asked - asked, liveness.isWatched, liveness.isAlive(2n)]).toEqual([4, true, true]);
+      cancel();
+    }
+    expect([liveness.isWatched, liveness.isAlive(2n)]).toEqual([false, false]);
+  });
+
+  it("is not asked out of turn because it speaks, nor because a connection ends when it is lost anyway", async () => {
+    const { clock, peer, liveness, watch } = setUp();
+    watch();
+    await clock.advance(1_010);
+    const { asked } = peer;
+    liveness.heard(2n);
+    liveness.failed(2n, "refused");
+    liveness.disconnected(2n);
+    expect(peer.asked).toBe(asked);
+  });
+
+  it("is asked again when the connection ends on which it was being asked", async () => {
+    const { clock, peer, liveness, watch } = setUp();
+    watch();
+    await clock.advance(1_000);
+    const { asked } = peer;
+    liveness.disconnected(2n);
+    expect(peer.asked).toBe(asked + 1);
+  });
+
   it("is not sent heartbeats while something else is sent", async () => {
     const { clock, peer, liveness, watch } = setUp();
     watch();
@@ -150,6 +184,20 @@ describe("a process", () => {
     expect(told).toEqual(["2 lives"]);
   });
 
+  it("is not lost when its word has arrived, and is read right after the tick that would have been its last", async () => {
+    const { clock, told, peer, liveness, watch } = setUp();
+    watch();
+    await clock.advance(1_010);
+    peer.speaks = false;
+    liveness.heard(2n);
+    await clock.advance(1_000);
+    // Due together with the fifth tick, which comes first.
+    clock.after(250, () => liveness.heard(2n));
+    await clock.stall(250);
+    await clock.advance(10);
+    expect(told).toEqual(["2 lives"]);
+  });
+
   it("that has restarted is told to be lost, and to live", async () => {
     const { clock, told, liveness, watch } = setUp();
     watch();
@@ -233,6 +281,41 @@ describe("a thousand groups", () => {
     expect(sum("lives") - known).toBe(1_000);
   });
 
+  it.each([
+    { losses: 0, sinceMs: 0, pauseMs: 5 },
+    { losses: 1, sinceMs: 0, pauseMs: 5 },
+    { losses: 4, sinceMs: 0, pauseMs: 40 },
+    { losses: 20, sinceMs: 0, pauseMs: 2_000 },
+    // One is forgotten every half minute, however many come meanwhile.
+    { losses: 7, sinceMs: 10_000, pauseMs: 80 },
+    { losses: 6, sinceMs: 20_000, pauseMs: 10 },
+    { losses: 4, sinceMs: 100_000, pauseMs: 5 },
+  ])(
+    "hear of a return in steps of $pauseMs ms after $losses losses, $sinceMs ms apart",
+    async ({ losses, sinceMs, pauseMs }) => {
+      const { clock, watchers, sum } = thousand();
+      for (let lost = 0; lost < losses; lost += 1) {
+        watchers.tell(2n, true);
+        clock.jump(sinceMs);
+        watchers.tell(2n, false);
+      }
+      watchers.tell(2n, true);
+      await clock.advance(pauseMs - 1);
+      expect(sum("lives")).toBe(64);
+      await clock.advance(1);
+      expect(sum("lives")).toBe(128);
+    },
+  );
+
+  it("hear no more of a process that is forgotten, and all of another one", async () => {
+    const { clock, watchers, sum } = thousand();
+    for (const id of [2n, 3n]) watchers.tell(id, true);
+    await clock.advance(0);
+    watchers.forget(2n);
+    await clock.advance(500);
+    expect([sum("lives"), watchers.isAlive(2n), watchers.isAlive(3n)]).toEqual([64 + 1_000, false, true]);
+  });
+
   it("are told some at a time: whatever they do, others have their turn in between", async () => {
     let told = 0;
     const turns: number[] = [];
@@ -312,6 +395,15 @@ describe("a thousand groups", () => {
       expect(clock.timerCount).toBe(0);
     });
     await fc.assert(property, propertyRuns(12));
+  });
+
+  it("are not all woken at once by one that was lost long ago, and often since", async () => {
+    const { clock, watchers, sum } = thousand();
+    watchers.tell(2n, true);
+    clock.jump(3_600_000);
+    for (const isAlive of [false, true, false, true, false, true]) watchers.tell(2n, isAlive);
+    await clock.advance(19);
+    expect(sum("lives")).toBe(64);
   });
 
   it("may stop watching while they are told", async () => {

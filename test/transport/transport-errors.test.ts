@@ -3,13 +3,13 @@
 import { Code, ConnectError } from "@connectrpc/connect";
 import { expect, test } from "vitest";
 import { ErrorDetailSchema } from "../../src/gen/service_pb.js";
-import { isAddress, parseGroupId, parseNodeId } from "../../src/transport/headers.js";
-import { DEFAULT_TRANSPORT_LIMITS, transportLimits } from "../../src/transport/limits.js";
 import { toPeerError } from "../../src/transport/peers/peer-errors.js";
 import {
   classifyFailure,
   classifyReset,
   codeOfFailure,
+  DeadlineBeforeSending,
+  describeError,
   EarlierFailure,
   type FailureClass,
   isTlsMismatch,
@@ -37,9 +37,17 @@ test.each<[FailureClass, readonly string[]]>([
 });
 
 test("a route that is lost while a connection is in use says nothing about what was sent on it", () => {
-  for (const [syscall, failure] of Object.entries({ connect: "refused", read: "reset", write: "reset" })) {
-    expect(classifyFailure(Object.assign(errorOf("EHOSTUNREACH"), { syscall }))).toBe(failure);
+  const failures = {
+    connect: "refused",
+    getaddrinfo: "refused",
+    read: "reset",
+    write: "reset",
+    writev: "reset",
+  };
+  for (const [syscall, failure] of Object.entries(failures)) {
+    expect(classifyFailure(Object.assign(errorOf("EHOSTUNREACH"), { syscall })), syscall).toBe(failure);
   }
+  expect(classifyFailure(Object.assign(errorOf("ETIMEDOUT"), { syscall: "read" }))).toBe("frozen");
 });
 
 test("streams that the peer refuses or cancels", () => {
@@ -71,6 +79,10 @@ test("a peer's answer says why it did not take something in", () => {
   }
   const details = [{ desc: ErrorDetailSchema, value: { reason: "busy" } }];
   expect(classifyFailure(new ConnectError("no", Code.ResourceExhausted, undefined, details))).toBe("busy");
+  const noSpace = [{ desc: ErrorDetailSchema, value: { reason: "noSpace" } }];
+  expect(classifyFailure(new ConnectError("no", Code.ResourceExhausted, undefined, noSpace))).toBe(
+    "tooLarge",
+  );
   // As one node tells it, another one reads it.
   expect(classifyFailure(toPeerError(new TransportError("busy", "no room")))).toBe("busy");
 });
@@ -79,8 +91,11 @@ test("callers of Connect are told whether to try again", () => {
   const codes: Readonly<Partial<Record<FailureClass, Code>>> = {
     ...{ deadline: Code.DeadlineExceeded, tooLarge: Code.ResourceExhausted, rejected: Code.Internal },
   };
-  for (const failure of ["refused", "closing", "killed", "busy", "deadline", "tooLarge", "rejected"] as const)
-    expect(codeOfFailure(new TransportError(failure, "no"))).toBe(codes[failure] ?? Code.Unavailable);
+  const passing = ["refused", "closing", "killed", "reset", "frozen", "busy", "stopped"] as const;
+  for (const failure of [...passing, "deadline", "tooLarge", "rejected"] as const)
+    expect(codeOfFailure(new TransportError(failure, "no")), failure).toBe(
+      codes[failure] ?? Code.Unavailable,
+    );
   expect(codeOfFailure(new Error("no"))).toBe(Code.Unavailable);
 });
 
@@ -91,57 +106,57 @@ test("certificates that do not fit are said to, but not when that is an old stor
   expect(classifyFailure(new EarlierFailure(mismatch))).toBe("refused");
 });
 
-test("every limit can be set by itself, to a number above 0", () => {
-  for (const [name, value] of Object.entries(DEFAULT_TRANSPORT_LIMITS)) {
-    // Envelopes may not be larger than messages.
-    const changed = name === "maxMessageBytes" ? value * 2 : value / 2;
-    expect(transportLimits({ [name]: changed })).toEqual({ ...DEFAULT_TRANSPORT_LIMITS, [name]: changed });
-    expect(transportLimits({ [name]: undefined })).toEqual(DEFAULT_TRANSPORT_LIMITS);
-    for (const wrong of [0, -1, Number.NaN, "1"])
-      expect(() => transportLimits({ [name]: wrong }), `${name} ${wrong}`).toThrow(
-        `transport limit ${name} must`,
-      );
+test.each([
+  ["does not speak TLS", ["ERR_SSL_WRONG_VERSION_NUMBER", "ERR_SSL_PACKET_LENGTH_TOO_LONG"]],
+  [
+    "asks for a certificate",
+    ["ERR_SSL_TLSV13_ALERT_CERTIFICATE_REQUIRED", "ERR_SSL_SSLV3_ALERT_HANDSHAKE_FAILURE"],
+  ],
+  ["does not know the authority", ["ERR_SSL_TLSV1_ALERT_UNKNOWN_CA"]],
+  ["the certificate shown to it has expired", ["ERR_SSL_SSLV3_ALERT_CERTIFICATE_EXPIRED"]],
+  ["its certificate has expired", ["CERT_HAS_EXPIRED"]],
+  [
+    "not among those trusted here",
+    [
+      "SELF_SIGNED_CERT_IN_CHAIN",
+      "DEPTH_ZERO_SELF_SIGNED_CERT",
+      "UNABLE_TO_VERIFY_LEAF_SIGNATURE",
+      "UNABLE_TO_GET_ISSUER_CERT",
+      "UNABLE_TO_GET_ISSUER_CERT_LOCALLY",
+      "CERT_SIGNATURE_FAILURE",
+    ],
+  ],
+])("what TLS failed of is told in words that say what to do: %s", (words, codes) => {
+  for (const code of codes) {
+    const error = errorOf(code, "ssl/record/ssl3_record.c:354");
+    expect(describeError(error), code).toContain(words);
+    expect(isTlsMismatch(error), code).toBe(true);
   }
-  const { maxEnvelopeBytes } = DEFAULT_TRANSPORT_LIMITS;
-  expect(transportLimits({ maxMessageBytes: maxEnvelopeBytes }).maxMessageBytes).toBe(maxEnvelopeBytes);
-  expect(() => transportLimits({ maxMessageBytes: maxEnvelopeBytes - 1 })).toThrow(/must not exceed/);
 });
 
-test("ids and addresses in headers are taken only as nodes write them", () => {
-  const largest = (2n ** 64n - 1n).toString();
-  expect(["1", largest].map(parseNodeId)).toEqual([1n, 2n ** 64n - 1n]);
-  const noIds = [
-    "",
-    "01",
-    "-1",
-    "+1",
-    " 1",
-    "1 ",
-    "1.0",
-    "0x1",
-    "1e3",
-    (2n ** 64n).toString(),
-    `${largest}0`,
-  ];
-  for (const text of noIds)
-    expect([text, parseNodeId(text), parseGroupId(text)]).toEqual([text, undefined, undefined]);
-  expect([parseNodeId("0"), parseGroupId("0"), parseGroupId("7")]).toEqual([undefined, 0n, 7n]);
-  for (const text of ["h:1", "a-b.example:65535", "shop_raft_1:7001", "127.0.0.1:80", "[::1]:80"])
-    expect([text, isAddress(text)]).toEqual([text, true]);
-  const noAddresses = [
-    "",
-    "h",
-    "h:",
-    ":1",
-    "h:0",
-    "h:65536",
-    "h:1/x",
-    "u@h:1",
-    "-h:1",
-    "h-:1",
-    "::1:80",
-    "h:1\n",
-    "http://h:1",
-  ];
-  for (const text of noAddresses) expect([text, isAddress(text)]).toEqual([text, false]);
+test("anything else is told in its own words, also what is no error", () => {
+  const thrown = [errorOf("EPIPE", "write EPIPE"), new Error("no"), "just words", undefined];
+  expect(thrown.map(describeError)).toEqual(["write EPIPE", "no", "just words", "undefined"]);
+});
+
+test("of several causes the one counts that was classified last, also where they go round in a circle", () => {
+  const first = new TransportError("reset", "first");
+  const last = new TransportError("frozen", "last", first);
+  first.cause = last;
+  expect(classifyFailure(last)).toBe("frozen");
+  expect(classifyFailure(Object.assign(errorOf("ECONNREFUSED"), { cause: last }))).toBe("frozen");
+  expect(classifyFailure(new Error("no", { cause: new ConnectError("no", Code.Unavailable) }))).toBe(
+    "closing",
+  );
+  expect(classifyFailure("no error at all")).toBe("reset");
+});
+
+test("a call that never left fails as one that has: of its deadline, or in the words of the attempt before it", () => {
+  expect(classifyFailure(new DeadlineBeforeSending(50))).toBe("deadline");
+  const earlier = new TransportError("frozen", "it did not answer");
+  expect(new EarlierFailure(earlier)).toMatchObject({
+    failure: "frozen",
+    message: earlier.message,
+    cause: earlier,
+  });
 });

@@ -10,9 +10,25 @@ import { BUSY_REASON, TransportError } from "../../../src/transport/transport-er
 import { EnvelopeError } from "../../../src/transport/wire/envelope.js";
 
 const fault = { file: "a.snap", problem: "the disk is full", remedy: "make room" };
+const FAULTS_OF_SENDERS = [
+  "malformed",
+  "unknownEnum",
+  "termMissing",
+  "wrongRecipient",
+  "wrongSender",
+  "localType",
+] as const;
 
 test.each([
-  ["a malformed envelope", new EnvelopeError("malformed", "no message"), Code.InvalidArgument, "malformed"],
+  ...FAULTS_OF_SENDERS.map(
+    (code) =>
+      [
+        `an envelope that is refused as ${code}`,
+        new EnvelopeError(code, "no message"),
+        Code.InvalidArgument,
+        code,
+      ] as const,
+  ),
   [
     "a message that is too large",
     new EnvelopeError("tooLarge", "17 MiB"),
@@ -31,6 +47,7 @@ test.each([
     Code.Aborted,
     "stopped",
   ],
+  ["a snapshot that stands still", new TransportError("frozen", "nothing moved"), Code.Aborted, "frozen"],
   ["a full inbox", new RaftNodeError("inboxFull", "full"), Code.ResourceExhausted, BUSY_REASON],
   ["a node that stops", new RaftNodeError("nodeStopped", "stopping"), Code.Unavailable, "nodeStopped"],
   ["whatever else the runtime says", new RaftNodeError("tooLarge", "17 MiB"), Code.Internal, "tooLarge"],
@@ -39,9 +56,19 @@ test.each([
   const answer = toPeerError(error);
   if (!(answer instanceof ConnectError)) throw new Error("it is passed on as it is");
   expect([answer.code, answer.findDetails(ErrorDetailSchema)[0]?.reason]).toEqual([code, reason]);
+  expect(answer.rawMessage).toContain(error.message);
 });
 
 test("what nobody foresaw is passed on as it is", () => {
-  for (const error of [new Error("?"), new StorageFault("checksum", fault), "?", undefined])
+  const ofOthers = ["noSpace", "inboxFull"].map((code) => Object.assign(new Error("?"), { code }));
+  const answer = new ConnectError("no member", Code.PermissionDenied);
+  for (const error of [
+    new Error("?"),
+    new StorageFault("checksum", fault),
+    ...ofOthers,
+    answer,
+    "?",
+    undefined,
+  ])
     expect(toPeerError(error)).toBe(error);
 });

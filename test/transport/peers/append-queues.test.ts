@@ -2,17 +2,17 @@
 // and nobody's megabytes stand before what little others have to say.
 
 import fc from "fast-check";
-import { expect, it } from "vitest";
+import { describe, expect, it } from "vitest";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { AppendQueues } from "../../../src/transport/peers/append-queues.js";
 import type { SendingGroup } from "../../../src/transport/peers/group-queues.js";
 import type { Envelope } from "../../../src/transport/peers/send-queue.js";
 import { propertyRuns } from "../../support/property.js";
 import { append } from "../support/doubles.js";
+import { stateOf } from "../support/waiting.js";
 
-const groups = [1n, 2n, 3n].map(
-  (id): SendingGroup => ({ id, reportUnreachable: () => {}, reportRemoved: () => {} }),
-);
+const groupOf = (id: bigint): SendingGroup => ({ id, reportUnreachable: () => {}, reportRemoved: () => {} });
+const groups = [1n, 2n, 3n].map(groupOf);
 const anyGroup = fc.constantFrom(...groups);
 const MAX_ENVELOPE_BYTES = 100;
 
@@ -124,4 +124,108 @@ it("appends of a group arrive in order, or are told to be lost", async () => {
     },
   );
   await fc.assert(property, propertyRuns(50));
+});
+
+describe("a group with much to say", () => {
+  const [busy, other] = [groupOf(1n), groupOf(2n)];
+
+  /** Each stream has one envelope under way at a time, and room for 500 bytes of a group. */
+  function setUp() {
+    const clock = new ManualClock();
+    const told: string[] = [];
+    const answers = new Map<UnderWay["stream"], () => void>();
+    const deliver = (stream: UnderWay["stream"]) => (envelope: Envelope) => {
+      const indexes = envelope.batches.flatMap(({ messages }) => messages.map(({ index }) => index));
+      told.push(`${stream}: ${indexes.join(" ")}`);
+      return new Promise<void>((resolve) => answers.set(stream, resolve));
+    };
+    const queues = new AppendQueues({
+      ...{ clock, maxQueuedBytes: 500, maxQueuedMessages: Number.POSITIVE_INFINITY, envelopeSpacingMs: 2 },
+      ...{ maxEnvelopeBytes: MAX_ENVELOPE_BYTES, maxEnvelopeMessages: 1_000, maxEnvelopesInFlight: 1 },
+      ...{ deliverSmall: deliver("small"), deliverBulk: deliver("bulk"), isShared: () => true },
+      onDropped: ({ id }, messages) => told.push(`${messages} of group ${id} dropped`),
+    });
+    let index = 0n;
+    /** Appends of these sizes, numbered from 1 on. Answers with the sizes of those that were taken. */
+    const push = (group: SendingGroup, ...sizes: readonly number[]): number[] => {
+      const taken = sizes.filter((bytes) => queues.push(group, append(1n, 2n, ++index, 0, 0), bytes));
+      queues.flush();
+      return taken;
+    };
+    const answer = async (stream: UnderWay["stream"]): Promise<void> => {
+      answers.get(stream)?.();
+      await clock.settle();
+    };
+    return { queues, told, push, answer };
+  }
+
+  it("changes streams with the first byte beyond one envelope, and back when all is answered", async () => {
+    const { told, push, answer } = setUp();
+    push(busy, 60, 40);
+    await answer("small");
+    push(busy, 60, 41);
+    push(busy, 1);
+    for (const _ of [1, 2]) await answer("bulk");
+    push(busy, 1);
+    expect(told).toEqual(["small: 1 2", "bulk: 3", "bulk: 4 5", "small: 6"]);
+  });
+
+  it("has as much room as ever while it waits to change, and for one message of any size", () => {
+    const { push } = setUp();
+    push(busy, 10);
+    push(other, 10);
+    expect(push(busy, 200, 301, 300, 1)).toEqual([200, 300]);
+    expect(push(other, 50, 451)).toEqual([50]);
+    const alone = setUp();
+    alone.push(busy, 10);
+    expect(alone.push(busy, 5_000, 1)).toEqual([5_000]);
+  });
+
+  it("keeps what is not removed meanwhile, and has the room of what is", async () => {
+    const { queues, told, push, answer } = setUp();
+    push(busy, 10);
+    push(busy, 400, 70, 30);
+    expect(queues.remove(busy, ({ index }) => index !== 3n)).toBe(2);
+    expect([queues.queuedMessages, queues.queuedBytes]).toEqual([1, 70]);
+    await answer("small");
+    expect(told).toEqual(["small: 1", "bulk: 3"]);
+  });
+
+  it.each([
+    { sizes: [200, 200, 10], told: ["2 of group 1 dropped"], queuedBytes: 700 },
+    { sizes: [300, 10], told: ["2 of group 1 dropped"], queuedBytes: 500 },
+    { sizes: [200, 10], told: [], queuedBytes: 710 },
+  ])(
+    "loses all from the first one on for which others have left no room: $sizes",
+    async ({ sizes, ...expected }) => {
+      const { queues, told, push, answer } = setUp();
+      push(other, 200, 500);
+      push(busy, 10);
+      push(busy, ...sizes);
+      await answer("small");
+      expect({ told: told.slice(2), queuedBytes: queues.queuedBytes }).toEqual(expected);
+    },
+  );
+
+  it("is waited for on both streams", async () => {
+    const { queues, push, answer } = setUp();
+    push(busy, 10);
+    push(busy, 200);
+    const idle = queues.idle();
+    await answer("small");
+    expect(await stateOf(idle)).toBe("under way");
+    await answer("bulk");
+    expect(await stateOf(idle)).toBe("ended");
+  });
+
+  it("is forgotten with all others, wherever its appends wait", async () => {
+    const { queues, told, push, answer } = setUp();
+    push(other, 200, 200);
+    push(busy, 10);
+    push(busy, 200);
+    push(groupOf(3n), 10);
+    queues.clear();
+    for (const stream of ["small", "bulk"] as const) await answer(stream);
+    expect([told, queues.queuedMessages]).toEqual([["bulk: 1", "small: 3"], 0]);
+  });
 });

@@ -9,6 +9,7 @@ import type { Message } from "../../../src/gen/eraftpb_pb.js";
 import {
   ErrorDetailSchema,
   type GroupRejection,
+  SendRaftMessageRequestSchema,
   SendRaftMessageResponseSchema,
 } from "../../../src/gen/service_pb.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
@@ -21,6 +22,7 @@ import { FailureLog } from "../../../src/transport/peers/failure-log.js";
 import { groupRejection } from "../../../src/transport/peers/group-rejections.js";
 import { TransportError } from "../../../src/transport/transport-errors.js";
 import { unknownGroup } from "../../../src/transport/wire/call-error.js";
+import { encodeMessages } from "../../../src/transport/wire/envelope.js";
 import { messageBytesBound } from "../../../src/transport/wire/message-encoder.js";
 import { append, heartbeat, RecordingLogger } from "../support/doubles.js";
 
@@ -53,15 +55,16 @@ function open(...answers: readonly Answer[]) {
   const told = { unreachable: [] as GroupId[], removed: [] as GroupId[] };
   const log = { peer: 2n, address: "two:1", logger: new RecordingLogger(), clock, logIntervalMs: 1_000 };
   const failures = new FailureLog(log);
+  const exchange = new AnsweringExchange(answers);
   const calls = new EnvelopeCalls({
-    ...{ to: 2n, headers: () => ({}), limits: DEFAULT_TRANSPORT_LIMITS, clock, failures },
+    ...{ to: 2n, limits: DEFAULT_TRANSPORT_LIMITS, clock, failures },
+    headers: () => ({ attempt: String(exchange.calls.length + 1) }),
     contact: {
       sent: () => contact.push("sent"),
       answered: () => contact.push("answered"),
       failed: (failure) => contact.push(failure),
     },
   });
-  const exchange = new AnsweringExchange(answers);
   const groupOf = (id: GroupId) => ({
     id,
     reportUnreachable: (peer: bigint) => void (peer === 2n && told.unreachable.push(id)),
@@ -83,6 +86,9 @@ const rejecting = (...rejected: readonly GroupRejection[]): Uint8Array =>
   toBinary(SendRaftMessageResponseSchema, create(SendRaftMessageResponseSchema, { rejected: [...rejected] }));
 const FULL = new ConnectError("full", Code.ResourceExhausted, undefined, [
   { desc: ErrorDetailSchema, value: { reason: "busy" } },
+]);
+const NO_MEMBER = new ConnectError("no member", Code.PermissionDenied, undefined, [
+  { desc: ErrorDetailSchema, value: { reason: "another" } },
 ]);
 const CLOSING = new TransportError("closing", "it is shutting down");
 
@@ -110,6 +116,32 @@ const OUTCOMES: readonly Outcome[] = [
     peer: "has removed this node from one group",
     answers: [rejecting(groupRejection(7n, removedSender(1n, "c")))],
     ...{ lost: [7n], removed: [7n], failure: "rejected" },
+  },
+  {
+    peer: "has no room for group 0, and no group 7",
+    answers: [rejecting(groupRejection(0n, FULL), groupRejection(7n, unknownGroup(7n)))],
+    ...{ lost: [0n, 7n], failure: "busy" },
+  },
+  {
+    peer: "has yet to hear that this node is a member",
+    answers: [rejecting(groupRejection(7n, NO_MEMBER))],
+    ...{ lost: [7n], failure: "rejected" },
+  },
+  { peer: "lets nobody in", answers: [NO_MEMBER], lost: [0n, 7n], failure: "rejected", contact: "rejected" },
+  {
+    peer: "cannot be reached",
+    answers: [new TransportError("refused", "nobody listens")],
+    ...{ lost: [0n, 7n], failure: "refused", contact: "refused" },
+  },
+  {
+    peer: "takes too long",
+    answers: [new TransportError("deadline", "no answer")],
+    ...{ lost: [0n, 7n], failure: "deadline", contact: "deadline" },
+  },
+  {
+    peer: "resets the stream",
+    answers: [new TransportError("reset", "it was reset")],
+    ...{ lost: [0n, 7n], failure: "reset", contact: "reset" },
   },
   { peer: "closes a connection, and takes all by the next one", answers: [CLOSING, TAKEN], lost: [] },
   {
@@ -175,4 +207,45 @@ test("a message by itself fails when its group alone is rejected, which the answ
   await expect(calls.sendAlone(exchange, groupOf(7n), heartbeat(1n, 2n))).rejects.toThrow("full");
   // Other implementations answer anything to group 0.
   await calls.sendAlone(exchange, groupOf(0n), heartbeat(1n, 2n));
+});
+
+test.each([true, false])(
+  "each attempt is a call of its own, with the headers of its moment: deferrable is %s",
+  async (deferrable) => {
+    const { calls, exchange, groupOf } = open(CLOSING, TAKEN);
+    const message = append(1n, 2n, 1n);
+    const bytes = messageBytesBound(message);
+    await calls.deliver(exchange, {
+      batches: [{ group: groupOf(0n), messages: [message], bytes }],
+      bytes,
+      deferrable,
+    });
+    const request = create(SendRaftMessageRequestSchema, { message: encodeMessages([message]) });
+    const body = Buffer.from(toBinary(SendRaftMessageRequestSchema, request));
+    const call = {
+      ...{ path: "/raftnode.v1.PlacementCenterService/SendRaftMessage", body, deferrable },
+      deadlineMs: DEFAULT_TRANSPORT_LIMITS.envelopeDeadlineMs,
+    };
+    expect(exchange.calls).toEqual(["1", "2"].map((attempt) => ({ ...call, headers: { attempt } })));
+    expect(calls.metrics.view()).toMatchObject({
+      ...{ calls: 2, failures: { closing: 1 }, messages: 1, bytes: body.length },
+      duration: { count: deferrable ? 0 : 1 },
+    });
+  },
+);
+
+test("every heartbeat of a lost envelope is counted", async () => {
+  const { calls, deliver } = open(FULL, FULL);
+  for (const _ of [1, 2]) await deliver([7n, heartbeat(1n, 2n), append(1n, 2n, 1n), heartbeat(1n, 2n)]);
+  expect(calls.lostHeartbeats).toBe(4);
+});
+
+test.each([
+  ["again when it was answered", TAKEN, true],
+  ["no more when it has failed: it may still be on its way", FULL, false],
+])("the memory of a large envelope is used %s", async (_, answer, isSame) => {
+  const { exchange, deliver } = open(answer, TAKEN);
+  for (const index of [1n, 2n]) await deliver([0n, append(1n, 2n, index, 100_000)]);
+  const [first, second] = exchange.calls.map(({ body }) => body.buffer);
+  expect(first === second).toBe(isSame);
 });

@@ -51,5 +51,28 @@ test("every failure is counted, and each is in one line of the log", () => {
     );
     expect([lines, log.counts()]).toEqual([expected, counts]);
   });
-  fc.assert(property, propertyRuns(60));
+  fc.assert(property, propertyRuns(150));
+});
+
+test("a line names the peer, where it is, and what was said", () => {
+  const logger = new RecordingLogger();
+  const log = new FailureLog({
+    peer: 2n,
+    address: "two:1",
+    logger,
+    clock: new ManualClock(),
+    logIntervalMs: 1,
+  });
+  log.record(Object.assign(new Error("ssl3_record.c:354"), { code: "CERT_HAS_EXPIRED" }));
+  log.recovered();
+  const [peer, error] = [{ peer: "2", address: "two:1" }, "its certificate has expired"];
+  expect(logger.lines).toEqual([
+    {
+      level: "warn",
+      message: "could not reach a peer",
+      fields: { ...peer, failure: "reset", error, suppressed: 0 },
+    },
+    { level: "info", message: "a peer is reachable again", fields: peer },
+  ]);
+  expect(log.lastError).toBe(error);
 });

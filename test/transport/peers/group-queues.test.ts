@@ -81,6 +81,20 @@ describe("the queues of groups", () => {
     expect(take(queues, 100)).toEqual({ "1": [0] });
   });
 
+  it("give a group 32 KiB in its turn", () => {
+    const queues = new GroupQueues({ maxQueuedBytes: 1e9, maxQueuedMessages: 1e9 });
+    for (const group of [busy, quiet]) fill(queues, group, 16 * KiB, 4);
+    expect(take(queues, 48 * KiB)).toEqual({ "1": [0, 1], "2": [0] });
+  });
+
+  it("have all their room again when they were cleared", () => {
+    const queues = new GroupQueues({ maxQueuedBytes: 1_000, maxQueuedMessages: 100 });
+    fill(queues, busy, 10);
+    queues.clear();
+    expect([queues.messages, queues.bytes, take(queues)]).toEqual([0, 0, {}]);
+    expect(fill(queues, busy, 10)).toBe(100);
+  });
+
   it("forget what is removed of one group alone", () => {
     const queues = new GroupQueues({ maxQueuedBytes: 1_000, maxQueuedMessages: 1e9 });
     fill(queues, busy, 10, 5);

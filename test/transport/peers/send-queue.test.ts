@@ -7,6 +7,7 @@ import type { SendingGroup } from "../../../src/transport/peers/group-queues.js"
 import { SendQueue, type SendQueueOptions } from "../../../src/transport/peers/send-queue.js";
 import { propertyRuns } from "../../support/property.js";
 import { append, heartbeat } from "../support/doubles.js";
+import { stateOf } from "../support/waiting.js";
 
 const GROUP: SendingGroup = { id: 0n, reportUnreachable: () => {}, reportRemoved: () => {} };
 
@@ -144,6 +145,66 @@ describe("a queue", () => {
     push(queue, ...Array.from({ length: 12 }, (_, nth) => nth + 1));
     await clock.settle();
     expect(sent.map(({ indexes }) => indexes.length)).toEqual([1, 10]);
+  });
+
+  it("takes an envelope for full with its last byte, and then has no timer for it", async () => {
+    const { queue, clock, sent } = await busyQueueOf();
+    push(queue, 0);
+    push(queue, 1, 2, 3, 4, 5, 6, 7, 8, 9);
+    expect([sent.length, clock.timerCount]).toEqual([1, 1]);
+    push(queue, 10);
+    expect([sent.length, clock.timerCount]).toEqual([2, 0]);
+  });
+
+  it("wants an answer at once when its envelope follows closely on the one before", () => {
+    const { queue, clock, sent } = queueOf({ maxEnvelopesInFlight: 20 });
+    for (const afterMs of [0, 0.5, 0.25]) {
+      clock.jump(afterMs);
+      push(queue, 1);
+    }
+    expect(sent.map(({ deferrable }) => deferrable)).toEqual([true, true, false]);
+  });
+
+  it("wants the answer to a heartbeat at once, whatever shares its envelope", () => {
+    const { queue, sent } = queueOf();
+    const other = { ...GROUP, id: 1n };
+    queue.push(GROUP, append(1n, 2n, 1n), 10);
+    for (const message of [append(1n, 2n, 2n), heartbeat(1n, 2n)]) queue.push(other, message, 10);
+    queue.flush();
+    expect(sent.map(({ deferrable }) => deferrable)).toEqual([false]);
+  });
+
+  it("tells that nothing of a group is under way with its last answer, and all who wait that it is idle", async () => {
+    const answered: SendingGroup[] = [];
+    const { queue, clock, sent } = queueOf({ onAnswered: (group) => answered.push(group) });
+    push(queue, 1);
+    push(queue, 2);
+    const idle = [queue.idle(), queue.idle()];
+    const told = async () => [
+      answered.length,
+      await stateOf(Promise.race(idle)),
+      await stateOf(Promise.all(idle)),
+    ];
+    sent[1]?.answer();
+    await clock.settle();
+    expect(await told()).toEqual([0, "under way", "under way"]);
+    sent[0]?.answer();
+    await clock.settle();
+    expect(await told()).toEqual([1, "ended", "ended"]);
+  });
+
+  it("is not idle while something waits, and sends nothing of it when it was cleared", async () => {
+    const { queue, clock, sent } = await busyQueueOf();
+    queue.push(GROUP, append(1n, 2n, 1n), 10);
+    const idle = queue.idle();
+    expect(await stateOf(idle)).toBe("under way");
+    queue.flush();
+    push(queue, 2);
+    queue.clear();
+    await clock.advance(5);
+    sent[0]?.answer();
+    await idle;
+    expect(indexesOf(sent)).toEqual([[1]]);
   });
 
   it("sends several full envelopes in the order of what is in them", async () => {

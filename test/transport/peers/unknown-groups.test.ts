@@ -58,3 +58,13 @@ test("a group is opened once at a time, and as many as there is room for", async
   );
   await fc.assert(property, { ...propertyRuns(4), endOnFailure: true });
 });
+
+test("a candidate opens a group whatever it has committed, and again when the last attempt has ended", async () => {
+  const opening: bigint[] = [];
+  const groups = new UnknownGroups((id) => void opening.push(id));
+  for (const type of [MessageType.MsgRequestPreVote, MessageType.MsgRequestVote]) {
+    groups.reject(7n, [message(type, 5n)], 3n);
+    await new Promise((resolve) => setImmediate(resolve));
+  }
+  expect(opening).toEqual([7n, 7n]);
+});

@@ -25,3 +25,13 @@ test("nobody is given memory that another one still has", () => {
   pool.release(first);
   expect(pool.take(90_000)).toBe(first);
 });
+
+test("memory is kept for the next large envelope alone, which may be a little larger", () => {
+  const pool = new BufferPool();
+  const [large, small] = [pool.take(100_000), pool.take(10)];
+  for (const memory of [large, small]) pool.release(memory);
+  expect(pool.take(128 * 1024) === large, "a small one does not take its place").toBe(true);
+  pool.release(large);
+  expect(pool.take(10)).toHaveLength(10);
+  expect(pool.take(100_000) === large, "it is given up when envelopes have become small").toBe(false);
+});

@@ -1,7 +1,8 @@
 // Encoding is held to protobuf-es byte for byte over generated messages; decoding is shown every kind of message
 // that must not reach the core, and bytes that are no message at all.
 
-import { create, toBinary } from "@bufbuild/protobuf";
+import { create, type MessageInitShape, toBinary } from "@bufbuild/protobuf";
+import { BinaryWriter, WireType } from "@bufbuild/protobuf/wire";
 import fc from "fast-check";
 import { describe, expect, it } from "vitest";
 import {
@@ -24,7 +25,7 @@ import {
   envelopeBytesBound,
   type MessageExpectation,
 } from "../../../src/transport/wire/envelope.js";
-import { messageBytesBound } from "../../../src/transport/wire/message-encoder.js";
+import { BackwardWriter, messageBytesBound } from "../../../src/transport/wire/message-encoder.js";
 import { propertyRuns } from "../../support/property.js";
 import { append, heartbeat, snapshotMessage } from "../support/doubles.js";
 
@@ -148,6 +149,80 @@ describe("encoding", () => {
       }),
       propertyRuns(100),
     );
+  });
+
+  const MOST = 2n ** 64n - 1n;
+  const MANY = Array.from({ length: 100 }, () => MOST);
+  const LONG = new Uint8Array(1_000);
+  const largeEntry = { entryType: 2, term: MOST, index: MOST, data: LONG, context: LONG, syncLog: true };
+
+  it.each<[string, MessageInitShape<typeof MessageSchema>]>([
+    ["nothing else", {}],
+    ["a context", { context: LONG }],
+    ["entries", { entries: MANY.map(() => largeEntry) }],
+    ["the body of a snapshot", { snapshot: { data: LONG } }],
+    ...["voters", "learners", "votersOutgoing", "learnersNext"].map(
+      (role): [string, MessageInitShape<typeof MessageSchema>] => [
+        role,
+        { snapshot: { metadata: { index: MOST, term: MOST, confState: { [role]: MANY } } } },
+      ],
+    ),
+  ])("has room for the largest numbers in every field, and %s", (_, fields) => {
+    const message = create(MessageSchema, {
+      ...{
+        msgType: 18,
+        to: MOST,
+        from: MOST,
+        term: MOST,
+        logTerm: MOST,
+        index: MOST,
+        commit: MOST,
+        reject: true,
+      },
+      ...{
+        rejectHint: MOST,
+        requestSnapshot: MOST,
+        deprecatedPriority: MOST,
+        commitTerm: MOST,
+        priority: -1n,
+      },
+      ...fields,
+    });
+    const { length } = toBinary(MessageSchema, message);
+    expect(messageBytesBound(message)).toBeGreaterThanOrEqual(length);
+  });
+
+  it.each([1, 100])("has room for what stands between messages, %i of each group", (count) => {
+    const groups = MANY.map((groupId) => ({
+      groupId,
+      message: new Array<Uint8Array>(count).fill(new Uint8Array(128)),
+    }));
+    const { length } = toBinary(
+      SendRaftMessageRequestSchema,
+      create(SendRaftMessageRequestSchema, { groups }),
+    );
+    const parts = MANY.map((id) => ({
+      group: { id },
+      messages: new Array<Message>(count).fill(heartbeat(1n, 2n)),
+    }));
+    expect(envelopeBytesBound(parts, MANY.length * count * 128)).toBeGreaterThanOrEqual(length);
+  });
+
+  it("writes numbers of every length, and texts by their bytes, as protobuf-es does", () => {
+    const numbers = Array.from({ length: 64 }, (_, bits) => [
+      2n ** BigInt(bits),
+      2n ** BigInt(bits + 1) - 1n,
+    ]).flat();
+    for (const number of [...numbers, 2n ** 53n + 1n]) {
+      const writer = new BackwardWriter(Buffer.alloc(100));
+      writer.text(3, "größer");
+      writer.packed(2, [number]);
+      writer.bigint(1, number);
+      const expected = new BinaryWriter().tag(1, WireType.Varint).uint64(number);
+      expected.tag(2, WireType.LengthDelimited).fork().uint64(number).join();
+      expected.tag(3, WireType.LengthDelimited).string("größer");
+      expect([...writer.written()], String(number)).toEqual([...expected.finish()]);
+    }
   });
 
   it("is read back as what was written", () => {
@@ -369,6 +444,30 @@ const REFUSALS: readonly Refusal[] = [
     says: /of term 4/,
   },
   {
+    title: "a snapshot of term 0",
+    code: "malformed",
+    bytes: encoded({
+      msgType: MessageType.MsgSnapshot,
+      snapshot: create(SnapshotSchema, { metadata: metadataOf(5n, 0n) }),
+    }),
+    says: /of term 0/,
+  },
+  {
+    title: "an entry of term 0 at the beginning of a log",
+    code: "malformed",
+    bytes: encoded({ msgType: MessageType.MsgAppend, entries: [entryAt(1n, 0n)] }),
+    says: /entry 1 of term 0/,
+  },
+  {
+    title: "a proposal whose second entry is of an unknown type",
+    code: "unknownEnum",
+    bytes: encoded({
+      ...{ msgType: MessageType.MsgPropose, term: 0n },
+      entries: [entryAt(0n, 0n), entryAt(0n, 0n, 7 as EntryType)],
+    }),
+    says: /entry type 7/,
+  },
+  {
     title: "a message beyond the limit",
     code: "tooLarge",
     bytes: encoded({ context: new Uint8Array(1000) }),
@@ -447,6 +546,30 @@ describe("decoding", () => {
         expect(decodeMessage(encoded({ ...fields, from }), { self: 2n, sender: 1n }).from).toBe(from);
       }
     }
+  });
+
+  it("takes every other type from its sender alone, and none without a sender or for another node", () => {
+    const forwarded = [MessageType.MsgPropose, MessageType.MsgReadIndex, MessageType.MsgTransferLeader];
+    const codeOf = (fields: Parameters<typeof encoded>[0]): unknown => {
+      try {
+        return decodeMessage(encoded(fields), { self: 2n, sender: 1n });
+      } catch (error) {
+        return error instanceof EnvelopeError ? error.code : error;
+      }
+    };
+    for (const msgType of Object.values(MessageType).filter((type) => typeof type === "number")) {
+      if (codeOf({ msgType }) === "localType") continue;
+      const name = MessageType[msgType];
+      for (const to of [0n, 9n]) expect(codeOf({ msgType, to }), name).toBe("wrongRecipient");
+      for (const from of forwarded.includes(msgType) ? [0n] : [0n, 2n, 5n])
+        expect(codeOf({ msgType, from }), `${name} from ${from}`).toBe("wrongSender");
+    }
+  });
+
+  it("keeps no field of a later version, which could not be passed on", () => {
+    const field99 = Uint8Array.of(0x98, 0x06, 1);
+    const message = decodeMessage(Buffer.concat([encoded({}), field99]), { self: 2n });
+    expect(toBinary(MessageSchema, message)).toEqual(encoded({}));
   });
 
   it("throws EnvelopeError and nothing else, whatever the bytes", () => {

@@ -1,6 +1,6 @@
 // Whatever is read by hand is what protobuf-es reads, damaged bytes included; and what nodes write is read by hand.
 
-import { create, equals, fromBinary, toBinary } from "@bufbuild/protobuf";
+import { create, equals, fromBinary, toBinary, toJson } from "@bufbuild/protobuf";
 import fc from "fast-check";
 import { expect, it } from "vitest";
 import { EntrySchema, type Message, MessageSchema, MessageType } from "../../../src/gen/eraftpb_pb.js";
@@ -96,4 +96,51 @@ it.each([
   encoded.fill(0xff);
   expect(plain !== undefined && equals(MessageSchema, plain, any)).toBe(true);
   expect(plain?.entries.every((each) => Object.isFrozen(each))).toBe(true);
+});
+
+it("reads every field that nodes write by hand, each for itself", () => {
+  const entries = [1, 2, 3].map((nth) => ({
+    ...{ entryType: nth - 1, term: 2n ** 40n, index: BigInt(nth) },
+    ...{ data: new Uint8Array(3_000).fill(nth), context: Uint8Array.of(nth + 10) },
+  }));
+  const all = create(MessageSchema, {
+    ...{
+      msgType: MessageType.MsgAppend,
+      to: 2n,
+      from: 3n,
+      term: 4n,
+      logTerm: 5n,
+      index: 6n,
+      entries,
+      commit: 8n,
+    },
+    ...{
+      reject: true,
+      rejectHint: 11n,
+      context: Uint8Array.of(12),
+      requestSnapshot: 13n,
+      commitTerm: 15n,
+      priority: 16n,
+    },
+  });
+  const encoded = Buffer.from(toBinary(MessageSchema, all));
+  const plain = readPlainMessage(encoded);
+  encoded.fill(0xff);
+  expect(toJson(MessageSchema, plain ?? create(MessageSchema))).toEqual(toJson(MessageSchema, all));
+});
+
+it.each([
+  ["a field twice", "08031002 1003"],
+  ["fields out of order", "1002 0803"],
+  ["a truth other than 1", "0803 5002"],
+  ["a falsehood that is written out", "0803 5000"],
+  ["a type beyond 31 bits", "08 8080808008"],
+  ["an entry of a type beyond 31 bits", "0803 3a06 08 8080808008"],
+  ["an entry with a field that is no more in use", "0803 3a02 2801"],
+  ["an entry with an unknown field that looks like known ones", "0803 3a04 0a02 1807"],
+  ["an entry whose data go beyond it", "0803 3a03 220307 4001"],
+  ["an entry that goes beyond the message", "0803 3a05 1001"],
+  ["a snapshot", "0807 4a00"],
+])("reads %s as protobuf-es does, or leaves it to it", (_, hex) => {
+  expectSameReading(Buffer.from(hex.replaceAll(" ", ""), "hex"));
 });

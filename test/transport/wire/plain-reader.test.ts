@@ -1,0 +1,74 @@
+// Protobuf's wire format, read by hand: what is plain is read, and at anything else the reader gives up for good.
+
+import { expect, test } from "vitest";
+import { ARENA_CHUNK_BYTES } from "../../../src/core/messages.js";
+import { PlainReader } from "../../../src/transport/wire/plain-reader.js";
+
+const NOT_PLAIN = "not plain";
+
+const READS = {
+  varint: (reader: PlainReader) => reader.varint(),
+  enumeration: (reader: PlainReader) => reader.enumeration(),
+  ascii: (reader: PlainReader) => reader.ascii(reader.end()),
+  bytes: (reader: PlainReader) => [...reader.bytes(reader.end())],
+  view: (reader: PlainReader) => [...reader.view(reader.end())],
+  fields: (reader: PlainReader) => {
+    const values: number[] = [];
+    reader.fields(reader.end(), () => values.push(reader.varint()));
+    return values;
+  },
+};
+
+test.each<[keyof typeof READS, string, unknown]>([
+  ["varint", "7f", 127],
+  ["varint", "8001", 128],
+  ["varint", "808001", 16_384],
+  ["varint", "ffffffffffffff0f", Number.MAX_SAFE_INTEGER],
+  ["varint", "8080808080808010", NOT_PLAIN],
+  ["varint", "80", NOT_PLAIN],
+  ["varint", "", NOT_PLAIN],
+  ["enumeration", "ffffffff07", 2 ** 31 - 1],
+  ["enumeration", "8080808008", NOT_PLAIN],
+  ["ascii", "00", ""],
+  ["ascii", "0300617f", "\0a\x7f"],
+  ["ascii", "0361c3a4", NOT_PLAIN],
+  ["ascii", "03610a80", NOT_PLAIN],
+  ["ascii", "0261", NOT_PLAIN],
+  ["bytes", "020708", [7, 8]],
+  ["bytes", "030708", NOT_PLAIN],
+  ["view", "00", []],
+  ["view", "020708", [7, 8]],
+  ["view", "030708", NOT_PLAIN],
+  ["fields", "0408071008", [7, 8]],
+  // Twice the same, in another order, without a number, and beyond their end.
+  ["fields", "0408070808", NOT_PLAIN],
+  ["fields", "0410080807", NOT_PLAIN],
+  ["fields", "020007", NOT_PLAIN],
+  ["fields", "02088001", NOT_PLAIN],
+])("%s of %s is %j", (read, hex, expected) => {
+  // In the midst of other bytes, as on a socket.
+  const bytes = Buffer.from(`01${hex}01`, "hex").subarray(1, -1);
+  const reader = new PlainReader(bytes);
+  const value = READS[read](reader);
+  expect(reader.isPlain ? value : NOT_PLAIN).toEqual(expected);
+  expect(reader.position).toBe(reader.isPlain ? bytes.length : Number.POSITIVE_INFINITY);
+});
+
+test("bytes are a copy, a view is none", () => {
+  const bytes = Buffer.from([1, 7, 1, 7]);
+  const reader = new PlainReader(bytes);
+  const [copy, view] = [reader.bytes(reader.end()), reader.view(reader.end())];
+  bytes.fill(0);
+  expect([...copy, ...view]).toEqual([7, 0]);
+});
+
+test("small parts that are kept share a copy, and none of them keeps more than a chunk alive", () => {
+  const PART_BYTES = ARENA_CHUNK_BYTES / 4;
+  const reader = new PlainReader(new Uint8Array(8 * PART_BYTES));
+  const copies = new Set<ArrayBufferLike>();
+  for (let end = PART_BYTES; end <= 8 * PART_BYTES; end += PART_BYTES) {
+    reader.keep(end);
+    copies.add(reader.bytes(end).buffer);
+  }
+  expect([...copies].map(({ byteLength }) => byteLength)).toEqual([ARENA_CHUNK_BYTES, ARENA_CHUNK_BYTES]);
+});
