@@ -15,6 +15,7 @@ import {
 import { PlacementClient } from "../../../src/placement/client/client.js";
 import { Lease } from "../../../src/placement/client/lease.js";
 import { FaultyNetwork } from "./faulty-network.js";
+import { inOrder, scriptedClient } from "./scripted-nodes.js";
 
 const REVISION = 90n;
 /** As it is sent, and as callers have it. */
@@ -184,6 +185,43 @@ test.each(Object.entries(CALLS))("%s", async (_, [ask, answer]) => {
   const got = await ask(client);
   expect({ answer: got }).toMatchObject({ answer });
   for (const view of viewsIn(got)) expect(JSON.parse(JSON.stringify(view))).toEqual(toJson(view));
+});
+
+/** Where a node has nothing to tell, and leaves every field out. */
+const EMPTY: Readonly<Record<string, unknown>> = {
+  set: { revision: 0n, refused: false, modRevision: 0n },
+  delete: { deleted: false, revision: 0n, refused: false },
+  deleteRange: { deleted: 0, revision: 0n, refused: false, more: false, entries: [] },
+  txn: { succeeded: false, revision: 0n, results: [] },
+  get: undefined,
+  exists: false,
+  range: { entries: [], revision: 0n, nextPageToken: undefined },
+  revokeLease: false,
+  members: { members: [], index: 0n, joint: false, clusterId: "" },
+  leader: { id: undefined, address: "", term: 0n },
+  takeSnapshot: undefined,
+  compact: { firstIndex: 0n, fileBytes: 0n, freeBytes: 0n, fileKept: false },
+};
+
+test.each(Object.entries(EMPTY))("%s, of an empty answer", async (name, answer) => {
+  const [ask] = CALLS[name] ?? expect.unreachable();
+  expect(await ask(scriptedClient(() => ({})).client)).toEqual(answer);
+});
+
+test("a transaction in a namespace names every key without its prefix, and passes over results that it does not know", async () => {
+  const entries = [{ key: "n/k" }];
+  const results = [
+    ...[{ set: {} }, { delete: {} }, {}],
+    ...[{ deleteRange: { entries } }, { get: { entry: { key: "n/k" } } }, { range: { entries } }],
+  ];
+  const { client } = scriptedClient(inOrder("Txn", { results }));
+  expect((await client.namespace("n/").txn({})).results).toMatchObject([
+    { kind: "set", existed: false },
+    { kind: "delete", deleted: false },
+    { kind: "deleteRange", entries: [{ key: "k" }] },
+    { kind: "get", entry: { key: "k" } },
+    { kind: "range", entries: [{ key: "k" }], more: false },
+  ]);
 });
 
 /** What callers may log: the answer, and every change and entry that they take out of it. */

@@ -45,3 +45,33 @@ test("a namespace selects what is selected of its own keys, and nothing outside"
   };
   fc.assert(fc.property(text(0), selection, text(1), fc.boolean(), compare), propertyRuns(500));
 });
+
+test.each([
+  ["a/", "a0"],
+  ["a\u{d7ff}", "a\u{e000}"],
+  ["a\u{ffff}", "a\u{10000}"],
+  ["a\u{103ff}", "a\u{10400}"],
+  ["a\u{10ffff}\u{10ffff}", "b"],
+  ["\u{10ffff}", ""],
+])("an interval without an end ends where the namespace %j does: before %j", (prefix, end) => {
+  const { range } = new KeySpace(prefix).range({ start: "s" });
+  expect(range).toEqual({ case: "interval", value: { start: `${prefix}s`, end } });
+});
+
+test.each([
+  ['{ "key": "a", "prefix": "a" }', "not by { key, prefix }"],
+  ['{ "key": "a", "start": "a" }', "not by { key, start }"],
+  ['{ "strat": "a", "end": "b" }', "not by { strat, end }"],
+  ['{ "start": "a", "end": null }', "end must be text, is null"],
+  ['{ "key": 1 }', "key must be text, is 1"],
+])("%s selects no keys", (keys, problem) => {
+  expect(() => new KeySpace("n/").range(JSON.parse(keys))).toThrow(problem);
+});
+
+test.each([{ key: "a" }, { prefix: "a" }, { start: "a", end: "b" }])(
+  "%j leaves no doubt, whatever else stands beside it",
+  (keys) => {
+    const [space, more] = [new KeySpace("n/"), { ...keys, note: "" }];
+    expect(space.range(more)).toEqual(space.range(keys));
+  },
+);

@@ -1,11 +1,12 @@
-// Locks and elections where the queue is long, or nobody remembers any more what became of it.
+// Locks and elections where the queue is long, changes under those who wait, or nobody remembers any more what became of it.
 
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
 import { PlacementClient } from "../../../src/placement/client/client.js";
-import { ServiceError, toConnectError } from "../../../src/services/connect-errors.js";
+import type { LockOptions } from "../../../src/placement/client/lock.js";
 import { inTime, SIMULATED_TIMERS } from "../../support/simulated-time.js";
 import { soon, startMemoryNode, turnsUntil } from "../memory-node.js";
 import { FaultyNetwork } from "./faulty-network.js";
+import { says } from "./scripted-nodes.js";
 
 beforeEach(() => {
   vi.useFakeTimers(SIMULATED_TIMERS);
@@ -13,11 +14,6 @@ beforeEach(() => {
 afterEach(() => {
   vi.useRealTimers();
 });
-
-function compacted(): Error {
-  const forgotten = new ServiceError("compacted", "too long ago");
-  return toConnectError(forgotten, "read", { leaderId: undefined, leaderAddress: undefined });
-}
 
 async function start() {
   const { transport } = await startMemoryNode(onTestFinished);
@@ -30,7 +26,7 @@ async function start() {
     network.befall = (method) => {
       if (method === "Watch") watches += 1;
       if (method !== "Watch" || watches > 1) return undefined;
-      throw compacted();
+      throw says("compacted");
     };
     return () => turnsUntil(() => watches > 1);
   };
@@ -87,7 +83,7 @@ test("a queue whose revision is forgotten between two of its pages is read again
   let pages = 0;
   network.befall = (method) => {
     if (method === "Range") pages += 1;
-    if (method === "Range" && pages === 2) throw compacted();
+    if (method === "Range" && pages === 2) throw says("compacted");
     return undefined;
   };
   const outcome = await inTime(client.lock("job")).then(() => "held", String);
@@ -182,4 +178,138 @@ test("who gives up before it has a lease hears its own reason, too", async () =>
     return "refused";
   };
   await expect(inTime(client.lock("job", { signal: waiting.signal }))).rejects.toBe("enough");
+});
+
+/** Resolves when it stands in the queue behind another one. */
+async function queueUp(client: PlacementClient, options: LockOptions = {}) {
+  const waitedFor: string[] = [];
+  const lock = client.lock("job", { ...options, onWaiting: (key) => waitedFor.push(key) });
+  lock.catch(() => undefined);
+  await turnsUntil(() => waitedFor.length > 0);
+  return { lock, waitedFor };
+}
+
+const queueOf = async (client: PlacementClient) =>
+  (await inTime(client.range({ prefix: "job/" }))).entries.map(({ key }) => key);
+
+test("a lock has a lease of ten seconds, or of the time that is asked for, and is not in the way of similar names", async () => {
+  const { client } = await start();
+  const onWaiting = () => expect.unreachable("the lock is free");
+  await inTime(client.lock("jobs", { onWaiting }));
+  await inTime(client.lock("job", { onWaiting, ttlMs: 20_000 }));
+  await inTime(client.campaign("jo", "me", { onWaiting, ttlMs: 30_000 }));
+  const leases = await inTime(client.leases());
+  expect(leases.map(({ ttlMs }) => ttlMs).toSorted()).toEqual([10_000, 20_000, 30_000]);
+});
+
+test("calls that share a lease do not share the lock, and none of them ends the lease", async () => {
+  const { client } = await start();
+  const lease = await inTime(client.grantLease({ ttlMs: 600_000 }));
+  const first = await inTime(client.lock("job", { lease }));
+  const second = await queueUp(client, { lease });
+  expect(second.waitedFor).toEqual([first.key]);
+  await inTime(first[Symbol.asyncDispose]());
+  const { key, signal } = await inTime(second.lock);
+  expect(await queueOf(client)).toEqual([key]);
+  expect(signal.aborted).toBe(false);
+});
+
+test("who stands behind one that gives up waits on, for the holder", async () => {
+  const { client } = await start();
+  const held = await inTime(client.lock("job"));
+  const leaving = new AbortController();
+  await queueUp(client, { signal: leaving.signal });
+  const between = (await queueOf(client)).find((key) => key !== held.key);
+  const last = await queueUp(client);
+  leaving.abort();
+  await turnsUntil(() => last.waitedFor.length > 1);
+  expect(last.waitedFor).toEqual([between, held.key]);
+});
+
+test("a holder that writes its key again keeps the lock, and wakes nobody", async () => {
+  const { client, network } = await start();
+  const held = await inTime(client.campaign("job", "one"));
+  const next = await queueUp(client);
+  const calls = vi.spyOn(network, "befall");
+  await inTime(client.set(held.key, "two", { leaseId: held.lease.id }));
+  const later = await queueUp(client);
+  expect(later.waitedFor).not.toEqual([held.key]);
+  expect(calls.mock.calls.filter(([method]) => method === "Range")).toHaveLength(1);
+  expect(await inTime(client.txn({ compare: [held.held] }))).toMatchObject({ succeeded: true });
+  expect(next.waitedFor).toEqual([held.key]);
+});
+
+test("a release between the look at the queue and the watch is not missed, by those who wait or observe", async () => {
+  const { client, network } = await start();
+  const held = await inTime(client.lock("job", { ttlMs: 600_000 }));
+  const leaders = client.observe("job");
+  expect((await inTime(leaders.next())).value?.key).toBe(held.key);
+  network.befall = (method) => (method === "Watch" ? "refused" : undefined);
+  const next = await queueUp(client);
+  await inTime(held.release());
+  network.befall = () => undefined;
+  const { key } = await inTime(next.lock);
+  expect((await inTime(leaders.next())).value?.key).toBe(key);
+  await leaders.return(undefined);
+});
+
+test("whose key was deleted while it waited does not get the lock", async () => {
+  const { client } = await start();
+  const held = await inTime(client.lock("job"));
+  const next = await queueUp(client);
+  await inTime(client.deleteRange({ prefix: "job/" }));
+  await expect(inTime(next.lock)).rejects.toMatchObject({ reason: "lockLost", outcome: "notApplied" });
+  expect(await inTime(client.leases())).toMatchObject([{ id: held.lease.id }]);
+});
+
+test("whose lease is lost stops waiting, and leaves the queue", async () => {
+  const { client } = await start();
+  const held = await inTime(client.lock("job"));
+  const lease = await inTime(client.grantLease({ ttlMs: 600_000 }));
+  const next = await queueUp(client, { lease });
+  lease.abandon();
+  await expect(soon(next.lock)).rejects.toMatchObject({ reason: "leaseLost" });
+  expect(await queueOf(client)).toEqual([held.key]);
+});
+
+test.each(["Range", "Watch"])("who waits or observes hears of a %s that is not allowed", async (refused) => {
+  const reason = "permissionDenied";
+  const { client, network } = await start();
+  const held = await inTime(client.lock("job"));
+  let refusals = 0;
+  network.befall = (method) => {
+    if (method !== refused) return undefined;
+    refusals += 1;
+    // Who asks again must not do so for ever.
+    throw says(refusals <= 2 ? reason : "invalidArgument");
+  };
+  const leaders = client.observe("job");
+  await expect(inTime(client.lock("job"))).rejects.toMatchObject({ reason });
+  await expect(inTime(leaders.next().then(() => leaders.next()))).rejects.toMatchObject({ reason });
+  network.befall = () => undefined;
+  expect(await queueOf(client)).toEqual([held.key]);
+});
+
+test("who has given up before takes no place, and a lock that cannot be released is disposed of without an error", async () => {
+  const { client, network } = await start();
+  const held = await inTime(client.lock("job"));
+  const calls = vi.spyOn(network, "befall").mockImplementation(() => {
+    throw says("permissionDenied");
+  });
+  const signal = AbortSignal.abort("enough");
+  await expect(client.lock("job", { lease: held.lease, signal })).rejects.toBe("enough");
+  expect(calls).not.toHaveBeenCalled();
+  await inTime(held[Symbol.asyncDispose]());
+  expect(calls.mock.calls).toEqual([["RevokeLease"]]);
+  expect(held.signal.aborted).toBe(true);
+});
+
+test("who observes an election that nobody stands in hears so at once, and ends with its client", async () => {
+  const { client, network } = await start();
+  const leaders = client.observe("boss");
+  expect(await soon(leaders.next())).toEqual({ done: false, value: undefined });
+  network.befall = () => "refused";
+  const next = leaders.next();
+  await client.close();
+  expect(await inTime(next)).toMatchObject({ done: true });
 });

@@ -9,6 +9,7 @@ import { crc32 } from "../../../src/storage/checksum.js";
 import { SIMULATED_TIMERS } from "../../support/simulated-time.js";
 import { turnsUntil } from "../memory-node.js";
 import { FaultyNetwork } from "./faulty-network.js";
+import { endOf, scriptedClient } from "./scripted-nodes.js";
 
 type Part = MessageInitShape<typeof DownloadSnapshotResponseSchema>;
 
@@ -32,6 +33,8 @@ const STREAMS: Readonly<Record<string, readonly [parts: readonly Part[], problem
   "with a gap": [[info(), chunk(0, 3), chunk(4, 10)], OUT_OF_ORDER],
   "with a part that comes twice": [[info(), chunk(0, 3), chunk(0, 3), chunk(3, 10)], OUT_OF_ORDER],
   "cut off": [[info(), chunk(0, 3)], "the node sent 3 bytes of 10"],
+  "longer than it was announced": [[info({ sizeBytes: 9n }), chunk(0, 10)], "the node sent 10 bytes of 9"],
+  "with a part that is neither": [[info(), {}, chunk(0, 10)], OUT_OF_ORDER],
   "of other bytes": [[info(), chunk(0, 5), chunk(0, 5, 5)], "the snapshot was damaged on its way"],
   "of which nothing comes": [[], "the node sent no snapshot"],
 };
@@ -107,4 +110,16 @@ test("a download that its caller ends blames neither the node nor the connection
   const next = parts.next();
   leaving.abort();
   await expect(next).rejects.toMatchObject({ reason: "aborted", outcome: "notApplied" });
+});
+
+test("a node that never begins is given up after ten minutes, too", async () => {
+  const { client, nowMs } = scriptedClient(() => "silence");
+  expect(await endOf(client.downloadSnapshot("a:1").next())).toMatchObject({ reason: "deadlineExceeded" });
+  expect(nowMs()).toBe(600_000);
+});
+
+test("a download that is whole leaves no timer that would keep the process", async () => {
+  const { client } = scriptedClient(() => ({ snapshot: {} }));
+  for await (const { kind } of client.downloadSnapshot("a:1")) expect(kind).toBe("info");
+  expect(vi.getTimerCount()).toBe(0);
 });

@@ -22,6 +22,9 @@ class Point {
 test.each<[string, ValueInput, string]>([
   ["a date", new Date(0), '"1970-01-01T00:00:00.000Z"'],
   ["an instance with fields", new Point(), '{"x":1}'],
+  ["an empty object", {}, "{}"],
+  ["an empty list", [], "[]"],
+  ["false", false, "false"],
   ["an empty object without a prototype", Object.create(null), "{}"],
 ])("%s is stored as JSON has it", (_, value, text) => {
   expect(new StoredValue(toBytes(value)).text).toBe(text);
@@ -39,7 +42,25 @@ test.each<[string, ValueInput]>([
   ["a view of a buffer", new DataView(new ArrayBuffer(2))],
   ["a function", () => 1],
   ["null", JSON.parse("null")],
+  ["an object that has nothing to say in JSON", { toJSON: () => undefined }],
   ["an object with a bigint", { revision: 1n }],
 ])("%s is refused: JSON would keep something else", (_, value) => {
   expect(() => toBytes(value)).toThrow(expect.objectContaining({ reason: "invalidArgument" }));
+});
+
+test("text is stored as UTF-8 and bytes as they are, and both are read from their own part of a buffer", () => {
+  expect([...toBytes('"ü')]).toEqual([0x22, 0xc3, 0xbc]);
+  const part = Uint8Array.of(0xff, 0xc3, 0xbc, 0xff).subarray(1, 3);
+  expect([...toBytes(part)]).toEqual([0xc3, 0xbc]);
+  expect(new StoredValue(part).text).toBe("ü");
+});
+
+test("a value that is no JSON is told from one that its reader does not take", () => {
+  const unexpected = new TypeError("a list was expected");
+  const parse = () => {
+    throw unexpected;
+  };
+  const notJson = expect.objectContaining({ reason: "notJson", cause: expect.any(SyntaxError) });
+  expect(() => new StoredValue(toBytes("{")).json(parse)).toThrow(notJson);
+  expect(() => new StoredValue(toBytes("{}")).json(parse)).toThrow(unexpected);
 });

@@ -1,0 +1,136 @@
+// A client's connections end when it has had no use for them from one look to the next, and only then.
+
+import { createRouterTransport } from "@connectrpc/connect";
+import { afterEach, beforeEach, expect, test, vi } from "vitest";
+import { ConnectDialer } from "../../../src/embed/peer-dialer.js";
+import { KvService } from "../../../src/gen/service_pb.js";
+import { systemClock } from "../../../src/node/loop/system-clock.js";
+import { IdleConnections } from "../../../src/placement/client/idle-connections.js";
+import { RpcMetrics } from "../../../src/transport/transport-metrics.js";
+import { SIMULATED_TIMERS } from "../../support/simulated-time.js";
+
+const LOOK_MS = 300_000;
+
+beforeEach(() => {
+  vi.useFakeTimers(SIMULATED_TIMERS);
+});
+afterEach(() => {
+  vi.useRealTimers();
+});
+
+const node = createRouterTransport((router) => router.service(KvService, { watch: async function* () {} }));
+
+/** Without sockets. A test says what it has counted. */
+class CountingDialer extends ConnectDialer {
+  calls = 0;
+  inFlight = 0;
+  isClosed = false;
+  closing = Promise.resolve();
+
+  override dial() {
+    return node;
+  }
+
+  override metrics() {
+    const unused = { ...new RpcMetrics(systemClock).view(), address: "a:1", rpc: "Set" };
+    return [{ ...unused, rpc: "Get", calls: this.calls, inFlight: this.inFlight }, unused];
+  }
+
+  override close(): Promise<void> {
+    this.isClosed = true;
+    return this.closing;
+  }
+}
+
+function start() {
+  let newest = new CountingDialer();
+  const connections = new IdleConnections(() => {
+    newest = new CountingDialer();
+    return newest;
+  });
+  /** Returns the dialer that has made it. */
+  const call = () => {
+    connections.dial("a:1");
+    newest.calls += 1;
+    return newest;
+  };
+  const openStream = async (signal: AbortSignal) => {
+    async function* requests() {
+      yield {};
+    }
+    await connections.dial("a:1").stream(KvService.method.watch, signal, 0, undefined, requests());
+  };
+  return { connections, call, openStream };
+}
+
+async function isClosedAfter(looks: number, dialer: CountingDialer): Promise<boolean> {
+  await vi.advanceTimersByTimeAsync(looks * LOOK_MS);
+  return dialer.isClosed;
+}
+
+test("connections last while calls are made, end after a look without one, and so do the next ones", async () => {
+  const { call } = start();
+  for (const calls of [1, 1, 3]) {
+    const dialer = call();
+    expect(await isClosedAfter(1, dialer)).toBe(false);
+    for (let made = 1; made < calls; made += 1) {
+      expect(call()).toBe(dialer);
+      expect(await isClosedAfter(1, dialer)).toBe(false);
+    }
+    expect(await isClosedAfter(1, dialer)).toBe(true);
+    expect(vi.getTimerCount()).toBe(0);
+  }
+});
+
+test("a call that is under way keeps them", async () => {
+  const dialer = start().call();
+  dialer.inFlight = 1;
+  expect(await isClosedAfter(3, dialer)).toBe(false);
+  dialer.inFlight = 0;
+  expect(await isClosedAfter(1, dialer)).toBe(true);
+});
+
+test("streams keep them until the last one has ended; one that was given up before it began does not", async () => {
+  const { call, openStream } = start();
+  const dialer = call();
+  const streams = [new AbortController(), new AbortController()];
+  for (const { signal } of streams) await openStream(signal);
+  await openStream(AbortSignal.abort()).catch(() => undefined);
+  for (const stream of streams) {
+    expect(await isClosedAfter(3, dialer)).toBe(false);
+    stream.abort();
+  }
+  expect(await isClosedAfter(1, dialer)).toBe(true);
+});
+
+test.each(["idle", "current"] as const)(
+  "closing waits for the %s connections, and leaves no timer",
+  async (slow) => {
+    const { connections, call } = start();
+    const idle = call();
+    let finish = (): void => {};
+    const closing = new Promise<void>((resolve) => {
+      finish = resolve;
+    });
+    if (slow === "idle") idle.closing = closing;
+    await isClosedAfter(2, idle);
+    const current = call();
+    if (slow === "current") current.closing = closing;
+    const closed = vi.fn();
+    void connections.close().then(closed);
+    expect(await isClosedAfter(0, current)).toBe(true);
+    expect(closed).not.toHaveBeenCalled();
+    finish();
+    await vi.advanceTimersByTimeAsync(0);
+    expect(closed).toHaveBeenCalled();
+    expect(vi.getTimerCount()).toBe(0);
+  },
+);
+
+test("the looks do not keep a process alive whose client was never closed", () => {
+  const timers = vi.spyOn(globalThis, "setTimeout");
+  start().call();
+  const kept = timers.mock.results.map(({ value }) => value.hasRef());
+  timers.mockRestore();
+  expect(kept).toEqual([false]);
+});

@@ -1,0 +1,150 @@
+// Where and when a watch goes on after a failure, and after which it does not.
+
+import { describe, expect, test, vi } from "vitest";
+import { endOf, inOrder, LOST, REFUSED, type Reply, says, scriptedClient } from "./scripted-nodes.js";
+
+const MARK = { revision: "1" };
+const COMPACTED = says("compacted");
+
+/** Follows a watch of two nodes until it throws, or has had so many updates. */
+async function follow(updates: number, ...streams: readonly (Reply | Reply[])[]) {
+  const { client, callsOf } = scriptedClient(inOrder("Watch", ...streams), { endpoints: "a:1,b:1" });
+  const run = async () => {
+    let left = updates;
+    for await (const _ of client.watch({ key: "k" })) if (--left === 0) break;
+    return "followed";
+  };
+  const end = await endOf(run());
+  return { end, way: callsOf("Watch").map(({ endpoint, atMs }) => `${endpoint} at ${atMs}`) };
+}
+
+test("each node is asked once a round, the rounds come less and less often, and an answer begins the count anew", async () => {
+  const { way } = await follow(2, ...Array(18).fill(REFUSED), [MARK, LOST], REFUSED, MARK);
+  const rounds = [0, 10, 30, 70, 150, 310, 630, 1_130, 1_630, 2_130];
+  expect(way).toEqual([...rounds.flatMap((ms) => [`a:1 at ${ms}`, `b:1 at ${ms}`]), "a:1 at 2140"]);
+});
+
+test.each(["invalidArgument", "unauthenticated", "permissionDenied"] as const)(
+  "a watch ends with %s, also after it was answered",
+  async (reason) => {
+    const { end, way } = await follow(2, [MARK, says(reason)]);
+    expect(end).toMatchObject({ reason, outcome: "notApplied", endpoint: "a:1", message: `says ${reason}` });
+    expect(way).toHaveLength(1);
+  },
+);
+
+describe("changes are called compacted", () => {
+  test("when every node has said so, whatever else was in between", async () => {
+    const { end, way } = await follow(1, COMPACTED, REFUSED, REFUSED, COMPACTED);
+    expect(end).toMatchObject({ reason: "compacted", endpoint: "b:1" });
+    expect(way).toHaveLength(4);
+  });
+
+  test("when one node has said so, and the other was down for four rounds", async () => {
+    const rounds = Array.from({ length: 9 }, () => [COMPACTED, REFUSED]);
+    const { end, way } = await follow(1, ...rounds.flat());
+    expect(end).toMatchObject({ reason: "compacted", endpoint: "a:1" });
+    expect(way).toHaveLength(9);
+  });
+
+  test("never for what a node has said before the watch got on", async () => {
+    const { end } = await follow(2, COMPACTED, [MARK, COMPACTED], MARK);
+    expect(end).toBe("followed");
+  });
+});
+
+test("a node has two seconds to say something, however short the progress interval is", async () => {
+  const { client, callsOf } = scriptedClient(inOrder("Watch", "silence", MARK), { endpoints: "a:1,b:1" });
+  const updates = client.watch({ key: "k" }, { progressIntervalMs: 100 });
+  await endOf(updates.next());
+  await updates.return(undefined);
+  expect(callsOf("Watch")).toMatchObject([
+    { atMs: 0, signal: { aborted: true } },
+    { atMs: 2_000, signal: { aborted: true } },
+  ]);
+});
+
+test("a watch learns of the members from its first answer, and goes on at those", async () => {
+  const members = { membership: { members: [{ address: "new:1" }] } };
+  const watches = inOrder("Watch", [MARK, "silence"], MARK);
+  const { client, callsOf } = scriptedClient((call) => (call.method === "Members" ? members : watches(call)));
+  const updates = client.watch({ key: "k" });
+  await endOf(updates.next());
+  await endOf(updates.next());
+  await updates.return(undefined);
+  expect(callsOf("Watch").map(({ endpoint }) => endpoint)).toEqual(["a:1", "new:1"]);
+});
+
+describe("of many watches", () => {
+  const AT_ONCE = 64;
+  const FIRST_WAIT_MS = 10;
+
+  function start(count: number, reply: () => Reply | Reply[]) {
+    const started = scriptedClient(({ method }) => (method === "Watch" ? reply() : {}));
+    const watches = Array.from({ length: count }, () => started.client.namespace("n/").watch({ key: "k" }));
+    const firsts = Promise.all(watches.map((watch) => watch.next()));
+    const leave = () => Promise.all(watches.map((watch) => watch.return(undefined)));
+    return { ...started, watches, firsts, leave };
+  }
+
+  test("a few wait for their first answer at once, and the others are not timed meanwhile", async () => {
+    const { callsOf, watches, leave } = start(AT_ONCE + 2, () => "silence");
+    await vi.advanceTimersByTimeAsync(19_000);
+    expect(callsOf("Watch")).toHaveLength(AT_ONCE);
+    // One that waits for its turn, and then one that has it.
+    await watches.at(-1)?.return(undefined);
+    await watches[0]?.return(undefined);
+    await vi.advanceTimersByTimeAsync(2_000);
+    expect(callsOf("Watch")[AT_ONCE]).toMatchObject({ atMs: 19_000, signal: { aborted: false } });
+    await leave();
+    expect(vi.getTimerCount()).toBe(0);
+  });
+
+  test("all go on without their waits as soon as one is answered", async () => {
+    let reply: Reply = REFUSED;
+    const { firsts, leave, nowMs } = start(3 * AT_ONCE, () => reply);
+    await vi.advanceTimersByTimeAsync(0);
+    reply = MARK;
+    await endOf(firsts);
+    expect(nowMs()).toBeLessThan(3 * FIRST_WAIT_MS);
+    await leave();
+  });
+
+  test("those that wait for their turn end without their waits when the client is closed", async () => {
+    const { client, firsts, nowMs } = start(3 * AT_ONCE, () => REFUSED);
+    await vi.advanceTimersByTimeAsync(0);
+    await client.close();
+    expect(await endOf(firsts)).toEqual(Array(3 * AT_ONCE).fill({ done: true }));
+    expect(nowMs()).toBeLessThan(3 * FIRST_WAIT_MS);
+  });
+});
+
+test("a watch that is left between two attempts makes no other, and leaves no timer", async () => {
+  const { client, callsOf } = scriptedClient(inOrder("Watch", REFUSED));
+  const updates = client.watch({ key: "k" });
+  void updates.next();
+  await vi.advanceTimersByTimeAsync(5);
+  await updates.return(undefined);
+  await vi.advanceTimersByTimeAsync(0);
+  expect({ attempts: callsOf("Watch").length, timers: vi.getTimerCount() }).toEqual({
+    attempts: 1,
+    timers: 0,
+  });
+});
+
+test("a watch in a namespace names every key without its prefix, and passes over events that it does not know", async () => {
+  const entry = { key: "n/k", modRevision: "2" };
+  const events = [
+    { kind: "KIND_SET", entry, previous: entry },
+    { entry },
+    { kind: "KIND_SET" },
+    { kind: "KIND_DELETE", entry, previous: entry },
+  ];
+  const { client } = scriptedClient(inOrder("Watch", { revision: "2", events }));
+  const updates = client.namespace("n/").watch({ key: "k" });
+  expect((await updates.next()).value?.changes).toMatchObject([
+    { kind: "set", entry: { key: "k" }, previous: { key: "k" } },
+    { kind: "delete", key: "k", previous: { key: "k" } },
+  ]);
+  await updates.return(undefined);
+});
