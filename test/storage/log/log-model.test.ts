@@ -12,6 +12,7 @@ import { type LogChange, planBatch, type StoredLog } from "../../../src/storage/
 import { type CachingLog, EntryCache } from "../../../src/storage/log/entry-cache.js";
 import { Garbage } from "../../../src/storage/log/garbage.js";
 import { LogView } from "../../../src/storage/log/log-view.js";
+import { ENTRY_HEADER_BYTES } from "../../../src/storage/log/records/record-codec.js";
 import type { LogExtent } from "../../../src/storage/log/records/record-values.js";
 import { TermRuns } from "../../../src/storage/log/term-runs.js";
 import { collectGarbage, kept } from "../../support/garbage.js";
@@ -73,11 +74,32 @@ interface Model {
 
 const lastOf = ({ boundary, entries }: Model): bigint => boundary.index + BigInt(entries.length);
 
+/** Notes what it is told to be in memory. */
+class WatchedCache extends EntryCache {
+  readonly told = { bytes: 0, entries: 0 };
+
+  override added(log: CachingLog, bytes: number): void {
+    this.told.bytes += bytes;
+    this.told.entries += 1;
+    super.added(log, bytes);
+  }
+
+  override removed(bytes: number, entries: number): void {
+    this.told.bytes -= bytes;
+    this.told.entries -= entries;
+    super.removed(bytes, entries);
+  }
+}
+
+const DATA_BYTES = 20;
+const RECORD_BYTES = ENTRY_HEADER_BYTES + DATA_BYTES;
+
 /** The view, the plan and a disk that is a map, driven as the storage drives them. */
 class Harness {
   model: Model = { boundary: { index: 0n, term: 0n }, entries: [] };
   readonly #disk = new Map<bigint, Entry>();
   readonly #garbage = new Garbage();
+  readonly #cache: WatchedCache;
   readonly #view: LogView;
   #extent: LogExtent = { boundary: { index: 0n, term: 0n }, last: 0n };
   #queue: { readonly change: LogChange; readonly after: Model }[] = [];
@@ -86,6 +108,7 @@ class Harness {
   #applied = 0n;
 
   constructor(private readonly cacheBytes: number) {
+    this.#cache = new WatchedCache(cacheBytes);
     this.#view = new LogView(
       this.#extent.boundary,
       0n,
@@ -103,7 +126,7 @@ class Harness {
         }
         return result;
       },
-      new EntryCache(cacheBytes),
+      this.#cache,
     );
   }
 
@@ -157,7 +180,7 @@ class Harness {
     expect(() => this.#view.term(lastOf(this.model) + 1n)).toThrow(StorageError);
     if (index > 0n) expect(() => this.#view.term(index - 1n)).toThrow(StorageError);
     this.#view.release();
-    expect(this.#view.cachedBytes).toBe(0);
+    expect([this.#view.cachedBytes, this.#cache.told]).toEqual([0, { bytes: 0, entries: 0 }]);
   }
 
   compareView(): void {
@@ -168,6 +191,9 @@ class Harness {
     expect(entries.find(({ index, term }) => this.#view.term(index) !== term)).toBeUndefined();
     const all = this.#view.entries(boundary.index + 1n, lastOf(this.model) + 1n, Number.POSITIVE_INFINITY);
     requireSame(all, entries);
+    const { cachedBytes } = this.#view;
+    expect(this.#cache.told).toEqual({ bytes: cachedBytes, entries: cachedBytes / RECORD_BYTES });
+    expect(cachedBytes).toBeLessThanOrEqual(entries.length * RECORD_BYTES);
   }
 
   #append(back: number, count: number, newTerm: boolean): void {
@@ -178,7 +204,7 @@ class Harness {
     );
     const first = boundary.index + BigInt(kept.length) + 1n;
     const added = Array.from({ length: count }, (_, at) =>
-      newNormalEntry(this.#term, first + BigInt(at), new Uint8Array(20)),
+      newNormalEntry(this.#term, first + BigInt(at), new Uint8Array(DATA_BYTES)),
     );
     this.model = { boundary, entries: [...kept, ...added] };
     this.#view.append(added);
@@ -261,16 +287,14 @@ class Harness {
     const { boundary, entries } = this.model;
     const low = Math.min(from, entries.length);
     const high = Math.min(low + count, entries.length);
-    const limit = maxEntries * (entries[low] === undefined ? 0 : entrySize(entries[low]));
+    const fitting = entries.slice(low, low + maxEntries);
+    const limit = fitting.reduce((bytes, entry) => bytes + entrySize(entry), 0);
     const found = this.#view.entries(
       boundary.index + 1n + BigInt(low),
       boundary.index + 1n + BigInt(high),
       limit,
     );
-    requireSame(found, entries.slice(low, low + found.length));
-    if (high > low)
-      expect(found.length).toBeGreaterThanOrEqual(Math.max(1, Math.min(maxEntries, high - low) - 1));
-    expect(found.length).toBeLessThanOrEqual(Math.min(high - low, Math.max(1, maxEntries + 1)));
+    requireSame(found, entries.slice(low, Math.min(high, low + Math.max(1, maxEntries))));
   }
 }
 
@@ -366,6 +390,18 @@ describe("dead keys", () => {
     write([{ entries: entriesOf(3, last - 500, 2) }]);
     while (!garbage.isEmpty) write([]);
     expect(disk).toEqual(new Set(Array.from({ length: last - 500 }, (_, at) => BigInt(at + 1))));
+  });
+
+  test("are those of the new file alone when the file is replaced", () => {
+    const garbage = new Garbage();
+    garbage.add(1n, 5n);
+    garbage.replace([{ from: 4n, to: 3n }]);
+    expect([garbage.isEmpty, garbage.size]).toEqual([true, 0]);
+    garbage.replace([
+      { from: 2n, to: 3n },
+      { from: 5n, to: 5n },
+    ]);
+    expect(garbage.take(100, 100n, 200n)).toEqual([2n, 3n, 5n]);
   });
 
   test("are handed out a few at a time", () => {

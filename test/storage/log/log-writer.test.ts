@@ -3,19 +3,18 @@
 
 import { fromBinary } from "@bufbuild/protobuf";
 import fc from "fast-check";
-import { describe, expect, test } from "vitest";
+import { describe, expect, test, vi } from "vitest";
 import { newHardState } from "../../../src/core/messages.js";
 import { HardStateSchema } from "../../../src/gen/eraftpb_pb.js";
 import type { GroupChange } from "../../../src/storage/lmdb/group-change.js";
 import { Garbage } from "../../../src/storage/log/garbage.js";
 import { GroupWriter } from "../../../src/storage/log/group-writer.js";
-import { LogWriter } from "../../../src/storage/log/log-writer.js";
 import { RECORD_KEYS } from "../../../src/storage/log/records/keys.js";
+import { ENTRY_HEADER_BYTES } from "../../../src/storage/log/records/record-codec.js";
 import { StorageFault } from "../../../src/storage/storage-fault.js";
 import { propertyRuns } from "../../support/property.js";
 import { entriesOf } from "../support.js";
-
-const WATCHDOG_MS = 5_000;
+import { Disk, WATCHDOG_MS } from "./manual-disk.js";
 
 describe("writing", () => {
   test("one batch is under way at a time; what comes meanwhile shares the next one", async () => {
@@ -71,6 +70,41 @@ describe("writing", () => {
       [1, 2],
       [3, 4],
       [5, 6],
+    ]);
+  });
+
+  test("a batch is reported with its bytes, snapshots included, when its groups know of it", async () => {
+    const disk = new Disk();
+    const snapshot = new Uint8Array(600_000);
+    for (const index of [10n, 20n])
+      void disk.log.enqueue({ reset: { position: { index, term: 1n }, snapshot } });
+    void disk.log.enqueue({ entries: entriesOf(21, 22, 1, 100) });
+    for (let batch = 0; batch < 3; batch += 1) {
+      await disk.settle();
+      expect(disk.reports).toHaveLength(batch);
+      disk.finish();
+    }
+    expect(disk.reports).toEqual([
+      { bytes: 600_000, last: 10n },
+      { bytes: 600_000 + 2 * (ENTRY_HEADER_BYTES + 100), last: 22n },
+    ]);
+  });
+
+  test("each group is in a batch once, with those of its changes that fit", async () => {
+    const disk = new Disk();
+    const other = new GroupWriter(disk.writer, 7n, disk.log);
+    const write = (group: GroupWriter, index: number) =>
+      void group.enqueue({ entries: entriesOf(index, index, 1, 300_000) });
+    for (const index of [1, 2, 3]) for (const group of [other, disk.log]) write(group, index);
+    await disk.settle();
+    disk.finish();
+    await disk.settle();
+    expect([other.extent.last, disk.log.extent.last]).toEqual([2n, 1n]);
+    expect(disk.commits.map((change) => `${change.groupId}: ${indexesOf(change)}`)).toEqual([
+      "7: 1,2",
+      "0: 1",
+      "0: 2,3",
+      "7: 3",
     ]);
   });
 
@@ -237,6 +271,20 @@ describe("what runs between two batches", () => {
     expect(disk.timers).toBe(0);
   });
 
+  test("comes before changes that wait, and may fail by itself", async () => {
+    const disk = new Disk();
+    const written = disk.log.enqueue({ entries: entriesOf(1, 1, 1) });
+    const counted = disk.writer.exclusively(async () => disk.commits.length);
+    const failed = expect(disk.writer.exclusively(() => Promise.reject(new Error("EIO")))).rejects.toThrow(
+      "EIO",
+    );
+    await disk.settle();
+    disk.finish();
+    expect(await counted).toBe(0);
+    await Promise.all([failed, written]);
+    expect(disk.fatal).toEqual([]);
+  });
+
   test("is final when it writes to the file and fails", async () => {
     const disk = new Disk();
     const failed = outcome(disk.writer.writeExclusively(() => Promise.reject(new Error("no space"))));
@@ -290,6 +338,40 @@ describe("dead keys", () => {
     expect(disk.commits.map(({ removals }) => removals.length)).toEqual([10]);
   });
 
+  test("that groups share are deleted in the same way, and none once the file is being closed", async () => {
+    const disk = new Disk();
+    disk.isCollecting = true;
+    const collected = vi.fn();
+    void disk.writer.garbageCollected().then(collected);
+    await disk.settle();
+    void disk.log.enqueue({ entries: entriesOf(1, 1, 1) });
+    disk.finish();
+    await disk.settle();
+    expect(collected).not.toHaveBeenCalled();
+    void disk.log.enqueue({ entries: entriesOf(2, 2, 1) });
+    disk.writer.stopCollecting();
+    await disk.settle();
+    expect(collected).toHaveBeenCalled();
+    for (let batch = 0; batch < 2; batch += 1) {
+      disk.finish();
+      await disk.settle();
+    }
+    expect(disk.garbageLimits).toEqual([2000, 256, 0]);
+  });
+
+  test("are not waited for any more when another file does not have them", async () => {
+    const disk = new Disk();
+    disk.isCollecting = true;
+    const collected = vi.fn();
+    void disk.writer.garbageCollected().then(collected);
+    for (const isCollecting of [true, false]) {
+      disk.isCollecting = isCollecting;
+      disk.writer.garbageChanged();
+      await disk.settle();
+      expect(collected).toHaveBeenCalledTimes(isCollecting ? 0 : 1);
+    }
+  });
+
   test("do not keep the writer from stopping", async () => {
     const garbage = new Garbage();
     garbage.add(1n, 50_000n);
@@ -339,9 +421,10 @@ describe("the first failure", () => {
         message: expect.stringContaining("the disk is gone"),
       });
     }
-    expect(disk.fatal).toHaveLength(1);
+    expect(disk.fatal).toMatchObject([{ file: "test.mdb", cause: { message: "the disk is gone" } }]);
     await disk.settle();
-    expect(disk.commits).toHaveLength(1);
+    expect(await outcome(disk.log.enqueueLazily(newHardState(1n, 0n, 2n)))).toBe(faults[0]);
+    expect([disk.commits.length, disk.writer.counts.batches, disk.reports]).toEqual([1, 0, []]);
     await disk.writer.stop();
   });
 
@@ -491,85 +574,6 @@ test.each(Object.keys(WAITS))("whoever comes after a failure is answered, too: %
   await disk.settle();
   expect(isAnswered).toBe(true);
 });
-
-/** A writer whose commits end when the test says so, and whose time passes when the test says so. */
-class Disk {
-  /** What each batch does to group 0. */
-  readonly commits: GroupChange[] = [];
-  readonly durable: bigint[] = [];
-  readonly fatal: Error[] = [];
-  readonly writer: LogWriter;
-  readonly log: GroupWriter;
-  #underWay: { resolve: () => void; reject: (error: Error) => void } | undefined;
-  #soon: (() => void)[] = [];
-  #timers = new Set<{ dueMs: number; run: () => void }>();
-  #nowMs = 0;
-
-  constructor({ garbage = new Garbage(), first = 1n }: { garbage?: Garbage; first?: bigint } = {}) {
-    this.writer = new LogWriter({
-      file: "test.mdb",
-      commit: (changes) => {
-        expect(this.#underWay, "two batches at once").toBeUndefined();
-        this.commits.push(...changes);
-        return new Promise((resolve, reject) => {
-          this.#underWay = { resolve, reject };
-        });
-      },
-      onFatal: (error) => this.fatal.push(error),
-      watchdogMs: WATCHDOG_MS,
-      clock: {
-        nowMs: () => this.#nowMs,
-        soon: (run) => this.#soon.push(run),
-        after: (delayMs, run) => {
-          const timer = { dueMs: this.#nowMs + delayMs, run };
-          this.#timers.add(timer);
-          return () => this.#timers.delete(timer);
-        },
-      },
-    });
-    const extent = { boundary: { index: first - 1n, term: 0n }, last: first - 1n };
-    this.log = new GroupWriter(this.writer, 0n, { extent, hardState: newHardState(0n, 0n, 0n), garbage });
-    this.log.onDurable = (index) => this.durable.push(index);
-    this.writer.collect(this.log);
-  }
-
-  get timers(): number {
-    return this.#timers.size;
-  }
-
-  finish(): void {
-    this.#underWay?.resolve();
-    this.#underWay = undefined;
-  }
-
-  fail(error: Error): void {
-    this.#underWay?.reject(error);
-    this.#underWay = undefined;
-  }
-
-  passTime(ms: number): void {
-    this.#nowMs += ms;
-    for (const timer of [...this.#timers]) {
-      if (timer.dueMs > this.#nowMs) continue;
-      this.#timers.delete(timer);
-      timer.run();
-    }
-  }
-
-  #runSoon(): void {
-    const due = this.#soon;
-    this.#soon = [];
-    for (const run of due) run();
-  }
-
-  /** Runs everything that can run without the disk and without time. */
-  async settle(): Promise<void> {
-    for (let turn = 0; turn < 10; turn += 1) {
-      for (let step = 0; step < 20; step += 1) await Promise.resolve();
-      this.#runSoon();
-    }
-  }
-}
 
 function indexesOf(change: GroupChange): number[] {
   return change.entries.map((entry) => Number(entry.index));

@@ -3,7 +3,7 @@
 // found damaged, a walk deletes all dead keys, and no living one.
 
 import fc from "fast-check";
-import { expect, test } from "vitest";
+import { describe, expect, test } from "vitest";
 import { EntryPositions } from "../../../src/storage/log/entry-positions.js";
 import {
   type GroupEntryKey,
@@ -190,6 +190,77 @@ test.each([
     expect([log.dead, log.isCollecting]).toEqual([given.dead, given.isWorthIt]);
   },
 );
+
+describe("a walk", () => {
+  /** As after a start: so many entries of groups that are gone, behind those of group 1, which are alive. */
+  const found = (alive: number, dead: number, entryBytes = ENTRY_BYTES) => {
+    const log = new SharedLog();
+    const positions = new EntryPositions();
+    let keys = Array.from({ length: alive + dead }, (_, at) =>
+      groupEntryKey(at + 1, at < alive ? 1n : 2n, BigInt(at + 1)),
+    );
+    for (const at of keys.keys()) log.found(at + 1, entryBytes);
+    positions.append(1n, 1, alive);
+    log.adopt(1n, positions, 0);
+    /** Returns the sequence numbers of what goes. */
+    const step = (limit: number): number[] => {
+      const gone = log.collect(limit, (from, count) =>
+        keys.filter((key) => key.compare(from) >= 0).slice(0, count),
+      );
+      keys = keys.filter((key) => !gone.includes(key));
+      return gone.map((key) => entryOf(key.toString("latin1")).sequence);
+    };
+    return { log, step, store: (key: Buffer) => keys.push(key) };
+  };
+
+  test("looks at a bounded number of keys at a time, and goes on to its end though few dead ones are left", () => {
+    const { log, step } = found(10, 5, 2 ** 20);
+    const steps: number[][] = [];
+    while (log.isCollecting) steps.push(step(2));
+    expect(steps).toEqual([[], [11, 12], [13, 14], [15]]);
+  });
+
+  test("does not begin before it is worth it, or there is no room; nor without any dead ones", () => {
+    const { log, step } = found(1, 2, 1_000);
+    expect(step(5)).toEqual([]);
+    log.collectAll();
+    expect(step(0)).toEqual([]);
+    expect(step(5)).toEqual([2, 3]);
+    log.collectAll();
+    expect(log.isCollecting).toBe(false);
+  });
+
+  test("ends where the file ended when it began, however often it is asked for", () => {
+    const { log, step, store } = found(4, 1, 1_000);
+    log.collectAll();
+    expect(step(1)).toEqual([]);
+    const extent = { boundary: { index: 0n, term: 0n }, last: 1n };
+    store(groupEntryKey(log.write(log.groupOf(3n), { entries: entriesOf(1, 1, 1), extent }), 3n, 1n));
+    log.remove(3n);
+    log.collectAll();
+    expect(step(5)).toEqual([5]);
+    expect([log.isCollecting, log.dead]).toEqual([false, 1]);
+  });
+
+  test.each([
+    ["they were deleted", ({ step }: ReturnType<typeof found>) => step(100)],
+    [
+      "the file was replaced meanwhile",
+      ({ log, step }: ReturnType<typeof found>) => [step(1), log.moved(11)],
+    ],
+  ])("is over when %s, and the next one begins by what is dead then", (_, end) => {
+    const file = found(11, 50);
+    end(file);
+    const cutTo = (index: bigint): boolean => {
+      file.log.write(file.log.groupOf(1n), {
+        entries: [],
+        extent: { boundary: { index, term: 1n }, last: 11n },
+      });
+      return file.log.isCollecting;
+    };
+    expect([0n, 10n, 11n].filter(cutTo)).toEqual([11n]);
+  });
+});
 
 test("keys of entries sort as they were written, and say what they are, also behind 2^32 of them", () => {
   const sequences = [1, 255, 256, 2 ** 32 - 1, 2 ** 32, 2 ** 32 + 1, 2 ** 40, Number.MAX_SAFE_INTEGER];

@@ -1,0 +1,93 @@
+// The file of a log without the log around it: how much is read at a time, what is said of entries that are not as they were written,
+// and what costs a transaction.
+
+import { join } from "node:path";
+import { describe, expect, onTestFinished, test } from "vitest";
+import { entrySize } from "../../../src/core/messages.js";
+import { LogEnvironment } from "../../../src/storage/lmdb/environment.js";
+import { LmdbFile } from "../../../src/storage/lmdb/lmdb-file.js";
+import { FIRST_ENTRY, groupEntryKey } from "../../../src/storage/log/records/group-keys.js";
+import { SharedLog } from "../../../src/storage/log/shared-log.js";
+import { places } from "../../support/entries.js";
+import { recordOf } from "../stored-records.js";
+import { changeOf, entriesOf, temporaryFolder } from "../support.js";
+
+const ENTRIES = entriesOf(1, 5, 1);
+const EXTENT = { boundary: { index: 0n, term: 0n }, last: 5n };
+const [ENTRY_BYTES = 0] = ENTRIES.map(entrySize);
+const [RECORD_BYTES = 0] = ENTRIES.map((entry) => recordOf(entry).length);
+
+/** Groups 7 and 0 have entries 1 to 5. */
+async function filled(): Promise<LogEnvironment> {
+  const environment = LogEnvironment.open(join(await temporaryFolder(), "raft.mdb"), new SharedLog());
+  onTestFinished(() => environment.close());
+  await environment.write([7n, 0n].map((groupId) => changeOf({ groupId, entries: ENTRIES, extent: EXTENT })));
+  return environment;
+}
+
+describe.each([
+  { groupId: 0n, prefix: "" },
+  { groupId: 7n, prefix: "/group/7" },
+])("entries of group $groupId", ({ groupId, prefix }) => {
+  test("are read as far as they fit, and one in any case", async () => {
+    const environment = await filled();
+    const read = (maxBytes: number) => environment.readEntries(groupId, 2n, 5n, maxBytes);
+    expect(read(Infinity)).toEqual(ENTRIES.slice(1, 4));
+    const counts = [0, 2 * ENTRY_BYTES - 1, 2 * ENTRY_BYTES].map((maxBytes) => read(maxBytes).length);
+    expect(counts).toEqual([1, 1, 2]);
+  });
+
+  test("that are missing or damaged are named", async () => {
+    const environment = await filled();
+    const value = Buffer.alloc(RECORD_BYTES);
+    if (groupId === 0n) await environment.writeRecords({ first: 3n, records: [value] });
+    else await environment.writeItems([{ key: groupEntryKey(3, groupId, 3n), value }]);
+    const fault = (code: string, index: number) =>
+      expect.objectContaining({ code, file: environment.file, key: `${prefix}/raft/entry/${index}` });
+    expect(() => environment.readEntries(groupId, 1n, 6n, Infinity)).toThrow(fault("checksum", 3));
+    expect(() => environment.readEntries(groupId, 4n, 7n, Infinity)).toThrow(fault("gap", 6));
+  });
+});
+
+test("records to be copied end with the one that reaches the limit, or before the first that is missing", async () => {
+  const environment = await filled();
+  const read = (to: bigint, maxBytes: number) => environment.readRecords(2n, to, maxBytes).records.length;
+  const readShared = (limit: number, maxBytes: number) =>
+    environment.groupStore?.readItems(FIRST_ENTRY, limit, maxBytes).length;
+  const limits = [1, 2 * RECORD_BYTES, 2 * RECORD_BYTES + 1, Infinity];
+  expect(limits.map((maxBytes) => read(5n, maxBytes))).toEqual([1, 2, 3, 4]);
+  expect(limits.map((maxBytes) => readShared(4, maxBytes))).toEqual([1, 2, 3, 4]);
+  await environment.write([changeOf({ removals: [4n] })]);
+  expect(read(5n, Infinity)).toBe(2);
+});
+
+test("two writes that are under way at once do not share the memory in which they are put together", async () => {
+  const environment = await filled();
+  await Promise.all(
+    [6, 7].map((index) => environment.write([changeOf({ entries: entriesOf(index, index, 1) })])),
+  );
+  expect(places(environment.readEntries(0n, 6n, 8n, Infinity))).toEqual(["6/1", "7/1"]);
+});
+
+test("nothing is written for changes that change nothing, and all of a batch in which one does", async () => {
+  const environment = await filled();
+  const transaction = (): bigint => {
+    const file = LmdbFile.open(environment.file);
+    file.close();
+    return file.meta.transaction;
+  };
+  const before = transaction();
+  const nothing = changeOf({ groupId: 7n, extent: EXTENT });
+  await environment.write([changeOf({}), nothing], 100);
+  expect(transaction()).toBe(before);
+  await environment.write([changeOf({ entries: entriesOf(6, 6, 1) }), nothing]);
+  expect(transaction()).toBe(before + 1n);
+});
+
+test("once it is closed, it says of its size what it was then", async () => {
+  const environment = await filled();
+  const { usedBytes } = environment.stats();
+  await environment.write([changeOf({ entries: entriesOf(6, 6, 1, 100_000) })]);
+  await environment.close();
+  expect(environment.stats().usedBytes).toBeGreaterThan(usedBytes + 100_000);
+});

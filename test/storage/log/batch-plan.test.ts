@@ -1,0 +1,99 @@
+// Which records a batch writes for the changes that share it: all that have changed, as the last change says, and no others.
+
+import { fromBinary } from "@bufbuild/protobuf";
+import { expect, test } from "vitest";
+import { newHardState } from "../../../src/core/messages.js";
+import { MembershipRecordSchema } from "../../../src/gen/records_pb.js";
+import { type LogChange, planBatch } from "../../../src/storage/log/batch-plan.js";
+import { RECORD_KEYS } from "../../../src/storage/log/records/keys.js";
+import { places } from "../../support/entries.js";
+import { entriesOf, MEMBERS } from "../support.js";
+
+const STORED = {
+  extent: { boundary: { index: 10n, term: 1n }, last: 20n },
+  hardState: newHardState(1n, 0n, 12n),
+};
+
+const append: LogChange = { entries: entriesOf(21, 22, 1) };
+const vote: LogChange = { hardState: newHardState(2n, 3n, 12n) };
+const cut: LogChange = { compaction: { index: 12n, term: 1n } };
+const members = (index: bigint): LogChange => ({ membership: { ...MEMBERS, index } });
+const install = (index: bigint, term: bigint): LogChange => ({
+  reset: { position: { index, term }, snapshot: Uint8Array.of(Number(index)) },
+});
+
+function plan(groupId: bigint, ...changes: readonly LogChange[]) {
+  return planBatch({ groupId, ...STORED }, changes, 0);
+}
+
+test.each<[string, readonly LogChange[], string, string]>([
+  ["nothing", [{}], "", ""],
+  ["nothing, twice", [{}, {}], "", ""],
+  ["entries", [append], "last_index", ""],
+  ["entries that replace as many", [{ entries: entriesOf(20, 20, 2) }], "", ""],
+  ["a vote", [vote], "hard_state", "state"],
+  ["a vote and entries", [vote, append], "hard_state last_index", ""],
+  ["members", [members(5n)], "conf_state", "conf_state"],
+  ["a compaction", [cut], "boundary first_index", "state"],
+  ["a compaction and entries", [cut, append], "boundary first_index last_index", "state"],
+  ["a snapshot", [install(30n, 2n)], "boundary first_index last_index snapshot", "snapshot state"],
+  ["a snapshot of the whole log", [install(20n, 1n)], "boundary first_index snapshot", "snapshot state"],
+  [
+    "a snapshot of another term",
+    [install(10n, 2n)],
+    "boundary first_index last_index snapshot",
+    "snapshot state",
+  ],
+  [
+    "a snapshot and entries",
+    [install(20n, 1n), append],
+    "boundary first_index last_index snapshot",
+    "snapshot state",
+  ],
+])("for %s", (_, changes, first, other) => {
+  const written = [0n, 7n].map((groupId) => {
+    const { records, hasNewState } = plan(groupId, ...changes);
+    const names = [...records.keys()].map((key) => key.replace("/raft/", ""));
+    return [...names, ...(hasNewState === true ? ["state"] : [])].toSorted().join(" ");
+  });
+  expect(written).toEqual([first, other]);
+});
+
+test.each([0n, 7n])("the last word on each record counts, whatever follows it: group %d", (groupId) => {
+  const older = [{ hardState: newHardState(2n, 0n, 12n) }, members(5n), install(15n, 1n)];
+  const { records, hardState, entries } = plan(
+    groupId,
+    ...older,
+    vote,
+    members(6n),
+    install(20n, 1n),
+    append,
+    {},
+  );
+  const membership = fromBinary(
+    MembershipRecordSchema,
+    records.get(RECORD_KEYS.confState) ?? new Uint8Array(),
+  );
+  expect([hardState, membership.index, records.get(RECORD_KEYS.snapshot)]).toEqual([
+    vote.hardState,
+    6n,
+    Uint8Array.of(20),
+  ]);
+  expect(places(entries)).toEqual(["21/1", "22/1"]);
+  expect(plan(groupId, append, cut).hardState).toEqual(STORED.hardState);
+});
+
+test.each<[string, LogChange, readonly string[]]>([
+  ["cuts off", { compaction: { index: 21n, term: 1n } }, ["22/1"]],
+  ["replaces from further back", { entries: entriesOf(19, 19, 2) }, ["19/2"]],
+  ["replaces by a snapshot", install(21n, 2n), []],
+])("entries are not written that a later change %s", (_, later, left) => {
+  expect(places(plan(7n, append, later).entries)).toEqual(left);
+});
+
+test("a group is removed whatever else is in the batch, and only then", () => {
+  const removal = { isRemoved: true };
+  for (const changes of [[removal], [append, removal], [removal, {}]])
+    expect(plan(7n, ...changes).isRemoved).toBe(true);
+  for (const changes of [[append], [append, cut]]) expect(plan(7n, ...changes).isRemoved).not.toBe(true);
+});

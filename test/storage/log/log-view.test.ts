@@ -1,0 +1,127 @@
+// What the view of a log refuses, and which entries of several logs stay in the memory that they share.
+
+import { describe, expect, test } from "vitest";
+import { InvariantViolation } from "../../../src/core/errors.js";
+import { EntryCache } from "../../../src/storage/log/entry-cache.js";
+import { LogView } from "../../../src/storage/log/log-view.js";
+import { ENTRY_HEADER_BYTES } from "../../../src/storage/log/records/record-codec.js";
+import { TermRuns } from "../../../src/storage/log/term-runs.js";
+import { entriesAt, errorCodeOf, places } from "../../support/entries.js";
+
+/** An empty log behind entry 10 of term 2. Its entries have no data. */
+function viewOn(cache: EntryCache): LogView {
+  return new LogView({ index: 10n, term: 2n }, 10n, new TermRuns(), () => [], cache);
+}
+
+function filled(): LogView {
+  const view = viewOn(new EntryCache(Number.POSITIVE_INFINITY));
+  view.append(entriesAt(11n, 2n, 3n, 3n));
+  return view;
+}
+
+test.each([
+  ["begin before the log", entriesAt(10n, 2n, 2n)],
+  ["begin behind a gap", entriesAt(15n, 3n)],
+  ["have a gap", [...entriesAt(12n, 4n), ...entriesAt(14n, 4n)]],
+  ["come twice", [...entriesAt(12n, 4n), ...entriesAt(12n, 4n)]],
+  ["are older than the last one", entriesAt(14n, 2n)],
+  ["are older than the one before the log", entriesAt(11n, 1n)],
+  ["get older", entriesAt(12n, 5n, 4n)],
+])("entries that %s are refused, with nothing changed", (_, entries) => {
+  const view = filled();
+  expect(() => view.append(entries)).toThrow(InvariantViolation);
+  expect(places(view.entries(11n, view.lastIndex + 1n, Infinity))).toEqual(["11/2", "12/3", "13/3"]);
+});
+
+test("entries may replace those of a later term", () => {
+  const view = filled();
+  view.append(entriesAt(12n, 2n));
+  expect([view.lastIndex, view.term(12n)]).toEqual([12n, 2n]);
+});
+
+test("what lies before the log is compacted, what lies behind it is unavailable", () => {
+  const view = filled();
+  expect(errorCodeOf(() => view.term(9n))).toBe("compacted");
+  expect(errorCodeOf(() => view.term(14n))).toBe("unavailable");
+  expect(errorCodeOf(() => view.entries(10n, 12n, Infinity))).toBe("compacted");
+  expect(errorCodeOf(() => view.entries(11n, 15n, Infinity))).toBe("unavailable");
+  expect(view.entries(14n, 14n, Infinity)).toEqual([]);
+});
+
+describe("of the entries in memory", () => {
+  const cacheOf = (entries: number) => new EntryCache(entries * ENTRY_HEADER_BYTES);
+  const held = (view: LogView) => view.cachedBytes / ENTRY_HEADER_BYTES;
+  const grow = (view: LogView, count: number, term = 2n) =>
+    view.append(entriesAt(view.lastIndex + 1n, ...Array<bigint>(count).fill(term)));
+
+  test.each([
+    { durable: 10n, applied: 50n, stay: 40 },
+    { durable: 13n, applied: 10n, stay: 37 },
+    { durable: 50n, applied: 10n, stay: 32 },
+    { durable: 50n, applied: 30n, stay: 20 },
+    { durable: 30n, applied: 50n, stay: 20 },
+    { durable: 50n, applied: 50n, stay: 2 },
+  ])(
+    "$stay of 11 to 50 stay, on disk up to $durable and applied up to $applied",
+    ({ durable, applied, stay }) => {
+      const view = viewOn(cacheOf(2));
+      grow(view, 40);
+      view.markDurable(durable);
+      view.markApplied(applied);
+      expect(held(view)).toBe(stay);
+    },
+  );
+
+  test.each<[string, (view: LogView) => void]>([
+    ["replace others that were", (view) => view.append(entriesAt(13n, 3n, 3n))],
+    [
+      "follow on a snapshot within what was",
+      (view) => {
+        view.reset(12n, 3n);
+        grow(view, 2, 3n);
+      },
+    ],
+    [
+      "came after the disk was said to have more than there was",
+      (view) => {
+        view.markDurable(99n);
+        grow(view, 2);
+      },
+    ],
+  ])("those stay that are not on disk, though they %s", (_, change) => {
+    const view = viewOn(cacheOf(0));
+    grow(view, 5);
+    view.markDurable(15n);
+    change(view);
+    view.markApplied(view.lastIndex);
+    expect(held(view)).toBe(2);
+  });
+
+  test("the oldest go first, whichever log they belong to, and a log that has none left holds nobody up", () => {
+    const cache = cacheOf(3);
+    const views = [viewOn(cache), viewOn(cache), viewOn(cache)] as const;
+    const [closed, first, second] = views;
+    for (const view of [closed, first, second, first]) grow(view, 2);
+    closed.release();
+    for (const view of [first, second]) {
+      view.markDurable(view.lastIndex);
+      view.markApplied(view.lastIndex);
+    }
+    expect(views.map(held)).toEqual([0, 2, 1]);
+  });
+
+  test("as many stay after thousands have passed", () => {
+    const cache = cacheOf(4);
+    const views = [viewOn(cache), viewOn(cache)];
+    const counts = new Set<string>();
+    for (let round = 0; round < 1_500; round += 1) {
+      for (const view of views) {
+        grow(view, 1);
+        view.markDurable(view.lastIndex);
+        view.markApplied(view.lastIndex);
+      }
+      counts.add(views.map(held).join());
+    }
+    expect([...counts]).toEqual(["1,1", "2,2"]);
+  });
+});

@@ -1,0 +1,97 @@
+// A writer whose commits end when the test says so, and whose time passes when the test says so.
+
+import { expect } from "vitest";
+import { newHardState } from "../../../src/core/messages.js";
+import type { GroupChange } from "../../../src/storage/lmdb/group-change.js";
+import { Garbage } from "../../../src/storage/log/garbage.js";
+import { GroupWriter } from "../../../src/storage/log/group-writer.js";
+import { LogWriter } from "../../../src/storage/log/log-writer.js";
+
+export const WATCHDOG_MS = 5_000;
+
+export class Disk {
+  /** What each batch does to each group. */
+  readonly commits: GroupChange[] = [];
+  /** How many dead entries each batch may delete. */
+  readonly garbageLimits: number[] = [];
+  /** Of each batch that was reported, with the last entry of group 0 by then. */
+  readonly reports: { readonly bytes: number; readonly last: bigint }[] = [];
+  /** Dead entries that groups share wait to be deleted. */
+  isCollecting = false;
+  readonly durable: bigint[] = [];
+  readonly fatal: Error[] = [];
+  readonly writer: LogWriter;
+  readonly log: GroupWriter;
+  #underWay: { resolve: () => void; reject: (error: Error) => void } | undefined;
+  #soon: (() => void)[] = [];
+  #timers = new Set<{ dueMs: number; run: () => void }>();
+  #nowMs = 0;
+
+  constructor({ garbage = new Garbage(), first = 1n }: { garbage?: Garbage; first?: bigint } = {}) {
+    this.writer = new LogWriter({
+      file: "test.mdb",
+      commit: (changes, garbageLimit) => {
+        expect(this.#underWay, "two batches at once").toBeUndefined();
+        this.commits.push(...changes);
+        this.garbageLimits.push(garbageLimit);
+        return new Promise((resolve, reject) => {
+          this.#underWay = { resolve, reject };
+        });
+      },
+      isCollecting: () => this.isCollecting,
+      onBatch: (bytes) => this.reports.push({ bytes, last: this.log.extent.last }),
+      onFatal: (error) => this.fatal.push(error),
+      watchdogMs: WATCHDOG_MS,
+      clock: {
+        nowMs: () => this.#nowMs,
+        soon: (run) => this.#soon.push(run),
+        after: (delayMs, run) => {
+          const timer = { dueMs: this.#nowMs + delayMs, run };
+          this.#timers.add(timer);
+          return () => this.#timers.delete(timer);
+        },
+      },
+    });
+    const extent = { boundary: { index: first - 1n, term: 0n }, last: first - 1n };
+    this.log = new GroupWriter(this.writer, 0n, { extent, hardState: newHardState(0n, 0n, 0n), garbage });
+    this.log.onDurable = (index) => this.durable.push(index);
+    this.writer.collect(this.log);
+  }
+
+  get timers(): number {
+    return this.#timers.size;
+  }
+
+  finish(): void {
+    this.#underWay?.resolve();
+    this.#underWay = undefined;
+  }
+
+  fail(error: Error): void {
+    this.#underWay?.reject(error);
+    this.#underWay = undefined;
+  }
+
+  passTime(ms: number): void {
+    this.#nowMs += ms;
+    for (const timer of [...this.#timers]) {
+      if (timer.dueMs > this.#nowMs) continue;
+      this.#timers.delete(timer);
+      timer.run();
+    }
+  }
+
+  #runSoon(): void {
+    const due = this.#soon;
+    this.#soon = [];
+    for (const run of due) run();
+  }
+
+  /** Runs everything that can run without the disk and without time. */
+  async settle(): Promise<void> {
+    for (let turn = 0; turn < 10; turn += 1) {
+      for (let step = 0; step < 20; step += 1) await Promise.resolve();
+      this.#runSoon();
+    }
+  }
+}
