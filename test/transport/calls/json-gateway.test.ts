@@ -2,13 +2,15 @@
 
 import { connect } from "node:http2";
 import { text } from "node:stream/consumers";
-import type { ConnectRouter } from "@connectrpc/connect";
-import { expect, onTestFinished, test } from "vitest";
+import { Code, ConnectError, type ConnectRouter, type ServiceImpl } from "@connectrpc/connect";
+import { describe, expect, onTestFinished, test } from "vitest";
+import { Lease } from "../../../src/gen/etcd/rpc_pb.js";
 import { KvService } from "../../../src/gen/service_pb.js";
 import { http1OnSharedPort } from "../../../src/transport/listeners/http1-server.js";
 import { listenHttp2 } from "../../../src/transport/listeners/http2-server.js";
 import { RecordingLogger } from "../support/doubles.js";
 import { GATEWAY, openOnHttp1, openOnHttp2 } from "../support/ways.js";
+import { type NearNodeOptions, nearNode, settle } from "./near-node.js";
 
 /** Large enough to be worth compressing. */
 const VALUE = Buffer.alloc(4_096, "v");
@@ -79,8 +81,129 @@ test.each([
   ["text/plain", false],
   ["application/x-www-form-urlencoded", false],
   ["text/plain; application/json", false],
+  ["application/json-seq", false],
   ["application/json; charset=utf-8", true],
+  ["Application/JSON", true],
 ])("a web page sends %s on HTTP/2, for which its browser has asked first: %s", async (type, hasAsked) => {
   const headers = { "content-type": type, origin: "http://elsewhere" };
   expect(await ask("2", { headers })).toEqual(hasAsked ? SERVED : refused(403, "web pages"));
+});
+
+const GET = { path: "/json/get", type: "application/json" };
+const WATCH = { ...GET, path: "/json/watch" };
+const HEADERS = { "content-type": "application/json", "cache-control": "no-store" };
+
+const nodeOf = (store: Partial<ServiceImpl<typeof KvService>>, options: NearNodeOptions = {}) =>
+  nearNode({ routes: (router) => router.service(KvService, store), ...options });
+
+describe("a single call", () => {
+  const echo = () => nodeOf({ get: ({ key }) => ({ value: Buffer.from(key), modRevision: 7n }) });
+
+  test.each([
+    ["one object", '{"key":"ü"}', '{"value":"w7w=","mod_revision":"7"}'],
+    ["nothing", "", '{"mod_revision":"7"}'],
+    ["nothing but space", " \r\n", '{"mod_revision":"7"}'],
+  ])(
+    "of %s is answered with the names that fields have in the schema, for no cache",
+    async (_, sent, body) => {
+      // As curl says it, unless it is told otherwise.
+      const call = echo().open({ ...GET, type: "application/x-www-form-urlencoded" });
+      const headers = [{ ":status": "200", ...HEADERS, "content-length": `${body.length}` }];
+      expect(await call.finish(sent)).toMatchObject({ headers, body });
+    },
+  );
+
+  test.each(['{"key":7}', '{"key"}', "}", "key=k"])("of %s is the caller's fault", async (sent) => {
+    const { open, logger } = echo();
+    const { headers, body } = await open(GET).finish(sent);
+    expect([headers[0]?.[":status"], JSON.parse(body).code]).toEqual(["400", Code.InvalidArgument]);
+    expect(logger.lines).toEqual([]);
+  });
+
+  test.each(["GET", "PUT", "DELETE"])("by %s is told what is served", async (method) => {
+    expect(await echo().open(GET, { ":method": method }).finish()).toMatchObject({
+      headers: [{ ":status": "405", allow: "POST" }],
+      body: '{"error":"only POST is served here"}',
+    });
+  });
+
+  test("does not pass on what was said of the body as it came", async () => {
+    const headers = { "content-length": "11", "content-encoding": "gzip" };
+    const { body } = await echo().open(GET, headers).finish('{"key":"k"}');
+    expect(JSON.parse(body)).toMatchObject({ value: btoa("k") });
+  });
+
+  test("is refused before its body has come, also by a guard that takes its time", async () => {
+    const guard = () => Promise.reject(new ConnectError("who are you?", Code.Unauthenticated));
+    const { stream, heard } = nodeOf({}, { guard }).open(GET);
+    stream.take(Buffer.from("{"));
+    await settle();
+    expect(heard.headers).toMatchObject([{ ":status": "401" }]);
+  });
+
+  test("that fails unexpectedly outside of its handler is in the log", async () => {
+    const { open, logger } = nodeOf({}, { guard: () => Promise.reject(new Error("a bug")) });
+    expect((await open(GET).finish("{}")).headers).toMatchObject([{ ":status": "500" }]);
+    expect(logger.lines).toMatchObject([{ level: "warn", fields: { path: GET.path, error: "a bug" } }]);
+  });
+});
+
+describe("a stream", () => {
+  test.each([0, 2])("of %i answers has a line for each", async (count) => {
+    const { open } = nodeOf({
+      async *watch() {
+        for (let nth = 1; nth <= count; nth += 1) yield { revision: BigInt(nth) };
+      },
+    });
+    const lines = ['{"result":{"revision":"1"}}\n', '{"result":{"revision":"2"}}\n'];
+    expect(await open(WATCH).finish("{}")).toMatchObject({
+      headers: [{ ":status": "200", ...HEADERS }],
+      body: lines.slice(0, count).join(""),
+    });
+  });
+
+  test("that fails before its first answer says so by its status", async () => {
+    const { headers } = await nodeOf({}).open(WATCH).finish("{}");
+    expect(headers).toMatchObject([{ ":status": "501" }]);
+  });
+
+  test("of requests has each answered as soon as it is whole", async () => {
+    const { leaseKeepAlive } = Lease.method;
+    const { open } = nearNode({
+      gateway: new Map([[WATCH.path, leaseKeepAlive]]),
+      routes: (router) =>
+        router.rpc(leaseKeepAlive, async function* (requests) {
+          for await (const { ID } of requests) yield { ID };
+        }),
+    });
+    const { stream, heard, finish } = open(WATCH);
+    stream.take(Buffer.from('{"ID":1}{"ID"'));
+    await expect.poll(() => heard.body, { interval: 1 }).toBe('{"result":{"ID":"1"}}\n');
+    expect((await finish(":2}")).body).toBe('{"result":{"ID":"1"}}\n{"result":{"ID":"2"}}\n');
+  });
+
+  test.each(["reads on", "leaves"])("waits for a client that reads nothing, until that %s", async (does) => {
+    const MANY = 30;
+    const events = [{ entry: { value: Buffer.alloc(30_000) } }];
+    const made = { count: 0, isOver: false };
+    const { open } = nodeOf({
+      async *watch() {
+        try {
+          for (; made.count < MANY; made.count += 1) yield { events };
+        } finally {
+          made.isOver = true;
+        }
+      },
+    });
+    const { stream, finish, widen } = open(WATCH, {}, 0);
+    const ended = finish("{}");
+    await settle();
+    expect(made.count).toBeLessThan(MANY / 2);
+    if (does === "leaves") stream.close();
+    else {
+      widen(Number.POSITIVE_INFINITY);
+      expect((await ended).body.match(/\n/g)).toHaveLength(MANY);
+    }
+    await expect.poll(() => made.isOver, { interval: 1 }).toBe(true);
+  });
 });

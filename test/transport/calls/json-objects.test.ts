@@ -52,7 +52,15 @@ test("an object may have as many bytes as the limit, and no more, wherever it is
   }
 });
 
+test("what waits to be whole is counted, and nothing that was handed out", async () => {
+  const held: number[] = [];
+  const pieces = inPieces(Buffer.from('{"a":1}{"b":2}'), [3, 3, 3]);
+  for await (const _ of jsonObjects(pieces, 100, (bytes) => held.push(bytes)));
+  expect(held).toEqual([3, 6, 2, 0]);
+});
+
 test.each([
+  ["too large a one without an end", `{"a":"${"x".repeat(100)}`, Code.ResourceExhausted],
   ["an object that is too large", `{"a":"${"x".repeat(100)}"}`, Code.ResourceExhausted],
   ["too large a one after others", `{}{}{"a":"${"x".repeat(100)}"}`, Code.ResourceExhausted],
   ["an object without an end", '{"a":1}{"b":', Code.InvalidArgument],

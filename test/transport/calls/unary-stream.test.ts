@@ -4,7 +4,7 @@
 import { EventEmitter, once } from "node:events";
 import { type ClientHttp2Session, connect, createServer, type IncomingHttpHeaders } from "node:http2";
 import type { AddressInfo } from "node:net";
-import { gzipSync } from "node:zlib";
+import { brotliCompressSync, gzipSync } from "node:zlib";
 import { create, toBinary } from "@bufbuild/protobuf";
 import { Code, ConnectError, type ConnectRouter, createClient } from "@connectrpc/connect";
 import { connectNodeAdapter, createConnectTransport, createGrpcTransport } from "@connectrpc/connect-node";
@@ -48,6 +48,10 @@ function routes(router: ConnectRouter): void {
             context.responseHeader.set("x-header", context.requestHeader.get("x-request") ?? "none");
             context.responseTrailer.set("x-trailer", `${context.protocolName} ${context.method.name}`);
             return { found: true };
+          case "headers, and refused":
+            context.responseHeader.set("x-header", "a");
+            context.responseTrailer.set("x-trailer", "b");
+            throw new ConnectError("no", Code.NotFound, { "x-meta": "c" });
           case "unfit":
             // Of a connection, which HTTP/2 has no place for.
             context.responseHeader.set("keep-alive", "1");
@@ -172,7 +176,7 @@ interface Case {
   readonly body: Uint8Array;
 }
 
-const KEYS = ["a", "", "refused", "unexpected", "headers", "large"];
+const KEYS = ["a", "", "refused", "unexpected", "headers", "headers, and refused", "large"];
 const CASES: readonly Case[] = [
   ...KEYS.map((key) => ({
     title: `Connect, ${key || "an empty message"}`,
@@ -206,6 +210,7 @@ const CASES: readonly Case[] = [
   { title: "malformed JSON", headers: JSON_TYPE, body: Buffer.from('{"key":') },
   { title: "a gRPC body without a message", headers: GRPC, body: new Uint8Array(0) },
   { title: "a truncated gRPC frame", headers: GRPC, body: frame(request("a")).subarray(0, 6) },
+  { title: "a truncated gRPC prefix", headers: GRPC, body: frame(request("a")).subarray(0, 3) },
   {
     title: "two gRPC messages",
     headers: GRPC,
@@ -218,6 +223,11 @@ const CASES: readonly Case[] = [
     body: frame(gzipSync(request("a")), 1),
   },
   { title: "gzip", headers: { ...CONNECT, "content-encoding": "gzip" }, body: gzipSync(request("a")) },
+  {
+    title: "Brotli",
+    headers: { ...CONNECT, "content-encoding": "br" },
+    body: brotliCompressSync(request("a")),
+  },
   { title: "an unknown compression", headers: { ...CONNECT, "content-encoding": "zip" }, body: request("a") },
   {
     title: "an unknown compression over gRPC",

@@ -1,0 +1,134 @@
+// What holds for a call by whatever way it comes: what its handler is given, when its guard is asked, what room it takes up, and what
+// the log says of it.
+
+import { once } from "node:events";
+import { Code, ConnectError, type HandlerContext } from "@connectrpc/connect";
+import { describe, expect, test } from "vitest";
+import { KvService } from "../../../src/gen/service_pb.js";
+import type { Admission } from "../../../src/transport/calls/call-guard.js";
+import { connectionKey } from "../../../src/transport/calls/connection.js";
+import { EXCHANGE_PATH } from "../../../src/transport/exchange/exchange-codec.js";
+import { WAYS } from "../support/ways.js";
+import { CALLER, type NearNodeOptions, nearNode, settle, wordsOf } from "./near-node.js";
+
+const UNARY = WAYS.filter(([, { isStream }]) => !isStream);
+
+/** A node that answers each call when `work` is done. */
+function nodeThat(work: (context: HandlerContext) => unknown, options: NearNodeOptions = {}) {
+  const begun: HandlerContext[] = [];
+  const serve = async (context: HandlerContext) => {
+    begun.push(context);
+    await work(context);
+    return {};
+  };
+  const node = nearNode({
+    routes: (router) =>
+      router.service(KvService, {
+        get: (_, context) => serve(context),
+        async *watch(_, context) {
+          yield await serve(context);
+        },
+      }),
+    ...options,
+  });
+  return { ...node, begun };
+}
+
+const answers = (): void => undefined;
+const waits = async ({ signal }: HandlerContext): Promise<void> => {
+  await once(signal, "abort");
+  throw ConnectError.from(signal.reason);
+};
+const refuse = (): never => {
+  throw new ConnectError("no entry", Code.PermissionDenied);
+};
+
+describe.each(WAYS)("by %s", (_, way) => {
+  test("a handler is given its caller's headers and connection, and no deadline where there is none", async () => {
+    const { open, begun, logger } = nodeThat(answers);
+    const { headers } = await open(way, { "x-own": "mine", "set-cookie": ["a", "b"] }).finish(way.body(0));
+    expect([headers[0]?.[":status"], logger.lines]).toEqual(["200", []]);
+    const given = begun.map(({ requestHeader, values, timeoutMs, requestMethod }) => ({
+      headers: [requestHeader.get("x-own"), requestHeader.get("set-cookie")],
+      from: values.get(connectionKey).remoteAddress,
+      ...{ timeoutMs: timeoutMs(), requestMethod },
+    }));
+    expect(given).toEqual([
+      { headers: ["mine", "a, b"], from: CALLER.remoteAddress, timeoutMs: undefined, requestMethod: "POST" },
+    ]);
+  });
+
+  test.each<[string, () => Admission | undefined, boolean]>([
+    ["accepts it", () => undefined, true],
+    ["refuses it", refuse, false],
+    ["refuses its message", () => ({ authorizeRequest: refuse, onWithdrawn: () => answers }), false],
+  ])("a call waits for a guard that takes its time, and %s", async (_, decide, isServed) => {
+    const decision = new AbortController();
+    const decided = once(decision.signal, "abort");
+    const { open, begun } = nodeThat(answers, { guard: () => decided.then(decide) });
+    const ended = open(way).finish(way.body(0));
+    await settle();
+    expect(begun).toHaveLength(0);
+    decision.abort();
+    const isRefused = /no entry/.test(wordsOf(await ended));
+    expect({ begun: begun.length, isRefused }).toEqual({ begun: isServed ? 1 : 0, isRefused: !isServed });
+  });
+
+  test("the words of an unexpected error are not for the caller", async () => {
+    const { open, logger } = nodeThat(() => Promise.reject(new Error("secret")));
+    const words = wordsOf(await open(way).finish(way.body(0)));
+    expect(words).toContain("internal error");
+    expect(words).not.toContain("secret");
+    if (way.isStream) return;
+    const fields = { path: "/raftnode.v1.KvService/Get", error: "secret" };
+    expect(logger.lines).toEqual([{ level: "warn", fields, message: "a handler failed unexpectedly" }]);
+  });
+
+  test.each(["before", "after"])(
+    "a client that leaves %s it has sent all leaves nothing behind",
+    async (when) => {
+      const { open, begun, logger, held } = nodeThat(waits);
+      const { stream, finish } = open(way);
+      if (when === "before") stream.take(way.body(0).subarray(0, 1));
+      else void finish(way.body(0));
+      await settle();
+      stream.close();
+      await settle();
+      expect(begun.map(({ signal }) => signal.aborted)).toEqual(when === "before" ? [] : [true]);
+      expect({ held: held(), log: logger.lines }).toEqual({ held: [], log: [] });
+    },
+  );
+});
+
+describe.each(UNARY)("a single request by %s", (_, way) => {
+  /** Of a long message, in its frame if it has one. */
+  const BEGINNING = way.type === "application/json" ? Buffer.from('{"key') : Buffer.from([0, 0, 1, 0, 0]);
+  const MORE = Buffer.alloc(1_000, "y");
+
+  test("takes up room for all that has arrived of it, and ends when others need that", async () => {
+    const { open, held, crowd } = nodeThat(answers);
+    const { stream, heard } = open(way);
+    for (const piece of [BEGINNING, MORE, MORE]) {
+      stream.take(piece);
+      await settle();
+    }
+    // The prefix of an exchange's message is not kept.
+    expect(held()).toEqual([expect.closeTo(2_000, -2)]);
+    crowd();
+    await settle();
+    expect(heard.ends).toEqual([{ reset: expect.any(Number) }]);
+  });
+
+  test("takes up none while it is served, nor when it was too large", async () => {
+    const { open, held, begun } = nodeThat(waits, { maxBytes: 500 });
+    void open(way).finish(way.body(0));
+    const { stream, ended } = open(way);
+    stream.take(way.path === EXCHANGE_PATH ? Buffer.from([0, 1, 0, 0, 0]) : BEGINNING);
+    stream.take(MORE);
+    if (way.type.includes("grpc") && way.type !== "application/grpc")
+      stream.take(Buffer.alloc(2 ** 16 - MORE.length));
+    expect(wordsOf(await ended)).toMatch(/resource_exhausted|(grpc-status|code)\W+8/);
+    await settle();
+    expect({ begun: begun.length, held: held() }).toEqual({ begun: 1, held: [] });
+  });
+});
