@@ -1,6 +1,7 @@
 // The messages of an exchange, written and read by hand, are those that protobuf-es writes and reads.
 
 import { create, equals, fromBinary, toBinary } from "@bufbuild/protobuf";
+import { BinaryWriter, WireType } from "@bufbuild/protobuf/wire";
 import fc from "fast-check";
 import { describe, expect, it } from "vitest";
 import { ExchangeRequestSchema, ExchangeResponseSchema } from "../../../src/gen/service_pb.js";
@@ -90,6 +91,69 @@ describe("messages of an exchange", () => {
       ),
       propertyRuns(300),
     );
+  });
+
+  it("of answers that are errors, also empty ones", () => {
+    const answers = [Uint8Array.of(8, 5), new Uint8Array()].map((body, id) => ({ id, failed: true, body }));
+    const encoded = unframed(encodeResponse(answers));
+    expect(fromBinary(ExchangeResponseSchema, encoded).answers).toMatchObject([
+      { id: 0, outcome: { case: "error", value: { code: 5 } } },
+      { id: 1, outcome: { case: "error" } },
+    ]);
+    expect([...readResponse(encoded)]).toEqual(answers);
+  });
+
+  it("have room for the longest numbers, and for texts of three bytes a letter", () => {
+    const [most, wide] = [2 ** 32 - 1, "語".repeat(200)];
+    const headers = Object.fromEntries([wide, ..."abcdefghijklmnop"].map((name) => [name, wide]));
+    const longest = {
+      id: most,
+      path: wide,
+      headers,
+      body: new Uint8Array(200),
+      timeoutMs: most,
+      deferrable: true,
+    };
+    const cancelled = Array.from({ length: 100 }, () => most);
+    for (const calls of [[], [longest], [{ ...longest, headers: {} }]]) {
+      const message = fromBinary(
+        ExchangeRequestSchema,
+        unframed(Buffer.concat(encodeRequest(calls, cancelled))),
+      );
+      expect(message).toMatchObject({
+        calls: calls.map(({ path, headers }) => ({ path, headers })),
+        cancelled,
+      });
+    }
+  });
+
+  it("do not copy a large body that travels alone", () => {
+    const alone = { id: 1, path: "/", headers: {}, body: new Uint8Array(MAX_SHARED_BYTES + 1), timeoutMs: 0 };
+    const [head, tail] = encodeRequest([alone], []);
+    expect(tail).toBe(alone.body);
+    expect(head?.buffer.byteLength).toBeLessThanOrEqual(MAX_SHARED_BYTES);
+  });
+
+  it("are read as others may write them: with fields of later versions, names in capitals, and numbers one by one", () => {
+    const { Varint, LengthDelimited } = WireType;
+    // Their bytes would be fields of today.
+    const later = () =>
+      new BinaryWriter().tag(20, LengthDelimited).bytes(Uint8Array.of(8, 99)).tag(21, Varint).uint32(8);
+    const header = later().tag(2, LengthDelimited).string("Value").tag(1, LengthDelimited).string("X-Name");
+    const call = later().tag(5, LengthDelimited).bytes(header.finish()).tag(1, Varint).uint32(7);
+    const request = later().tag(2, Varint).uint32(3).tag(2, LengthDelimited).bytes(Uint8Array.of(4, 5));
+    expect([...readRequest(request.tag(1, LengthDelimited).bytes(call.finish()).finish())]).toMatchObject([
+      ...[3, 4, 5].map((id) => ({ kind: "cancelled", id })),
+      { kind: "call", id: 7, headers: { "x-name": "Value" } },
+    ]);
+    const response = later().tag(1, LengthDelimited).bytes(later().tag(1, Varint).uint32(7).finish());
+    expect([...readResponse(response.finish())]).toEqual([{ id: 7, failed: false, body: new Uint8Array() }]);
+  });
+
+  it("hold a bounded number of parts, however small their bodies are", () => {
+    const parts = Array.from({ length: 1_100 }, () => ({ body: new Uint8Array() }));
+    expect([...inMessages(parts)].map(({ length }) => length)).toEqual([512, 512, 76]);
+    expect([...inMessages([])]).toEqual([]);
   });
 
   it("hold as many parts as have room in one, in their order", () => {

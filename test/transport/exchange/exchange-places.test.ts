@@ -75,10 +75,12 @@ function open() {
     ...{ exchange, begun, answered, client, ask },
     cancel: (id: number) =>
       exchange.take(Buffer.concat(encodeRequest([], [id])).subarray(FRAME_PREFIX_BYTES)),
-    hangDisk: () => {
+    /** Returns how to let those go on that begin until it is called again. */
+    hangDisk: (): (() => void) => {
       disk = new Promise((resolve) => {
         goOn = resolve;
       });
+      return goOn;
     },
     freeDisk: () => goOn(),
     /** And all that comes of it. */
@@ -138,6 +140,48 @@ test("calls that wait for others which do end get no more places, however long i
     await pass(0);
   }
   expect(answered.size).toBe(last);
+});
+
+test.each([
+  // Each gives up its place, and one of those that were added.
+  [100, 2 * PLACES - 100],
+  [PLACES, PLACES],
+])("when %i of the stuck calls end while others wait, %i are under way", async (ending, underWay) => {
+  const { answered, begun, ask, hangDisk, pass } = open();
+  const freeFirst = hangDisk();
+  ask(set, ending);
+  hangDisk();
+  ask(set, 4 * PLACES);
+  await pass(100);
+  freeFirst();
+  await pass(0);
+  expect(begun.writes - answered.size).toBe(underWay);
+});
+
+test("places that were added stay while calls are stuck in them, so that each read does not wait anew", async () => {
+  const { answered, ask, hangDisk, pass } = open();
+  hangDisk();
+  ask(set, PLACES);
+  ask(get, 1);
+  await pass(100);
+  for (const round of [1, 2, 3]) {
+    ask(get, 600);
+    await pass(0);
+    expect(answered.size).toBe(1 + round * 600);
+  }
+});
+
+test("places that were added go when few calls are under way", async () => {
+  const { begun, ask, hangDisk, freeDisk, pass } = open();
+  hangDisk();
+  ask(set, PLACES + 1);
+  await pass(100);
+  freeDisk();
+  await pass(0);
+  hangDisk();
+  ask(set, 2 * PLACES);
+  await pass(0);
+  expect(begun.writes).toBe(2 * PLACES + 1);
 });
 
 test("more calls are under way only while their requests take little memory", async () => {
