@@ -151,6 +151,24 @@ test("a client that comes again from the same port has no more time, although it
   expect(second.destroyed).toBe(true);
 });
 
+test("clients with the same port on two machines are two, and only who has not spoken is cut off", async () => {
+  vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] });
+  cleanups.push(async () => void vi.useRealTimers());
+  const server = createServer();
+  const limiter = new ConnectionLimiter(server, { limits: transportLimits(), logger: new RecordingLogger() });
+  const from = (value: string) => Object.defineProperty(new Socket(), "remoteAddress", { value });
+  const [silent, speaking] = [from("192.0.2.1"), from("192.0.2.2")];
+  for (const socket of [silent, speaking]) server.emit("connection", socket);
+  limiter.handshakeDone(speaking);
+  limiter.destroyPending();
+  expect({ silent: silent.destroyed, speaking: speaking.destroyed }).toEqual({
+    silent: true,
+    speaking: false,
+  });
+  await Promise.all([silent, speaking.destroy()].map((socket) => once(socket, "close")));
+  expect(vi.getTimerCount()).toBe(0);
+});
+
 describe("a connection that does not say what it wants", () => {
   it.each([
     { http: "2", isSecure: false, said: "" },
@@ -252,6 +270,12 @@ describe("a connection that does", () => {
     // Node keeps its connections for as long as it says here.
     const [, seconds] = /^timeout=(\d+)$/.exec(headers.get("keep-alive") ?? "") ?? [];
     expect(Number(seconds)).toBeGreaterThan(60);
+  });
+
+  it("may wait for it as long as its limit says", async () => {
+    const { address } = await start({ http: "1.1 beside 2", isSecure: false }, { idleConnectionMs: 123_000 });
+    const { headers } = await fetch(`http://127.0.0.1:${address.port}/`);
+    expect(headers.get("keep-alive")).toBe("timeout=123");
   });
 
   it("makes room when it has nothing to do and others are refused, those that came first before others", async () => {

@@ -61,6 +61,17 @@ describe("requests that are still arriving", () => {
     expect(givenUp).toEqual(["b", "c"]);
   });
 
+  it("may fill their room to the last byte", () => {
+    const requestBuffers = new RequestBufferLimit(20 * KiB);
+    const givenUp: string[] = [];
+    const begin = (name: string) => requestBuffers.begin(() => givenUp.push(name));
+    const [, second] = [begin("first"), begin("second")];
+    requestBuffers.hold(second, 4 * KiB);
+    expect(givenUp).toEqual([]);
+    requestBuffers.hold(second, 12 * KiB);
+    expect(givenUp).toEqual(["first"]);
+  });
+
   it("are none any more when they have come in full, although their exchange goes on", async () => {
     const listener = await listenHttp2(options());
     cleanups.push(() => listener.close());

@@ -69,8 +69,18 @@ describe("answers that nobody reads", () => {
         server.emit("close");
         expect(vi.getTimerCount()).toBe(0);
       }),
-      propertyRuns(100),
+      // Just as much as may be, at once and after the largest has gone.
+      { ...propertyRuns(100), examples: [[[[60, 40]]], [[[70, 60, 40]]]] },
     );
+  });
+
+  it("are looked after without keeping the process alive", () => {
+    const timers = () => process.getActiveResourcesInfo().filter((kind) => kind === "Timeout").length;
+    const [server, before] = [createServer(), timers()];
+    limitResponseBuffers(server, { maxBytes: 1, open: () => [], giveUp: () => undefined });
+    server.emit("listening");
+    onTestFinished(() => void server.emit("close"));
+    expect(timers()).toBe(before);
   });
 
   it.each(["application/json", "application/proto", "application/connect+proto"])(

@@ -7,11 +7,11 @@ import { connect, createServer } from "node:net";
 import type { Readable, Writable } from "node:stream";
 import { Code, ConnectError, type ConnectRouter, createClient } from "@connectrpc/connect";
 import { createConnectTransport } from "@connectrpc/connect-node";
-import { afterEach, describe, expect, it } from "vitest";
+import { afterEach, describe, expect, it, vi } from "vitest";
 import { KvService } from "../../../src/gen/service_pb.js";
 import { listenHttp1 } from "../../../src/transport/listeners/http1-server.js";
 import { type Http2Listener, listenHttp2 } from "../../../src/transport/listeners/http2-server.js";
-import { ListenError, reserveAddress } from "../../../src/transport/listeners/listen.js";
+import { ListenError, listenOn, reserveAddress } from "../../../src/transport/listeners/listen.js";
 import type { Listener } from "../../../src/transport/listeners/listener.js";
 import { kept } from "../../support/garbage.js";
 import { RecordingLogger } from "../support/doubles.js";
@@ -227,9 +227,15 @@ describe("the HTTP/1.1 listener", () => {
   });
 
   it("does nothing for a page of another site", async () => {
-    const listener = await http1();
-    const text = `POST ${PATH} HTTP/1.1\r\nHost: localhost\r\nOrigin: http://elsewhere\r\n${REST}`;
-    expect(await rawExchange(listener.address.port, text)).toMatch(/^HTTP\/1\.1 403 /);
+    const fallback = vi.fn();
+    const listener = await http1(fallback);
+    // It would keep its connection.
+    const rest = REST.replace("Connection: close\r\n", "");
+    for (const path of [PATH, "/page"]) {
+      const text = `POST ${path} HTTP/1.1\r\nHost: localhost\r\nOrigin: http://elsewhere\r\n${rest}`;
+      expect(await rawExchange(listener.address.port, text)).toMatch(/^HTTP\/1\.1 403 .*connection: close/s);
+    }
+    expect(fallback).not.toHaveBeenCalled();
   });
 
   it("hands other paths to the fallback, and answers 404 without one", async () => {
@@ -389,6 +395,36 @@ describe("an address that cannot be had", () => {
     await expect(listenHttp2({ ...options, host: "127.0.0.1", port: 70_000 })).rejects.toMatchObject({
       code: "failed",
     });
+  });
+});
+
+describe("an address that the system refuses", () => {
+  it.each([
+    ["EACCES", "notPermitted", "no permission to listen on a.name:80: choose a port above 1023"],
+    ["ENOTFOUND", "addressNotAvailable", "a.name is not an address of this machine"],
+    ["EMFILE", "failed", "could not listen on a.name:80: Error: listen EMFILE"],
+  ])("with %s is told as %s, with its cause", async (systemCode, code, words) => {
+    const cause = Object.assign(new Error(`listen ${systemCode}`), { code: systemCode });
+    const server = createServer();
+    vi.spyOn(server, "listen").mockImplementation(() => {
+      process.nextTick(() => server.emit("error", cause));
+      return server;
+    });
+    const listening = listenOn(server, { host: "a.name", port: 80 });
+    await expect(listening).rejects.toMatchObject({ code, message: expect.stringContaining(words), cause });
+  });
+});
+
+describe("an address that is listened on", () => {
+  it("is told as the system has it, and its later errors are its owner's", async () => {
+    const server = createServer();
+    cleanups.push(async () => void server.close());
+    const address = await listenOn(server, { host: "localhost", port: 0 });
+    expect(server.address()).toMatchObject({ address: address.host, port: address.port });
+    expect([address.host, server.listenerCount("error")]).toEqual([
+      expect.stringMatching(/^(127\.0\.0\.1|::1)$/),
+      0,
+    ]);
   });
 });
 

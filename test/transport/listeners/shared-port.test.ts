@@ -8,6 +8,7 @@ import { divideByProtocol } from "../../../src/transport/listeners/shared-port.j
 test.each([
   [["GET / HTTP/1.1"], "HTTP/1.1"],
   [["P", "OST / HTTP/1.1"], "HTTP/1.1"],
+  [["PRI", "NT / HTTP/1.1"], "HTTP/1.1"],
   [["PRI * HTTP/2.0"], "HTTP/2"],
   [["P", "R", "I * HTTP/2.0"], "HTTP/2"],
   [["PR"], undefined],

@@ -1,5 +1,6 @@
 // Which protocol a listener speaks over TLS with whom.
 
+import { once } from "node:events";
 import { type ConnectionOptions, connect, type TLSSocket } from "node:tls";
 import { expect, onTestFinished, test } from "vitest";
 import { http1OnSharedPort } from "../../../src/transport/listeners/http1-server.js";
@@ -46,4 +47,15 @@ test.each([
 ])("whoever offers %j hears %s, and %s where there is no HTTP/1.1", async (offered, onBoth, onHttp2) => {
   expect(await heard(await listen(true), offered)).toBe(onBoth);
   expect(await heard(await listen(false), offered)).toBe(onHttp2);
+});
+
+test("a client that wants to negotiate its keys again is cut off", async () => {
+  const socket = open(await listen(true), { ALPNProtocols: ["http/1.1"], maxVersion: "TLSv1.2" });
+  await once(socket.resume(), "secureConnect");
+  const outcome = await new Promise((resolve) => {
+    socket.once("close", () => resolve("cut off"));
+    socket.renegotiate({}, () => socket.write("GET / HTTP/1.1\r\nHost: x\r\n\r\n"));
+    socket.once("data", () => resolve("served"));
+  });
+  expect(outcome).toBe("cut off");
 });
