@@ -185,7 +185,7 @@ describe("the membership", () => {
     const one = await start({ id: 1n });
     const two = await start({ id: 2n });
     introduce(one, two);
-    one.transport.learnAddress(2n, "127.0.0.1:1");
+    one.transport.learnAddress(2n, one.address);
     await sendUntilDelivered(one, two);
   });
 
@@ -211,8 +211,9 @@ describe("the membership", () => {
 
   it("bounds what is remembered about strangers", async () => {
     const one = await start({ id: 1n, limits: { maxLearnedAddresses: 3 } });
+    const stranger = await start({ id: 10n });
     for (let id = 10n; id < 20n; id += 1n) {
-      one.transport.learnAddress(id, "127.0.0.1:1");
+      one.transport.learnAddress(id, stranger.address);
       one.transport.send([heartbeat(1n, id)]);
     }
     expect(one.transport.metrics().peers.map((peer) => peer.id)).toEqual([17n, 18n, 19n]);

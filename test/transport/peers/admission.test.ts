@@ -6,8 +6,9 @@ import { type Client, Code, ConnectError, createClient } from "@connectrpc/conne
 import { createConnectTransport, createGrpcTransport } from "@connectrpc/connect-node";
 import { afterEach, beforeEach, describe, expect, it, onTestFinished } from "vitest";
 import { ConfChangeV2Schema, MessageSchema } from "../../../src/gen/eraftpb_pb.js";
-import { PlacementCenterService } from "../../../src/gen/service_pb.js";
+import { ErrorDetailSchema, PlacementCenterService } from "../../../src/gen/service_pb.js";
 import { RaftNodeError } from "../../../src/node/errors.js";
+import { checkConnection } from "../../../src/transport/peers/admission.js";
 import { encodeMessages } from "../../../src/transport/wire/envelope.js";
 import { append, heartbeat, snapshotMessage } from "../support/doubles.js";
 import { startTestNode, type TestNode } from "../support/pair.js";
@@ -107,9 +108,17 @@ describe("SendRaftMessage", () => {
   });
 
   it("says that it has stopped, and not that the sender is no member", async () => {
-    node.inbox.isClosed = true;
+    Object.assign(node.inbox, { isClosed: true, hasRemoved: () => true });
     const error = await refusal(post(GOOD));
     expect([error.code, error.rawMessage]).toEqual([Code.Unavailable, "this node has stopped"]);
+  });
+
+  it.each([true, false])("tells a node that is no member whether it was removed: %s", async (isRemoved) => {
+    Object.assign(node.inbox, { admitted: () => false, hasRemoved: (id: bigint) => id === 1n && isRemoved });
+    const error = await refusal(post(GOOD));
+    // Nodes of other versions find out by this reason.
+    const reasons = error.findDetails(ErrorDetailSchema).map(({ reason }) => reason);
+    expect([error.code, reasons]).toEqual([Code.PermissionDenied, isRemoved ? ["notMember"] : []]);
   });
 
   it("takes nothing of an envelope in when one message of it is bad", async () => {
@@ -185,6 +194,28 @@ describe("SendRaftMessage", () => {
     expect((await refusal(post(GOOD))).code).toBe(answer);
   });
 });
+
+it.each([
+  { allowed: ["a", "b"], presented: ["c", "b"], isLetIn: true },
+  { allowed: ["a", "b"], presented: ["c", "ab", "a.b"], isLetIn: false },
+  { allowed: [], presented: ["a"], isLetIn: false },
+])(
+  "one name of a certificate will do, as it is written: $presented of $allowed",
+  ({ allowed, presented, isLetIn }) => {
+    const connection = {
+      remoteAddress: "127.0.0.1",
+      isEncrypted: true,
+      isCertified: true,
+      certificateNames: presented,
+    };
+    for (const requireTlsOffLoopback of [true, false]) {
+      const check = expect(() =>
+        checkConnection(connection, { allowedPeerNames: allowed, requireTlsOffLoopback }),
+      );
+      (isLetIn ? check.not : check).toThrow("must hold one of the allowed names");
+    }
+  },
+);
 
 describe("SendRaftConfChange", () => {
   it("is not served where nobody takes the change", async () => {

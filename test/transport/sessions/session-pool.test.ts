@@ -3,7 +3,7 @@
 import { once } from "node:events";
 import type { ClientHttp2Stream } from "node:http2";
 import fc from "fast-check";
-import { expect, onTestFinished, test } from "vitest";
+import { expect, onTestFinished, test, vi } from "vitest";
 import { EXCHANGE_PATH } from "../../../src/transport/exchange/exchange-codec.js";
 import { transportLimits } from "../../../src/transport/limits.js";
 import { listenHttp2 } from "../../../src/transport/listeners/http2-server.js";
@@ -12,6 +12,7 @@ import { SessionPool } from "../../../src/transport/sessions/session-pool.js";
 import { freePorts } from "../../support/ports.js";
 import { propertyRuns } from "../../support/property.js";
 import { RecordingLogger, systemClock } from "../support/doubles.js";
+import { scriptedServer, sessionInStillTime } from "../support/scripted-server.js";
 
 test("requests that fail take no room on the session that comes after", async () => {
   const [port = 0] = await freePorts(1);
@@ -105,4 +106,24 @@ test("streams take the first session that has room for them, whichever end meanw
     expect(open.flat().filter(({ destroyed }) => !destroyed)).toHaveLength(0);
   });
   await fc.assert(property, { ...propertyRuns(2), endOnFailure: true });
+});
+
+test("every session of a pool opens streams as it is asked to, and hears of their answers", async () => {
+  // Room for one stream of the pool.
+  const server = await scriptedServer(2);
+  const sessions = [
+    sessionInStillTime(server.port).session,
+    sessionInStillTime(server.port).session,
+  ] as const;
+  const pool = new SessionPool(sessions[0], () => sessions[1]);
+  for (const session of sessions) {
+    const heard = vi.spyOn(session, "notifyResponseByteRead");
+    const { here, headers } = await server.streamOf(
+      pool.request("PUT", "/a", { token: "t" }, { endStream: true }),
+    );
+    expect(headers).toMatchObject({ ":method": "PUT", ":path": "/a", token: "t" });
+    expect([session.isCurrent(here), here.writableEnded]).toEqual([true, true]);
+    pool.notifyResponseByteRead(here);
+    expect(heard).toHaveBeenCalledOnce();
+  }
 });

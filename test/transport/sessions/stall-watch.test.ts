@@ -1,5 +1,6 @@
 // Something long is given up when nothing moves, when its caller goes, or when it is told to, and then nobody waits for it.
 
+import { getEventListeners } from "node:events";
 import { expect, onTestFinished, test } from "vitest";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { StallWatch } from "../../../src/transport/sessions/stall-watch.js";
@@ -69,5 +70,23 @@ test("what fails when it was given up already is an error of nobody", async () =
   expect(await reasonOf(watch.guard(work))).toBe("the caller has gone");
   await new Promise((resolve) => setImmediate(resolve));
   expect(unheard).toEqual([]);
+  watch.stop();
+});
+
+test("what stands still from its beginning is frozen as soon as the limit has passed", async () => {
+  const clock = new ManualClock();
+  const watch = new StallWatch(clock, 400);
+  await clock.advance(399);
+  expect(watch.signal.aborted).toBe(false);
+  await clock.advance(1);
+  expect(watch.signal.reason).toMatchObject({ failure: "frozen" });
+  watch.stop();
+});
+
+test("nothing is left of what was waited for: a snapshot has thousands of pieces", async () => {
+  const watch = new StallWatch(new ManualClock(), 400);
+  for (const work of [Promise.resolve(), Promise.reject(new Error("failed"))])
+    await reasonOf(watch.guard(work));
+  expect(getEventListeners(watch.signal, "abort")).toEqual([]);
   watch.stop();
 });

@@ -76,7 +76,9 @@ describe("a pace of 1,000 bytes a second", () => {
     const clock = new ManualClock();
     expect(new RateLimiter(clock, 1_000_000).pieceBytes(500, 256 * 1024)).toBe(256 * 1024);
     expect(new RateLimiter(clock, 100_000).pieceBytes(500, 256 * 1024)).toBe(50_000);
+    expect(new RateLimiter(clock, 100_001).pieceBytes(500, 256 * 1024)).toBe(50_000);
     expect(new RateLimiter(clock, 10).pieceBytes(500, 256 * 1024)).toBe(1024);
+    expect(new RateLimiter(clock, 10).pieceBytes(500, 100)).toBe(100);
     expect(new RateLimiter(clock, Number.POSITIVE_INFINITY).pieceBytes(500, 256 * 1024)).toBe(256 * 1024);
   });
 });

@@ -1,7 +1,10 @@
 // What is taken for the body of a snapshot: its name becomes that of a file, and its size is what a disk has to have room for.
 
+import { create, toBinary } from "@bufbuild/protobuf";
 import { expect, test } from "vitest";
-import { bodyOf } from "../../../src/transport/snapshots/snapshot-descriptor.js";
+import { MessageSchema } from "../../../src/gen/eraftpb_pb.js";
+import { SnapshotDescriptorSchema } from "../../../src/gen/records_pb.js";
+import { bodyOf, isSmall } from "../../../src/transport/snapshots/snapshot-descriptor.js";
 import { snapshotMessage } from "../support/doubles.js";
 
 const codeOf = (name: string, sizeBytes = 1, maxBytes = 1_000): string => {
@@ -41,4 +44,13 @@ test("a snapshot is as large as it may be, and as numbers can say", () => {
   const largest = Number.MAX_SAFE_INTEGER;
   expect(codeOf("a", largest, Number.POSITIVE_INFINITY)).toBe(`a ${largest}`);
   expect(codeOf("a", largest + 1, Number.POSITIVE_INFINITY)).toBe("tooLarge");
+});
+
+test("what describes no snapshot is malformed, and one that describes an empty one has no body", () => {
+  const withData = (...data: readonly number[]) =>
+    create(MessageSchema, { snapshot: { data: Uint8Array.from(data) } });
+  expect(() => bodyOf(withData(0xff), 1_000)).toThrow(expect.objectContaining({ code: "malformed" }));
+  const empty = toBinary(SnapshotDescriptorSchema, create(SnapshotDescriptorSchema, { crc32: 7 }));
+  expect(bodyOf(withData(...empty), 1_000)).toBeUndefined();
+  expect(isSmall(undefined)).toBe(true);
 });

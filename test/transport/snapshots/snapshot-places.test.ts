@@ -13,10 +13,12 @@ import { transportLimits } from "../../../src/transport/limits.js";
 import type { OpenGroup } from "../../../src/transport/peers/open-groups.js";
 import { UnknownGroups } from "../../../src/transport/peers/unknown-groups.js";
 import { IncomingSnapshots } from "../../../src/transport/snapshots/snapshot-receiver.js";
+import { TransportError } from "../../../src/transport/transport-errors.js";
 import { ReceivedRpc } from "../../../src/transport/transport-metrics.js";
 import { encodeMessages } from "../../../src/transport/wire/envelope.js";
 import { propertyRuns } from "../../support/property.js";
 import { RecordingLogger, snapshotMessage } from "../support/doubles.js";
+import { gate, stateOf } from "../support/waiting.js";
 
 const SIZES = { small: 1024 * 1024, large: 1024 * 1024 + 1 };
 const BODY = new Uint8Array(SIZES.large);
@@ -61,8 +63,13 @@ function setUp() {
     limits: transportLimits({ maxSnapshotReceives: PLACES, snapshotStallMs: STALL_MS }),
   });
   const counted = new ReceivedRpc();
-  /** @param isSilent nothing comes, not even which snapshot it is */
-  const begin = (group: bigint, name: string, size: keyof typeof SIZES, isSilent = false): Sending => {
+  /** @param first what comes at once; silence: not even which snapshot it is */
+  const begin = (
+    group: bigint,
+    name: string,
+    size: keyof typeof SIZES,
+    first: "header" | "probe" | "silence" = "header",
+  ): Sending => {
     const canceller = new AbortController();
     let parts: Sending["parts"] | undefined;
     const stream = new ReadableStream<InstallSnapshotRequest>({
@@ -74,8 +81,8 @@ function setUp() {
     const [message = new Uint8Array()] = encodeMessages([
       snapshotMessage(1n, 2n, `${size}-${name}`, SIZES[size]),
     ]);
-    const header = { case: "header", value: { message, groupId: group } } as const;
-    if (!isSilent) parts.enqueue(create(InstallSnapshotRequestSchema, { part: header }));
+    const header = { case: "header", value: { message, groupId: group, probe: first === "probe" } } as const;
+    if (first !== "silence") parts.enqueue(create(InstallSnapshotRequestSchema, { part: header }));
     const sender = { id: 1n, incarnation: "", address: "" };
     const outcome = incoming.receive(stream, sender, canceller.signal, counted).then(
       () => undefined,
@@ -87,7 +94,7 @@ function setUp() {
     const tasks = [...groups.values()].reduce((sum, group) => sum + group.tasks.size, 0);
     return { tasks, inFlight: counted.view().inFlight };
   };
-  return { clock, snapshots, counted, begin, left };
+  return { clock, snapshots, groups, counted, begin, left };
 }
 
 /** Sends a part of the body. */
@@ -139,7 +146,7 @@ it("whoever goes on now and then may take for ever, and whoever falls silent lea
   const { clock, snapshots, begin, left } = setUp();
   const slow = begin(1n, "slow", "small");
   const silent = begin(1n, "silent", "small");
-  const unnamed = begin(2n, "unnamed", "small", true);
+  const unnamed = begin(2n, "unnamed", "small", "silence");
   const PIECE_BYTES = SIZES.small / 16;
   for (let at = 0; at < SIZES.small; at += PIECE_BYTES) {
     await clock.advance(0.9 * STALL_MS);
@@ -154,4 +161,89 @@ it("whoever goes on now and then may take for ever, and whoever falls silent lea
   // It need not come again.
   expect(snapshots.partial.get("small-silent")).toHaveLength(PIECE_BYTES);
   expect([left(), clock.timerCount]).toEqual([{ tasks: 0, inFlight: 0 }, 0]);
+});
+
+/** From now on, each file is closed when the test says so. */
+function holdFiles(snapshots: MemorySnapshots) {
+  const files = { open: 0, mostOpen: 0, closing: gate() };
+  const receive = snapshots.receive.bind(snapshots);
+  snapshots.receive = async (descriptor) => {
+    files.open += 1;
+    files.mostOpen = Math.max(files.mostOpen, files.open);
+    const receiver = await receive(descriptor);
+    const held = (end: () => Promise<void>) => async () => {
+      await files.closing.opened;
+      await end();
+      files.open -= 1;
+    };
+    return Object.assign(receiver, { finish: held(receiver.finish), suspend: held(receiver.suspend) });
+  };
+  return files;
+}
+
+it.each(["is whole", "breaks off", "is only asked for"])(
+  "a snapshot that %s keeps its place until its file is closed",
+  async (way) => {
+    const { clock, snapshots, begin, left } = setUp();
+    const files = holdFiles(snapshots);
+    const sending = begin(1n, "a", "small", way === "is only asked for" ? "probe" : "header");
+    if (way === "is whole") send(sending);
+    sending.parts.close();
+    await clock.settle();
+    expect([await stateOf(sending.outcome), left()]).toEqual(["under way", { tasks: 1, inFlight: 1 }]);
+    files.closing.open();
+    await sending.outcome;
+    expect([files.open, left()]).toEqual([0, { tasks: 0, inFlight: 0 }]);
+  },
+);
+
+it("a file has one writer, however many attempts wait for it", async () => {
+  const { clock, snapshots, begin, left } = setUp();
+  const files = holdFiles(snapshots);
+  const attempts: Sending[] = [];
+  for (const _ of [1, 2, 3]) {
+    attempts.push(begin(1n, "a", "small"));
+    await clock.settle();
+  }
+  files.closing.open();
+  await clock.settle();
+  expect([files.mostOpen, left()]).toEqual([1, { tasks: 1, inFlight: 1 }]);
+  for (const { cancel } of attempts) cancel();
+});
+
+it("an attempt that waits for a file is given up by itself when that takes too long", async () => {
+  const { clock, snapshots, begin } = setUp();
+  const files = holdFiles(snapshots);
+  begin(1n, "a", "small");
+  await clock.settle();
+  const waiting = begin(1n, "a", "small");
+  await clock.advance(STALL_MS);
+  expect(await stateOf(waiting.outcome)).toBe("ended");
+  files.closing.open();
+});
+
+it("a snapshot ends for its group when it is told to, as soon as its file is closed", async () => {
+  const { clock, snapshots, groups, begin } = setUp();
+  const files = holdFiles(snapshots);
+  const sending = begin(1n, "a", "small");
+  await clock.settle();
+  const [task = expect.unreachable("the group knows of it")] = groups.get(1n)?.tasks ?? [];
+  task.abort(new TransportError("stopped", "the group is closing"));
+  expect(await stateOf(task.ended)).toBe("under way");
+  files.closing.open();
+  await task.ended;
+  expect(await sending.outcome).toBe(Code.Aborted);
+});
+
+it.each([
+  ["again", 5],
+  ["beyond a gap", 11],
+])("a chunk that comes %s is not written", async (_, offset) => {
+  const { snapshots, begin } = setUp();
+  const sending = begin(1n, "a", "small");
+  send(sending, 0, 10);
+  send(sending, offset, 20);
+  sending.parts.close();
+  expect(await sending.outcome).toBe(Code.InvalidArgument);
+  expect(snapshots.partial.get("small-a")).toHaveLength(10);
 });

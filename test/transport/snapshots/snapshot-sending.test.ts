@@ -11,6 +11,7 @@ import { append, heartbeat, RecordingLogger, snapshotMessage, systemClock } from
 import { startTestHost } from "../support/hosts.js";
 import { introduce, startTestNode, type TestNode, type TestNodeOptions } from "../support/pair.js";
 import { wireTo } from "../support/sockets.js";
+import { gate } from "../support/waiting.js";
 
 const BYTES = 1_000;
 
@@ -18,15 +19,6 @@ async function start(options: TestNodeOptions): Promise<TestNode> {
   const node = await startTestNode({ ...options, limits: { closeGraceMs: 50, ...options.limits } });
   onTestFinished(() => node.close());
   return node;
-}
-
-/** A promise that is kept when the test says so. */
-function gate() {
-  let open = (): void => undefined;
-  const opened = new Promise<void>((resolve) => {
-    open = resolve;
-  });
-  return { opened, open: () => open() };
 }
 
 test("a snapshot that is stuck on its way holds no message up: it has a connection of its own", async () => {
@@ -146,7 +138,7 @@ test.each([
 test("for a peer that has left while a snapshot was being opened, the file is closed and nothing else opened", async () => {
   const clock = new ManualClock();
   const one = await start({ id: 1n, sending: { clock } });
-  one.transport.setMembers(new Map([[2n, "127.0.0.1:9"]]));
+  one.transport.setMembers(new Map([[2n, one.address]]));
   const [asked, found] = [gate(), gate()];
   let isOpen = false;
   one.snapshots.openRead = async () => {

@@ -247,7 +247,7 @@ describe("a snapshot", () => {
     one.transport.setMembers(
       new Map([
         [2n, two.address],
-        [3n, "127.0.0.1:9"],
+        [3n, two.address],
       ]),
     );
     let release: () => void = () => {};

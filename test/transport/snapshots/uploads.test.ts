@@ -82,9 +82,11 @@ async function open(): Promise<Uploads> {
   return uploads;
 }
 
-function answer(stream: ServerHttp2Stream, message: string, end: string): void {
+/** @param message undefined: there is none; so for its end */
+function answer(stream: ServerHttp2Stream, message: string | undefined, end: string | undefined): void {
   stream.respond({ ":status": 200, "content-type": "application/connect+proto" });
   for (const [text, flags] of [[message, 0] as const, [end, endStreamFlag] as const]) {
+    if (text === undefined) continue;
     const frame = Buffer.alloc(FRAME_PREFIX_BYTES + text.length);
     writeFramePrefix(frame, text.length, flags);
     frame.write(text, FRAME_PREFIX_BYTES);
@@ -164,13 +166,50 @@ test.each([
   ["HTTP 405", { ":status": 405 }, Code.Unimplemented],
   ["HTTP 415", { ":status": 415 }, Code.Unimplemented],
   ["HTTP 501", { ":status": 501 }, Code.Unimplemented],
+  [
+    "in gRPC's words, with a codec",
+    { ":status": 200, "content-type": "application/grpc+proto" },
+    Code.Unimplemented,
+  ],
   ["in gRPC's words", { ":status": 200, "content-type": "application/grpc" }, Code.Unimplemented],
   // A proxy, perhaps, whose peer is back in a moment.
   ["HTTP 503", { ":status": 503 }, Code.Unknown],
+  ["HTTP 403", { ":status": 403 }, Code.Unknown],
+  ["HTTP 302", { ":status": 302 }, Code.Unknown],
   ["nothing", { ":status": 200, "content-type": "application/connect+proto" }, Code.Internal],
 ])("a peer that answers %s is known to serve no uploads, or not", async (_, headers, code) => {
   const uploads = await open();
   uploads.onStream = (stream) => stream.respond(headers, { endStream: true });
   await expect(uploads.send([LARGE])).rejects.toMatchObject({ code });
   await expect.poll(uploads.left, { interval: 1 }).toEqual(NOTHING);
+});
+
+test.each([
+  ["a message without an end", "done", undefined, { code: Code.Internal }],
+  ["an end without a message", undefined, "{}", { code: Code.Internal }],
+  ["more than is expected", "x".repeat(1_000), "{}", { failure: "tooLarge" }],
+])("%s is no answer", async (_, message, end, error) => {
+  const uploads = await open();
+  uploads.onStream = (stream) => answer(stream, message, end);
+  await expect(uploads.send([])).rejects.toMatchObject(error);
+});
+
+test("an error that comes instead of a stream has its own code and words", async () => {
+  const uploads = await open();
+  uploads.onStream = (stream) => {
+    stream.respond({ ":status": 404, "content-type": "application/json" });
+    stream.end('{"code":"not_found","message":"no such group"}');
+  };
+  await expect(uploads.send([])).rejects.toMatchObject({ code: Code.NotFound, rawMessage: "no such group" });
+});
+
+test("one that was given up before it begins opens no stream", async () => {
+  const uploads = await open();
+  let opened = 0;
+  uploads.onOpened = () => {
+    opened += 1;
+  };
+  uploads.giveUp();
+  await expect(uploads.send([])).rejects.toBe(GIVEN_UP);
+  expect(opened).toBe(0);
 });

@@ -1,0 +1,296 @@
+// A process and its groups from their beginning to their end: what is checked, whom they believe, and what their end waits for.
+
+import { connect, type Socket } from "node:net";
+import { describe, expect, it, onTestFinished } from "vitest";
+import type { NodeId } from "../../src/core/types.js";
+import { ManualClock } from "../../src/testing/manual-clock.js";
+import { MemorySnapshots } from "../../src/testing/memory-snapshots.js";
+import { RecordingInbox } from "../../src/testing/recording-inbox.js";
+import { createConnectTransport } from "../../src/transport/connect-transport.js";
+import { createHostTransport, type HostTransportOptions } from "../../src/transport/host-transport.js";
+import { append, heartbeat, RecordingLogger, snapshotMessage } from "./support/doubles.js";
+import { startTestHost } from "./support/hosts.js";
+import { PATIENT } from "./support/pair.js";
+import { startPatientPeer } from "./support/patient-peer.js";
+import { rawServer } from "./support/sockets.js";
+import { expectSoon, gate, stateOf } from "./support/waiting.js";
+
+const GRACE_MS = 700;
+const NODE = { id: 1n, clusterId: "test-cluster", incarnation: "i", advertisedAddress: "one:1" };
+
+/** The sending half of node 1, in time that stands still. */
+function open(options: Partial<HostTransportOptions> = {}) {
+  const [clock, logger] = [new ManualClock(), new RecordingLogger()];
+  const limits = { ...PATIENT, closeGraceMs: GRACE_MS, ...options.limits };
+  const host = createHostTransport({ ...NODE, clock, logger, ...options, limits });
+  onTestFinished(async () => {
+    const closing = host.close();
+    while ((await stateOf(closing)) === "under way") await clock.advance(GRACE_MS);
+  });
+  const group = (id: bigint, addressOfTwo?: string) => {
+    const [inbox, snapshots] = [new RecordingInbox(1n), new MemorySnapshots()];
+    const transport = host.group(id, inbox, snapshots);
+    if (addressOfTwo !== undefined) transport.setMembers(new Map([[2n, addressOfTwo]]));
+    return { inbox, snapshots, transport };
+  };
+  return { clock, logger, host, group, two: () => host.metrics().peers[0] };
+}
+
+/** Node 2 with group 7, behind a door that knows its connections, and ends new ones while it is shut. */
+async function behindDoor() {
+  const two = await startTestHost(2n, { receiving: { learnAddress: undefined } });
+  onTestFinished(() => two.close());
+  const door = { isShut: false, sockets: new Set<Socket>() };
+  const server = await rawServer((socket) => {
+    if (door.isShut) return void socket.destroy();
+    const inner = connect(Number(two.address.split(":")[1]), "127.0.0.1").on("error", () => undefined);
+    door.sockets.add(socket);
+    socket.once("close", () => {
+      door.sockets.delete(socket);
+      inner.destroy();
+    });
+    socket.pipe(inner).pipe(socket);
+  });
+  onTestFinished(() => server.close());
+  return { door, there: two.group(7n), address: `127.0.0.1:${server.port}`, dials: server.accepted };
+}
+
+describe("addresses", () => {
+  it("of this process must be ones that peers can dial", () => {
+    expect(() => open({ advertisedAddress: "one" })).toThrow(
+      new RangeError('the advertised address "one" is not host:port'),
+    );
+  });
+
+  it("of members are checked for a group, which also knows how large a command may be", () => {
+    const { clock, logger, group } = open({ limits: { maxMessageBytes: 300_000 } });
+    const { inbox, snapshots, transport } = group(7n);
+    const alone = createConnectTransport({
+      ...NODE,
+      clock,
+      logger,
+      inbox,
+      snapshots,
+      limits: { maxMessageBytes: 300_000 },
+    });
+    for (const each of [transport, alone]) {
+      expect([each.addressProblem?.("two:1"), each.addressProblem?.("two")]).toEqual([
+        undefined,
+        expect.stringContaining("is not host:port"),
+      ]);
+      expect(each.maxCommandBytes).toBe(300_000 - 1_024);
+    }
+  });
+
+  it("are those that a group has named last, whatever becomes of its list, and none when it has closed", async () => {
+    const { host, group } = open();
+    const { transport } = group(7n);
+    const members = new Map<NodeId, string>([[2n, "two:1"]]);
+    transport.setMembers(members);
+    members.delete(2n);
+    transport.setMembers(members.set(3n, "three:1"));
+    host.learnAddress(4n, "four:1");
+    expect(host.members).toEqual(new Map([[3n, "three:1"]]));
+    await transport.close();
+    transport.setMembers(members);
+    expect(host.members).toEqual(new Map());
+  });
+
+  it("of strangers are not forgotten for one that this process would have itself", async () => {
+    const { address } = await startPatientPeer();
+    const { host, group, two } = open({ limits: { maxLearnedAddresses: 1 } });
+    for (const id of [2n, 1n]) host.learnAddress(id, address);
+    group(7n).transport.send([heartbeat(1n, 2n)]);
+    host.learnAddress(2n, address);
+    expect(two()).toMatchObject({ id: 2n, inFlight: 1, connected: false });
+  });
+});
+
+describe("what cannot be sent", () => {
+  it.each([
+    { what: "a message", message: heartbeat(1n, 9n), unreachable: [9n], snapshotReports: [] },
+    {
+      what: "a snapshot",
+      message: snapshotMessage(1n, 9n, "", 0),
+      unreachable: [],
+      snapshotReports: [{ id: 9n, delivered: false }],
+    },
+  ])(
+    "is reported as what it is, when its group has ended its step: $what",
+    async ({ message, unreachable, snapshotReports }) => {
+      const { clock, group } = open();
+      const { inbox, transport } = group(7n);
+      transport.send([message]);
+      expect(inbox).toMatchObject({ unreachable: [], snapshotReports: [] });
+      await clock.settle();
+      expect(inbox).toMatchObject({ unreachable, snapshotReports });
+    },
+  );
+
+  it("is reported to the groups that stay, whichever close meanwhile", async () => {
+    const { clock, group } = open();
+    const groups = [group(7n), group(8n)] as const;
+    for (const { transport } of groups) transport.send([heartbeat(1n, 9n)]);
+    void groups[0].transport.close();
+    await clock.settle();
+    expect(groups.map(({ inbox }) => inbox.unreachable)).toEqual([[], [9n]]);
+  });
+
+  it("because it is addressed to this node is an error in the log, and holds nothing else up", async () => {
+    const { address } = await startPatientPeer();
+    const { host, logger, group } = open();
+    const { transport } = group(7n);
+    transport.setMembers(new Map([1n, 2n].map((id) => [id, address])));
+    transport.send([heartbeat(1n, 1n), heartbeat(1n, 2n)]);
+    expect(host.metrics().peers.map(({ id }) => id)).toEqual([2n]);
+    expect(logger.lines).toMatchObject([{ level: "error", fields: { messages: 1 } }]);
+  });
+});
+
+describe("a peer", () => {
+  /** Its process lives, and nothing is under way. */
+  async function watched(options?: Partial<HostTransportOptions>) {
+    const peer = await behindDoor();
+    const opened = open(options);
+    const { clock, host, group, two } = opened;
+    const told: boolean[] = [];
+    group(7n, peer.address);
+    host.liveness.watch((_, isAlive) => told.push(isAlive));
+    await clock.settle();
+    host.observeIncarnation(2n, "first life");
+    await expectSoon(clock, two).toMatchObject({ isAlive: true, sendRaftMessage: { inFlight: 0 } });
+    await clock.advance(0);
+    return { ...opened, ...peer, told };
+  }
+
+  it.each([
+    [undefined, 1_000],
+    [200, 200],
+  ])(
+    "that says nothing is lost a tick after its election timeout: %s means %i ms",
+    async (electionTimeoutMs, timeoutMs) => {
+      const { clock, host, told } = await watched({ electionTimeoutMs });
+      await clock.advance(timeoutMs);
+      expect(told).toEqual([true]);
+      await clock.advance(timeoutMs / 4);
+      expect([told, host.liveness.isAlive(2n)]).toEqual([[true, false], false]);
+    },
+  );
+
+  it("is lost without any time passing when its connection ends and it takes no other", async () => {
+    const { clock, door, two } = await watched();
+    await clock.advance(250);
+    await expectSoon(clock, two).toMatchObject({ sendRaftMessage: { inFlight: 0 } });
+    door.isShut = true;
+    for (const socket of door.sockets) socket.destroy();
+    await expectSoon(clock, two).toMatchObject({ isAlive: false, connected: false });
+  });
+
+  it("has not restarted when it shows its incarnation for the first time, or the same one again", async () => {
+    const { address, dials } = await behindDoor();
+    const { clock, host, group, two } = open();
+    // Nothing is remembered of a node that nobody knows.
+    host.observeIncarnation(2n, "as a stranger");
+    group(7n, address).transport.send([heartbeat(1n, 2n)]);
+    await expectSoon(clock, two).toMatchObject({ sendRaftMessage: { messages: 1 } });
+    for (const _ of [1, 2]) host.observeIncarnation(2n, "first life");
+    expect([two()?.connected, dials()]).toEqual([true, 1]);
+  });
+
+  it.each([
+    [0, 50],
+    [0.8, 90],
+  ])(
+    "that refuses is dialled again by this process's chance: %d means after %i ms",
+    async (chance, waitMs) => {
+      const { door, address, dials } = await behindDoor();
+      door.isShut = true;
+      const { clock, group } = open({ random: () => chance, limits: { backoffMinMs: 100 } });
+      const { inbox, transport } = group(7n, address);
+      const dialled: number[] = [];
+      for (const passesMs of [0, waitMs - 1, 2]) {
+        clock.jump(passesMs);
+        transport.send([heartbeat(1n, 2n)]);
+        await expectSoon(clock, () => inbox.unreachable).toHaveLength(dialled.length + 1);
+        dialled.push(dials());
+      }
+      expect(dialled).toEqual([1, 1, 2]);
+    },
+  );
+
+  it("that has left the membership is left no connection", async () => {
+    const { door, there, address } = await behindDoor();
+    const { clock, group } = open();
+    const { inbox, snapshots, transport } = group(7n, address);
+    snapshots.bodies.set("s-1", new Uint8Array(10));
+    transport.send([heartbeat(1n, 2n), snapshotMessage(1n, 2n, "s-1", 10)]);
+    await expectSoon(clock, () => [there.inbox.stepped.length, inbox.snapshotReports.length]).toEqual([2, 1]);
+    expect(door.sockets.size).toBe(2);
+    transport.setMembers(new Map());
+    await expectSoon(clock, () => ({ sockets: door.sockets.size, timers: clock.timerCount })).toEqual({
+      sockets: 0,
+      timers: 0,
+    });
+  });
+});
+
+describe.each(["group", "process"] as const)("the end of a %s", (what) => {
+  it("gives up the files that are being written for it, and waits for all of them", async () => {
+    const { host, group } = open();
+    const { transport } = group(7n);
+    const aborted: string[] = [];
+    const gates = [gate(), gate()];
+    for (const { opened } of gates)
+      host.groups.find(7n)?.tasks.add({ abort: ({ failure }) => aborted.push(failure), ended: opened });
+    const closing = (what === "group" ? transport : host).close();
+    for (const { open } of gates) {
+      expect([await stateOf(closing), aborted]).toEqual(["under way", ["stopped", "stopped"]]);
+      // So does whoever closes the group after that.
+      expect(await stateOf(transport.close())).toBe("under way");
+      open();
+    }
+    await closing;
+  });
+
+  it("waits for a peer as long as its grace, and takes nothing more meanwhile", async () => {
+    const peer = await startPatientPeer();
+    const { clock, host, group, two } = open();
+    const { transport } = group(7n, peer.address);
+    transport.send([append(1n, 2n, 1n)]);
+    await expectSoon(clock, () => peer.arrived).toEqual(["1"]);
+    void (what === "group" ? transport : host).close();
+    transport.send([append(1n, 2n, 2n)]);
+    await clock.advance(GRACE_MS - 1);
+    expect(two()).toMatchObject({ inFlight: 1, queued: 0 });
+    await clock.advance(1);
+    expect(two()).toBeUndefined();
+  });
+});
+
+describe("a process that closes", () => {
+  it("waits for the connections that it has given up before", async () => {
+    const peer = await startPatientPeer();
+    const { clock, host, group } = open();
+    const { transport } = group(7n, peer.address);
+    transport.send([append(1n, 2n, 1n)]);
+    await expectSoon(clock, () => peer.arrived).toEqual(["1"]);
+    transport.setMembers(new Map());
+    const closing = host.close();
+    expect(await stateOf(closing)).toBe("under way");
+    peer.answer("1");
+    await closing;
+  });
+
+  it("goes on with what it has said last, whatever it hears of the peer meanwhile", async () => {
+    const [peer, elsewhere] = [await startPatientPeer(), await startPatientPeer()];
+    const { clock, host, group, two } = open();
+    host.learnAddress(2n, peer.address);
+    host.observeIncarnation(2n, "first life");
+    group(7n).transport.send([append(1n, 2n, 1n)]);
+    await expectSoon(clock, () => peer.arrived).toEqual(["1"]);
+    void host.close();
+    host.observeIncarnation(2n, "second life");
+    host.learnAddress(2n, elsewhere.address);
+    expect(two()).toMatchObject({ address: peer.address, connected: true, inFlight: 1 });
+  });
+});

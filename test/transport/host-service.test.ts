@@ -1,0 +1,301 @@
+// What a process makes of the calls of its peers: each group is answered for itself, and everything is counted.
+
+import { create, toBinary } from "@bufbuild/protobuf";
+import {
+  Code,
+  ConnectError,
+  type ConnectRouter,
+  createClient,
+  createRouterTransport,
+} from "@connectrpc/connect";
+import { describe, expect, it } from "vitest";
+import type { GroupId } from "../../src/core/types.js";
+import { ConfChangeV2Schema, type Message } from "../../src/gen/eraftpb_pb.js";
+import { PlacementCenterService, WriteResponseSchema } from "../../src/gen/service_pb.js";
+import { RaftNodeError } from "../../src/node/errors.js";
+import { ManualClock } from "../../src/testing/manual-clock.js";
+import { MemorySnapshots } from "../../src/testing/memory-snapshots.js";
+import { RecordingInbox } from "../../src/testing/recording-inbox.js";
+import { type GroupRoutesOptions, groupRoutes } from "../../src/transport/group-calls.js";
+import { type HostServiceOptions, hostRoutes } from "../../src/transport/host-service.js";
+import { maxRequestBytes, transportLimits } from "../../src/transport/limits.js";
+import type { GroupTask } from "../../src/transport/peers/open-groups.js";
+import { raftRoutes } from "../../src/transport/raft-service.js";
+import { ReceivedMetrics } from "../../src/transport/transport-metrics.js";
+import { encodeMessages } from "../../src/transport/wire/envelope.js";
+import { append, heartbeat, NONE, RecordingLogger, snapshotMessage } from "./support/doubles.js";
+import { gate } from "./support/waiting.js";
+
+const LIMITS = transportLimits({ maxMessageBytes: 1_000, maxEnvelopeBytes: 1_000, maxEnvelopeMessages: 10 });
+/** Calls come by no socket here. */
+const NODE = { id: 2n, clusterId: "c", limits: LIMITS, requireTlsOffLoopback: false };
+const headers = { "raft-cluster-id": "c", "raft-from": "1" };
+const BEAT = heartbeat(1n, 2n);
+
+const clientOf = (routes: (router: ConnectRouter) => void) =>
+  createClient(PlacementCenterService, createRouterTransport(routes));
+
+function answerOf(call: Promise<unknown>): Promise<string> {
+  return call.then(
+    () => "taken in",
+    (error: unknown) => Code[ConnectError.from(error).code],
+  );
+}
+
+/** Node 2 with the groups 0 to 4. */
+function open(options: Partial<HostServiceOptions> = {}) {
+  const groupOf = (id: GroupId) => ({
+    id,
+    inbox: new RecordingInbox(2n),
+    snapshots: new MemorySnapshots(),
+    tasks: new Set<GroupTask>(),
+  });
+  const groups = [groupOf(0n), groupOf(1n), groupOf(2n), groupOf(3n), groupOf(4n)] as const;
+  const [received, logger, opened] = [new ReceivedMetrics(), new RecordingLogger(), [] as string[]];
+  const client = clientOf(
+    hostRoutes({
+      ...{ ...NODE, clock: new ManualClock(), logger, received },
+      groups: { find: (id) => groups[Number(id)] },
+      onUnknownGroup: (id, from) => void opened.push(`${id} for ${from}`),
+      ...options,
+    }),
+  );
+  return { client, groups, logger, opened, counted: () => received.view().received[0] };
+}
+
+describe("an envelope", () => {
+  it("is taken in by each group whole or not at all, and its sender told why not", async () => {
+    const { client, groups, opened, counted } = open();
+    const [own, full, foreign] = groups;
+    own.inbox.admitted = () => false;
+    full.inbox.refusal = new RaftNodeError("inboxFull", "full");
+    foreign.inbox.admitted = () => false;
+    const parts: readonly (readonly [GroupId, ...Message[]])[] = [
+      [1n, BEAT],
+      [2n, BEAT],
+      [3n, BEAT, heartbeat(1n, 5n)],
+      [8n, heartbeat(1n, 2n, 0n)],
+      // Nothing is opened for what could not be taken in, and nothing said of a group that has said nothing.
+      [9n, heartbeat(3n, 2n, 0n)],
+      [10n],
+      [4n, BEAT, BEAT],
+    ];
+    const message = encodeMessages([BEAT]);
+    const others = parts.map(([groupId, ...messages]) => ({ groupId, message: encodeMessages(messages) }));
+    const { rejected } = await client.sendRaftMessage({ message, groups: others }, { headers });
+    expect(rejected.map(({ groupId, error }) => `${groupId} ${Code[error?.code ?? 0]}`)).toEqual([
+      ...["0 PermissionDenied", "1 ResourceExhausted", "2 PermissionDenied"],
+      ...["3 InvalidArgument", "8 NotFound", "9 InvalidArgument"],
+    ]);
+    expect(groups.map(({ inbox }) => inbox.batches)).toEqual([[], [], [], [], [2]]);
+    expect(opened).toEqual(["8 for 1"]);
+    expect(counted()?.sendRaftMessage).toEqual({
+      ...{ calls: 1, inFlight: 0, messages: 2 },
+      bytes: Buffer.concat([...message, ...others.flatMap((part) => part.message)]).length,
+      refusals: { PermissionDenied: 2, ResourceExhausted: 1, InvalidArgument: 2, NotFound: 1 },
+    });
+  });
+
+  it("without messages is answered whatever group 0 thinks of its sender", async () => {
+    const { client, groups, counted } = open();
+    groups[0].inbox.admitted = () => false;
+    expect(await client.sendRaftMessage({}, { headers })).toMatchObject({ rejected: [] });
+    expect(counted()?.sendRaftMessage).toEqual({
+      calls: 1,
+      inFlight: 0,
+      messages: 0,
+      bytes: 0,
+      refusals: NONE,
+    });
+  });
+
+  it.each([
+    ["too many messages", new Array<Message>(21).fill(BEAT), "ResourceExhausted"],
+    ["a message that is too large", [append(1n, 2n, 1n, 1_000)], "ResourceExhausted"],
+    ["a message for another node", [heartbeat(1n, 5n)], "InvalidArgument"],
+  ])("of group 0 alone fails as a whole, and is counted so: %s", async (_, messages, code) => {
+    const { client, counted } = open();
+    const message = encodeMessages(messages);
+    expect(await answerOf(client.sendRaftMessage({ message }, { headers }))).toBe(code);
+    expect(counted()?.sendRaftMessage).toEqual({
+      ...{
+        calls: 1,
+        inFlight: 0,
+        messages: 0,
+        bytes: Buffer.concat(message).length,
+        refusals: { [code]: 1 },
+      },
+    });
+  });
+
+  it("of group 0 alone fails where there is no such group", async () => {
+    const { client } = open({ groups: { find: () => undefined } });
+    expect(await answerOf(client.sendRaftMessage({ message: encodeMessages([BEAT]) }, { headers }))).toBe(
+      "NotFound",
+    );
+  });
+
+  it("of another group is none of a process that has only one", async () => {
+    const inbox = new RecordingInbox(2n);
+    const parts = {
+      inbox,
+      snapshots: new MemorySnapshots(),
+      logger: new RecordingLogger(),
+      clock: new ManualClock(),
+    };
+    const client = clientOf(raftRoutes({ ...NODE, ...parts, incarnation: "i" }));
+    const groups = [{ groupId: 7n, message: encodeMessages([BEAT]) }];
+    const { rejected } = await client.sendRaftMessage({ groups }, { headers });
+    expect([rejected, inbox.stepped]).toMatchObject([[{ groupId: 7n, error: { code: Code.NotFound } }], []]);
+  });
+});
+
+describe("a sender", () => {
+  it("is verified by nothing when it shows nothing, and not believed that it is reached at what is no address", async () => {
+    const heard: unknown[] = [];
+    const { client } = open({
+      verifyPeer: (...shown) => void heard.push(shown),
+      learnAddress: (...learned) => heard.push(learned),
+    });
+    await client.sendRaftMessage({}, { headers: { ...headers, "raft-address": "http://one:1" } });
+    expect(heard).toEqual([[1n, ""]]);
+  });
+
+  it.each([
+    ["", "InvalidArgument"],
+    ["C", "PermissionDenied"],
+    ["cc", "PermissionDenied"],
+  ])("of the cluster %j is not one of the cluster c", async (cluster, code) => {
+    const call = open().client.sendRaftMessage({}, { headers: { ...headers, "raft-cluster-id": cluster } });
+    expect(await answerOf(call)).toBe(code);
+  });
+});
+
+describe("a snapshot", () => {
+  const WITH_BODY = snapshotMessage(1n, 2n, "s-1", 10);
+
+  async function* partsOf(groupId: GroupId, snapshot: Message, data?: Uint8Array) {
+    const [message = new Uint8Array()] = encodeMessages([snapshot]);
+    yield { part: { case: "header", value: { message, groupId, probe: data === undefined } } } as const;
+    if (data?.length) yield { part: { case: "chunk", value: { data } } } as const;
+  }
+
+  it.each([
+    ["for a group that is not open", 8n, WITH_BODY, "NotFound"],
+    ["for a group that its sender is no member of", 1n, WITH_BODY, "PermissionDenied"],
+    ["whose message is too large", 2n, { ...WITH_BODY, context: new Uint8Array(1_000) }, "ResourceExhausted"],
+  ])("%s is refused before anything is written", async (_, groupId, message, code) => {
+    const { client, groups, opened, counted } = open();
+    groups[1].inbox.admitted = () => false;
+    expect(
+      await answerOf(client.installSnapshot(partsOf(groupId, message, new Uint8Array(10)), { headers })),
+    ).toBe(code);
+    expect([groups.flatMap(({ snapshots }) => snapshots.writes), opened]).toEqual([[], []]);
+    expect(counted()?.installSnapshot).toEqual({
+      calls: 1,
+      inFlight: 0,
+      messages: 0,
+      bytes: 0,
+      refusals: { [code]: 1 },
+    });
+  });
+
+  it("is taken in by its group whatever group 0 thinks of its sender, and is in the log", async () => {
+    const { client, groups, logger } = open();
+    groups[0].inbox.admitted = () => false;
+    await answerOf(client.installSnapshot(partsOf(1n, WITH_BODY, new Uint8Array(4)), { headers }));
+    await client.installSnapshot(partsOf(2n, WITH_BODY, new Uint8Array(10)), { headers });
+    expect(groups.map(({ inbox }) => inbox.batches)).toEqual([[], [], [1], [], []]);
+    const fields = { peer: "1", snapshot: "s-1", sizeBytes: 10 };
+    expect(logger.lines).toEqual([
+      {
+        ...{ level: "warn", message: expect.stringContaining("interrupted") },
+        fields: { ...fields, group: "1", receivedBytes: 4, error: "the stream ended at 4 of 10 bytes" },
+      },
+      { level: "info", message: "received a snapshot", fields: { ...fields, group: "2" } },
+    ]);
+  });
+
+  it("without a body reaches its group when it is sent, and not when it is only asked for", async () => {
+    const { client, groups, counted } = open();
+    const message = snapshotMessage(1n, 2n, "", 0);
+    await client.installSnapshot(partsOf(1n, message), { headers });
+    await client.installSnapshot(partsOf(2n, message, new Uint8Array()), { headers });
+    expect(groups.map(({ inbox }) => inbox.batches)).toEqual([[], [], [1], [], []]);
+    expect(counted()?.installSnapshot).toEqual({
+      calls: 2,
+      inFlight: 0,
+      messages: 1,
+      bytes: 0,
+      refusals: NONE,
+    });
+  });
+
+  it("that its group has no room for is not counted as taken in", async () => {
+    const { client, groups, counted } = open();
+    groups[1].inbox.refusal = new RaftNodeError("inboxFull", "full");
+    await answerOf(client.installSnapshot(partsOf(1n, WITH_BODY, new Uint8Array(10)), { headers }));
+    expect(counted()?.installSnapshot).toEqual({
+      calls: 1,
+      inFlight: 0,
+      messages: 0,
+      bytes: 10,
+      refusals: { ResourceExhausted: 1 },
+    });
+  });
+
+  it("comes in chunks that are no larger than any request", async () => {
+    const { client, groups } = open();
+    const data = new Uint8Array(maxRequestBytes(LIMITS) + 1);
+    const parts = partsOf(1n, snapshotMessage(1n, 2n, "s-1", data.length), data);
+    expect(await answerOf(client.installSnapshot(parts, { headers }))).toBe("ResourceExhausted");
+    expect(groups[1].snapshots.writes).toEqual([]);
+  });
+});
+
+describe("a call to one group", () => {
+  const clientWith = (options: Partial<GroupRoutesOptions>) =>
+    clientOf(groupRoutes({ ...NODE, inbox: new RecordingInbox(2n), ...options }));
+  const change = (contextBytes: number) => ({
+    message: toBinary(
+      ConfChangeV2Schema,
+      create(ConfChangeV2Schema, { context: new Uint8Array(contextBytes) }),
+    ),
+  });
+
+  it("with a command is not served where nobody takes it", async () => {
+    expect(await answerOf(clientWith({}).sendRaftCommand({}, { headers }))).toBe("Unimplemented");
+  });
+
+  it("with a membership change hands it on as it is, and its end when the caller goes", async () => {
+    const proposed = gate();
+    const seen: { readonly bytes: number[]; readonly signal: AbortSignal }[] = [];
+    const client = clientWith({
+      proposeConfChange: (bytes, signal) => {
+        seen.push({ bytes: [...bytes], signal });
+        proposed.open();
+        return new Promise(() => undefined);
+      },
+    });
+    const caller = new AbortController();
+    const answer = answerOf(client.sendRaftConfChange(change(3), { headers, signal: caller.signal }));
+    await proposed.opened;
+    caller.abort();
+    expect(await answer).toBe("Canceled");
+    expect(seen).toMatchObject([{ bytes: [...change(3).message], signal: { aborted: true } }]);
+  });
+
+  it.each([
+    [LIMITS.maxMessageBytes, "taken in"],
+    [maxRequestBytes(LIMITS), "ResourceExhausted"],
+  ])("of %i bytes and their framing is answered: %s", async (bytes, answer) => {
+    const client = clientWith({
+      proposeConfChange: async () => new Uint8Array(),
+      takeCommand: async () => create(WriteResponseSchema),
+    });
+    expect(await answerOf(client.sendRaftConfChange(change(bytes), { headers }))).toBe(answer);
+    expect(await answerOf(client.sendRaftCommand({ command: new Uint8Array(bytes) }, { headers }))).toBe(
+      answer,
+    );
+  });
+});

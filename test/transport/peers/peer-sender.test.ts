@@ -1,0 +1,182 @@
+// What is sent to one peer: which queue a message takes, when it leaves, and what is dropped with whom.
+
+import { expect, onTestFinished, test } from "vitest";
+import { type Message, MessageType } from "../../../src/gen/eraftpb_pb.js";
+import { ManualClock } from "../../../src/testing/manual-clock.js";
+import { type TransportLimits, transportLimits } from "../../../src/transport/limits.js";
+import { FailureLog } from "../../../src/transport/peers/failure-log.js";
+import { groupRejection } from "../../../src/transport/peers/group-rejections.js";
+import { PeerSender } from "../../../src/transport/peers/peer-sender.js";
+import { Http2Session } from "../../../src/transport/sessions/http2-session.js";
+import { TransportError } from "../../../src/transport/transport-errors.js";
+import { unknownGroup } from "../../../src/transport/wire/call-error.js";
+import { messageBytesBound } from "../../../src/transport/wire/message-encoder.js";
+import { append, RecordingLogger } from "../support/doubles.js";
+import { startPatientPeer } from "../support/patient-peer.js";
+import { expectSoon, stateOf } from "../support/waiting.js";
+
+/** Told apart by its index. */
+function message(msgType: MessageType, index: number, bytes = 0): Message {
+  return { ...append(1n, 2n, BigInt(index), bytes), msgType };
+}
+
+const small = (index: number) => message(MessageType.MsgAppend, index);
+/** More than an envelope: where groups share a peer, it takes the stream for bulk. */
+const large = (index: number) => message(MessageType.MsgAppend, index, 2_000);
+const beat = (index: number) => message(MessageType.MsgHeartbeat, index);
+const vote = (index: number) => message(MessageType.MsgRequestVote, index);
+const SMALL_BYTES = messageBytesBound(small(1));
+const LARGE_BYTES = messageBytesBound(large(1));
+
+/** Unless the limits say otherwise, each stream has one envelope under way at a time. */
+async function open(changes: Partial<TransportLimits> = {}) {
+  const limits = transportLimits({ maxEnvelopesInFlight: 1, maxEnvelopeBytes: 2_000, ...changes });
+  const [peer, clock] = [await startPatientPeer(), new ManualClock()];
+  const session = new Http2Session({ authority: `http://${peer.address}`, clock, random: () => 0, limits });
+  onTestFinished(() => {
+    session.reset(new TransportError("stopped", "the test has ended"));
+    return session.close();
+  });
+  const logger = new RecordingLogger();
+  const failures = new FailureLog({ peer: 2n, address: peer.address, logger, clock, logIntervalMs: 1 });
+  const headers = {};
+  const sender = new PeerSender({ to: 2n, session, headers: () => headers, limits, clock, failures });
+  const unreachable: string[] = [];
+  const senderOf = (id: bigint) => {
+    const reportUnreachable = (to: bigint) => unreachable.push(`node ${to} for group ${id}`);
+    const group = { id, reportUnreachable, reportRemoved: () => undefined };
+    return (...messages: readonly Message[]) => sender.send(group, messages);
+  };
+  const arrived = (...envelopes: readonly string[]) =>
+    expectSoon(clock, () => peer.arrived).toEqual(expect.arrayContaining([...envelopes]));
+  return {
+    peer,
+    clock,
+    session,
+    sender,
+    failures,
+    unreachable,
+    arrived,
+    first: senderOf(1n),
+    second: senderOf(2n),
+  };
+}
+
+test("appends and proposals share a queue, and everything else another one", async () => {
+  const types = Object.values(MessageType).filter((type) => typeof type === "number");
+  const { sender, first } = await open({ maxEnvelopesInFlight: types.length, maxEnvelopeBytes: 1 });
+  // As many as may be under way.
+  first(...types.map(vote));
+  const leaving = types.filter((type) => {
+    const { inFlight } = sender.metrics();
+    first(message(type, 3));
+    return sender.metrics().inFlight > inFlight;
+  });
+  expect(leaving.map((type) => MessageType[type])).toEqual(["MsgPropose", "MsgAppend"]);
+});
+
+test("a heartbeat takes the place of the oldest heartbeat, and of nothing else", async () => {
+  const { peer, sender, first, arrived, unreachable } = await open({ maxQueuedHeartbeats: 2 });
+  first(beat(1));
+  first(vote(2), beat(3), vote(4), beat(5), beat(6));
+  expect(sender.metrics()).toMatchObject({ queued: 4, droppedMessages: 1, lostHeartbeats: 1 });
+  await arrived("1");
+  peer.answer("1");
+  await arrived("2 4 5 6");
+  expect(unreachable).toEqual([]);
+});
+
+test("whatever is larger than a message may be is dropped by itself, and its group is told once", async () => {
+  const { sender, failures, first, arrived, unreachable } = await open({ maxMessageBytes: LARGE_BYTES });
+  const tooLarge = [MessageType.MsgAppend, MessageType.MsgReadIndex].map((type) => message(type, 1, 2_001));
+  first(...tooLarge, large(2));
+  expect([sender.metrics().droppedMessages, failures.counts()]).toEqual([2, { tooLarge: 2 }]);
+  expect(unreachable).toEqual(["node 2 for group 1"]);
+  await arrived("2");
+});
+
+test("messages of one group leave at once; once there are several, together at the end of each turn", async () => {
+  const { clock, sender, first, second, arrived } = await open({ maxEnvelopesInFlight: 10 });
+  for (const index of [1, 2]) first(small(index));
+  expect(sender.metrics()).toMatchObject({ inFlight: 2, queued: 0 });
+  for (const index of [3, 5]) {
+    second(small(index));
+    first(small(index + 1));
+    expect(sender.metrics().queued).toBe(2);
+    await clock.advance(10);
+    await arrived(`${index} ${index + 1}`);
+  }
+});
+
+test("a message waits for the answer to an earlier one as long as the limits say", async () => {
+  const { clock, sender, first } = await open({ maxEnvelopesInFlight: 10, envelopeSpacingMs: 30 });
+  for (const index of [1, 2]) first(beat(index));
+  await clock.advance(29);
+  expect(sender.metrics().inFlight).toBe(1);
+  await clock.advance(1);
+  expect(sender.metrics().inFlight).toBe(2);
+});
+
+test.each([
+  { lost: "small appends", envelope: "1", group: 1n, droppedMessages: 1 },
+  { lost: "votes", envelope: "2", group: 1n, droppedMessages: 0 },
+  { lost: "large appends", envelope: "3", group: 2n, droppedMessages: 2 },
+])(
+  "appends that wait go with lost ones of their group, and with nothing else: $lost",
+  async ({ envelope, group, droppedMessages }) => {
+    const { peer, clock, sender, first, second, arrived, unreachable } = await open();
+    first(small(1), vote(2));
+    second(large(3));
+    first(small(4));
+    second(large(5), large(6));
+    await arrived(envelope);
+    peer.answer(envelope, groupRejection(group, unknownGroup(group)));
+    await expectSoon(clock, () => unreachable).toEqual([`node 2 for group ${group}`]);
+    expect(sender.metrics().droppedMessages).toBe(droppedMessages);
+  },
+);
+
+test("appends that find no room on the stream for bulk are dropped, and their group is told", async () => {
+  const { peer, clock, sender, first, second, arrived, unreachable } = await open({
+    maxQueuedAppendBytes: LARGE_BYTES,
+  });
+  first(small(1));
+  second(large(2));
+  second(large(3));
+  first(large(4));
+  await arrived("1");
+  peer.answer("1");
+  await expectSoon(clock, () => unreachable).toEqual(["node 2 for group 1"]);
+  expect(sender.metrics()).toMatchObject({ queued: 1, droppedMessages: 1 });
+});
+
+test.each([
+  ["1", "2"],
+  ["2", "1"],
+])("a sender is idle when appends and votes are answered: %s before %s", async (early, late) => {
+  const { peer, clock, sender, first, arrived } = await open();
+  first(small(1), vote(2));
+  const idle = sender.idle();
+  await arrived("1", "2");
+  peer.answer(early);
+  await expectSoon(clock, () => sender.metrics().inFlight).toBe(1);
+  expect(await stateOf(idle)).toBe("under way");
+  peer.answer(late);
+  await idle;
+});
+
+test("a sender that closes forgets what waits in any queue, and ends its streams with their last answers", async () => {
+  const { peer, session, sender, first, second, arrived } = await open();
+  first(small(1), vote(2));
+  second(large(3));
+  first(small(4), vote(5));
+  second(small(6));
+  await arrived("1", "2", "3");
+  expect(sender.metrics()).toMatchObject({ inFlight: 3, queued: 3, queuedBytes: 3 * SMALL_BYTES });
+  sender.close();
+  expect(sender.metrics()).toMatchObject({ inFlight: 3, queued: 0, queuedBytes: 0 });
+  for (const envelope of peer.arrived) peer.answer(envelope);
+  // Time stands still: it does not end by its grace.
+  await session.close();
+  expect(sender.metrics()).toMatchObject({ inFlight: 0, sendRaftMessage: { messages: 3 } });
+});

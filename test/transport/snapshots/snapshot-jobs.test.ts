@@ -1,0 +1,227 @@
+// Each snapshot that is to be sent ends once, in whatever way: its group is told, its failure is noted, and nothing of it stays open.
+
+import { Code, ConnectError, type ServiceImpl } from "@connectrpc/connect";
+import { describe, expect, it, onTestFinished } from "vitest";
+import type { NodeId } from "../../../src/core/types.js";
+import type { Message } from "../../../src/gen/eraftpb_pb.js";
+import { PlacementCenterService } from "../../../src/gen/service_pb.js";
+import { ManualClock } from "../../../src/testing/manual-clock.js";
+import { MemorySnapshots } from "../../../src/testing/memory-snapshots.js";
+import { type TransportLimits, transportLimits } from "../../../src/transport/limits.js";
+import { FailureLog } from "../../../src/transport/peers/failure-log.js";
+import { Http2Session } from "../../../src/transport/sessions/http2-session.js";
+import { SharedSession } from "../../../src/transport/sessions/shared-session.js";
+import { SnapshotSender, type SnapshotTarget } from "../../../src/transport/snapshots/snapshot-sender.js";
+import { TransportError } from "../../../src/transport/transport-errors.js";
+import { RpcMetrics } from "../../../src/transport/transport-metrics.js";
+import { RecordingLogger, snapshotMessage } from "../support/doubles.js";
+import { serve } from "../support/patient-peer.js";
+import { expectSoon, gate, stateOf } from "../support/waiting.js";
+
+type Install = ServiceImpl<typeof PlacementCenterService>["installSnapshot"];
+
+const BYTES = 1_000;
+const LARGE_BYTES = 2 * 1024 * 1024;
+const RESTARTED = new TransportError("killed", "the peer restarted");
+
+/** Has so much from the beginning, and takes the rest. */
+const holding =
+  (heldBytes: number): Install =>
+  async (parts) => {
+    let bytes = heldBytes;
+    for await (const { part } of parts) if (part.case === "chunk") bytes += part.value.data.length;
+    return { receivedBytes: BigInt(bytes) };
+  };
+const failing =
+  (code: Code): Install =>
+  () =>
+    Promise.reject(new ConnectError("no", code));
+
+/** All peers are the one that answers so. */
+async function open(install: Install, changes: Partial<TransportLimits> = {}) {
+  const address = await serve((router) => router.rpc(PlacementCenterService.method.installSnapshot, install));
+  const [clock, logger, limits] = [new ManualClock(), new RecordingLogger(), transportLimits(changes)];
+  const sender = new SnapshotSender({ limits, clock, logger });
+  const session = new SharedSession(
+    clock,
+    () => new Http2Session({ authority: `http://${address}`, clock, random: () => 0, limits }),
+  );
+  onTestFinished(() => {
+    session.reset(new TransportError("stopped", "the test has ended"));
+    return session.close();
+  });
+  const failures = new FailureLog({
+    peer: 2n,
+    address,
+    logger: new RecordingLogger(),
+    clock,
+    logIntervalMs: 1,
+  });
+  const [metrics, reports, whole] = [new RpcMetrics(clock), [] as string[], [] as Message[]];
+  /** Every file has 1,000 bytes, and is opened and closed when these say so. */
+  const files = { open: 0, opened: 0, opening: Promise.resolve(), close: () => Promise.resolve() };
+  const snapshots = new MemorySnapshots();
+  snapshots.openRead = async (name) => {
+    if (name === "gone") throw new Error("there is no such file");
+    files.open += 1;
+    files.opened += 1;
+    await files.opening;
+    return {
+      sizeBytes: name === "short" ? BYTES + 1 : BYTES,
+      read: async (offset, maxBytes) => new Uint8Array(Math.min(maxBytes, BYTES - offset)).fill(7),
+      close: () => files.close().finally(() => (files.open -= 1)),
+    };
+  };
+  const groupOf = (id: bigint) => ({ id, snapshots, reportUnreachable: () => {}, reportRemoved: () => {} });
+  const groups = [groupOf(7n), groupOf(8n)] as const;
+  const send = (message: Message, target: Partial<SnapshotTarget> = {}): void => {
+    const { group = groups[0] } = target;
+    const report = (delivered: boolean) =>
+      reports.push(`${group.id} to ${message.to}: ${delivered ? "delivered" : "failed"}`);
+    const sendWhole = async (each: Message) => void whole.push(each);
+    sender.send(
+      {
+        group,
+        to: message.to,
+        headers: () => ({}),
+        session,
+        failures,
+        metrics,
+        report,
+        sendWhole,
+        ...target,
+      },
+      message,
+    );
+  };
+  const reported = (...expected: readonly string[]) => expectSoon(clock, () => reports).toEqual(expected);
+  return { clock, logger, sender, failures, metrics, files, groups, whole, send, reported };
+}
+
+const snapshotTo = (to: NodeId, sizeBytes = BYTES, name = "s-1") => snapshotMessage(1n, to, name, sizeBytes);
+
+describe("a snapshot", () => {
+  const noDescriptor = snapshotTo(2n);
+  noDescriptor.snapshot?.data.fill(0xff);
+
+  it.each([
+    { way: "is taken", install: holding(0), sent: { messages: 1, bytes: BYTES } },
+    { way: "is taken from where it broke off", install: holding(400), sent: { messages: 1, bytes: 600 } },
+    {
+      way: "goes inside its message",
+      install: failing(Code.Unimplemented),
+      sent: { messages: 1, bytes: BYTES },
+      wholes: 1,
+    },
+    { way: "is refused", install: failing(Code.PermissionDenied), failure: "rejected" },
+    { way: "finds its peer closing", install: failing(Code.Unavailable), failure: "closing" },
+    { way: "has no file any more", message: snapshotTo(2n, BYTES, "gone"), failure: "reset" },
+    { way: "describes no file", message: noDescriptor, failure: "reset" },
+    { way: "is larger than a snapshot may be", message: snapshotTo(2n, BYTES + 1), failure: "reset" },
+    {
+      way: "would go inside its message, but its file is too short",
+      install: failing(Code.Unimplemented),
+      message: snapshotTo(2n, BYTES, "short"),
+      failure: "rejected",
+    },
+  ])(
+    "that $way is reported once, counted, and leaves nothing open",
+    async ({ install = holding(0), message = snapshotTo(2n), failure, ...expected }) => {
+      const { clock, sender, failures, metrics, files, whole, send, reported } = await open(install, {
+        maxSnapshotBytes: BYTES,
+      });
+      send(message);
+      await reported(`7 to 2: ${failure === undefined ? "delivered" : "failed"}`);
+      const counts = failure === undefined ? {} : { [failure]: 1 };
+      const { messages, bytes, failures: ofCalls } = metrics.view();
+      expect({ messages, bytes }).toEqual(expected.sent ?? { messages: 0, bytes: 0 });
+      expect([failures.counts(), ofCalls, whole.length]).toEqual([counts, counts, expected.wholes ?? 0]);
+      expect([files.open, sender.isSending(2n)]).toEqual([0, false]);
+      // Its session is closed when nobody has used it for a second.
+      await clock.advance(1_000);
+      await expectSoon(clock, () => clock.timerCount).toBe(0);
+    },
+  );
+
+  it("is in the log with where it went on, and is delivered although its file cannot be closed", async () => {
+    const { logger, files, send, reported } = await open(holding(400));
+    files.close = () => Promise.reject(new Error("the disk said no"));
+    send(snapshotTo(2n));
+    await reported("7 to 2: delivered");
+    const fields = { peer: "2", group: "7", snapshot: "s-1", sizeBytes: BYTES, resumedAt: 400, tookMs: 0 };
+    expect(logger.lines).toEqual([{ level: "info", message: "sent a snapshot", fields }]);
+  });
+
+  it("that goes inside its message keeps all else of it, and has failed when that has", async () => {
+    const { failures, whole, send, reported } = await open(failing(Code.Unimplemented));
+    const message = snapshotTo(2n);
+    send(message);
+    await reported("7 to 2: delivered");
+    expect(whole).toEqual([
+      { ...message, snapshot: { ...message.snapshot, data: new Uint8Array(BYTES).fill(7) } },
+    ]);
+    expect(message, "Raft's own is as it was").toEqual(snapshotTo(2n));
+    send(message, { sendWhole: () => Promise.reject(new TransportError("busy", "no room")) });
+    await reported("7 to 2: delivered", "7 to 2: failed");
+    expect(failures.counts()).toEqual({ busy: 1 });
+  });
+
+  it("may be sent again in the moment in which it is reported", async () => {
+    const { send, reported } = await open(holding(0));
+    send(snapshotTo(2n, BYTES, "gone"), { report: () => send(snapshotTo(2n)) });
+    await reported("7 to 2: delivered");
+  });
+});
+
+describe("of snapshots that are under way or wait", () => {
+  /** The first one is opening its file, and the others wait for their turn. */
+  async function waiting(sizeBytes = BYTES) {
+    const opened = await open(holding(0), { maxSnapshotSends: 1 });
+    const { clock, files, groups, send } = opened;
+    const opening = gate();
+    files.opening = opening.opened;
+    for (const group of groups) for (const to of [2n, 3n]) send(snapshotTo(to, sizeBytes), { group });
+    await clock.settle();
+    return { ...opened, opening };
+  }
+
+  it("those of one peer are given up for its reason, and no file is opened for them any more", async () => {
+    const { sender, failures, files, opening, reported } = await waiting();
+    sender.cancel(2n, RESTARTED);
+    await reported("8 to 2: failed");
+    expect([2n, 3n, 4n].filter((id) => sender.isSending(id))).toEqual([2n, 3n]);
+    opening.open();
+    await reported("8 to 2: failed", "7 to 2: failed", "7 to 3: delivered", "8 to 3: delivered");
+    expect([failures.counts(), files.opened, files.open]).toEqual([{ killed: 2 }, 3, 0]);
+  });
+
+  it("those of one group are given up with it, and nobody else's are waited for", async () => {
+    const { sender, failures, groups, opening, reported } = await waiting();
+    await sender.closeGroup(groups[1]);
+    await reported("8 to 2: failed", "8 to 3: failed");
+    opening.open();
+    await reported("8 to 2: failed", "8 to 3: failed", "7 to 2: delivered", "7 to 3: delivered");
+    expect(failures.counts()).toEqual({ stopped: 2 });
+  });
+
+  it.each([
+    ["group", BYTES],
+    ["process", BYTES],
+    ["process", LARGE_BYTES],
+  ])(
+    "the end of their %s waits until a file of %i bytes is open and closed again",
+    async (what, sizeBytes) => {
+      const { sender, files, groups, opening } = await waiting(sizeBytes);
+      const closing = gate();
+      files.close = () => closing.opened;
+      const end = what === "group" ? sender.closeGroup(groups[0]) : sender.close();
+      for (const step of [opening, closing]) {
+        expect(await stateOf(end)).toBe("under way");
+        step.open();
+      }
+      await end;
+      if (what === "process") expect([files.opened, files.open]).toEqual([1, 0]);
+      await sender.close();
+    },
+  );
+});

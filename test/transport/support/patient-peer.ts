@@ -1,0 +1,39 @@
+// A peer that answers an envelope when the test says so, and as it says.
+
+import { fromBinary } from "@bufbuild/protobuf";
+import type { ConnectRouter } from "@connectrpc/connect";
+import { onTestFinished } from "vitest";
+import { MessageSchema } from "../../../src/gen/eraftpb_pb.js";
+import { type GroupRejection, PlacementCenterService } from "../../../src/gen/service_pb.js";
+import { listenHttp2 } from "../../../src/transport/listeners/http2-server.js";
+import { RecordingLogger } from "./doubles.js";
+
+/** Serves these until the test has ended. Resolves with its address. */
+export async function serve(routes: (router: ConnectRouter) => void): Promise<string> {
+  const logger = new RecordingLogger();
+  const listener = await listenHttp2({ host: "127.0.0.1", port: 0, routes, logger, shutdownGraceMs: 1 });
+  onTestFinished(() => listener.close());
+  return `127.0.0.1:${listener.address.port}`;
+}
+
+export interface PatientPeer {
+  readonly address: string;
+  /** Each envelope that has arrived, as the indexes of its messages: "1 2". */
+  readonly arrived: readonly string[];
+  /** Takes all of this one in, but for these groups. */
+  answer(envelope: string, ...rejected: GroupRejection[]): void;
+}
+
+export async function startPatientPeer(): Promise<PatientPeer> {
+  const arrived: string[] = [];
+  const answers = new Map<string, (answer: { rejected: GroupRejection[] }) => void>();
+  const address = await serve((router) =>
+    router.rpc(PlacementCenterService.method.sendRaftMessage, ({ message: own, groups }) => {
+      const messages = [...own, ...groups.flatMap(({ message }) => message)];
+      const envelope = messages.map((bytes) => fromBinary(MessageSchema, bytes).index).join(" ");
+      arrived.push(envelope);
+      return new Promise((resolve) => answers.set(envelope, resolve));
+    }),
+  );
+  return { address, arrived, answer: (envelope, ...rejected) => answers.get(envelope)?.({ rejected }) };
+}
