@@ -4,6 +4,8 @@ import fc from "fast-check";
 import { describe, expect, test, vi } from "vitest";
 import { FrameInput } from "../../../src/transport/http2/frame-input.js";
 import { FrameOutput } from "../../../src/transport/http2/frame-output.js";
+import { HeaderDecoder } from "../../../src/transport/http2/header-decoder.js";
+import { kept } from "../../support/garbage.js";
 import { propertyRuns } from "../../support/property.js";
 import { bytesAt, NearSocket } from "./counting-client.js";
 import {
@@ -13,6 +15,7 @@ import {
   PADDED,
   PREFACE,
   PRIORITY,
+  REQUEST,
   SETTINGS,
   Type,
   uint32,
@@ -78,6 +81,25 @@ describe("what comes", () => {
     ];
     expect(read([...blockOf(16_384 - 4 * 9), ...blockOf(0)])).toHaveLength(2);
     expect(() => read(blockOf(16_385 - 4 * 9))).toThrow("a header block is too large");
+  });
+
+  test("is not kept in memory for the few bytes that wait for the rest of their frame", async () => {
+    const decoder = new HeaderDecoder(1_000);
+    const input = new FrameInput({
+      headers: (_id, _isLast, block) => decoder.decode(block),
+      ...{ data: () => undefined, control: () => undefined },
+    });
+    const push = (): WeakRef<object> => {
+      const frames = [frame(headers, END_HEADERS, 1, REQUEST), frame(data, 0, 1, Buffer.alloc(16_000))];
+      const bytes = Buffer.from(
+        Uint8Array.from(Buffer.concat([PREFACE, SETTINGS, ...frames, Buffer.of(0)])).buffer,
+      );
+      input.push(bytes);
+      return new WeakRef(bytes.buffer);
+    };
+    expect(await kept(new Map([["what was read", push()]]))).toEqual([]);
+    // Both go on.
+    input.push(frame(headers, END_HEADERS, 3, REQUEST).subarray(1));
   });
 
   const begun = frame(headers, 0, 1);

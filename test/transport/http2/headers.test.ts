@@ -133,6 +133,7 @@ test("blocks that differ only in bytes which are no text have headers of their o
 test("a text in Huffman's code ends with ones, and with less than a byte of them", () => {
   expect(decodeHuffman(Buffer.from("1f", "hex"))).toBe("a");
   expect(decodeHuffman(Buffer.from("18", "hex"))).toBeUndefined();
+  expect(decodeHuffman(Buffer.from("ff", "hex"))).toBeUndefined();
   expect(decodeHuffman(Buffer.from("1fff", "hex"))).toBeUndefined();
 });
 

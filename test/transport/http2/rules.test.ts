@@ -120,6 +120,11 @@ test.each([
   ],
   ["a table that changes after a field", COMPRESSION_ERROR, [frame(headers, WHOLE, 1, [...REQUEST, 0x20])]],
   ["a field with the number 0", COMPRESSION_ERROR, [frame(headers, WHOLE, 1, [0x80])]],
+  [
+    "a number that is filled up with zeros",
+    COMPRESSION_ERROR,
+    [frame(headers, WHOLE, 1, [0x3f, ...Buffer.alloc(20, 0x80), 0])],
+  ],
   ["a field without a value", COMPRESSION_ERROR, [frame(headers, WHOLE, 1, [...REQUEST, 0x01])]],
   ["a value that is cut short", COMPRESSION_ERROR, [frame(headers, WHOLE, 1, [...REQUEST, 0x01, 2, 0x61])]],
   ["PRIORITY of the connection", PROTOCOL_ERROR, [frame(priority, 0, 0, Buffer.alloc(5))]],

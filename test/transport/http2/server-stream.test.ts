@@ -78,6 +78,27 @@ test("the end of a request is told once, however often it is resumed", () => {
   expect(events).toEqual(["data a", "end"]);
 });
 
+test("who pauses again at the last piece hears of the end only when it goes on", () => {
+  const { stream } = nearStream();
+  const end = vi.fn();
+  stream.receive({ data: () => stream.pause(), end });
+  stream.pause();
+  stream.take(Buffer.from("a"));
+  stream.requestEnded();
+  stream.resume();
+  expect(end).not.toHaveBeenCalled();
+  stream.resume();
+  expect(end).toHaveBeenCalledOnce();
+});
+
+test("a request that comes byte by byte while it is paused is held in a few pieces", () => {
+  const { stream, events } = open();
+  stream.pause();
+  for (let bytes = 0; bytes < 1_000; bytes += 1) stream.take(Buffer.from("a"));
+  stream.resume();
+  expect(events.length).toBeLessThan(20);
+});
+
 test("who had to wait is told of room when all that waited has left, and once", () => {
   const { stream, events, widen } = open(0);
   for (const text of ["ab", "cd"]) stream.write(Buffer.from(text));

@@ -8,6 +8,7 @@ import {
   ACK,
   END_STREAM,
   frame,
+  PADDED,
   PREFACE,
   type RawClient,
   rawClient,
@@ -209,4 +210,40 @@ test("for a client that gives room and does not read, an answer waits where it i
   expect(stream(1).writableLength).toBeGreaterThan(800_000);
   socket.isRead = true;
   await expect.poll(() => stream(1).hasEnded, { interval: 1 }).toBe(true);
+});
+
+test("padding takes room in both windows, and gives it back although the request is paused", async () => {
+  const { hears, stream } = await readyConnection({ streamWindowBytes: 400 });
+  await hears(post(1));
+  stream(1).pause();
+  const padding = frame(Type.data, PADDED, 1, Buffer.alloc(200, 199));
+  expect(await hears(padding)).toEqual(["WINDOW_UPDATE 1: 200"]);
+  expect(await hears(body(1, 201), padding)).toEqual(["RST_STREAM 1: FLOW_CONTROL_ERROR"]);
+});
+
+test("an answer without more bytes ends although others wait for room on the connection", async () => {
+  const { hears, stream } = await readyConnection();
+  await hears(get(1), get(3), room(1, 1));
+  stream(1).write(Buffer.alloc(WINDOW + 1));
+  await hears();
+  stream(3).end(undefined, OK);
+  expect(await hears()).toEqual(["HEADERS 3: 2 bytes, END_STREAM, END_HEADERS"]);
+});
+
+test("who writes again as soon as there is room does not overtake others", async () => {
+  const { hears, stream } = await readyConnection();
+  await hears(settings([4, 0]), get(1), get(3));
+  stream(1).receive({
+    data: () => undefined,
+    end: () => undefined,
+    drain: () => stream(1).end(Buffer.alloc(3)),
+  });
+  stream(1).write(Buffer.alloc(1));
+  stream(3).write(Buffer.alloc(2));
+  expect(await hears(settings([4, 100]))).toEqual([
+    "SETTINGS, ACK",
+    "DATA 1: 1 bytes",
+    "DATA 3: 2 bytes",
+    "DATA 1: 3 bytes, END_STREAM",
+  ]);
 });
