@@ -11,7 +11,7 @@ import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { FolderLock, findHolder, type LockKind } from "../../src/storage/folder-lock.js";
 import { beforeFileOperations } from "../support/failing-files.js";
 import { openFiles } from "../support/open-files.js";
-import { temporaryFolder } from "./support.js";
+import { onPlatform, temporaryFolder } from "./support.js";
 
 const LOCK_MODULE = new URL("../../dist/storage/folder-lock.js", import.meta.url).href;
 /** More than any system gives. */
@@ -139,7 +139,13 @@ test.skipIf(process.platform !== "linux").each(["/", "/.", "//"])(
 
 test("leaves alone what only has a name like that of a claim", async () => {
   const dir = await temporaryFolder();
-  const files = ["lock-1.sh", "lock-2024-01", "lock-service.pid"];
+  const files = [
+    "lock-1-0123456789ab.txt",
+    "lock-1.sh",
+    "lock-2024-01",
+    "lock-service.pid",
+    "my-lock-1-0123456789ab",
+  ];
   for (const name of files) await writeFile(join(dir, name), "mine");
   await (await FolderLock.acquire(dir)).release();
   expect((await readdir(dir)).toSorted()).toEqual(files);
@@ -198,6 +204,38 @@ test("is a file where the file system has no sockets", async () => {
   await expect(FolderLock.acquire(dir)).rejects.toMatchObject({ code: "locked" });
   await lock.release();
   expect(await readdir(dir)).toEqual([]);
+});
+
+test.each([
+  { platform: "win32", folder: "short" },
+  { platform: "darwin", folder: "x".repeat(120) },
+] as const)("is a file where $platform has no socket for the folder", async ({ platform, folder }) => {
+  const dir = join(await temporaryFolder(), folder);
+  await mkdir(dir);
+  const lock = await onPlatform(platform, () => FolderLock.acquire(dir));
+  expect(await readdir(dir)).toEqual([expect.stringMatching(/\.pid$/)]);
+  await lock.release();
+});
+
+test("a socket whose path is too long to ask it is taken for a living one, and named", async () => {
+  const dir = join(await temporaryFolder(), "x".repeat(120));
+  const file = join(dir, `lock-${NO_PROCESS}-0123456789ab`);
+  await mkdir(dir);
+  await writeFile(file, "");
+  await expect(onPlatform("darwin", () => FolderLock.acquire(dir))).rejects.toMatchObject({
+    code: "locked",
+    file,
+    problem: `the folder is in use by process ${NO_PROCESS}`,
+  });
+});
+
+test("a stale claim does not hide a living one, whichever comes first", async () => {
+  const dir = await temporaryFolder();
+  const lock = await FolderLock.acquire(dir);
+  for (const pid of [0, 9_999_999_999]) await writeFile(join(dir, `lock-${pid}-0123456789ab`), "");
+  expect(await findHolder(dir)).toMatchObject({ pid: process.pid });
+  await expect(FolderLock.acquire(dir)).rejects.toMatchObject({ code: "locked" });
+  await lock.release();
 });
 
 /** Lets go of its worker, which goes on. */
@@ -316,6 +354,10 @@ describe("a claim that is a file", () => {
     const claim = JSON.stringify(await written());
     for (let length = 0; length < claim.length; length += 9)
       expect(await isHeld(claim.slice(0, length), "file"), `${length} bytes`).toBe(false);
+  });
+
+  test.each(["null", "7", "{}"])("is dead when it describes no process: %s", async (claim) => {
+    expect(await isHeld(claim, "file")).toBe(false);
   });
 
   test.each([

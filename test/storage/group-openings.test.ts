@@ -42,3 +42,12 @@ test("a group is opened by one at a time", async () => {
     ]);
   }
 });
+
+test("a group that is being opened while the folder is closed is on the disk, and closed", async () => {
+  const dir = await temporaryFolder();
+  const logs = await openGroups(dir);
+  const snapshots = await SnapshotFiles.open(await temporaryFolder());
+  const [log] = await Promise.all([logs.openGroup(3n, { snapshots }), logs.close()]);
+  await expect(log.append(writeOf(entriesOf(1, 1, 1)))).rejects.toMatchObject({ code: "closed" });
+  expect((await openGroups(dir)).groupIds).toEqual([3n]);
+});

@@ -3,11 +3,22 @@
 
 import fileSystem from "node:fs/promises";
 import { syncBuiltinESMExports } from "node:module";
+import { join } from "node:path";
+import { setImmediate as nextTurn } from "node:timers/promises";
 import { expect, onTestFinished, test, vi } from "vitest";
 import type { SpaceState } from "../../src/node/ports.js";
-import { freeBytesOf, SpaceGuard, type SpaceLimits } from "../../src/storage/space-guard.js";
+import { freeBytesOf, freeSpaceIn, SpaceGuard, type SpaceLimits } from "../../src/storage/space-guard.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";
-import { entriesOf, MEMBERS, openLog, temporaryFolder, WITHOUT_TIMERS, writeOf } from "./support.js";
+import {
+  entriesOf,
+  MEMBERS,
+  openGroup,
+  openGroups,
+  openLog,
+  temporaryFolder,
+  WITHOUT_TIMERS,
+  writeOf,
+} from "./support.js";
 
 const MIB = 1024 ** 2;
 const LIMITS: SpaceLimits = { quotaBytes: 1000, minFreeBytes: 400, reserveBytes: 100 };
@@ -153,6 +164,38 @@ test("a file system that does not answer counts as one with room", async () => {
   expect(guard.state).toBe("ok");
 });
 
+test("what the file system has said is forgotten when it stops answering", async () => {
+  const answers = [0];
+  const freeBytes = async () => answers.pop() ?? Promise.reject(new Error("no such call"));
+  const guard = new SpaceGuard({ limits: LIMITS, usedBytes: () => 0, freeBytes, after: () => () => {} });
+  await guard.check();
+  expect([guard.state, guard.freeBytes]).toEqual(["exhausted", 0]);
+  await guard.check();
+  expect([guard.state, guard.freeBytes]).toEqual(["ok", undefined]);
+  expect(await freeSpaceIn(join(await temporaryFolder(), "missing"))).toBe(Number.POSITIVE_INFINITY);
+});
+
+test("once it is stopped, a look that was under way changes nothing, and no other is planned", async () => {
+  const { guard, disk, clock, told } = guarded();
+  disk.used = 1000;
+  const started = guard.start();
+  guard.stop();
+  await started;
+  await guard.start();
+  expect([guard.state, told, clock.timerCount]).toEqual(["ok", [], 0]);
+});
+
+test("whoever begins to listen while others are told hears of the next look", async () => {
+  const { guard, at } = guarded();
+  const late = vi.fn();
+  const cancel = guard.watch(() => {
+    cancel();
+    guard.watch(late);
+  });
+  for (const used of [1000, 1100]) await at(used, 10_000);
+  expect(late.mock.calls).toEqual([["exhausted"]]);
+});
+
 test("room is what an ordinary process may write, without what is kept for root", async () => {
   const folder = await temporaryFolder();
   const found = Object.assign(await fileSystem.statfs(folder), { bsize: 512, bfree: 9, bavail: 7 });
@@ -168,6 +211,7 @@ test("room is what an ordinary process may write, without what is kept for root"
 test.each([
   [{ quotaBytes: -1 }, /quotaBytes must be 0 or more/],
   [{ quotaBytes: Number.NaN }, /quotaBytes must be 0 or more/],
+  [{ reserveBytes: -1 }, /reserveBytes must be 0 or more/],
   [{ minFreeBytes: 10, reserveBytes: 11 }, /reserveBytes \(11\) must not exceed minFreeBytes/],
 ])("limits that cannot be are refused: %j", (limits, message) => {
   expect(() => guarded(limits)).toThrow(message);
@@ -183,6 +227,24 @@ test("a log over its quota is full at once, still takes what it is told to, and 
   await log.append(writeOf(entriesOf(401, 402, 1, 4000), 402));
   await log.compact(390n);
   await expect.poll(() => log.space.state).toBe("ok");
+});
+
+test("a log that was cut knows of its room when it answers, and does not look while there is enough", async () => {
+  const freeBytes = vi.fn(async () => 2 ** 40);
+  const logs = await openGroups(await temporaryFolder(), { freeBytes, clock: WITHOUT_TIMERS });
+  const log = await openGroup(logs, 0n);
+  await log.append(writeOf(entriesOf(2, 9, 1), 9));
+  await log.compact(3n);
+  expect(freeBytes).toHaveBeenCalledOnce();
+  await logs.close();
+
+  freeBytes.mockResolvedValueOnce(200 * MIB).mockImplementation(() => nextTurn(2 ** 40));
+  const short = await openGroups(await temporaryFolder(), { freeBytes, clock: WITHOUT_TIMERS });
+  const cut = await openGroup(short, 0n);
+  await cut.append(writeOf(entriesOf(2, 9, 1), 9));
+  expect(short.space).toBe("full");
+  await cut.compact(3n);
+  expect(short.space).toBe("ok");
 });
 
 test("a log is full from the start when the disk is", async () => {

@@ -5,12 +5,12 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { create } from "@bufbuild/protobuf";
-import { onTestFinished } from "vitest";
+import { type Mock, onTestFinished, vi } from "vitest";
 import { newConfState, newHardState, newNormalEntry } from "../../src/core/messages.js";
 import type { Entry } from "../../src/gen/eraftpb_pb.js";
 import { type MembershipRecord, MembershipRecordSchema } from "../../src/gen/records_pb.js";
 import { systemClock } from "../../src/node/loop/system-clock.js";
-import type { Clock, DurableLog, LogWrite } from "../../src/node/ports.js";
+import type { Clock, DurableLog, Logger, LogWrite } from "../../src/node/ports.js";
 import type { GroupLog, GroupLogOptions } from "../../src/storage/group-log.js";
 import { GroupLogs, type GroupLogsOptions } from "../../src/storage/group-logs.js";
 import type { GroupChange } from "../../src/storage/lmdb/group-change.js";
@@ -32,6 +32,22 @@ export const MEMBERS: MembershipRecord = create(MembershipRecordSchema, {
 
 /** Whatever happens on this clock has another reason than that time has passed. */
 export const WITHOUT_TIMERS: Clock = { ...systemClock, after: () => () => {} };
+
+/** Keeps what it is told, at each level. */
+export function watchedLogger(): Readonly<Record<keyof Logger, Mock<Logger["info"]>>> {
+  return { debug: vi.fn(), info: vi.fn(), warn: vi.fn(), error: vi.fn() };
+}
+
+/** Runs `call` as if this were another system. */
+export async function onPlatform<T>(other: NodeJS.Platform, call: () => Promise<T>): Promise<T> {
+  const { platform } = process;
+  Object.defineProperty(process, "platform", { value: other });
+  try {
+    return await call();
+  } finally {
+    Object.defineProperty(process, "platform", { value: platform });
+  }
+}
 
 /** Of the event loop: whoever waits for nothing has ended by then. */
 const QUIET_TURNS = 10;

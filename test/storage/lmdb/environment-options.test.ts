@@ -46,10 +46,10 @@ test("files that have it from earlier versions open whole, and can be written", 
   await (await KvStore.open(store)).close();
 });
 
-test("a Node.js of 32 bits gets a sentence", async () => {
+test.each(["arm", "ia32"])("a Node.js of 32 bits gets a sentence: %s", async (narrow) => {
   const { arch } = process;
   onTestFinished(() => void Object.defineProperty(process, "arch", { value: arch }));
-  Object.defineProperty(process, "arch", { value: "arm" });
+  Object.defineProperty(process, "arch", { value: narrow });
   await expect(openLog(await temporaryFolder())).rejects.toMatchObject({
     code: "platform",
     message: expect.stringContaining("run the node with a Node.js of 64 bits"),

@@ -3,6 +3,7 @@
 import { join } from "node:path";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { expect, onTestFinished, test, vi } from "vitest";
+import { newConfState, newSnapshot } from "../../../src/core/messages.js";
 import type { GroupLogs } from "../../../src/storage/group-logs.js";
 import { LogEnvironment } from "../../../src/storage/lmdb/environment.js";
 import { FORMAT_VERSION } from "../../../src/storage/log/records/keys.js";
@@ -17,6 +18,7 @@ import {
   openGroup,
   openGroups,
   temporaryFolder,
+  watchedLogger,
   writeOf,
 } from "../support.js";
 
@@ -47,6 +49,7 @@ test("a removed group leaves nothing behind but that, and its id is never used a
   const dir = await temporaryFolder();
   const logs = await openGroups(dir);
   const [gone, stays] = [await openGroup(logs, 5n), await openGroup(logs, 6n)];
+  await gone.append({ ...writeOf([]), snapshot: newSnapshot(1n, 1n, newConfState({ voters: [1n] })) });
   await Promise.all([gone, stays].map((log) => log.append(writeOf(entriesOf(2, 30, 1)))));
   await logs.removeGroup(5n);
   await expect(gone.append(writeOf(entriesOf(31, 31, 1)))).rejects.toMatchObject({ code: "closed" });
@@ -115,6 +118,20 @@ test("one that is removed while it is opened is closed to whoever has opened it"
   await removed;
   await expect((await opening).append(writeOf(entriesOf(2, 2, 1)))).rejects.toMatchObject({ code: "closed" });
   expect(logs.groupIds).toEqual([]);
+});
+
+test("one that is removed while it fails to open is removed all the same", async () => {
+  const logger = watchedLogger();
+  logger.debug.mockImplementation(() => {
+    throw new Error("the logger is broken");
+  });
+  const dir = await temporaryFolder();
+  const logs = await openGroups(dir, { logger });
+  const snapshots = await SnapshotFiles.open(await temporaryFolder());
+  const failed = expect(logs.openGroup(5n, { snapshots })).rejects.toThrow("the logger is broken");
+  await Promise.all([failed, logs.removeGroup(5n)]);
+  await logs.close();
+  expect((await openGroups(dir)).isRemoved(5n)).toBe(true);
 });
 
 test("one that is removed while the folder is closed is gone at the next start, however far that was", async () => {

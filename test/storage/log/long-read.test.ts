@@ -1,16 +1,23 @@
 // Long runs of entries are read from the file, past lmdb and its mapping: the same entries, and a process that does not grow
 // by the log that it reads. Real LMDB files.
 
-import { readFileSync, writeFileSync } from "node:fs";
+import { copyFileSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { expect, test } from "vitest";
+import { describe, expect, onTestFinished, test, vi } from "vitest";
+import { entrySize } from "../../../src/core/messages.js";
 import type { Entry } from "../../../src/gen/eraftpb_pb.js";
 import type { DurableLog } from "../../../src/node/ports.js";
+import { LogEnvironment } from "../../../src/storage/lmdb/environment.js";
+import { LmdbFile } from "../../../src/storage/lmdb/lmdb-file.js";
 import type { LmdbStorage } from "../../../src/storage/lmdb-storage.js";
-import { firstGroupRun, readLongRun } from "../../../src/storage/log/long-read.js";
+import { firstGroupRun, readLongRun, sharedRun } from "../../../src/storage/log/long-read.js";
+import { groupEntryKey } from "../../../src/storage/log/records/group-keys.js";
+import { SharedLog } from "../../../src/storage/log/shared-log.js";
+import { places } from "../../support/entries.js";
 import { mappedBytes } from "../../support/mapped-memory.js";
 import { openFiles } from "../../support/open-files.js";
 import {
+  changeOf,
   contents,
   entriesOf,
   MEMBERS,
@@ -70,6 +77,60 @@ test("entries that were replaced are not seen any more, also while writes are un
     expect(run.at(498 + term)).toMatchObject({ index: BigInt(500 + term), term: BigInt(term) });
     await next;
   }
+});
+
+describe("where the file shows something else than the log", () => {
+  /** From now on, who reads the file by itself finds it as it is at this moment. */
+  const freeze = (dir: string): void => {
+    const [file, copy] = [join(dir, "raft.mdb"), join(dir, "before.mdb")];
+    copyFileSync(file, copy);
+    const { open } = LmdbFile;
+    const opened = vi.spyOn(LmdbFile, "open").mockImplementation(() => open(copy));
+    onTestFinished(() => opened.mockRestore());
+  };
+
+  test("as before the last write, lmdb has the last word", async () => {
+    const dir = await temporaryFolder();
+    const log = await openLog(dir, { bootstrap: MEMBERS, cacheBytes: 0 });
+    await log.append(writeOf(entriesOf(2, 300, 1)));
+    freeze(dir);
+    await log.append(writeOf(entriesOf(300, 300, 2)));
+    expect(contents(log)).toEqual([...numbered(2, 299, 1), "300/2"]);
+  });
+
+  test("a run ends before a gap, and before what exceeds its limit by a byte", async () => {
+    const file = join(await temporaryFolder(), "raft.mdb");
+    const entries = entriesOf(2, 9, 1);
+    const environment = LogEnvironment.open(file);
+    await environment.write([changeOf({ entries, removals: [6n] })]);
+    await environment.close();
+    const run = (low: bigint, maxBytes: number) =>
+      places(readLongRun(file, firstGroupRun(low, 10n), low, maxBytes));
+    expect([run(2n, Infinity), run(6n, Infinity)]).toEqual([numbered(2, 5, 1), []]);
+    const bytes = entries.slice(0, 2).reduce((sum, entry) => sum + entrySize(entry), 0);
+    expect([run(2n, bytes - 1), run(2n, bytes)]).toEqual([["2/1"], ["2/1", "3/1"]]);
+  });
+});
+
+test("a run of a group is told from what lies between, and is not read where that is too much", () => {
+  const shared = new SharedLog();
+  const write = (groupId: bigint, first: number, last: number): Buffer => {
+    const extent = { boundary: { index: 0n, term: 0n }, last: BigInt(last) };
+    const sequence = shared.write(shared.groupOf(groupId), { entries: entriesOf(first, last, 1), extent });
+    return groupEntryKey(sequence, groupId, BigInt(first));
+  };
+  const keys = [
+    write(1n, 1, 1),
+    write(1n, 2, 2),
+    write(2n, 2, 7),
+    write(1n, 2, 2),
+    write(2n, 8, 11),
+    write(1n, 3, 3),
+  ];
+  const run = sharedRun(shared, 1n, 1n, 3n);
+  expect(run?.span).toEqual({ from: keys[0], to: keys[3] });
+  expect(keys.slice(0, 4).map((key) => run?.indexOf(key))).toEqual([1n, undefined, undefined, 2n]);
+  expect(sharedRun(shared, 1n, 1n, 4n)).toBeUndefined();
 });
 
 test("of a group among others it gives what is in the log, and nothing of what was replaced or cut", async () => {

@@ -2,11 +2,11 @@
 // what would fit on a disk without their remains is taken. What is to be installed stays, and the log keeps its reserve. The latest
 // one gives way where it can, and those that are made leave room for commands.
 
-import { readdirSync, statSync, utimesSync } from "node:fs";
+import { readdirSync, statSync, utimesSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import fc from "fast-check";
-import { expect, test } from "vitest";
+import { expect, test, vi } from "vitest";
 import { newConfState, newSnapshot } from "../../../src/core/messages.js";
 import { type Snapshot, SnapshotMetadataSchema } from "../../../src/gen/eraftpb_pb.js";
 import { type SnapshotDescriptor, SnapshotDescriptorSchema } from "../../../src/gen/records_pb.js";
@@ -201,6 +201,73 @@ test("the latest one gives way to another, unless it is read or the state depend
   const newer = await make(files, 12n, 1_000);
   expect(files.latest()).toEqual(newer);
   expect(readdirSync(dir)).not.toContain(`${idOf(own)}.snap`);
+});
+
+test("the old names of the options for the shared space and for giving way still count", async () => {
+  const dir = await temporaryFolder();
+  const room = new SnapshotSpace(dir, { keepFreeBytes: KEEP_BYTES, freeBytes: async () => freeBytesIn(dir) });
+  const files = await SnapshotFiles.open(dir, { room, mayGiveWay: () => true });
+  await make(files, 10n, 2 * MAX_BYTES);
+  await (await files.receive(descriptorOf("2-11", MAX_BYTES))).suspend();
+  expect(files.latest()).toBeUndefined();
+});
+
+test("where nothing else is said, the latest one does not give way", async () => {
+  const files = await open(await temporaryFolder());
+  const latest = await make(files, 10n, 2 * MAX_BYTES);
+  await expect(files.receive(descriptorOf("2-11", MAX_BYTES))).rejects.toMatchObject({ code: "noSpace" });
+  expect(files.latest()).toEqual(latest);
+});
+
+test("an offer for which there is no room though the latest one has given way is refused", async () => {
+  const dir = await temporaryFolder();
+  const options = {
+    keepFreeBytes: KEEP_BYTES,
+    freeBytes: async () => freeBytesIn(dir),
+    canDropLatest: () => true,
+  };
+  const files = await SnapshotFiles.open(dir, options);
+  await make(files, 10n, 1_000);
+  await expect(files.receive(descriptorOf("2-11", DISK_BYTES))).rejects.toMatchObject({ code: "noSpace" });
+});
+
+test.each(["made", "received"])(
+  "while one is %s, the disk is looked at every 16 MiB, and the latest one may give way then",
+  async (how) => {
+    const dir = await temporaryFolder();
+    const answers: number[] = [];
+    const freeBytes = vi.fn(async () => answers.pop() ?? 2 ** 40);
+    const files = await SnapshotFiles.open(dir, { freeBytes, canDropLatest: () => true });
+    await make(files, 10n, 1_000);
+    const writeTo = async (sink: (piece: Uint8Array) => Promise<void>): Promise<void> => {
+      freeBytes.mockClear();
+      answers.push(0);
+      for (const bytes of [1, 16 * PIECE_BYTES - 1, 1, 1, 1]) await sink(new Uint8Array(bytes));
+      expect(freeBytes, "before and after it has gone").toHaveBeenCalledTimes(2);
+      expect(files.latest()).toBeUndefined();
+    };
+    if (how === "made") await files.create(create(SnapshotMetadataSchema, { index: 11n }), MEMBERS, writeTo);
+    else {
+      const receiver = await files.receive(
+        create(SnapshotDescriptorSchema, { snapshotId: "1", sizeBytes: 2n ** 30n }),
+      );
+      await writeTo((piece) => receiver.write(receiver.receivedBytes, piece)).finally(() =>
+        receiver.suspend(),
+      );
+    }
+  },
+);
+
+test("a body that was there, and whose offer breaks off, gives way", async () => {
+  const dir = await temporaryFolder();
+  writeFileSync(join(dir, "2-1.body"), new Uint8Array(MAX_BYTES));
+  const files = await open(dir);
+  const offered = await files.receive(descriptorOf("2-1", MAX_BYTES));
+  await offered.suspend();
+  // Too late.
+  await offered.finish();
+  await (await files.receive(descriptorOf("2-2", 2 * MAX_BYTES))).suspend();
+  expect(readdirSync(dir)).toEqual(["2-2.part"]);
 });
 
 test("one that is made does not take the room without which commands are refused, unless they are refused already", async () => {

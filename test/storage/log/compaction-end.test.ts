@@ -1,0 +1,132 @@
+// The last moments of writing a file anew: whatever happens after all was copied and before writes wait is in the new file, and little
+// is copied while they wait. Real LMDB.
+
+import { readdirSync, readFileSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { expect, onTestFinished, test, vi } from "vitest";
+import { newConfState, newSnapshot } from "../../../src/core/messages.js";
+import type { GroupLog } from "../../../src/storage/group-log.js";
+import type { GroupLogs } from "../../../src/storage/group-logs.js";
+import { LogEnvironment } from "../../../src/storage/lmdb/environment.js";
+import { LogWriter } from "../../../src/storage/log/log-writer.js";
+import { entryKey } from "../../../src/storage/log/records/keys.js";
+import { SnapshotFiles } from "../../../src/storage/snapshots/snapshot-files.js";
+import { damaged, recordsIn } from "../stored-records.js";
+import { changeOf, contents, entriesOf, MEMBERS, openGroups, temporaryFolder, writeOf } from "../support.js";
+
+interface Folder {
+  readonly dir: string;
+  readonly logs: GroupLogs;
+  /** Begins the group, or gives it as it is open. */
+  group(groupId: bigint): Promise<GroupLog>;
+}
+
+async function open(dir: string): Promise<Folder> {
+  const logs = await openGroups(dir, { cacheBytes: 0, compactFileBytes: Number.POSITIVE_INFINITY });
+  const snapshots = await SnapshotFiles.open(join(dir, "snapshots"), { createFolderLater: true });
+  const opened = new Map<bigint, GroupLog>();
+  const group = async (groupId: bigint): Promise<GroupLog> => {
+    const log = opened.get(groupId) ?? (await logs.openGroup(groupId, { snapshots, bootstrap: MEMBERS }));
+    opened.set(groupId, log);
+    return log;
+  };
+  return { dir, logs, group };
+}
+
+/** Each has entries 2 to 20, committed up to 10. */
+async function filled(...groupIds: readonly bigint[]): Promise<Folder> {
+  const folder = await open(await temporaryFolder());
+  for (const groupId of groupIds)
+    await (await folder.group(groupId)).append(writeOf(entriesOf(2, 20, 1), 10));
+  return folder;
+}
+
+async function stateOf({ logs, group }: Folder): Promise<object[]> {
+  const all = await Promise.all(logs.groupIds.map(group));
+  return all.map((log) => ({ id: log.groupId, entries: contents(log), ...log.storage.initialState() }));
+}
+
+/** Runs `happen` before writes are made to wait for the first time. Counts how often they are. */
+function beforeWritesWait(happen: () => Promise<unknown>): { readonly attempts: number } {
+  const { exclusively } = LogWriter.prototype;
+  const count = { attempts: 0 };
+  let isHappening = false;
+  const watched = vi.spyOn(LogWriter.prototype, "exclusively");
+  watched.mockImplementation(async function (this: LogWriter, run) {
+    if (!isHappening && ++count.attempts === 1) {
+      isHappening = true;
+      await happen();
+      isHappening = false;
+    }
+    return exclusively.call(this, run);
+  });
+  onTestFinished(() => watched.mockRestore());
+  return count;
+}
+
+const append =
+  (first: number, count: number, term = 1) =>
+  (log: GroupLog) =>
+    log.append(writeOf(entriesOf(first, first + count - 1, term), 11, term));
+const install = (index: bigint) => (log: GroupLog) =>
+  log.append({ ...writeOf([]), snapshot: newSnapshot(index, 2n, newConfState({ voters: [1n] })) });
+
+test.each<[string, bigint[], bigint, (log: GroupLog) => Promise<unknown>, number]>([
+  ["a few entries", [0n], 0n, append(21, 128), 1],
+  ["more entries than writes wait for", [0n], 0n, append(21, 129), 2],
+  ["entries in the place of as many", [0n], 0n, append(20, 1, 2), 1],
+  ["fewer entries in the place of more", [0n], 0n, append(15, 2, 2), 1],
+  ["a compaction", [0n], 0n, (log) => log.compact(10n), 1],
+  ["a snapshot within the log", [0n], 0n, install(15n), 1],
+  ["a snapshot behind the log", [0n], 0n, install(50n), 1],
+  ["the first other group", [0n], 7n, append(2, 20), 2],
+  ["a few entries of another group", [7n], 7n, append(21, 1_024), 1],
+  ["more entries of another group than writes wait for", [7n], 7n, append(21, 1_025), 2],
+  ["a snapshot of another group", [7n], 7n, install(15n), 1],
+])("the new file has what comes at the last moment: %s", async (_, groupIds, groupId, happen, attempts) => {
+  const folder = await filled(...groupIds);
+  let expected: object[] = [];
+  const count = beforeWritesWait(async () => {
+    await happen(await folder.group(groupId));
+    expected = await stateOf(folder);
+  });
+  expect(await folder.logs.compactFile()).toBe(true);
+  expect(count.attempts).toBe(attempts);
+  expect(await stateOf(folder)).toEqual(expected);
+
+  // What was copied and has fallen out of the log since goes with the next batch.
+  const first = await folder.group(0n);
+  await first.saveMembership(first.membership);
+  await folder.logs.close();
+  const stored = recordsIn(join(folder.dir, "raft.mdb"));
+  const ofFirst = stored.filter(({ name, value }) => name.startsWith("entries: ") && value.length > 0);
+  const ofOthers = stored.filter(({ name }) => name.startsWith("groups: l"));
+  const again = await open(folder.dir);
+  expect(ofFirst).toHaveLength((await again.group(0n)).stats().entries);
+  expect(folder.logs.stats().garbageKeys).toBe(ofOthers.length - (await again.group(7n)).stats().entries);
+  expect(await stateOf(again)).toEqual(expect.arrayContaining(expected));
+});
+
+test("a record that was damaged meanwhile is named, and the file stays", async () => {
+  const { dir, logs } = await filled(0n);
+  const file = join(dir, "raft.mdb");
+  // In place: lmdb has it mapped.
+  writeFileSync(file, damaged(readFileSync(file), Buffer.from("node-2:4001")), { flag: "r+" });
+  await expect(logs.compactFile()).rejects.toMatchObject({ code: "checksum", file, key: "/raft/conf_state" });
+  expect(readdirSync(dir).filter((name) => name.startsWith("raft-new"))).toEqual([]);
+});
+
+test.each([20, 200])(
+  "an entry that is missing among %d is named, and no file is made without it",
+  async (last) => {
+    const folder = await filled();
+    const write = vi.spyOn(LogEnvironment.prototype, "write");
+    onTestFinished(() => write.mockRestore());
+    await (await folder.group(0n)).append(writeOf(entriesOf(2, last, 1)));
+    const [environment] = write.mock.contexts;
+    if (!(environment instanceof LogEnvironment)) throw new Error("it was written to");
+    await environment.write([changeOf({ removals: [15n] })]);
+    await expect(folder.logs.compactFile()).rejects.toMatchObject({ code: "gap", key: "/raft/entry/15" });
+    expect(recordsIn(environment.file).map(({ key }) => key)).toContainEqual(entryKey(BigInt(last)));
+  },
+);

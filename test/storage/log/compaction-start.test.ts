@@ -1,0 +1,118 @@
+// When the file of a log is written anew, and when it is not even begun: the decision alone, with invented figures.
+
+import { join } from "node:path";
+import { expect, onTestFinished, test, vi } from "vitest";
+import { LogEnvironment } from "../../../src/storage/lmdb/environment.js";
+import { NO_LOG } from "../../../src/storage/log/batch-plan.js";
+import {
+  FileCompaction,
+  type FileCompactionOptions,
+} from "../../../src/storage/log/compaction/file-compaction.js";
+import { LogRewrite } from "../../../src/storage/log/compaction/log-rewrite.js";
+import { SharedLog } from "../../../src/storage/log/shared-log.js";
+import { onPlatform, quiet, temporaryFolder, watchedLogger } from "../support.js";
+
+const MIB = 1024 ** 2;
+
+/** The work itself is done at once, unless `rewrite` is told otherwise. */
+async function decider(
+  { usedBytes = 0, freeBytes = 1_000 } = {},
+  options: Partial<FileCompactionOptions> = {},
+) {
+  const dir = await temporaryFolder();
+  const environment = LogEnvironment.open(join(dir, "raft.mdb"));
+  vi.spyOn(environment, "stats").mockReturnValue({ fileBytes: usedBytes + freeBytes, usedBytes, freeBytes });
+  const rewrite = vi.spyOn(LogRewrite.prototype, "run").mockResolvedValue(true);
+  onTestFinished(() => {
+    rewrite.mockRestore();
+    return environment.close();
+  });
+  const logger = watchedLogger();
+  const compaction = new FileCompaction({
+    dir,
+    environment: () => environment,
+    extent: () => NO_LOG.extent,
+    shared: new SharedLog(),
+    exclusively: (run) => run(),
+    replace: () => {},
+    freeBytes: async () => 2 ** 40,
+    isShort: () => false,
+    thresholdBytes: 400,
+    logger,
+    fail: () => {},
+    ...options,
+  });
+  return { compaction, rewrite, logger };
+}
+
+test.each([
+  { isShort: false, freeBytes: 399, usedBytes: 0, count: 0 },
+  { isShort: false, freeBytes: 600, usedBytes: 200, count: 1 },
+  { isShort: false, freeBytes: 599, usedBytes: 200, count: 0 },
+  { isShort: true, freeBytes: 100, usedBytes: 200, count: 1 },
+  { isShort: true, freeBytes: 99, usedBytes: 0, count: 0 },
+  { isShort: true, freeBytes: 100, usedBytes: 201, count: 0 },
+])("less is worth it while space is short: %j", async ({ isShort, count, ...usage }) => {
+  const { compaction } = await decider(usage, { isShort: () => isShort });
+  compaction.maybeRun();
+  await quiet();
+  expect(compaction.count).toBe(count);
+});
+
+test("it says how much room it needs, and a byte less is not enough", async () => {
+  const neededBytes = 5_000 + 16 * MIB;
+  const { compaction, logger } = await decider(
+    { usedBytes: 5_000 },
+    { freeBytes: async () => neededBytes - 1 },
+  );
+  expect(await compaction.run()).toBe(false);
+  expect(logger.warn.mock.calls).toEqual([
+    [{ neededBytes }, expect.stringContaining("not enough disk space")],
+  ]);
+});
+
+test("one that was given up is not counted, and one that fails is told of once", async () => {
+  const { compaction, rewrite, logger } = await decider();
+  const error = new Error("EIO");
+  rewrite.mockResolvedValueOnce(false).mockRejectedValueOnce(error);
+  expect(await compaction.run()).toBe(false);
+  compaction.maybeRun();
+  compaction.maybeRun();
+  await quiet();
+  expect([compaction.count, logger.info.mock.calls]).toEqual([0, []]);
+  expect(logger.error.mock.calls).toEqual([[{ error }, expect.stringContaining("it is unchanged")]]);
+});
+
+test("none begins once it is stopped, also not one that was looking for room then", async () => {
+  const freeBytes = vi.fn(async () => 2 ** 40);
+  const { compaction, rewrite } = await decider({}, { freeBytes });
+  const [looking] = await Promise.all([compaction.run(), compaction.stop()]);
+  compaction.maybeRun();
+  expect([looking, await compaction.run()]).toEqual([false, false]);
+  expect(freeBytes).toHaveBeenCalledOnce();
+  expect(rewrite).not.toHaveBeenCalled();
+});
+
+test("it has stopped when the one under way has ended, however", async () => {
+  const { compaction, rewrite } = await decider();
+  let fail = (): void => {};
+  rewrite.mockReturnValue(
+    new Promise((_, reject) => {
+      fail = () => reject(new Error("EIO"));
+    }),
+  );
+  compaction.maybeRun();
+  await quiet();
+  const stopped = vi.fn();
+  const stopping = compaction.stop().then(stopped);
+  await quiet();
+  expect(stopped).not.toHaveBeenCalled();
+  fail();
+  await stopping;
+});
+
+test("none begins on Windows, where a file in use cannot be replaced", async () => {
+  const { compaction, rewrite } = await decider();
+  expect(await onPlatform("win32", () => compaction.run())).toBe(false);
+  expect(rewrite).not.toHaveBeenCalled();
+});

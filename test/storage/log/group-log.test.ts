@@ -1,0 +1,206 @@
+// The log of one group beyond the contract of every log: which writes may wait, what a snapshot brings, what it tells of itself, and how
+// it is found when it is opened again while the file stays open. Real LMDB.
+
+import { join } from "node:path";
+import { create, toBinary } from "@bufbuild/protobuf";
+import { describe, expect, test, vi } from "vitest";
+import { InvariantViolation } from "../../../src/core/errors.js";
+import { entrySize, newConfState, newHardState, newSnapshot } from "../../../src/core/messages.js";
+import { MembershipRecordSchema, SnapshotDescriptorSchema } from "../../../src/gen/records_pb.js";
+import type { LogWrite } from "../../../src/node/ports.js";
+import type { GroupLog } from "../../../src/storage/group-log.js";
+import type { GroupLogsOptions } from "../../../src/storage/group-logs.js";
+import { ENTRY_HEADER_BYTES } from "../../../src/storage/log/records/record-codec.js";
+import {
+  contents,
+  entriesOf,
+  MEMBERS,
+  openGroup,
+  openGroups,
+  temporaryFolder,
+  watchedLogger,
+  writeOf,
+} from "../support.js";
+
+const VOTERS = newConfState({ voters: [1n, 2n] });
+
+function install(index: bigint, data?: Uint8Array): LogWrite {
+  return { ...writeOf([]), snapshot: newSnapshot(index, 1n, VOTERS, data) };
+}
+
+/** Group 7 with entries 2 to 30, committed up to 20. */
+async function filled(options: Partial<GroupLogsOptions> = {}) {
+  const dir = await temporaryFolder();
+  const logs = await openGroups(dir, options);
+  const log = await openGroup(logs, 7n);
+  await log.append(writeOf(entriesOf(2, 30, 1), 20));
+  return { dir, logs, log };
+}
+
+function stateOf(log: GroupLog) {
+  const { storage, membership, isBlank } = log;
+  return {
+    ...storage.initialState(),
+    membership,
+    isBlank,
+    entries: contents(log),
+    first: storage.firstIndex(),
+  };
+}
+
+test("a new commit index waits for the disk when its caller wants that, or anything comes with it", async () => {
+  const { log } = await filled();
+  const writes: Readonly<Record<string, LogWrite>> = {
+    alone: { ...writeOf([], 21), mustSync: false },
+    "as its caller wants": writeOf([], 22),
+    "with entries": { ...writeOf(entriesOf(31, 31, 1), 23), mustSync: false },
+    "with a snapshot": { ...install(40n), hardState: newHardState(1n, 0n, 40n), mustSync: false },
+  };
+  const written: string[] = [];
+  for (const [name, write] of Object.entries(writes)) {
+    const { batches } = log.stats();
+    await log.append(write);
+    if (log.stats().batches > batches) written.push(name);
+  }
+  expect(written).toEqual(["as its caller wants", "with entries", "with a snapshot"]);
+});
+
+describe("a snapshot", () => {
+  test("names the members itself; as of when, and where they are, its descriptor says if it can", async () => {
+    const { log } = await filled();
+    await log.append(install(40n));
+    expect(log.membership).toEqual({ ...MEMBERS, confState: VOTERS, index: 40n });
+    const membership = create(MembershipRecordSchema, {
+      index: 45n,
+      addresses: [{ id: 2n, address: "there:1" }],
+    });
+    const descriptor = create(SnapshotDescriptorSchema, { membership });
+    await log.append(install(50n, toBinary(SnapshotDescriptorSchema, descriptor)));
+    expect(stateOf(log)).toMatchObject({
+      membership: { ...membership, confState: VOTERS },
+      confState: VOTERS,
+      hardState: newHardState(1n, 0n, 50n),
+    });
+  });
+
+  test("from before the log is refused; that is logged, and is why the group is not opened again", async () => {
+    const logger = watchedLogger();
+    const onFatal = vi.fn();
+    const { logs, log } = await filled({ logger, onFatal });
+    await log.compact(20n);
+    const error: unknown = await log.append(install(19n)).catch((refusal: unknown) => refusal);
+    expect(error).toEqual(
+      new InvariantViolation("a snapshot at 19 cannot replace a log that begins after 20"),
+    );
+    expect(logger.error.mock.calls).toEqual([
+      [{ error, group: 7n }, expect.stringContaining("invalid write")],
+    ]);
+    expect(onFatal, "the file is sound").not.toHaveBeenCalled();
+    await expect(log.compactFile()).rejects.toBe(error);
+    await log.close();
+    await expect(openGroup(logs, 7n)).rejects.toMatchObject({ code: "closed", cause: error });
+  });
+});
+
+test("compacting what is gone already changes nothing, and costs no batch", async () => {
+  const { log } = await filled();
+  await log.compact(10n);
+  const before = log.stats();
+  for (const index of [0n, 9n, 10n]) await log.compact(index);
+  expect(log.stats()).toMatchObject({ batches: before.batches, changes: before.changes, entries: 20 });
+});
+
+test("an address that was handed in may be changed by its owner at once", async () => {
+  const { log } = await filled();
+  const addresses = MEMBERS.addresses.map((each) => ({ ...each }));
+  const saved = log.saveMembership({ ...MEMBERS, addresses });
+  for (const each of addresses) each.address = "elsewhere:1";
+  await saved;
+  expect(log.membership).toEqual(MEMBERS);
+});
+
+test("entries leave memory when they were read to be applied, not when they were read for a peer", async () => {
+  const [entry] = entriesOf(2, 2, 1);
+  if (entry === undefined) throw new Error("there is one");
+  const recordBytes = ENTRY_HEADER_BYTES + entry.data.length;
+  const { log } = await filled({ cacheBytes: 2 * recordBytes });
+  const heldAfter = (purpose: "ready" | "other", fitting: number): number => {
+    log.storage.entries(2n, 21n, fitting * entrySize(entry), { canAsync: false, purpose });
+    return log.stats().cachedBytes / recordBytes;
+  };
+  expect([heldAfter("other", 19), heldAfter("ready", 5), heldAfter("ready", 19)]).toEqual([29, 24, 10]);
+});
+
+describe("that is opened again", () => {
+  test("is as it was left, with what could wait", async () => {
+    const { logs, log } = await filled();
+    await log.append(writeOf(entriesOf(25, 28, 2), 22, 2));
+    await log.compact(10n);
+    await log.saveMembership({ ...MEMBERS, confState: VOTERS, index: 22n });
+    await log.append({ ...writeOf([], 26, 2), mustSync: false });
+    const before = stateOf(log);
+    await log.close();
+    const again = await openGroup(logs, 7n);
+    expect(stateOf(again)).toEqual(before);
+    expect([10n, 24n, 25n].map((index) => again.storage.term(index))).toEqual([1n, 1n, 2n]);
+  });
+
+  test("is not given away when whoever had it before closes it once more", async () => {
+    const { logs, log } = await filled();
+    await log.close();
+    await openGroup(logs, 7n);
+    await log.close();
+    await expect(openGroup(logs, 7n)).rejects.toMatchObject({
+      code: "locked",
+      problem: "group 7 is open already",
+    });
+  });
+
+  test("is logged with where it stands", async () => {
+    const logger = watchedLogger();
+    const { dir, logs, log } = await filled({ logger });
+    await log.close();
+    await openGroup(logs, 7n);
+    const fields = {
+      file: join(dir, "raft.mdb"),
+      group: 7n,
+      firstIndex: 2n,
+      lastIndex: 30n,
+      term: 1n,
+      commit: 20n,
+    };
+    expect(logger.debug).toHaveBeenLastCalledWith(fields, "the log is open");
+  });
+});
+
+describe("that begins without members", () => {
+  test("is on the disk all the same, and takes the members that it is given later", async () => {
+    const dir = await temporaryFolder();
+    const before = await openGroups(dir);
+    await openGroup(before, 7n, {});
+    await before.close();
+    const logs = await openGroups(dir);
+    expect([logs.groupIds, logs.stats().groups]).toEqual([[7n], 1]);
+    const blank = await openGroup(logs, 7n, {});
+    expect(stateOf(blank)).toMatchObject({ isBlank: true, first: 1n, hardState: newHardState(0n, 0n, 0n) });
+    expect(logs.stats().batches).toBe(0);
+    await blank.close();
+    expect(stateOf(await openGroup(logs, 7n))).toMatchObject({
+      isBlank: false,
+      first: 2n,
+      membership: MEMBERS,
+    });
+  });
+
+  test.each([
+    ["an entry", writeOf(entriesOf(1, 1, 1))],
+    ["a vote", { ...writeOf([]), hardState: newHardState(0n, 2n, 0n) }],
+  ])("takes none any more once it has %s", async (_, write) => {
+    const logs = await openGroups(await temporaryFolder());
+    const log = await openGroup(logs, 7n, {});
+    await log.append(write);
+    const before = stateOf(log);
+    await log.close();
+    expect(stateOf(await openGroup(logs, 7n))).toEqual(before);
+  });
+});

@@ -1,0 +1,220 @@
+// One body by itself: how it is read, what is refused while it is received or installed, and which of two is the later one.
+
+import { readdirSync, readFileSync, truncateSync, writeFileSync } from "node:fs";
+import { type FileHandle, open } from "node:fs/promises";
+import { join } from "node:path";
+import { create, toBinary } from "@bufbuild/protobuf";
+import { describe, expect, onTestFinished, test, vi } from "vitest";
+import { newConfState, newSnapshot } from "../../../src/core/messages.js";
+import { SnapshotMetadataSchema } from "../../../src/gen/eraftpb_pb.js";
+import { SnapshotDescriptorSchema } from "../../../src/gen/records_pb.js";
+import { crc32 } from "../../../src/storage/checksum.js";
+import { descriptorOf, encodeTrailer } from "../../../src/storage/snapshots/snapshot-file.js";
+import { SnapshotFiles } from "../../../src/storage/snapshots/snapshot-files.js";
+import { beforeFileOperations } from "../../support/failing-files.js";
+import { MEMBERS, temporaryFolder } from "../support.js";
+
+const BODY = Buffer.from("0123456789");
+
+function described(snapshotId = "s", index = 10n, term = 2n) {
+  const descriptor = create(SnapshotDescriptorSchema, {
+    snapshotId,
+    sizeBytes: BigInt(BODY.length),
+    crc32: crc32(BODY),
+  });
+  const snapshot = newSnapshot(index, term, newConfState(), toBinary(SnapshotDescriptorSchema, descriptor));
+  return { descriptor, snapshot };
+}
+
+const { descriptor, snapshot } = described();
+
+async function storeWith(contents: Readonly<Record<string, Buffer>>) {
+  const dir = await temporaryFolder();
+  for (const [name, bytes] of Object.entries(contents)) writeFileSync(join(dir, name), bytes);
+  return { dir, files: await SnapshotFiles.open(dir) };
+}
+
+async function readerOf(body = BODY) {
+  const { dir, files } = await storeWith({ "s.snap": Buffer.concat([body, encodeTrailer(snapshot)]) });
+  const reader = await files.openRead("s");
+  onTestFinished(() => reader.close());
+  return { dir, files, reader };
+}
+
+async function watchReads() {
+  const handle = await open(import.meta.dirname);
+  await handle.close();
+  const handles: FileHandle = Object.getPrototypeOf(handle);
+  const read = vi.spyOn(handles, "read");
+  onTestFinished(() => read.mockRestore());
+  return read;
+}
+
+describe("a reader", () => {
+  test("gives nothing of what follows the body, and uses the memory that it is given if that is enough", async () => {
+    const { reader } = await readerOf();
+    const read = async (offset: number, maxBytes: number, memoryBytes: number) => {
+      const memory = new Uint8Array(memoryBytes);
+      const bytes = await reader.read(offset, maxBytes, memory);
+      return { text: Buffer.from(bytes).toString(), isInMemory: bytes.buffer === memory.buffer };
+    };
+    expect(await read(2, 4, 9)).toEqual({ text: "2345", isInMemory: true });
+    expect(await read(2, 4, 3)).toEqual({ text: "2345", isInMemory: false });
+    expect(await read(7, 9, 3)).toEqual({ text: "789", isInMemory: true });
+    expect(await reader.read(11, 4)).toHaveLength(0);
+  });
+
+  test("notices a damaged body with its last piece, also if it has looked ahead and back meanwhile", async () => {
+    const { files, reader } = await readerOf(Buffer.from("X123456789"));
+    for (const offset of [5, 0, 0]) await reader.read(offset, 5);
+    expect(files.latest()).toEqual(snapshot);
+    await expect(reader.read(5, 5)).rejects.toMatchObject({ code: "checksum" });
+    expect(files.latest()).toBeUndefined();
+  });
+
+  test.each([
+    { code: "EIO", isClosed: false, isOffered: false },
+    { code: "EIO", isClosed: true, isOffered: true },
+    { code: "ENOMEM", isClosed: false, isOffered: true },
+  ])("that fails says something of the file only at times: %j", async ({ code, isClosed, isOffered }) => {
+    const { files, reader } = await readerOf();
+    (await watchReads()).mockRejectedValueOnce(Object.assign(new Error(code), { code }));
+    if (isClosed) await reader.close();
+    await expect(reader.read(0, 5)).rejects.toThrow(code);
+    expect(files.latest()).toEqual(isOffered ? snapshot : undefined);
+  });
+
+  test("that finds the latest one damaged leaves its file until there is another, even an older one", async () => {
+    const { dir, files, reader } = await readerOf();
+    truncateSync(join(dir, "s.snap"), 5);
+    await expect(reader.read(0, 10)).rejects.toMatchObject({
+      code: "incomplete",
+      problem: "it ends at byte 5",
+    });
+    await reader.close();
+    expect(readdirSync(dir)).toEqual(["s.snap"]);
+    const older = await files.create(create(SnapshotMetadataSchema, { index: 9n }), MEMBERS, (sink) =>
+      sink(BODY),
+    );
+    expect(files.latest()).toEqual(older);
+    expect(readdirSync(dir)).toEqual([`${descriptorOf(older).snapshotId}.snap`]);
+  });
+});
+
+describe("a receiver", () => {
+  test("refuses a byte too many, and anything for a body that is there", async () => {
+    const { files } = await storeWith({});
+    const receiver = await files.receive(descriptor);
+    await expect(receiver.write(0, Buffer.alloc(BODY.length + 1))).rejects.toMatchObject({
+      code: "tooLarge",
+    });
+    await receiver.write(0, BODY);
+    await receiver.finish();
+    await expect(receiver.finish()).rejects.toMatchObject({ code: "superseded" });
+    const again = await files.receive(descriptor);
+    await expect(again.write(BODY.length, Buffer.of(1))).rejects.toThrow(RangeError);
+  });
+
+  test("takes its calls in turn, also from a caller that does not wait", async () => {
+    const { dir, files } = await storeWith({});
+    const receiver = await files.receive(descriptor);
+    const calls = [
+      receiver.write(0, BODY.subarray(0, 4)),
+      receiver.write(4, BODY.subarray(4)),
+      receiver.finish(),
+    ];
+    await Promise.all([...calls, receiver.suspend(), receiver.suspend()]);
+    expect(readFileSync(join(dir, "s.body"))).toEqual(BODY);
+  });
+
+  test.each(["suspended", "superseded"])(
+    "does not read again what one before it has written: %s",
+    async (end) => {
+      const { files } = await storeWith({});
+      const first = await files.receive(descriptor);
+      await first.write(0, BODY.subarray(0, 4));
+      if (end === "suspended") await first.suspend();
+      const read = await watchReads();
+      const next = await files.receive(descriptor);
+      await next.write(4, BODY.subarray(4));
+      await next.finish();
+      expect(read).not.toHaveBeenCalled();
+    },
+  );
+
+  test("needs no byte of a partial file that is whole, and keeps none of one that is too long", async () => {
+    const { dir, files } = await storeWith({ "s.part": BODY, "long.part": Buffer.alloc(BODY.length + 1) });
+    const [whole, long] = [
+      await files.receive(descriptor),
+      await files.receive(described("long").descriptor),
+    ];
+    await Promise.all([whole.finish(), long.suspend()]);
+    expect([whole.receivedBytes, readFileSync(join(dir, "long.part")).length]).toEqual([BODY.length, 0]);
+  });
+});
+
+describe("an installation", () => {
+  test("refuses an id that is no name", async () => {
+    const { dir } = await storeWith({ "s.body": BODY });
+    const files = await SnapshotFiles.open(join(dir, "inner"));
+    await expect(files.install(described("../s").snapshot)).rejects.toThrow("is not a snapshot id");
+    expect(readFileSync(join(dir, "s.body"))).toEqual(BODY);
+  });
+
+  test("leaves nothing of what an earlier one has written behind the body", async () => {
+    const { dir, files } = await storeWith({ "s.body": Buffer.concat([BODY, Buffer.alloc(1_000)]) });
+    await files.install(snapshot);
+    expect(readFileSync(join(dir, "s.snap"))).toEqual(Buffer.concat([BODY, encodeTrailer(snapshot)]));
+  });
+
+  test("may be asked for twice at once, and beside another offer", async () => {
+    const { dir, files } = await storeWith({ "s.body": BODY });
+    const [, , offered] = await Promise.all([
+      files.install(snapshot),
+      files.install(snapshot),
+      files.receive(descriptor),
+    ]);
+    expect([offered.receivedBytes, readdirSync(dir)]).toEqual([BODY.length, ["s.snap"]]);
+  });
+
+  test("removes what a crash has left, with the next attempt if not with this one", async () => {
+    const { dir, files } = await storeWith({ "s.body": BODY, "old.tmp": BODY });
+    const failed = beforeFileOperations(
+      () => files.install(snapshot),
+      (name) => (name === "readdir" ? Promise.reject(new Error("EIO")) : undefined),
+    );
+    await expect(failed).rejects.toThrow("EIO");
+    await files.install(snapshot);
+    expect(readdirSync(dir)).toEqual(["s.snap"]);
+  });
+});
+
+test.each([
+  { index: 10n, term: 1n, latest: "s" },
+  { index: 10n, term: 3n, latest: "other" },
+  { index: 9n, term: 3n, latest: "s" },
+  { index: 11n, term: 1n, latest: "other" },
+])(
+  "beside one at 10 of term 2, and one at $index of term $term, $latest is the latest",
+  async ({ index, term, latest }) => {
+    const other = described("other", index, term).snapshot;
+    const [own, others] = [
+      Buffer.concat([BODY, encodeTrailer(snapshot)]),
+      Buffer.concat([BODY, encodeTrailer(other)]),
+    ];
+    const { files: found } = await storeWith({ "s.snap": own, "other.snap": others });
+    const { files } = await storeWith({ "s.snap": own, "other.body": BODY });
+    await files.install(other);
+    const expected = latest === "s" ? snapshot : other;
+    expect([found.latest(), files.latest()]).toEqual([expected, expected]);
+  },
+);
+
+test.each([
+  { bodyBytes: 9, code: "incomplete", problem: "its body has 9 bytes, not 10" },
+  { bodyBytes: 11, code: "incomplete", problem: "its body has 11 bytes, not 10" },
+  { bodyBytes: -1, code: "checksum", problem: "the checksum of its description does not match" },
+])("a file with $bodyBytes bytes before its description is refused", async ({ bodyBytes, ...fault }) => {
+  const whole = Buffer.concat([Buffer.alloc(11), encodeTrailer(snapshot)]);
+  await expect(storeWith({ "s.snap": whole.subarray(11 - bodyBytes) })).rejects.toMatchObject(fault);
+});
