@@ -24,8 +24,9 @@ function open(options: Partial<HostTransportOptions> = {}) {
   const limits = { ...PATIENT, closeGraceMs: GRACE_MS, ...options.limits };
   const host = createHostTransport({ ...NODE, clock, logger, ...options, limits });
   onTestFinished(async () => {
-    const closing = host.close();
-    while ((await stateOf(closing)) === "under way") await clock.advance(GRACE_MS);
+    void host.close();
+    // Once for what is queued, and once for the connections.
+    await clock.advance(2 * GRACE_MS);
   });
   const group = (id: bigint, addressOfTwo?: string) => {
     const [inbox, snapshots] = [new RecordingInbox(1n), new MemorySnapshots()];

@@ -19,7 +19,7 @@ const FAULTS_OF_SENDERS = [
   "localType",
 ] as const;
 
-test.each([
+test.each<readonly [string, Error, Code, string]>([
   ...FAULTS_OF_SENDERS.map(
     (code) =>
       [

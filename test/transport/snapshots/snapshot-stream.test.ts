@@ -35,8 +35,11 @@ async function pair(limits: TestNodeOptions["limits"] = {}): Promise<[TestNode, 
   return [...both];
 }
 
+/** Of a prime length, so that no chunk is like the next one. */
+const PATTERN = Uint8Array.from({ length: 251 }, (_, at) => at);
+
 function body(bytes: number): Uint8Array {
-  return Uint8Array.from({ length: bytes }, (_, at) => (at * 31) & 0xff);
+  return Buffer.alloc(bytes, PATTERN);
 }
 
 function clientOf(node: TestNode): Client<typeof PlacementCenterService> {

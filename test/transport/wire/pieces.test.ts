@@ -60,7 +60,7 @@ test.each([0, 3])(
 );
 
 test("large pieces that fill their memory are not copied", () => {
-  const all = [Buffer.alloc(1_024), Buffer.alloc(2_048), Buffer.alloc(16_384).subarray(0, 4_096)];
+  const all: Buffer[] = [Buffer.alloc(1_024), Buffer.alloc(2_048), Buffer.alloc(16_384).subarray(0, 4_096)];
   const pieces: Buffer[] = [];
   for (const piece of all) addPiece(pieces, piece);
   expect(pieces.map((piece) => all.indexOf(piece))).toEqual([0, 1, 2]);
