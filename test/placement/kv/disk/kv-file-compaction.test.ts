@@ -18,17 +18,19 @@ import {
 } from "../../../../src/placement/kv/commands/kv-command.js";
 import { KvStore } from "../../../../src/placement/kv/disk/kv-store.js";
 import { KvStateMachine } from "../../../../src/placement/kv/kv-state-machine.js";
+import { RecordingLogger } from "../../../transport/support/doubles.js";
 import { authCommand, inChunks, snapshotBytes, temporaryFolder, told } from "../support.js";
 
 async function openMachine(dir = temporaryFolder(onTestFinished)) {
-  const machine = await KvStateMachine.open({ dir, flushDelayMs: 3_600_000 });
+  const logger = new RecordingLogger();
+  const machine = await KvStateMachine.open({ dir, logger, flushDelayMs: 3_600_000 });
   onTestFinished(() => machine.close().catch(() => undefined));
   const apply = async (...all: readonly Uint8Array[]) => {
     const first = machine.appliedIndex + 1n;
     const commands = all.map((data, at) => ({ index: first + BigInt(at), term: 1n, data }));
     await machine.apply(commands, first + BigInt(all.length) - 1n);
   };
-  return { dir, machine, apply };
+  return { dir, machine, apply, logger };
 }
 
 type Opened = Awaited<ReturnType<typeof openMachine>>;
@@ -190,8 +192,13 @@ test("a file of which little is free stays as it is, however much that is", asyn
   expect(statSync(join(opened.dir, "state.mdb")).ino).toBe(ino);
   await apply(encodeDelete("kept"));
   await machine.flush();
+  const before = machine.fileBytes;
   await machine.compactFile();
   expect(statSync(join(opened.dir, "state.mdb")).ino).not.toBe(ino);
+  const { fileBytes } = machine;
+  expect(opened.logger.lines).toMatchObject([
+    { level: "info", fields: { fileBytes, givenBackBytes: before - fileBytes } },
+  ]);
 });
 
 test("what is left of a copy that was cut short is removed when the store is opened", async () => {

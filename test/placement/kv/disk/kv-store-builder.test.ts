@@ -1,0 +1,42 @@
+// A store that is made of a snapshot's body: a part at a time, and of no use to anybody until it is whole.
+
+import { readdirSync } from "node:fs";
+import { expect, onTestFinished, test, vi } from "vitest";
+import { encodeGrantLease } from "../../../../src/placement/kv/commands/kv-command.js";
+import { KvStoreBuilder } from "../../../../src/placement/kv/disk/kv-store-builder.js";
+import { KvStateMachine } from "../../../../src/placement/kv/kv-state-machine.js";
+import { openFiles } from "../../../support/open-files.js";
+import { applyAll, inChunks, setCommand, snapshotBytes, temporaryFolder } from "../support.js";
+
+test("a body is written about a mebibyte at a time, each part once, and the state with the last", async () => {
+  const source = await KvStateMachine.open({ dir: temporaryFolder(onTestFinished) });
+  onTestFinished(() => source.close());
+  const sets = [2n, 3n, 4n, 5n, 6n].map((index) => setCommand(index, `k${index}`, "x".repeat(600_000)));
+  await applyAll(source, [{ index: 1n, term: 1n, data: encodeGrantLease(1n, 1_000) }, ...sets]);
+  const builder = await KvStoreBuilder.begin(temporaryFolder(onTestFinished));
+  const steps: string[] = [];
+  const writeStored = builder.store.writeStored.bind(builder.store);
+  vi.spyOn(builder.store, "writeStored").mockImplementation(async (records, metadata, state) => {
+    steps.push(`${metadata.length} leases and ${records.length} keys as of ${state.appliedIndex}`);
+    await writeStored(records, metadata, state);
+    steps.push("written");
+  });
+  await builder.fill(6n, inChunks(await snapshotBytes(source), 65_536));
+  expect(steps).toEqual([
+    ...["1 leases and 2 keys as of 0", "written"],
+    ...["0 leases and 2 keys as of 0", "written"],
+    ...["0 leases and 1 keys as of 6", "written"],
+  ]);
+  expect(openFiles(builder.path)).toEqual([]);
+});
+
+test("a store is begun anew over what an earlier attempt has left, and leaves nothing when it is given up", async () => {
+  const dir = temporaryFolder(onTestFinished);
+  const earlier = await KvStoreBuilder.begin(dir);
+  await earlier.store.writeStored([], [], { ...earlier.store.readState(), appliedIndex: 9n });
+  await earlier.store.close();
+  const builder = await KvStoreBuilder.begin(dir);
+  expect(builder.store.readState().appliedIndex).toBe(0n);
+  await builder.abandon();
+  expect([readdirSync(dir), openFiles(dir)]).toEqual([[], []]);
+});
