@@ -165,15 +165,21 @@ test("when the node fails, the streams tell what happened before and end", async
 test("a capacity that makes no sense and too many waiting calls are refused", async () => {
   const group = await Group.of(IDS);
   const { node } = group.at(1n);
-  for (const capacity of [0, 1.5, 1e9]) {
+  for (const capacity of [0, 1.5, 65_537]) {
     expect(() => node.events("leader", { capacity })).toThrow("capacity must be a whole number");
   }
-  const stream = node.events("snapshot");
+  const stream = node.events("snapshot", { capacity: 65_536 });
   const waiting = Array.from({ length: 64 }, () => stream.next());
   expect(await codeOf(stream.next())).toBe("inboxFull");
   await stream.return?.();
   expect((await Promise.all(waiting)).every(({ done }) => done)).toBe(true);
   await group.stop();
+});
+
+test("a stream holds 64 events unless it is told otherwise", () => {
+  const stream = new BufferedEvents<number>({}, () => {});
+  for (let event = 0; event < 65; event += 1) stream.push(event);
+  expect(stream.dropped).toBe(1);
 });
 
 function controller() {

@@ -2,7 +2,7 @@
 // here and there, and bytes that the state or the node goes on using.
 
 import fc from "fast-check";
-import { expect, test } from "vitest";
+import { expect, test, vi } from "vitest";
 import type { LogIndex } from "../../src/core/types.js";
 import { type MemoryState, MemoryStateMachine } from "../../src/node/memory-state-machine.js";
 import type { StateMachineSnapshot } from "../../src/node/ports.js";
@@ -164,4 +164,44 @@ test.each<[string, () => unknown, string | RegExp]>([
   const answer = () => Buffer.concat(machine.apply([{ index: 5n, term: 1n, data: Uint8Array.of(1) }], 5n));
   if (typeof expected === "string") expect(answer().toString()).toBe(expected);
   else expect(answer).toThrow(expected);
+});
+
+const blank = (): MemoryState => ({ apply: () => undefined, snapshot: () => "", restore: () => {} });
+
+test("what a state throws is the cause of the error that ends the node", () => {
+  const cause = new RangeError("too much");
+  const apply = () => {
+    throw cause;
+  };
+  const machine = new MemoryStateMachine({ ...blank(), apply });
+  expect(() => machine.apply([{ index: 5n, term: 1n, data: Uint8Array.of(1) }], 6n)).toThrow(
+    expect.objectContaining({ cause, message: expect.stringContaining("index 5: too much") }),
+  );
+  expect(machine.appliedIndex).toBe(0n);
+});
+
+test("nothing of it is durable, and it is queried and watched only if its state is", () => {
+  const state = { ...blank(), isWatched: false };
+  const machine = new MemoryStateMachine(state);
+  machine.apply([], 7n);
+  expect([machine.durableIndex, machine.query, machine.isWatched]).toEqual([0n, undefined, false]);
+  state.isWatched = true;
+  expect(machine.isWatched).toBe(true);
+});
+
+test("a state is given a copy of a query", async () => {
+  const query = Uint8Array.of(1, 2);
+  const machine = new MemoryStateMachine({ ...blank(), query: (given) => given.reverse() });
+  expect([...((await machine.query?.(query)) ?? [])]).toEqual([2, 1]);
+  expect([...query]).toEqual([1, 2]);
+});
+
+test("a snapshot is written no faster than its sink takes it, and fails with it", async () => {
+  const { write } = await new MemoryStateMachine({
+    ...blank(),
+    snapshot: () => Buffer.alloc(MIB + 1),
+  }).snapshot();
+  const sink = vi.fn(() => Promise.reject(new Error("no room")));
+  await expect(write(sink)).rejects.toThrow("no room");
+  expect(sink).toHaveBeenCalledOnce();
 });

@@ -5,9 +5,11 @@ import { DEFAULT_CONFIG } from "../../src/core/config.js";
 import {
   completeCompaction,
   completeLimits,
+  completeTickInterval,
   DEFAULT_COMPACTION,
   DEFAULT_LIMITS,
   leaseMs,
+  maxTicksAtOnce,
   raftConfig,
 } from "../../src/node/options.js";
 import { nodeSettings } from "../../src/node/settings.js";
@@ -84,4 +86,21 @@ test("what of the core is the node's own business stays so, whatever a program s
   };
   const config = raftConfig({ id: own.id, raft: { ...wishes } }, own.applied, own.randomInt);
   expect(config).toMatchObject({ ...own, ...safe, priority: 7n });
+});
+
+test("a tick takes 100 ms, or any time that is one", () => {
+  expect([undefined, 0.5].map(completeTickInterval)).toEqual([100, 0.5]);
+  for (const value of [0, -1, Number.NaN])
+    expect(() => completeTickInterval(value)).toThrow("tickIntervalMs");
+});
+
+test("a quarter of an election timeout at most is made up for after a stall, and always one tick", () => {
+  const atOnce = (electionTick: number) =>
+    maxTicksAtOnce(raftConfig({ id: 1n, raft: { electionTick, heartbeatTick: 1 } }, 0n, () => 0));
+  expect([3, 7, 8, 11, 40].map(atOnce)).toEqual([1, 1, 2, 2, 10]);
+});
+
+test("the least that compaction may be told is taken, and the new name of a limit counts before its old one", () => {
+  const least = { afterEntries: 1, keepEntries: 0, maxRetainedEntries: 0, maxHeldEntries: -1 };
+  expect(completeCompaction(least)).toMatchObject(least);
 });

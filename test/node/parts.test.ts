@@ -146,7 +146,8 @@ describe("the ticker", () => {
     expect(made.take()).toBe(1);
   });
 
-  test("gives none for a timer that fires early after a start, the first time and later", () => {
+  /** `ticksAfter` has the timer fire after each of these times, and returns the ticks that are due then. */
+  function firedByHand() {
     const clock = new ManualClock();
     let fire = () => {};
     const every = (_: number, run: () => void) => {
@@ -157,14 +158,27 @@ describe("the ticker", () => {
       clock: Object.assign(clock, { every }),
       ...{ tickIntervalMs: 100, maxTicksAtOnce: 2, wake: () => {}, stalled: () => {} },
     });
-    for (let starts = 0; starts < 2; starts += 1) {
-      made.start();
-      const ticks = [60, 100, 100].map((waitedMs) => {
+    const ticksAfter = (waitsMs: readonly number[]) =>
+      waitsMs.map((waitedMs) => {
         clock.jump(waitedMs);
         fire();
         return made.take();
       });
-      expect(ticks).toEqual([0, 1, 1]);
+    return { made, ticksAfter };
+  }
+
+  test.each([
+    ["fires early after a start gives none", [60, 100, 100], [0, 1, 1]],
+    ["fires early after a start sets the time of those that follow", [80, 130, 100], [0, 1, 1]],
+    ["fires a little early or late gives one", [95, 60, 145, 120], [1, 1, 1, 1]],
+    ["is always late loses none", [130, 130, 130, 130], [1, 2, 1, 1]],
+    ["fires twice in a row gives none the second time", [100, 30, 30], [1, 0, 1]],
+    ["stood still for long counts from its end", [1_040, 120], [2, 1]],
+  ])("with a timer that %s, the first time and later", (_, waitsMs, ticks) => {
+    const { made, ticksAfter } = firedByHand();
+    for (let starts = 0; starts < 2; starts += 1) {
+      made.start();
+      expect(ticksAfter(waitsMs)).toEqual(ticks);
       made.stop();
     }
   });
@@ -274,6 +288,46 @@ describe("calls", () => {
     expect(getEventListeners(signal, "abort")).toEqual([]);
   });
 
+  test("that cannot begin say that nothing was done, and why their caller gave up", () => {
+    const calls = new Calls(new ManualClock(), 1_000, new NodeMetrics());
+    const cause = new Error("the user has left");
+    expect(() => calls.open("proposal", { signal: AbortSignal.abort(cause) }, hooks)).toThrow(
+      expect.objectContaining({ code: "aborted", mayBeApplied: false, cause }),
+    );
+    expect(calls.isEmpty).toBe(true);
+  });
+
+  test("that have an ending do not look at their signal", () => {
+    const calls = new Calls(new ManualClock(), 1_000, new NodeMetrics());
+    const ending = { hasEnded: false, onEnd: () => () => {} };
+    const caller = new AbortController();
+    const before = calls.open("wait", { ending, signal: caller.signal }, hooks);
+    caller.abort();
+    const after = calls.open("wait", { ending, signal: caller.signal }, hooks);
+    expect([before.settled, after.settled]).toEqual([false, false]);
+  });
+
+  test("that may take for ever need no timer", () => {
+    const clock = new ManualClock();
+    new Calls(clock, 1_000, new NodeMetrics()).open("wait", { deadlineMs: Number.POSITIVE_INFINITY }, hooks);
+    expect(clock.timerCount).toBe(0);
+  });
+
+  test.each([
+    ["proposal", ["proposalsFailed"]],
+    ["read", ["readsFailed"]],
+    ["membership", []],
+    ["transfer", []],
+    ["wait", []],
+  ] as const)("of the kind %s that fail are counted as %j", (kind, names) => {
+    const counted: string[] = [];
+    const calls = new Calls(new ManualClock(), 1_000, { count: (name) => counted.push(name) });
+    calls.open(kind, undefined, hooks).resolve("done");
+    calls.open(kind, undefined, hooks).promise.catch(() => {});
+    calls.failAll(() => new RaftNodeError("nodeStopped", "stopped"));
+    expect(counted).toEqual(names);
+  });
+
   test("end once", async () => {
     const calls = new Calls(new ManualClock(), 1_000, new NodeMetrics());
     let ended = 0;
@@ -325,7 +379,7 @@ test("those who wait for an entry learn whether it is theirs", () => {
 
 test("a histogram counts each value at its bound", () => {
   const histogram = new Histogram();
-  for (const value of [0.5, 1, 1.5, 100_000]) histogram.record(value);
+  for (const value of [0.5, 1, 100_000, 1.5]) histogram.record(value);
   const { counts, count, sumMs, maxMs, boundsMs } = histogram.view();
   expect([counts[0], counts[1], counts.at(-1), count]).toEqual([2, 1, 1, 4]);
   expect([sumMs, maxMs, boundsMs.length + 1]).toEqual([100_003, 100_000, counts.length]);

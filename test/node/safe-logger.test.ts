@@ -65,3 +65,12 @@ test("a line is not lost for an error whose properties are private, as those of 
   logger.error({ error: AbortSignal.abort().reason }, "told");
   expect(lines).toMatchObject([{ error: { name: "AbortError" } }]);
 });
+
+test("what is no error, or writes its own JSON, is given as it is, beside the other fields", () => {
+  const own = Object.assign(new Error("a secret"), { toJSON: () => "hidden" });
+  const { logger, lines } = loggerOf(() => {});
+  for (const error of ["text", null, own]) logger.warn({ to: "2", error }, "told");
+  expect(lines).toEqual(
+    ['"text"', "null", '"hidden"'].map((error) => `warn told {"to":"2","error":${error}}`),
+  );
+});

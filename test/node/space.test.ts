@@ -129,8 +129,11 @@ test("while space is short, the state gives back what is free in its files, now 
   expect(calls).toBe(0);
   for (let looks = 0; looks < 3; looks += 1) leader.log.space.found("full");
   expect(calls).toBe(1);
-  await group.clock.advance(60_000);
+  group.clock.jump(59_999);
   leader.log.space.found("full");
+  expect(calls).toBe(1);
+  group.clock.jump(1);
+  leader.log.space.found("exhausted");
   expect(calls).toBe(2);
   await group.stop();
 });
@@ -148,23 +151,31 @@ test("without a leader, a full node campaigns later than others", async () => {
   await group.stop();
 });
 
-test("a node that had no room when it began campaigns as early as others once it has", async () => {
-  const group = await Group.of([]);
-  const options = (id: bigint) => {
-    const minElectionTick = 10 + 3 * Number(id);
-    return { raft: { minElectionTick, maxElectionTick: minElectionTick + 1 } };
-  };
-  for (const id of IDS) await group.add(id, bootstrapMembership(IDS), options(id));
-  const crashed = group.crash(1n);
-  const log = crashed.log.afterCrash();
-  log.space.found("full");
-  Object.assign(log, { observed: () => log });
-  Object.assign(crashed.log, { afterCrash: () => log });
-  await group.restart(crashed, options(1n));
-  log.space.found("ok");
-  expect((await group.elect()).id).toBe(1n);
-  await group.stop();
-});
+test.each([
+  { began: "full", found: undefined, first: 2n },
+  { began: "exhausted", found: undefined, first: 2n },
+  { began: "ok", found: "exhausted", first: 2n },
+  { began: "full", found: "ok", first: 1n },
+] as const)(
+  "a node campaigns as early as others only while it has room: %o",
+  async ({ began, found, first }) => {
+    const group = await Group.of([]);
+    const options = (id: bigint) => {
+      const minElectionTick = 10 + 3 * Number(id);
+      return { raft: { minElectionTick, maxElectionTick: minElectionTick + 1 } };
+    };
+    for (const id of IDS) await group.add(id, bootstrapMembership(IDS), options(id));
+    const crashed = group.crash(1n);
+    const log = crashed.log.afterCrash();
+    log.space.found(began);
+    Object.assign(log, { observed: () => log });
+    Object.assign(crashed.log, { afterCrash: () => log });
+    await group.restart(crashed, options(1n));
+    if (found !== undefined) log.space.found(found);
+    expect((await group.elect()).id).toBe(first);
+    await group.stop();
+  },
+);
 
 test("a full leader goes on reading and changing the membership", async () => {
   const { group, leader, follower } = await ledGroup();

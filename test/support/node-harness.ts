@@ -29,6 +29,7 @@ export type TestOptions = Partial<
     | "isAwaited"
     | "liveness"
     | "transport"
+    | "logger"
   >
 >;
 

@@ -15,6 +15,7 @@ import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { Group, TICK_MS } from "../../support/node-harness.js";
 import { bytesOf } from "../../support/node-machine.js";
 import { propertyRuns } from "../../support/property.js";
+import { settledGroup } from "../support.js";
 
 const append = (to: bigint, index: bigint, commit: bigint, entries = 0, term = 2n): Message =>
   newMessage(MessageType.MsgAppend, to, {
@@ -159,6 +160,34 @@ describe("a notice to a peer where nobody waits", () => {
     expect(nextTurns(notices)).toBe("");
   });
 
+  test("is replaced by one that is urgent, and does not follow it", async () => {
+    let isUrgent = false;
+    const { notices, clock } = noticesOf(() => isUrgent);
+    notices.onReceived(patient);
+    notices.deferNotices([append(2n, 5n, 5n)]);
+    isUrgent = true;
+    notices.deferNotices([append(2n, 6n, 6n)]);
+    expect(nextTurns(notices)).toBe("2:6/6");
+    await clock.advance(COMMIT_NOTICE_DELAY_MS);
+    expect(nextTurns(notices)).toBe("");
+  });
+
+  test("stays when an append or a heartbeat knows of less that is committed", async () => {
+    const { notices, clock } = noticesOf();
+    notices.onReceived(patient);
+    notices.deferNotices([append(2n, 5n, 7n)]);
+    notices.deferNotices([append(2n, 5n, 6n, 1), newMessage(MessageType.MsgHeartbeat, 2n, { commit: 6n })]);
+    await clock.advance(COMMIT_NOTICE_DELAY_MS);
+    expect(nextTurns(notices)).toBe("2:5/7");
+  });
+
+  test.each([[2], [1, 1]])("does not wait for a peer whose answer says something else: %j", (...context) => {
+    const { notices } = noticesOf();
+    notices.onReceived({ ...answer, context: Uint8Array.from(context) });
+    notices.deferNotices([append(2n, 5n, 5n)]);
+    expect(nextTurns(notices)).toBe("2:5/5");
+  });
+
   test("waits no longer when the node has ended", () => {
     const { notices, clock } = noticesOf();
     notices.onReceived(patient);
@@ -274,5 +303,20 @@ test("commands that come one by one take one append each where nobody waits for 
   await group.clock.advance(TICK_MS);
   for (const { machine } of group.stations) expect(machine.commands).toHaveLength(20);
   expect(count() - before).toBe(2 * 20);
+  await group.stop();
+});
+
+test("a member where nobody waits is told of its own removal at once", async () => {
+  const { group, leader, follower } = await settledGroup({ isAwaited: () => false });
+  await group.settled(leader.node.removeNode(follower.id), 0);
+  expect(follower.node.isMember).toBe(false);
+  await group.stop();
+});
+
+test("a member where nobody waits is probed without delay", async () => {
+  const { group, leader, follower } = await settledGroup({ isAwaited: () => false });
+  group.network.inboxOf(leader.id).reportUnreachable(follower.id);
+  await group.clock.advance(TICK_MS);
+  expect(leader.node.status().progress.filter(({ state }) => state !== "Replicate")).toEqual([]);
   await group.stop();
 });

@@ -2,7 +2,7 @@
 // ends a node, nobody else's does.
 
 import { expect, test } from "vitest";
-import { newConfState, newMessage, newNormalEntry } from "../../../src/core/messages.js";
+import { newConfState, newMessage, newNormalEntry, newSnapshot } from "../../../src/core/messages.js";
 import { MessageType } from "../../../src/gen/eraftpb_pb.js";
 import { DataLossDetected } from "../../../src/node/errors.js";
 import { MessageGate } from "../../../src/node/loop/message-gate.js";
@@ -23,7 +23,7 @@ interface Given {
 
 function gateWith({ space = "ok", votesFromMs = 0, logger = SILENT }: Given = {}) {
   const context = { clock, logger, metrics: new NodeMetrics(), space, term: 5n };
-  const membership = membershipOf(newConfState({ voters: [1n, 2n] }), 1n, new Map());
+  const membership = membershipOf(newConfState({ voters: [1n, 2n], learners: [3n] }), 1n, new Map());
   return new MessageGate(context, {
     id: 1n,
     peers: {
@@ -51,6 +51,10 @@ test("a member that counts on more than there is ends the node", () => {
   expect(gate.accepts(heartbeat(2n, 10n))).toBe(true);
   expect(gate.accepts(heartbeat(2n, 11n, 4n))).toBe(true);
   expect(() => gate.accepts(heartbeat(2n, 11n))).toThrow(DataLossDetected);
+  // It may have been promoted and elected since.
+  expect(() => gate.accepts(heartbeat(3n, 11n, 6n))).toThrow(
+    "node 1 has lost data that its group relies on: node 3 sent commit index 11, but this node's log ends at 10",
+  );
 });
 
 test("messages of a node that is not a member are ignored", () => {
@@ -72,7 +76,7 @@ test("what is ignored with every heartbeat is warned of once in ten seconds", as
 test("a candidate that was removed while it was away is refused from then on, and no other", () => {
   const ask = (from: bigint, index: bigint) =>
     gate.accepts(newMessage(MessageType.MsgRequestPreVote, 1n, { from, term: 6n, index }));
-  expect([ask(2n, 3n), ask(9n, 8n), ask(8n, 9n)]).toEqual([true, false, true]);
+  expect([ask(2n, 3n), ask(3n, 3n), ask(9n, 8n), ask(8n, 9n)]).toEqual([true, true, false, true]);
   expect(refusedSenders).toEqual([9n]);
 });
 
@@ -116,4 +120,20 @@ test("of all types of messages, only those are refused that ask for what cannot 
   expect(refused(gateWith({ votesFromMs: clock.nowMs() }))).toEqual([]);
   expect(refused(gateWith({ space: "full" }))).toEqual([]);
   expect(refused(gateWith({ space: "exhausted" }))).toEqual(["MsgAppend"]);
+});
+
+test("a node without any room still hears of commits", () => {
+  const notice = newMessage(MessageType.MsgAppend, 1n, { from: 2n, term: 5n, commit: 10n });
+  expect(gateWith({ space: "exhausted" }).accepts(notice)).toBe(true);
+});
+
+test("a snapshot that names no members is ignored, and warned of whatever else was a moment ago", () => {
+  const warnings: string[] = [];
+  const warning = gateWith({ logger: { ...SILENT, warn: (_, message) => warnings.push(message) } });
+  const snapshot = newSnapshot(20n, 5n, newConfState({ voters: [1n, 2n] }));
+  warning.accepts(heartbeat(9n, 11n));
+  expect(warning.accepts(newMessage(MessageType.MsgSnapshot, 1n, { from: 2n, term: 5n, snapshot }))).toBe(
+    false,
+  );
+  expect(warnings.slice(1)).toEqual(["ignored a snapshot without a descriptor"]);
 });

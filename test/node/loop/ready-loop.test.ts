@@ -1,22 +1,20 @@
 // The order of a node's effects, as its ports see them: nothing is promised before it is durable, and nothing waits
 // for the disk that need not. Real nodes on recording ports; disk and state machine are held up by the test.
 
-import { expect, test } from "vitest";
+import { expect, test, vi } from "vitest";
+import { newMessage } from "../../../src/core/messages.js";
+import { MessageType } from "../../../src/gen/eraftpb_pb.js";
 import type { ProposeResult } from "../../../src/node/requests/proposals.js";
-import { Group, type Station } from "../../support/node-harness.js";
+import { addressOf, ELECTION_MS, Group, type Station } from "../../support/node-harness.js";
 import { bytesOf } from "../../support/node-machine.js";
+import { answerOf, holdDisk, settledGroup } from "../support.js";
 
 const IDS = [1n, 2n, 3n];
 
 async function ledGroup() {
-  const group = await Group.led(IDS);
-  await group.clock.advance(300);
-  const leader = group.leader();
-  if (leader === undefined) throw new Error("no leader");
-  const [follower, other] = group.stations.filter(({ id }) => id !== leader.id);
-  if (follower === undefined || other === undefined) throw new Error("no followers");
-  for (const { events } of group.stations) events.length = 0;
-  return { group, leader, follower, other };
+  const settled = await settledGroup();
+  for (const { events } of settled.group.stations) events.length = 0;
+  return settled;
 }
 
 const at = (events: readonly string[], pattern: RegExp): number =>
@@ -90,6 +88,8 @@ test("the term that a node would know after a crash is the one on its disk", asy
   follower.log.release();
   await group.clock.settle();
   expect(follower.node.durableTerm).toBe(term + 1n);
+  group.network.isolate(follower.id);
+  expect((await group.restart(group.crash(follower.id))).node.durableTerm).toBe(term + 1n);
   await group.stop();
 });
 
@@ -249,5 +249,99 @@ test("a node whose disk stands still turns messages away instead of piling them 
   follower.log.release();
   await group.clock.advance(1_000);
   expect(follower.machine.commands).toEqual(texts);
+  await group.stop();
+});
+
+test("a leader whose disk hangs takes twice its limit of Readys while it hands over, and no more", async () => {
+  const { group, leader, follower } = await settledGroup({ limits: { maxReadysInFlight: 2 } });
+  group.network.filter = ({ msgType }) => msgType !== MessageType.MsgTimeoutNow;
+  const release = holdDisk(leader);
+  leader.node.transferLeadership(follower.id).catch(() => {});
+  const inbox = group.network.inboxOf(leader.id);
+  for (let term = leader.node.term + 1n; term < 12n; term += 1n) {
+    inbox.step([newMessage(MessageType.MsgAppendResponse, leader.id, { from: follower.id, term })]);
+    await group.clock.settle();
+  }
+  expect(leader.node.status().readysInFlight).toBe(4);
+  release();
+  await group.stop();
+});
+
+test("the log is told to sync votes and entries, and not a commit index", async () => {
+  const group = await Group.of([1n]);
+  const append = vi.spyOn(group.at(1n).log, "append");
+  await group.elect();
+  await group.propose(1n, "x");
+  expect(append.mock.calls.map(([{ entries, mustSync }]) => [entries.length, mustSync])).toEqual([
+    ...[
+      [0, true],
+      [1, true],
+      [0, false],
+      [1, true],
+      [0, false],
+    ],
+  ]);
+  await group.stop();
+});
+
+test("a node that has failed does not acknowledge what gets to its disk afterwards", async () => {
+  const { group, leader, follower } = await ledGroup();
+  const release = holdDisk(follower);
+  await group.propose(leader.id, "x");
+  follower.node.fail(new Error("its state is gone"));
+  release();
+  await group.clock.settle();
+  expect(acknowledged(follower)).toEqual([]);
+  expect(follower.events, "it leaves the network without being stopped").toContain("transport.close");
+  await group.stop();
+});
+
+test("what follows from an applied entry is done at once: a joint configuration is left without a tick", async () => {
+  const group = await Group.led([1n]);
+  const { node } = group.at(1n);
+  const steps = [8n, 9n].map((id) => ({ type: "addLearner", id, address: addressOf(id) }) as const);
+  group.network.disconnect(1n);
+  const changed = node.changeMembership(steps);
+  await group.clock.settle();
+  expect(node.membership).toMatchObject({ learners: [8n, 9n], votersOutgoing: [] });
+  await changed;
+  await group.stop();
+});
+
+test("a follower that catches up is sent no more at once than a message may hold", async () => {
+  const { group, leader, follower } = await settledGroup({ raft: { maxSizePerMsg: 250 } });
+  group.network.isolate(follower.id);
+  for (let nth = 0; nth < 6; nth += 1) await answerOf(group, leader.node.propose(new Uint8Array(100)));
+  group.network.heal();
+  const sizes: number[] = [];
+  group.network.filter = ({ entries }) => sizes.push(entries.length) > 0;
+  await group.clock.advance(ELECTION_MS);
+  expect(sizes.filter((size) => size > 0)).toEqual([2, 2, 2]);
+  await group.stop();
+});
+
+test.each([true, false])(
+  "a leader learns at once whether its snapshot was delivered: %s",
+  async (delivered) => {
+    const group = await Group.led([1n]);
+    const { node, snapshots } = group.at(1n);
+    await group.add(2n);
+    snapshots.openRead = () => new Promise(() => {});
+    const { index } = await answerOf(group, node.addLearner(2n, addressOf(2n)));
+    await group.clock.advance(ELECTION_MS);
+    expect(node.snapshotReceivers).toEqual([2n]);
+    group.network.inboxOf(1n).reportSnapshot(2n, delivered);
+    await group.clock.settle();
+    expect(node.status().progress[1]).toMatchObject({ state: "Probe", nextIdx: delivered ? index + 1n : 1n });
+    await group.stop();
+  },
+);
+
+test("a leader probes a peer as soon as it is told that a message was not delivered", async () => {
+  const { group, leader, follower } = await ledGroup();
+  group.network.inboxOf(leader.id).reportUnreachable(follower.id);
+  await group.clock.settle();
+  const probed = leader.node.status().progress.filter(({ state }) => state === "Probe");
+  expect(probed.map(({ id }) => id)).toEqual([follower.id]);
   await group.stop();
 });

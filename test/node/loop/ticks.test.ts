@@ -63,3 +63,19 @@ test("a node that is sent more than it takes in one turn goes on with the rest a
   expect(node.status().inboxMessages).toBe(0);
   await group.stop();
 });
+
+test.each([
+  { stalledTicks: 2, ticks: 2, skippedTicks: 0, warnings: 0 },
+  { stalledTicks: 3, ticks: 2, skippedTicks: 1, warnings: 1 },
+])("a node makes up for a short stall, and warns only of one that costs ticks: %o", async (given) => {
+  const group = await Group.led([1n]);
+  const { node, warnings } = group.at(1n);
+  const stalls = node.events("stall");
+  const before = node.metrics.counters.ticks;
+  await group.clock.stall(given.stalledTicks * TICK_MS);
+  expect(node.metrics.counters.ticks - before).toBe(given.ticks);
+  expect(warnings).toHaveLength(given.warnings);
+  await group.stop();
+  const stalledMs = (given.stalledTicks - 1) * TICK_MS;
+  expect((await stalls.next()).value).toEqual({ stalledMs, skippedTicks: given.skippedTicks });
+});

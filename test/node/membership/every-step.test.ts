@@ -15,6 +15,7 @@ import {
 } from "../../../src/node/membership/membership-change.js";
 import { stepsTo, type TargetMember } from "../../../src/node/membership/membership-target.js";
 import { errorOf, Group } from "../../support/node-harness.js";
+import { progressOf } from "../../support/progress.js";
 
 const NODES = { voter: 2n, learner: 3n, stranger: 4n } as const;
 const ADDRESSES = new Map([1n, 2n, 3n].map((id) => [id, `node-${id}:1`]));
@@ -40,9 +41,9 @@ const STEPS: Readonly<Record<MembershipStep["type"], Partial<Record<keyof typeof
 };
 const ADDRESS_PROBLEMS = {
   "free:1": undefined,
-  "node-1:1": "belongs to node 1",
-  nowhere: "has no port",
-  "": "needs an address",
+  "node-1:1": "membershipRefused: .*belongs to node 1",
+  nowhere: "invalidArgument: .*has no port",
+  "": "invalidArgument: .*needs an address",
 };
 
 /** What it throws, with its code. */
@@ -63,11 +64,12 @@ test.each(keysOf(STEPS))("%s is checked against the node that it names, and agai
     for (const address of keysOf(ADDRESS_PROBLEMS)) {
       const id = NODES[kind];
       const step: MembershipStep = type === "remove" ? { type, id } : { type, id, address };
-      const problem = STEPS[type][kind] ?? (type === "remove" ? undefined : ADDRESS_PROBLEMS[address]);
+      const misfit = STEPS[type][kind] && `membershipRefused: node ${id} ${STEPS[type][kind]}`;
+      const problem = misfit ?? (type === "remove" ? undefined : ADDRESS_PROBLEMS[address]);
       expect(
         refusalOf(() => checkMembershipChange([step], FACTS)),
         `a ${kind} at "${address}"`,
-      ).toEqual(problem && expect.stringContaining(problem));
+      ).toEqual(problem && expect.stringMatching(problem));
     }
   }
 });
@@ -101,6 +103,39 @@ test.each<[string, readonly TargetMember[], RegExp]>([
   await group.stop();
 });
 
+test.each<[string, TargetMember, MembershipStep["type"] | undefined, string | undefined]>([
+  ["a voter without an address", { id: 2n }, undefined, undefined],
+  ["a voter with an empty address", { id: 2n, address: "" }, undefined, undefined],
+  ["a voter at its address, spelled differently", { id: 2n, address: "NODE-2:01" }, undefined, undefined],
+  ["a voter elsewhere", { id: 2n, address: "free:1" }, "updateAddress", "free:1"],
+  ["a voter as a learner elsewhere", { id: 2n, address: "free:1", learner: true }, "demote", "free:1"],
+  ["a learner as a voter", { id: 3n, address: "node-3:1" }, "promote", undefined],
+  ["a learner as a voter elsewhere", { id: 3n, address: "free:1" }, "promote", "free:1"],
+  ["a stranger as a learner", { id: 4n, address: "free:1", learner: true }, "addLearner", "free:1"],
+])(
+  "a wanted membership with %s needs no force, and no more steps than it must",
+  (_, member, type, address) => {
+    const unchanged = [{ id: 1n }, { id: 2n }, { id: 3n, learner: true }].filter(
+      ({ id }) => id !== member.id,
+    );
+    expect(stepsTo([...unchanged, member], MEMBERSHIP, false)).toEqual(
+      type === undefined ? [] : [{ type, id: member.id, address }],
+    );
+  },
+);
+
+test("a learner that has nothing is not promoted, however short the log is", () => {
+  const facts = {
+    ...FACTS,
+    force: false,
+    maxLagEntries: 100,
+    progress: [progressOf({ id: 2n, matched: 9n })],
+  };
+  expect(refusalOf(() => checkMembershipChange([{ type: "promote", id: 3n }], facts))).toMatch(
+    /^membershipRefused: learner 3 has not caught up: it holds the log up to 0 of 9/,
+  );
+});
+
 test("a wanted membership is refused during a joint configuration, even the one that it leads to", () => {
   const joint = membershipOf(newConfState({ voters: [1n, 2n], votersOutgoing: [1n] }), 7n, ADDRESSES);
   expect(refusalOf(() => stepsTo([{ id: 1n }, { id: 2n }], joint, true))).toMatch(
@@ -112,7 +147,8 @@ test("ids end at the largest uint64, wherever they are given", async () => {
   const largest = 2n ** 64n - 1n;
   expect(readNodeId(largest)).toBe(largest);
   const group = await Group.led([largest]);
-  for (const id of [0n, largest + 1n]) {
+  for (const id of [-1, 2 ** 53]) expect(refusalOf(() => readNodeId(id))).toMatch(/^invalidArgument/);
+  for (const id of [-1n, 0n, largest + 1n]) {
     expect(refusalOf(() => readNodeId(id))).toMatch(/^invalidArgument/);
     expect(refusalOf(() => bootstrapRecord([{ id, address: "a:1" }]))).toMatch(/^invalidArgument/);
     expect((await errorOf(group.add(id))).code).toBe("invalidArgument");
@@ -123,6 +159,22 @@ test("ids end at the largest uint64, wherever they are given", async () => {
 test.each([
   ["without an address", [{ id: 1n, address: "" }], /needs an address/],
   ["among whom the node is no voter", [{ id: 2n, address: "b:1" }], /not among the voters/],
+  [
+    "among whom the node is a learner",
+    [
+      { id: 1n, address: "a:1", learner: true },
+      { id: 2n, address: "b:1" },
+    ],
+    /not among the voters/,
+  ],
+  [
+    "of whom the first spells the address of another differently",
+    [
+      { id: 1n, address: "A:01" },
+      { id: 2n, address: "a:1" },
+    ],
+    /have the same address/,
+  ],
 ])("a group does not begin with members %s", async (_, members, message) => {
   const group = await Group.of([]);
   const { node } = await group.add(1n);

@@ -146,6 +146,8 @@ test("the same nodes at other addresses, or in other parts, are another group", 
   ]) {
     expect((await errorOf(node.initialize([...membersOf(1n), other]))).code).toBe("membershipRefused");
   }
+  for (const others of [membersOf(1n), [...members, ...membersOf(3n)]])
+    expect((await errorOf(node.initialize(others))).code).toBe("membershipRefused");
   await group.stop();
 });
 
@@ -194,5 +196,16 @@ test.each([
   const error = await errorOf(group.node(1n).initialize([...membersOf(1n), ...others]));
   expect([error.code, error.message]).toEqual(["invalidArgument", expect.stringContaining(message)]);
   expect(group.node(1n).status()).toMatchObject({ term: 0n, member: false });
+  await group.stop();
+});
+
+test("the address of every member is checked, not only the node's own", async () => {
+  const group = await waiting();
+  const addressProblem = (address: string) => (address === addressOf(2n) ? "is nowhere" : undefined);
+  const transport = () => ({ send: () => {}, setMembers: () => {}, close: async () => {}, addressProblem });
+  const { node } = await group.add(1n, undefined, { transport });
+  expect((await errorOf(node.initialize(membersOf(1n, 2n)))).message).toBe(
+    "the address of node 2, is nowhere",
+  );
   await group.stop();
 });

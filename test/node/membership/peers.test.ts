@@ -3,11 +3,14 @@
 import { expect, test } from "vitest";
 import { newConfState } from "../../../src/core/messages.js";
 import {
+  fromRecord,
   isLearner,
   isMember,
   isVoter,
   memberIds,
   membershipOf,
+  toRecord,
+  wasRemoved,
 } from "../../../src/node/membership/membership.js";
 import { Peers } from "../../../src/node/membership/peers.js";
 import { ManualClock } from "../../support/node-clock.js";
@@ -23,6 +26,31 @@ test.each([
   const is = [isMember, isVoter, isLearner].map((isOne) => isOne(membership, 4n));
   expect(is).toEqual([true, votes, !votes]);
   expect([memberIds(membership), membership.addresses.get(4n)]).toEqual([[4n], "n4:1"]);
+});
+
+test("a membership has its lists in order and the addresses of its members only, and is the same after it was saved", () => {
+  const lists = {
+    voters: [10n, 9n],
+    votersOutgoing: [9n, 4n, 3n],
+    learners: [20n, 5n],
+    learnersNext: [4n, 3n],
+  };
+  const addresses = new Map([10n, 99n, 3n].map((id) => [id, `n${id}:1`]));
+  const membership = membershipOf(newConfState({ ...lists, autoLeave: true }), 7n, addresses);
+  addresses.delete(99n);
+  expect(membership).toEqual({
+    ...{ voters: [9n, 10n], votersOutgoing: [3n, 4n, 9n], learners: [5n, 20n], learnersNext: [3n, 4n] },
+    ...{ index: 7n, autoLeave: true, addresses },
+  });
+  expect(memberIds(membership)).toEqual([3n, 4n, 5n, 9n, 10n, 20n]);
+  expect(fromRecord(toRecord(membership))).toEqual(membership);
+});
+
+test("a node was removed by any membership without it but the one that a group begins with", () => {
+  const at = (index: bigint) =>
+    membershipOf(newConfState({ voters: [1n], learners: [2n] }), index, new Map());
+  expect([0n, 1n, 2n].filter((index) => wasRemoved(at(index), 3n))).toEqual([2n]);
+  expect(wasRemoved(at(2n), 2n)).toBe(false);
 });
 
 const named = (ids: readonly bigint[], index: bigint) =>
@@ -65,7 +93,9 @@ test("a peer is as active as it was when the group fell asleep, however often it
     expect(peers.isActive(2n)).toBe(true);
     peers.resume();
     expect(peers.isActive(2n)).toBe(true);
-    await clock.advance(41);
+    await clock.advance(40);
+    expect(peers.isActive(2n)).toBe(true);
+    await clock.advance(1);
     expect(peers.isActive(2n)).toBe(false);
   }
   peers.close();
@@ -83,6 +113,13 @@ test("a peer that was added again in between is sent to as long when it is remov
   expect(announced.at(-1)).toBe("2=n2:1");
   peers.close();
   expect(clock.timerCount).toBe(0);
+});
+
+test("a peer that is added again at once is reached at its new address, and no longer refused", () => {
+  const { peers, announced } = peersOf();
+  peers.adopt(named([1n, 2n], 2n));
+  peers.adopt({ ...named([1n, 2n, 3n], 3n), addresses: new Map([[3n, "elsewhere:1"]]) });
+  expect([announced.at(-1), peers.hasRemoved(3n)]).toEqual(["3=elsewhere:1", false]);
 });
 
 test("of those that were removed, a thousand are remembered and refused", () => {

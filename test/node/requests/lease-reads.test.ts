@@ -2,6 +2,7 @@
 // ports in memory; the clock is moved by hand, and at every step nobody may be served what another leader made stale.
 
 import { expect, test } from "vitest";
+import { newMessage } from "../../../src/core/messages.js";
 import { type Message, MessageType } from "../../../src/gen/eraftpb_pb.js";
 import { Ticker } from "../../../src/node/loop/ticker.js";
 import type { RaftNode } from "../../../src/node/raft-node.js";
@@ -363,5 +364,24 @@ test("without leases, a follower that was restarted votes at once", async () => 
   };
   await group.settled(leader.node.transferLeadership(other.id));
   expect(votes).toContainEqual(expect.objectContaining({ from: follower.id, reject: false }));
+  await group.stop();
+});
+
+test.each([
+  { start: "its first start", afterMs: 0, votes: true },
+  { start: "a restart", afterMs: ELECTION_MS - 1, votes: false },
+  { start: "a restart", afterMs: ELECTION_MS, votes: true },
+])("with leases, a node that is asked $afterMs ms after $start votes: $votes", async (given) => {
+  const group = await Group.of(IDS, { leaseReads: true });
+  if (given.start === "a restart") {
+    await group.elect();
+    await group.restart(group.crash(2n));
+  }
+  group.network.isolate(2n);
+  group.clock.jump(given.afterMs);
+  const request = { from: 3n, term: 9n, index: 9n, logTerm: 8n };
+  group.network.inboxOf(2n).step([newMessage(MessageType.MsgRequestVote, 2n, request)]);
+  await group.clock.settle();
+  expect(group.node(2n).status().vote === 3n).toBe(given.votes);
   await group.stop();
 });

@@ -2,6 +2,8 @@
 // it. Real nodes on ports in memory; the test moves time, the network and the disk.
 
 import { expect, test } from "vitest";
+import { newMessage } from "../../../src/core/messages.js";
+import { MessageType } from "../../../src/gen/eraftpb_pb.js";
 import type { RaftNodeError } from "../../../src/node/errors.js";
 import type { NodeLimits } from "../../../src/node/options.js";
 import type { RaftNode } from "../../../src/node/raft-node.js";
@@ -16,6 +18,7 @@ import {
   TICK_MS,
 } from "../../support/node-harness.js";
 import { bytesOf, textOf } from "../../support/node-machine.js";
+import { answerOf, holdMachine, settledGroup } from "../support.js";
 
 const IDS = [1n, 2n, 3n];
 
@@ -39,6 +42,39 @@ test("a batch holds no more bytes than its limit", async () => {
   const answers = Array.from({ length: 5 }, (_, n) => node.propose(bytesOf(`abcd${n}`)));
   await group.settled(Promise.all(answers));
   expect(node.metrics.counters.proposalBatches).toBe(3);
+  await group.stop();
+});
+
+test("a command that is larger than a batch goes alone, and those around it keep their order", async () => {
+  const group = await Group.led([1n], { limits: { proposalBatchBytes: 4 } });
+  const { node, machine } = group.at(1n);
+  const texts = ["large", "a", "b", "larger", "c"];
+  await answerOf(group, Promise.all(texts.map((text) => node.propose(bytesOf(text)))));
+  expect([machine.commands, node.metrics.counters.proposalBatches]).toEqual([texts, 4]);
+  await group.stop();
+});
+
+test("all that waits for the turn in which a leader is deposed is refused for certain", async () => {
+  const { group, leader, follower } = await settledGroup();
+  const { id, node } = leader;
+  const calls = [node.propose(bytesOf("a")), node.propose(bytesOf("b")), node.addLearner(4n, addressOf(4n))];
+  const errors = Promise.all(calls.map(errorOf));
+  const heartbeat = newMessage(MessageType.MsgHeartbeat, id, { from: follower.id, term: node.term + 1n });
+  group.network.inboxOf(id).step([heartbeat]);
+  await group.settled(errors, 0);
+  expect(node.status().pendingProposals).toBe(0);
+  expect(await errors).toMatchObject(calls.map(() => ({ code: "notLeader", mayBeApplied: false })));
+  await group.stop();
+});
+
+test("a command is in doubt at its deadline also when its node leads again, in another term", async () => {
+  const { group, leader, follower } = await settledGroup();
+  const release = holdMachine(leader);
+  const code = codeOf(leader.node.propose(bytesOf("x"), { deadlineMs: ELECTION_MS }));
+  await answerOf(group, leader.node.transferLeadership(follower.id));
+  await answerOf(group, follower.node.transferLeadership(leader.id));
+  expect(await answerOf(group, code)).toBe("outcomeUnknown");
+  release();
   await group.stop();
 });
 
@@ -85,6 +121,19 @@ test("a command that fits into no message is refused as soon as there is anybody
   await group.settled(group.node(1n).addLearner(2n, addressOf(2n)));
   expect(await codeOf(group.node(1n).propose(bytesOf("12345")))).toBe("tooLarge");
   expect(await group.propose(1n, "1234")).toMatch(/^1234@/);
+  await group.stop();
+});
+
+test("a transport that carries more does not raise the limit of a command", async () => {
+  const group = await Group.of([], { limits: { maxProposalBytes: 4 } });
+  const transport = () => ({
+    send: () => {},
+    setMembers: () => {},
+    close: async () => {},
+    maxCommandBytes: 99,
+  });
+  const { node } = await group.add(1n, bootstrapMembership(IDS), { transport });
+  expect(await codeOf(node.propose(bytesOf("12345")))).toBe("tooLarge");
   await group.stop();
 });
 

@@ -2,7 +2,7 @@
 
 import { expect, test } from "vitest";
 import type { ProgressStatus } from "../../../src/core/status.js";
-import { mostUpToDate } from "../../../src/node/requests/transfer.js";
+import { canTakeOver, mostUpToDate } from "../../../src/node/requests/transfer.js";
 import { progressOf } from "../../support/progress.js";
 
 interface Candidate extends Partial<ProgressStatus> {
@@ -46,4 +46,11 @@ test.each(ranked)(
 
 test("learners do not lead", () => {
   expect(chosen()).toBeUndefined();
+});
+
+test("a voter can take over when it follows the log, and has applied all that the leader's lacks", () => {
+  const able = (["Replicate", "Probe", "Snapshot"] as const).flatMap((state) =>
+    [3n, 4n].map((committedIndex) => ({ state, committedIndex })).filter((peer) => canTakeOver(peer, 5n)),
+  );
+  expect(able).toEqual([{ state: "Replicate", committedIndex: 4n }]);
 });

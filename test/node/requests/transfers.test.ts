@@ -5,7 +5,8 @@ import { MessageType } from "../../../src/gen/eraftpb_pb.js";
 import type { RaftNodeError } from "../../../src/node/errors.js";
 import type { Membership } from "../../../src/node/membership/membership.js";
 import type { MembershipStep } from "../../../src/node/membership/membership-change.js";
-import { ELECTION_MS, errorOf, Group, type Station, TICK_MS } from "../../support/node-harness.js";
+import { addressOf, ELECTION_MS, errorOf, Group, type Station, TICK_MS } from "../../support/node-harness.js";
+import { answerOf, settledGroup } from "../support.js";
 
 const IDS = [1n, 2n, 3n];
 
@@ -254,5 +255,68 @@ test("who is about to go is not handed leadership, and is again when it leads af
     await group.clock.advance(2 * TICK_MS);
   }
   expect([near.id, leader.id].map((id) => far.node.hasRoom(id))).toEqual([false, true]);
+  await group.stop();
+});
+
+test("a learner is not made leader, and a follower that is to choose names who could", async () => {
+  const { group, leader, follower } = await settledGroup();
+  await answerOf(group, leader.node.addLearner(4n, addressOf(4n)));
+  expect((await refusalOf(group, leader.node.transferLeadership(4n))).code).toBe("invalidArgument");
+  expect((await errorOf(follower.node.transferLeadership())).leaderHint).toBe(leader.id);
+  await group.stop();
+});
+
+test("a transfer is not answered when another node than its target comes to lead", async () => {
+  const { group, leader, follower, other } = await settledGroup();
+  group.network.filter = ({ msgType }) => msgType !== MessageType.MsgTransferLeader;
+  const asked = errorOf(follower.node.transferLeadership(follower.id, { deadlineMs: ELECTION_MS }));
+  await answerOf(group, leader.node.transferLeadership(other.id));
+  expect((await answerOf(group, asked)).message).toBe(
+    `node ${follower.id} did not become leader before the deadline`,
+  );
+  await group.stop();
+});
+
+test("a follower passes its wish on once, and again only when the leader has given it up", async () => {
+  const { group, follower } = await settledGroup();
+  const begunMs = group.clock.nowMs();
+  const askedMs: number[] = [];
+  group.network.filter = ({ msgType }) =>
+    msgType !== MessageType.MsgTransferLeader || askedMs.push(group.clock.nowMs() - begunMs) === 0;
+  await refusalOf(group, follower.node.transferLeadership(follower.id, { deadlineMs: 3 * ELECTION_MS }));
+  expect(askedMs).toEqual([0, 1_200, 2_400]);
+  await group.stop();
+});
+
+test("a leader that cannot hand over before its removal removes itself after an election timeout", async () => {
+  const { group, leader } = await settledGroup();
+  group.network.filter = ({ msgType }) => msgType !== MessageType.MsgTimeoutNow;
+  const { voters } = await answerOf(group, leader.node.removeNode(leader.id, { handOver: true }));
+  expect(voters).not.toContain(leader.id);
+  expect(leader.warnings).toContain("leadership was not transferred before this node leaves the group");
+  await group.stop();
+});
+
+test("a leader does not try to hand over to one that is silent before a removal that is forced", async () => {
+  const { group, leader, follower, other } = await settledGroup();
+  group.network.filter = ({ from }) => from !== follower.id;
+  await group.clock.advance(ELECTION_MS + TICK_MS);
+  const steps = [leader, other].map(({ id }) => ({ type: "remove", id }) as const);
+  leader.node.changeMembership(steps, { handOver: true, force: true }).catch(() => {});
+  await group.clock.settle();
+  expect(leader.node.status().transferringTo).toBeUndefined();
+  expect(leader.node.membership.voters).toEqual([follower.id]);
+  await group.stop();
+});
+
+test("a caller who gives up while the leader hands over is answered at once, and nothing is changed", async () => {
+  const { group, leader } = await settledGroup();
+  group.network.filter = ({ msgType }) => msgType !== MessageType.MsgTimeoutNow;
+  const caller = new AbortController();
+  const removed = errorOf(leader.node.removeNode(leader.id, { handOver: true, signal: caller.signal }));
+  await group.clock.settle();
+  caller.abort();
+  const ended = await Promise.race([removed, group.clock.settle()]);
+  expect(ended).toMatchObject({ code: "aborted", mayBeApplied: false });
   await group.stop();
 });

@@ -8,6 +8,9 @@ import { progressOf } from "../../support/progress.js";
 const KEPT = 10;
 const LOG = { firstIndex: 101n, applied: 500n, snapshotIndex: 300n, pinnedIndex: undefined };
 
+const retentionOf = (progress: () => readonly ProgressStatus[]) =>
+  new LogRetention({ progress, isActive: () => true, keepEntries: KEPT, maxRetainedEntries: 1_000 });
+
 /** After a snapshot was wanted for node 2, which stands there. */
 function limitFor(peer: Partial<ProgressStatus>, { isActive = true, maxRetainedEntries = 1_000 } = {}) {
   const progress = progressOf({ state: "Probe", ...peer });
@@ -40,12 +43,7 @@ test("what any of them needs stays, whatever the others need", () => {
     [3n, 200n],
     [4n, 400n],
   ]);
-  const retention = new LogRetention({
-    progress: () => [...matched].map(([id, index]) => progressOf({ id, matched: index })),
-    isActive: () => true,
-    keepEntries: KEPT,
-    maxRetainedEntries: 1_000,
-  });
+  const retention = retentionOf(() => [...matched].map(([id, index]) => progressOf({ id, matched: index })));
   for (const id of matched.keys()) retention.begin(id);
   expect(retention.limit(LOG)).toBe(200n);
   matched.set(3n, 500n);
@@ -55,4 +53,27 @@ test("what any of them needs stays, whatever the others need", () => {
   expect(retention.limit(LOG)).toBe(300n);
   retention.begin(3n);
   expect(retention.limit(LOG)).toBe(250n);
+});
+
+test.each([
+  { snapshotIndex: 100n, pinnedIndex: 450n, expected: 100n },
+  { snapshotIndex: 99n, pinnedIndex: 450n, expected: 450n },
+  { snapshotIndex: 99n, pinnedIndex: undefined, expected: undefined },
+])("where the newest snapshot is too old, what follows the one that is being made stays: %o", (given) => {
+  const retention = retentionOf(() => [progressOf({ state: "Probe", matched: 5n })]);
+  retention.begin(2n);
+  expect(retention.limit({ ...LOG, ...given })).toBe(given.expected);
+});
+
+test("a peer that was seen to get a snapshot is kept for until it has caught up, or this node leads no more", () => {
+  let peers: ProgressStatus[] = [];
+  const retention = retentionOf(() => peers);
+  const limitWith = (...given: Partial<ProgressStatus>[]) => {
+    peers = given.map(progressOf);
+    return retention.limit(LOG);
+  };
+  expect(limitWith({ matched: 200n }), "it only lags").toBeUndefined();
+  expect(limitWith({ state: "Snapshot", pendingSnapshot: 300n })).toBe(300n);
+  expect(limitWith({ matched: 310n })).toBe(310n);
+  expect([limitWith(), limitWith({ matched: 310n })]).toEqual([undefined, undefined]);
 });

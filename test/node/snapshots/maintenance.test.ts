@@ -2,6 +2,7 @@
 
 import { expect, test, vi } from "vitest";
 import { errorOf, Group, type Station, TICK_MS } from "../../support/node-harness.js";
+import { holdDisk } from "../support.js";
 
 /** One voter with some commands in its log. */
 async function writtenTo() {
@@ -156,5 +157,50 @@ test("files of the state that cannot be compacted while space is short are warne
   await group.clock.settle();
   expect(node.status().state).toBe("running");
   expect(warnings).toContain("the files of the state machine could not be compacted");
+  await group.stop();
+});
+
+test("a compaction tells the sizes that the log's file has afterwards", async () => {
+  const { group, run, node, log } = await writtenTo();
+  let sizes = { fileBytes: 900, freeBytes: 800 };
+  const compactFile = async () => {
+    sizes = { fileBytes: 120, freeBytes: 20 };
+    return true;
+  };
+  Object.assign(log, { compactFile, stats: () => sizes });
+  const firstIndex = node.applied + 1n;
+  expect(await run(node.compact({ file: true }))).toEqual({
+    firstIndex,
+    fileBytes: 120,
+    freeBytes: 20,
+    fileKept: false,
+  });
+  await group.stop();
+});
+
+test("a node that is told to stop while entries are dropped leaves the log's file alone", async () => {
+  const { group, node, log } = await writtenTo();
+  const compactFile = vi.fn(async () => true);
+  const release = holdDisk({ log: Object.assign(log, { compactFile }) });
+  const compacted = errorOf(node.compact({ file: true }));
+  const stopped = node.stop();
+  await group.clock.settle();
+  release();
+  await group.settled(stopped);
+  expect((await compacted).code).toBe("nodeStopped");
+  expect(compactFile).not.toHaveBeenCalled();
+});
+
+test("of a snapshot that is replaced while it is opened, the newer one is opened, and none is made", async () => {
+  const { group, run, node, snapshots } = await writtenTo();
+  await run(node.takeSnapshot());
+  await group.propose(1n, "e");
+  vi.spyOn(snapshots, "openRead").mockImplementationOnce(async () => {
+    await node.takeSnapshot();
+    throw new Error("it was replaced");
+  });
+  const { snapshot, body } = await run(node.openSnapshot());
+  await body.close();
+  expect([snapshot.metadata?.index, node.metrics.counters.snapshotsCreated]).toEqual([node.applied, 2]);
   await group.stop();
 });

@@ -1,6 +1,7 @@
 // What a node remembers of its term, its vote and its membership when log, state and snapshot are not at the same place at its start.
 // And that a state which the log has left behind makes room for the new one.
 
+import { setImmediate } from "node:timers/promises";
 import { expect, test, vi } from "vitest";
 import { newConfState, newHardState, newSnapshot } from "../../../src/core/messages.js";
 import type { Membership } from "../../../src/node/membership/membership.js";
@@ -11,6 +12,7 @@ import { ManualClock } from "../../support/node-clock.js";
 import { bootstrapMembership, ELECTION_MS, Group } from "../../support/node-harness.js";
 import { MemoryLog, MemorySnapshots } from "../../support/node-log.js";
 import { NotebookMachine } from "../../support/node-machine.js";
+import { holdDisk } from "../support.js";
 
 const IDS = [1n, 2n, 3n];
 
@@ -22,14 +24,13 @@ interface Disk {
 }
 
 /** The log of a group that has just begun, and a snapshot at 50, of term 3. */
-async function diskWithSnapshot(): Promise<Disk> {
+async function diskWithSnapshot(membership = bootstrapMembership(IDS)): Promise<Disk> {
   const clock = new ManualClock();
-  const membership = bootstrapMembership(IDS);
   const snapshots = new MemorySnapshots("s");
   const { metadata } = newSnapshot(50n, 3n, newConfState({ voters: IDS }));
   if (metadata === undefined) throw new Error("a snapshot has no position");
   const snapshot = await snapshots.create(metadata, membership, (sink) => sink(Buffer.from('["new"]')));
-  return { clock, log: MemoryLog.bootstrap(clock, membership), snapshots, snapshot };
+  return { clock, log: MemoryLog.bootstrap(clock, bootstrapMembership(IDS)), snapshots, snapshot };
 }
 
 /** What was not written yet gets to the disk first. */
@@ -161,6 +162,51 @@ test("a snapshot that is newer than the log's membership brings its own, and sta
   expect(await recovered(disk, new NotebookMachine())).toMatchObject({ index: 45n, voters: [1n, 2n] });
   expect(snapshots.latest()).toBe(newer);
 });
+
+test.each([
+  { what: "the log that was moved up", state: 50n, write: "append snapshot=50 term=3 commit=50" },
+  { what: "the membership of the snapshot", state: 0n, write: "membership=45" },
+])("a node does not start before $what is on the disk", async ({ state, write }) => {
+  const disk = await diskWithSnapshot({ ...bootstrapMembership([1n, 2n]), index: 45n });
+  const { clock, log, snapshots } = disk;
+  const snapshot = newSnapshot(50n, 3n, newConfState({ voters: IDS }));
+  if (state === 0n) void log.append({ snapshot, entries: [], hardState: undefined, mustSync: true });
+  await clock.settle();
+  const release = holdDisk(disk);
+  const append = vi.spyOn(log, "append");
+  const started = vi.fn();
+  const stateMachine = new NotebookMachine({ appliedIndex: state, commands: [] });
+  void recover({ log, snapshots, stateMachine, logger: SILENT }).then(started);
+  await clock.settle();
+  expect(log.waiting).toEqual([write]);
+  expect(append).not.toHaveBeenCalledWith(expect.objectContaining({ mustSync: false }));
+  expect(started).not.toHaveBeenCalled();
+  release();
+  await clock.settle();
+  expect(started).toHaveBeenCalledWith(expect.objectContaining({ index: 45n }));
+});
+
+test.each([
+  { state: 0n, steps: ["restored 50"] },
+  { state: 49n, steps: ["cleared", "restored 50"] },
+  { state: 50n, steps: [] },
+])(
+  "of a state at $state beside a log that begins after 50, no more is replaced than must be",
+  async (given) => {
+    const disk = await diskWithSnapshot();
+    const steps: string[] = [];
+    const machine = new NotebookMachine({ appliedIndex: given.state, commands: [] }, (step) =>
+      steps.push(step),
+    );
+    const clear = () => setImmediate().then(() => void steps.push("cleared"));
+    await Promise.all([
+      disk.log.append({ snapshot: disk.snapshot, entries: [], hardState: undefined, mustSync: true }),
+      disk.clock.settle(),
+    ]);
+    await recovered(disk, Object.assign(machine, { clear }));
+    expect(steps).toEqual(given.steps);
+  },
+);
 
 test.each([
   { made: "before members were left out by hand", isOneLost: true, port: 7000, anew: 1 },

@@ -8,10 +8,18 @@ import { expect, test } from "vitest";
 import { newConfState, newMessage, newSnapshot } from "../../../src/core/messages.js";
 import { MessageType, type Snapshot } from "../../../src/gen/eraftpb_pb.js";
 import { SnapshotDescriptorSchema } from "../../../src/gen/records_pb.js";
-import { installBody, openBody, restoreFrom } from "../../../src/node/snapshots/snapshot-bodies.js";
+import {
+  installBody,
+  isBootstrap,
+  isSamePosition,
+  openBody,
+  releaseUnlessAccepted,
+  restoreFrom,
+} from "../../../src/node/snapshots/snapshot-bodies.js";
 import { SnapshotFiles } from "../../../src/storage/snapshots/snapshot-files.js";
 import { MEMBERS, temporaryFolder } from "../../storage/support.js";
 import { bootstrapMembership, Group, TICK_MS } from "../../support/node-harness.js";
+import { MemorySnapshots } from "../../support/node-log.js";
 import { NotebookMachine } from "../../support/node-machine.js";
 
 const CHUNK_BYTES = 256 * 1024;
@@ -27,6 +35,13 @@ async function make(files: SnapshotFiles, index: bigint, body = BODY): Promise<S
     confState: newConfState(),
   } as const;
   return files.create(metadata, MEMBERS, (sink) => sink(body));
+}
+
+/** Without a body. */
+function named(snapshotId: string, index: bigint, term = 1n): Snapshot {
+  const descriptor = create(SnapshotDescriptorSchema, { snapshotId, membership: bootstrapMembership(IDS) });
+  const data = toBinary(SnapshotDescriptorSchema, descriptor);
+  return newSnapshot(index, term, newConfState({ voters: [...IDS] }), data);
 }
 
 async function received(
@@ -124,18 +139,29 @@ test("the store is told whose body will not be installed: that of a snapshot tha
   await group.clock.advance(30 * TICK_MS);
   expect(follower.machine.restoredAt).toHaveLength(1);
   expect(released).toEqual([]);
-  const descriptor = create(SnapshotDescriptorSchema, {
-    snapshotId: "late",
-    membership: bootstrapMembership(IDS),
-  });
-  const data = toBinary(SnapshotDescriptorSchema, descriptor);
-  const snapshot = newSnapshot(2n, 1n, newConfState({ voters: [...IDS] }), data);
+  const snapshot = named("late", 2n);
   const { term } = leader.node.status();
   const message = newMessage(MessageType.MsgSnapshot, follower.id, { from: leader.id, term, snapshot });
   group.network.inboxOf(follower.id).step([message]);
   await group.clock.settle();
   expect(released).toEqual(["late"]);
   await group.stop();
+});
+
+test("and that of one which came beside the one that is installed, even for the same position", () => {
+  const released: string[] = [];
+  const store = Object.assign(new MemorySnapshots("s"), { release: (id: string) => released.push(id) });
+  for (const snapshotId of ["accepted", "other"]) {
+    const message = newMessage(MessageType.MsgSnapshot, 2n, { snapshot: named(snapshotId, 9n) });
+    releaseUnlessAccepted(message, named("accepted", 9n), store);
+  }
+  expect(released).toEqual(["other"]);
+});
+
+test("a position is an index and a term, and only what begins a group has no body at index 1", () => {
+  const others = [named("other", 1n), named("", 2n), named("", 1n, 2n)];
+  expect(others.filter((other) => isSamePosition(other, named("", 1n)))).toEqual([named("other", 1n)]);
+  expect(others.filter(isBootstrap)).toEqual([named("", 1n, 2n)]);
 });
 
 test("a follower that refuses a snapshot is offered it ever more seldom, and has it soon after it takes one", async () => {

@@ -1,0 +1,90 @@
+// What an operator finds in a node's log: each line with its level and its fields, and no line more. Real nodes on ports in memory.
+
+import { toBinary } from "@bufbuild/protobuf";
+import { expect, test } from "vitest";
+import { ConfChangeError } from "../../src/core/errors.js";
+import { ConfChangeV2Schema } from "../../src/gen/eraftpb_pb.js";
+import { SILENT } from "../../src/node/options.js";
+import { change } from "../support/conf-changes.js";
+import { addressOf, ELECTION_MS, errorOf, Group, TICK_MS } from "../support/node-harness.js";
+import { bytesOf, NotebookMachine } from "../support/node-machine.js";
+import { answerOf, holdDisk, loggerInto } from "./support.js";
+
+async function alone() {
+  const lines: unknown[] = [];
+  const group = await Group.led([1n], { logger: loggerInto(lines) });
+  expect(lines.splice(0)).toEqual([["info", "the leader changed", { leaderId: "1", term: "2" }]]);
+  return { group, lines, ...group.at(1n) };
+}
+
+test("each change of the room on the disk, with the figures that it follows from", async () => {
+  const { group, lines, node, log } = await alone();
+  const states = node.events("space");
+  Object.assign(log.space, { figures: { freeBytes: 7 } });
+  for (const state of ["ok", "full", "full", "exhausted", "full", "ok", "ok"] as const)
+    log.space.found(state);
+  const short = (state: string) => ["error", expect.stringContaining("running out"), { state, freeBytes: 7 }];
+  expect(lines).toEqual([
+    ...["full", "exhausted", "full"].map(short),
+    ["info", expect.stringContaining("is free again"), {}],
+  ]);
+  await group.stop();
+  const told: string[] = [];
+  for await (const { state } of states) told.push(state);
+  expect(told).toEqual(["full", "exhausted", "full", "ok"]);
+});
+
+test("a membership that has changed, and a change that did not fit", async () => {
+  const { group, lines, node } = await alone();
+  await answerOf(group, node.addLearner(2n, addressOf(2n)));
+  const refused = errorOf(node.proposeConfChange(toBinary(ConfChangeV2Schema, change("r1"))));
+  const error = expect.any(ConfChangeError);
+  expect(await answerOf(group, refused)).toMatchObject({ code: "membershipRefused", cause: error });
+  expect(lines).toEqual([
+    ["info", "the membership has changed", { index: 3n, voters: ["1"] }],
+    ["warn", expect.stringContaining("was not applied"), { index: 4n, error }],
+  ]);
+  expect(node.metrics.counters).toMatchObject({ membershipChanges: 1, membershipRefusals: 1 });
+  await group.stop();
+});
+
+test("how long the disk and the event loop have held it up", async () => {
+  const { group, lines, node, log } = await alone();
+  const release = holdDisk({ log });
+  const written = node.propose(bytesOf("x"));
+  await group.clock.advance(7 * TICK_MS);
+  release();
+  await answerOf(group, written);
+  await group.clock.stall(9 * TICK_MS);
+  expect(lines).toEqual([
+    ["warn", expect.stringContaining("is still running"), { durationMs: 500 }],
+    ["warn", expect.stringContaining("has ended"), { durationMs: 700 }],
+    ["warn", expect.stringContaining("event loop was blocked"), { stalledMs: 800, skippedTicks: 7 }],
+  ]);
+  await group.stop();
+});
+
+test("nothing when a node stops that has nobody to hand over to but a learner", async () => {
+  const { group, lines, node } = await alone();
+  await answerOf(group, node.addLearner(2n, addressOf(2n)));
+  lines.length = 0;
+  await answerOf(group, node.stop());
+  expect(lines).toEqual([]);
+  expect(group.clock.timerCount).toBe(0);
+});
+
+test("a logger that throws keeps no node from restoring its state at the start, or from working", async () => {
+  const group = await Group.led([1n]);
+  await group.propose(1n, "x");
+  await answerOf(group, group.node(1n).takeSnapshot());
+  await answerOf(group, group.node(1n).compact());
+  const info = () => {
+    throw new Error("the pipe is closed");
+  };
+  const crashed = { ...group.crash(1n), machine: new NotebookMachine() };
+  const { machine } = await group.restart(crashed, { logger: { ...SILENT, info } });
+  await group.clock.advance(2 * ELECTION_MS);
+  await group.propose(1n, "y");
+  expect(machine.commands).toEqual(["x", "y"]);
+  await group.stop();
+});

@@ -1,0 +1,274 @@
+// What is committed on its way into the state machine, step by step: each step waits for the one before, and none follows a halt. The
+// core, the log and the state machine are stand-ins that note what is done to them.
+
+import { describe, expect, test, vi } from "vitest";
+import { encodeConfChange } from "../../../src/core/confchange/conf-change.js";
+import { MemoryStorage } from "../../../src/core/log/memory-storage.js";
+import { newConfState, newEntry, newNormalEntry, newSnapshot } from "../../../src/core/messages.js";
+import { RawNode } from "../../../src/core/raw-node.js";
+import { Applier, type ApplierParts } from "../../../src/node/loop/applier.js";
+import { SlownessMonitor } from "../../../src/node/loop/slowness-monitor.js";
+import { fromRecord } from "../../../src/node/membership/membership.js";
+import { NodeMetrics } from "../../../src/node/metrics.js";
+import type { Entry, SnapshotReader } from "../../../src/node/ports.js";
+import { change } from "../../support/conf-changes.js";
+import { ManualClock } from "../../support/node-clock.js";
+import { bootstrapMembership } from "../../support/node-harness.js";
+import { MemoryLog } from "../../support/node-log.js";
+import { bytesOf, NotebookMachine, textOf } from "../../support/node-machine.js";
+import { gateOf } from "../support.js";
+
+const command = (index: bigint) => newNormalEntry(2n, index, bytesOf(`c${index}`));
+const snapshotAt = (index: bigint) => newSnapshot(index, 2n, newConfState({ voters: [1n] }));
+
+function confChange(index: bigint, text = "l2"): Entry {
+  const { entryType, data } = encodeConfChange(change(text));
+  return newEntry(entryType, 2n, index, data, new Uint8Array());
+}
+
+/** Of a group of one that has applied index 1. The step named `held` does not end before `letGo` is called. */
+function applierOf(held?: string, given: Partial<ApplierParts> = {}) {
+  const clock = new ManualClock();
+  const metrics = new NodeMetrics();
+  const steps: string[] = [];
+  const [letGo, gate] = gateOf();
+  const step = async (name: string) => {
+    steps.push(name);
+    if (name === held) await gate;
+  };
+  const node = new RawNode(
+    { id: 1n, randomInt: (min) => min },
+    MemoryStorage.withConfState({ voters: [1n] }),
+  );
+  vi.spyOn(node, "advanceApplyTo").mockImplementation((index) => void steps.push(`core is at ${index}`));
+  const log = MemoryLog.bootstrap(clock, undefined);
+  log.saveMembership = ({ index }) => step(`save membership ${index}`);
+  const machine = new NotebookMachine({ appliedIndex: 1n, commands: [] });
+  const apply = machine.apply.bind(machine);
+  machine.apply = (commands, upTo) => step(`apply up to ${upTo}`).then(() => apply(commands, upTo));
+  const membership = fromRecord(bootstrapMembership([1n]));
+  const body: SnapshotReader = {
+    sizeBytes: 7,
+    read: vi.fn(async () => new Uint8Array()),
+    close: () => step("close body"),
+  };
+  const applier = new Applier(
+    { clock, metrics, fail: (error) => steps.push(`fail: ${error}`) },
+    {
+      ...{ node, log, stateMachine: machine, maxBatchEntries: 2 },
+      membership: () => membership,
+      openBody: ({ metadata }) => step(`open body ${metadata?.index}`).then(() => body),
+      restore: ({ metadata }) => step(`restore ${metadata?.index}`).then(() => membership),
+      applyMonitor: new SlownessMonitor({ clock, slowMs: 1_000, count: () => {}, report: () => {} }),
+      observer: {
+        entryApplied: ({ index }, result) => steps.push(`answer ${index}: ${result && textOf(result)}`),
+        membershipApplied: ({ index }) => steps.push(`adopt membership ${index}`),
+        confChangeApplied: ({ index }, { kind }) => steps.push(`change ${index} is ${kind}`),
+        snapshotApplied: ({ metadata }) => steps.push(`adopt snapshot ${metadata?.index}`),
+        progressed: (index) => steps.push(`progressed to ${index}`),
+      },
+      ...given,
+    },
+  );
+  return { applier, clock, metrics, steps, step, letGo, node, machine, body };
+}
+
+const reached = (index: number) => [`core is at ${index}`, `progressed to ${index}`];
+
+interface Work {
+  give(scene: ReturnType<typeof applierOf>): void;
+  readonly steps: readonly string[];
+  readonly entriesApplied: number;
+}
+
+const WORK: Readonly<Record<string, Work>> = {
+  "commands around an empty entry": {
+    give: ({ applier }) => applier.apply([newNormalEntry(2n, 2n), command(3n), command(4n)]),
+    steps: [
+      ...["apply up to 3", "answer 2: undefined", "answer 3: c3@3", ...reached(3)],
+      ...["apply up to 4", "answer 4: c4@4", ...reached(4)],
+    ],
+    entriesApplied: 3,
+  },
+  "a membership change before a command": {
+    give: ({ applier }) => applier.apply([confChange(2n), command(3n)]),
+    steps: [
+      ...["save membership 2", "adopt membership 2", "apply up to 2", "answer 2: undefined", ...reached(2)],
+      ...["change 2 is changed", "apply up to 3", "answer 3: c3@3", ...reached(3)],
+    ],
+    entriesApplied: 2,
+  },
+  "a membership change that does not fit": {
+    give: ({ applier }) => applier.apply([confChange(2n, "r1")]),
+    steps: ["apply up to 2", "answer 2: undefined", ...reached(2), "change 2 is refused"],
+    entriesApplied: 1,
+  },
+  "a snapshot": {
+    give: ({ applier }) => applier.restore(snapshotAt(9n), Promise.resolve()),
+    steps: ["open body 9", "restore 9", "save membership 1", "adopt snapshot 9", ...reached(9)],
+    entriesApplied: 0,
+  },
+};
+
+describe.each(Object.entries(WORK))("%s", (_, work) => {
+  const slowSteps = work.steps.filter((step) => /^(apply|save|open|restore)/.test(step));
+  const until = (step: string) => work.steps.slice(0, work.steps.indexOf(step) + 1);
+
+  async function heldAt(step: string) {
+    const scene = applierOf(step);
+    work.give(scene);
+    await scene.clock.settle();
+    return scene;
+  }
+
+  test.each(slowSteps)("nothing goes on before '%s' has ended", async (step) => {
+    const { clock, metrics, steps, letGo } = await heldAt(step);
+    expect(steps).toEqual(until(step));
+    letGo();
+    await clock.settle();
+    expect(steps).toEqual(work.steps);
+    expect(metrics.counters.entriesApplied).toBe(work.entriesApplied);
+  });
+
+  test.each(slowSteps)("a halt waits for '%s', and nothing follows it", async (step) => {
+    const { applier, clock, steps, letGo } = await heldAt(step);
+    void applier.halt().then(() => steps.push("halted"));
+    applier.apply([command(10n)]);
+    await clock.settle();
+    expect(steps).toEqual(until(step));
+    letGo();
+    await clock.settle();
+    expect(steps).toEqual([...until(step), ...(step.startsWith("open") ? ["close body"] : []), "halted"]);
+  });
+});
+
+test("what is to run between two calls of the state machine keeps its place among the entries", async () => {
+  const { applier, clock, steps, step, letGo } = applierOf("apply up to 2");
+  applier.apply([command(2n)]);
+  applier.apply([command(3n)]);
+  applier.between(
+    () => step("between"),
+    () => {},
+  );
+  applier.apply([command(4n)]);
+  letGo();
+  await clock.settle();
+  expect(steps.filter((name) => /^(apply|between)/.test(name))).toEqual([
+    ...["apply up to 2", "apply up to 3", "between", "apply up to 4"],
+  ]);
+});
+
+test("it is abandoned when it waits at a halt, or comes after one", async () => {
+  const { applier, steps, step, letGo } = applierOf("apply up to 2");
+  const between = (name: string) =>
+    applier.between(
+      () => step(`run ${name}`),
+      () => steps.push(`abandon ${name}`),
+    );
+  applier.apply([command(2n)]);
+  between("early");
+  const halted = applier.halt();
+  between("late");
+  letGo();
+  await halted;
+  expect(steps.filter((name) => !name.startsWith("apply"))).toEqual(["abandon early", "abandon late"]);
+});
+
+test.each([
+  { inForce: 2n, snapshot: undefined, isMade: false },
+  { inForce: 1n, snapshot: 2n, isMade: false },
+  { inForce: 1n, snapshot: 1n, isMade: true },
+])("a membership change at 2 is made only if nothing contains it yet: %o", async (given) => {
+  const membership = fromRecord({ ...bootstrapMembership([1n]), index: given.inForce });
+  const { applier, clock, steps, node } = applierOf(undefined, { membership: () => membership });
+  if (given.snapshot !== undefined) vi.spyOn(node, "snap").mockReturnValue(snapshotAt(given.snapshot));
+  applier.apply([confChange(2n)]);
+  await clock.settle();
+  expect(steps.includes("save membership 2")).toBe(given.isMade);
+  expect(steps).toContain("progressed to 2");
+});
+
+describe("a snapshot", () => {
+  test("is not touched before the log has it", async () => {
+    const { applier, clock, steps } = applierOf();
+    applier.restore(snapshotAt(9n), new Promise(() => {}));
+    await clock.settle();
+    expect(steps).toEqual([]);
+  });
+
+  test("whose body a newer one removes while it is opened gives way to that one", async () => {
+    const [remove, removed] = gateOf();
+    const { applier, clock, steps, body } = applierOf(undefined, {
+      openBody: async ({ metadata }): Promise<SnapshotReader> =>
+        metadata?.index === 10n ? body : removed.then(() => Promise.reject(new Error("it is gone"))),
+    });
+    applier.restore(snapshotAt(9n), Promise.resolve());
+    await clock.settle();
+    applier.restore(snapshotAt(10n), Promise.resolve());
+    remove();
+    await clock.settle();
+    expect(steps).toEqual(["restore 10", "save membership 1", "adopt snapshot 10", ...reached(10)]);
+  });
+
+  test("is read into the memory that the state machine offers", async () => {
+    const memory = new Uint8Array(4);
+    const sizes: number[] = [];
+    const { applier, clock, body } = applierOf(undefined, {
+      restore: async (_, given) => {
+        sizes.push(given.sizeBytes);
+        await given.read(3, 4, memory);
+        return fromRecord(bootstrapMembership([1n]));
+      },
+    });
+    applier.restore(snapshotAt(9n), Promise.resolve());
+    await clock.settle();
+    expect(sizes).toEqual([body.sizeBytes]);
+    expect(body.read).toHaveBeenCalledExactlyOnceWith(3, 4, memory);
+  });
+});
+
+describe("the time that commands take", () => {
+  /** `apply` gives so many commands at once, each of which blocks for so long. */
+  function timed(maxBatchEntries: number) {
+    const { applier, clock, machine } = applierOf(undefined, { maxBatchEntries });
+    const applyAtOnce = machine.apply;
+    const apply = async (count: number, commandMs: number) => {
+      machine.batches.length = 0;
+      machine.apply = (commands, upTo) => {
+        clock.jump(commands.length * commandMs);
+        return applyAtOnce(commands, upTo);
+      };
+      applier.apply(Array.from({ length: count }, (_, at) => command(machine.appliedIndex + BigInt(at + 1))));
+      await clock.settle();
+      return machine.batches;
+    };
+    return { applier, apply };
+  }
+
+  test("limits a call to what fits into ten milliseconds, and calls grow again when commands are quick", async () => {
+    const { apply } = timed(24);
+    expect(await apply(19, 3)).toEqual([16, 3]);
+    expect(await apply(100, 0)).toEqual([6, 12, 24, 24, 24, 10]);
+  });
+
+  test("is not known from small calls: they let no call grow", async () => {
+    const { apply } = timed(1_000);
+    for (let calls = 0; calls < 5; calls += 1) await apply(2, 0);
+    expect(await apply(20, 0)).toEqual([16, 4]);
+  });
+
+  test("is that of the quickest of the last eight calls, and unknown at first", async () => {
+    const { applier, apply } = timed(1);
+    const known: number[] = [];
+    for (const [calls, commandMs] of [
+      [8, 4],
+      [1, 2],
+      [7, 6],
+      [1, 6],
+    ] as const) {
+      await apply(calls, commandMs);
+      known.push(applier.commandMs);
+    }
+    expect(known).toEqual([0, 2, 2, 6]);
+  });
+});

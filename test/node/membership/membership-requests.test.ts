@@ -1,0 +1,102 @@
+// What a leader knows when it is asked for a change, and what it answers where there is nothing to change. Real nodes on ports in memory.
+
+import { fromBinary, toBinary } from "@bufbuild/protobuf";
+import { expect, test } from "vitest";
+import { ConfChangeV2Schema, EntryType } from "../../../src/gen/eraftpb_pb.js";
+import { MembershipContextSchema } from "../../../src/gen/records_pb.js";
+import type { RaftNode } from "../../../src/node/raft-node.js";
+import { change } from "../../support/conf-changes.js";
+import { addressOf, codeOf, ELECTION_MS, errorOf, Group } from "../../support/node-harness.js";
+import { TestLiveness } from "../../support/node-liveness.js";
+import { answerOf, holdMachine, settledGroup } from "../support.js";
+
+const VOTERS = [1n, 2n, 3n];
+
+/** None changes anything in a group of three voters and learner 4. */
+const REPEATED = Object.entries<(node: RaftNode) => Promise<unknown>>({
+  addLearner: (node) => node.addLearner(4n, addressOf(4n).toUpperCase()),
+  promote: (node) => node.promote(2n),
+  changeMembershipTo: (node) =>
+    node.changeMembershipTo([...VOTERS.map((id) => ({ id })), { id: 4n, learner: true }]),
+});
+
+test.each(REPEATED)("that %s has nothing to change, only the leader can say", async (_, ask) => {
+  const { group, leader, follower, other } = await settledGroup();
+  const membership = await answerOf(group, leader.node.addLearner(4n, addressOf(4n)));
+  expect(await ask(leader.node)).toBe(membership);
+  expect(await errorOf(ask(follower.node))).toMatchObject({ code: "notLeader", leaderHint: leader.id });
+
+  const release = holdMachine(follower);
+  await answerOf(group, leader.node.transferLeadership(follower.id));
+  const deposed = errorOf(ask(follower.node));
+  await answerOf(group, follower.node.transferLeadership(other.id));
+  release();
+  expect(await answerOf(group, deposed)).toMatchObject({ code: "notLeader", leaderHint: other.id });
+  await group.stop();
+});
+
+test("a follower refuses an encoded change at once, and names the leader", async () => {
+  const { group, leader, follower } = await settledGroup();
+  const refused = errorOf(follower.node.proposeConfChange(toBinary(ConfChangeV2Schema, change("l4"))));
+  const ended = await Promise.race([refused, new Promise(setImmediate)]);
+  expect(ended).toMatchObject({ code: "notLeader", leaderHint: leader.id });
+  await group.stop();
+});
+
+test("a change that comes while leadership is transferred may be sent again", async () => {
+  const { group, leader, follower } = await settledGroup();
+  group.network.filter = () => false;
+  leader.node.transferLeadership(follower.id).catch(() => {});
+  await group.clock.settle();
+  const refused = await answerOf(group, errorOf(leader.node.addLearner(4n, addressOf(4n))));
+  expect(refused).toMatchObject({ code: "proposalDropped", reason: "transferInProgress" });
+  await group.stop();
+});
+
+test("a caller can give up while a new leader finds out what was begun before it", async () => {
+  const { group, leader, follower } = await settledGroup();
+  const release = holdMachine(follower);
+  await answerOf(group, leader.node.transferLeadership(follower.id));
+  const caller = new AbortController();
+  const options = { signal: caller.signal };
+  const { node } = follower;
+  const calls = [node.removeNode(leader.id, options), node.addLearner(4n, addressOf(4n), options)];
+  const codes = Promise.all(calls.map(codeOf));
+  await group.clock.settle();
+  caller.abort();
+  expect(await Promise.race([codes, group.clock.settle()])).toEqual(["aborted", "aborted"]);
+  release();
+  await group.stop();
+});
+
+test.each([
+  { member: "was heard an election timeout ago", silentMs: ELECTION_MS, isLost: false, code: "aborted" },
+  {
+    member: "has been silent for longer",
+    silentMs: ELECTION_MS + 1,
+    isLost: false,
+    code: "membershipRefused",
+  },
+  { member: "has just lost its process", silentMs: 0, isLost: true, code: "membershipRefused" },
+])("a change that relies on a member which $member ends as $code", async ({ silentMs, isLost, code }) => {
+  const liveness = new TestLiveness();
+  const { group, leader, follower, other } = await settledGroup({ liveness });
+  group.clock.jump(silentMs);
+  if (isLost) liveness.lose(other.id);
+  // Whoever has given up already learns whether it would be done.
+  expect(await codeOf(leader.node.removeNode(follower.id, { signal: AbortSignal.abort() }))).toBe(code);
+  await group.stop();
+});
+
+test("the same change, asked for twice, is proposed with two different ids", async () => {
+  const group = await Group.led([1n]);
+  const { node, log } = group.at(1n);
+  for (let times = 0; times < 2; times += 1) await answerOf(group, node.updateAddress(1n, "elsewhere:1"));
+  const [first, second] = log.storage
+    .entries(2n, node.applied + 1n, Number.POSITIVE_INFINITY, { canAsync: false, purpose: "other" })
+    .filter(({ entryType }) => entryType === EntryType.EntryConfChangeV2)
+    .map(({ data }) => fromBinary(MembershipContextSchema, fromBinary(ConfChangeV2Schema, data).context));
+  expect(first?.requestId).toHaveLength(16);
+  expect(first?.requestId).not.toEqual(second?.requestId);
+  await group.stop();
+});

@@ -1,0 +1,92 @@
+// A node that its group has gone on without: how it learns of that, and what becomes of its callers. Real nodes on ports in memory.
+
+import { expect, test } from "vitest";
+import { newMessage } from "../../../src/core/messages.js";
+import { MessageType } from "../../../src/gen/eraftpb_pb.js";
+import { addressOf, ELECTION_MS, errorOf, Group, TICK_MS } from "../../support/node-harness.js";
+import { bytesOf } from "../../support/node-machine.js";
+import { answerOf, holdMachine, settledGroup } from "../support.js";
+
+test("a node that is told of its removal warns once, and ends each call with what is certain about it", async () => {
+  const { group, leader } = await settledGroup();
+  const { id, node, warnings } = leader;
+  const inbox = group.network.inboxOf(id);
+  group.network.isolate(id);
+  const options = { deadlineMs: 60_000 };
+  const calls: Promise<unknown>[] = [
+    node.propose(bytesOf("x"), options),
+    node.addLearner(4n, addressOf(4n), options),
+  ];
+  await group.clock.advance(2 * ELECTION_MS);
+  calls.push(node.readIndex(options), node.leaderKnown(options));
+  const errors = Promise.all(calls.map(errorOf));
+  for (let times = 0; times < 2; times += 1) inbox.reportRemoved?.();
+  expect(node.status()).toMatchObject({ pendingProposals: 0, pendingReads: 0 });
+  expect((await errors).map(({ code }) => code)).toEqual([
+    ...["outcomeUnknown", "outcomeUnknown", "notMember", "notMember"],
+  ]);
+  expect(warnings).toEqual([expect.stringContaining("removed from its group while it was down")]);
+  await group.stop();
+});
+
+test("a command that was not proposed yet when its node's removal is applied never will be", async () => {
+  const { group, leader } = await settledGroup();
+  const { id, node } = leader;
+  const release = holdMachine(leader);
+  const written = node.propose(bytesOf("holds the removal up"));
+  const removed = node.removeNode(id);
+  await group.clock.settle();
+  const queued = errorOf(node.propose(bytesOf("x")));
+  // Then the removal is applied before the node's next turn.
+  leader.log.saveMembership = async () => {};
+  release();
+  expect(await queued).toMatchObject({ code: "notMember", mayBeApplied: false });
+  await answerOf(group, Promise.all([written, removed]));
+  await group.stop();
+});
+
+test("a node that follows a leader stays a member, whatever another one says", async () => {
+  const { group, follower } = await settledGroup();
+  const read = follower.node.readIndex();
+  group.network.inboxOf(follower.id).reportRemoved?.();
+  expect(follower.node.isMember).toBe(true);
+  await answerOf(group, read);
+  await group.stop();
+});
+
+test("a node that waits for a group, or has stopped, is not removed by what it is told", async () => {
+  const group = await Group.of([1n, 2n]);
+  const [blank, stopped] = [await group.add(3n), group.at(1n)];
+  const inboxes = [blank, stopped].map(({ id }) => group.network.inboxOf(id));
+  await answerOf(group, stopped.node.stop());
+  for (const inbox of inboxes) inbox.reportRemoved?.();
+  expect([blank.warnings, stopped.warnings]).toEqual([[], []]);
+  await answerOf(group, blank.node.initialize([{ id: 3n, address: addressOf(3n) }]));
+  await group.stop();
+});
+
+test("a candidate whose addition is committed, and not applied here yet, is not taken for removed", async () => {
+  const { group, leader, follower } = await settledGroup();
+  const release = holdMachine(follower);
+  await group.propose(leader.id, "holds the follower up");
+  const step = { type: "addVoter", id: 4n, address: addressOf(4n) } as const;
+  const { index } = await answerOf(group, leader.node.changeMembership([step]));
+  expect(follower.node.commit).toBe(index);
+  const inbox = group.network.inboxOf(follower.id);
+  inbox.step([newMessage(MessageType.MsgRequestPreVote, follower.id, { from: 4n, term: 9n, index })]);
+  await group.clock.settle();
+  expect(inbox.admits(4n)).toBe(true);
+  release();
+  await group.stop();
+});
+
+test("a removed member is sent to for an election timeout, or until the node stops", async () => {
+  const { group, leader, follower, other } = await settledGroup();
+  await answerOf(group, leader.node.removeNode(follower.id));
+  await group.clock.advance(ELECTION_MS - TICK_MS);
+  expect(group.network.members.get(leader.id)?.has(follower.id)).toBe(true);
+  await group.clock.advance(TICK_MS);
+  expect(group.network.members.get(leader.id)?.has(follower.id)).toBe(false);
+  await answerOf(group, leader.node.removeNode(other.id));
+  await expect(group.stop(), "no timer is left").resolves.toBeUndefined();
+});

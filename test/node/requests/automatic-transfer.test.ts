@@ -1,0 +1,81 @@
+// When a leader gives up leading by itself, and to whom. Real nodes on ports in memory.
+
+import { expect, test } from "vitest";
+import { MessageType } from "../../../src/gen/eraftpb_pb.js";
+import { ELECTION_MS, Group, type Station, TICK_MS } from "../../support/node-harness.js";
+import { bytesOf } from "../../support/node-machine.js";
+import { answerOf, holdDisk, holdMachine, settledGroup } from "../support.js";
+
+const MIN_LEADERSHIP_MS = 60_000;
+
+const tries = ({ warnings }: Station) =>
+  warnings.filter((warning) => warning.startsWith("transferring leadership")).length;
+
+/** The leader has led for long enough. */
+async function longLed(group: Group): Promise<void> {
+  await group.clock.stall(MIN_LEADERSHIP_MS);
+  await group.clock.advance(TICK_MS);
+}
+
+test("a full leader leads for a minute first", async () => {
+  const group = await Group.led([1n, 2n, 3n]);
+  const leader = await group.elect();
+  await group.clock.stall(MIN_LEADERSHIP_MS - 2 * TICK_MS);
+  for (const expected of [0, 1]) {
+    await group.clock.advance(TICK_MS);
+    leader.log.space.found("full");
+    expect(tries(leader)).toBe(expected);
+  }
+  await group.stop();
+});
+
+test.each(["full", "exhausted"] as const)(
+  "a leader that is %s hands over also where its own vote is needed: that still gets to the disk",
+  async (state) => {
+    const group = await Group.led([1n, 2n]);
+    const leader = await group.elect();
+    await longLed(group);
+    leader.log.space.found(state);
+    await group.clock.settle();
+    expect(group.leader()?.id).toBe(leader.id === 1n ? 2n : 1n);
+    await group.stop();
+  },
+);
+
+test("a full leader hands nothing to a member that is silent, or whose reserve is used up", async () => {
+  const { group, leader, follower, other } = await settledGroup();
+  await longLed(group);
+  group.network.filter = ({ from }) => from !== follower.id;
+  other.log.space.found("exhausted");
+  await group.clock.advance(ELECTION_MS + TICK_MS);
+  leader.log.space.found("full");
+  expect(tries(leader)).toBe(0);
+  await group.stop();
+});
+
+test("a transfer that does not happen is given up after an election timeout, and warned of", async () => {
+  const { group, leader } = await settledGroup();
+  await longLed(group);
+  group.network.filter = ({ msgType }) => msgType !== MessageType.MsgTimeoutNow;
+  leader.log.space.found("full");
+  await group.clock.advance(ELECTION_MS);
+  expect(leader.warnings.at(-1)).toBe(
+    "leadership was not transferred, although this node has no disk space for writes",
+  );
+  await group.stop();
+});
+
+test.each([
+  { what: "disk, for less than an election timeout", hold: holdDisk, forMs: ELECTION_MS - TICK_MS },
+  { what: "state machine", hold: holdMachine, forMs: 2 * ELECTION_MS },
+])("a leader that is held up by its $what goes on leading", async ({ hold, forMs }) => {
+  const { group, leader } = await settledGroup();
+  await longLed(group);
+  const release = hold(leader);
+  const written = leader.node.propose(bytesOf("x"));
+  await group.clock.advance(forMs);
+  release();
+  await answerOf(group, written);
+  expect(tries(leader)).toBe(0);
+  await group.stop();
+});

@@ -1,0 +1,150 @@
+// The rounds that reads share, and what one vouches for afterwards: by themselves. The test answers for the core, and says what is applied.
+
+import { expect, test, vi } from "vitest";
+import { NodeMetrics } from "../../../src/node/metrics.js";
+import { SILENT } from "../../../src/node/options.js";
+import { Calls } from "../../../src/node/requests/calls.js";
+import { type ReadIndexOptions, Reads } from "../../../src/node/requests/reads.js";
+import { ManualClock } from "../../support/node-clock.js";
+import { TestNode } from "../../support/test-node.js";
+
+const RETRY_MS = 1_000;
+
+/** Of a leader that has committed and applied index 5, and has room for two reads. */
+function readsOf(id = 1n) {
+  const clock = new ManualClock();
+  const metrics = new NodeMetrics();
+  const context = {
+    ...{ clock, metrics, logger: SILENT, calls: new Calls(clock, 60_000, metrics) },
+    ...{ term: 2n, isLeader: true, leaderId: id, space: "ok" as const, wake: vi.fn(), fail: () => {} },
+  };
+  const state = { applied: 5n };
+  const reads = new Reads(context, {
+    ...{ id, maxPending: 2, retryMs: RETRY_MS, leaseMs: 500, randomInt: (min) => min },
+    appliedIndex: () => state.applied,
+    committedIndex: () => 5n,
+  });
+  const { node } = new TestNode(id, { voters: [id] });
+  const readIndex = vi.spyOn(node, "readIndex").mockReturnValue({ accepted: true });
+  const rounds = () => readIndex.mock.calls.map(([requestCtx]) => requestCtx);
+  const outcomes: unknown[] = [];
+  return {
+    ...{ clock, context, state, reads, readIndex, rounds, outcomes },
+    turn: () => reads.flush(node),
+    read: (options?: ReadIndexOptions) =>
+      void reads.submit(options).then(
+        (index) => outcomes.push(index),
+        ({ code }) => outcomes.push(code),
+      ),
+    /** The last round, unless another is named. */
+    confirm: (index: bigint, nth = -1) =>
+      reads.confirmed([{ index, requestCtx: rounds().at(nth) ?? new Uint8Array() }]),
+  };
+}
+
+type Scene = ReturnType<typeof readsOf>;
+
+test("a round serves the reads that were there when it was asked, and not those that came since", async () => {
+  const { clock, read, turn, confirm, outcomes } = readsOf();
+  read();
+  turn();
+  read();
+  confirm(4n);
+  await clock.settle();
+  expect(outcomes).toEqual([4n]);
+  turn();
+  confirm(5n);
+  await clock.settle();
+  expect(outcomes).toEqual([4n, 5n]);
+});
+
+test.each(["is not answered", "is not taken by the core"])(
+  "a round that %s is asked again after an election timeout, and no sooner",
+  async (how) => {
+    const { clock, read, turn, confirm, readIndex, rounds, outcomes } = readsOf();
+    if (how !== "is not answered") readIndex.mockReturnValueOnce({ accepted: false, reason: "readLimit" });
+    read();
+    const asked = [0, RETRY_MS - 1, 1].map((afterMs) => {
+      clock.jump(afterMs);
+      turn();
+      return rounds().length;
+    });
+    expect(asked).toEqual([1, 1, 2]);
+    confirm(4n, 0);
+    confirm(5n);
+    await clock.settle();
+    expect(outcomes, "only the second answer counts").toEqual([5n]);
+  },
+);
+
+test("no round is asked for a read that was given up", () => {
+  const { read, turn, confirm, rounds, state } = readsOf();
+  read();
+  turn();
+  confirm(state.applied + 1n);
+  const caller = new AbortController();
+  read({ signal: caller.signal });
+  caller.abort();
+  turn();
+  expect(rounds()).toHaveLength(1);
+});
+
+test("two nodes never ask the same, even if chance has given both the same", () => {
+  const [one, other] = [1n, 2n].map((id) => {
+    const { read, turn, rounds } = readsOf(id);
+    read();
+    turn();
+    return rounds();
+  });
+  expect(one).not.toEqual(other);
+});
+
+test("a read that was confirmed outlives its leader, and is served when its index is applied", async () => {
+  const { clock, reads, state, read, turn, confirm, outcomes } = readsOf();
+  read();
+  turn();
+  confirm(7n);
+  read();
+  reads.failUnconfirmed();
+  reads.leaderChanged();
+  for (const [applied, expected] of [
+    [6n, ["noLeader"]],
+    [7n, ["noLeader", 7n]],
+  ] as const) {
+    state.applied = applied;
+    reads.applied();
+    await clock.settle();
+    expect(outcomes).toEqual(expected);
+  }
+});
+
+const END_OF_LEASE = Object.entries<(scene: Scene) => void>({
+  "the members change": ({ reads }) => reads.membershipChanged(),
+  "a transfer begins": ({ reads }) => reads.forfeitLease(),
+  "the term changes": ({ context }) => Object.assign(context, { term: 3n }),
+  "the node is deposed": ({ context }) => Object.assign(context, { isLeader: false }),
+});
+
+test.each(END_OF_LEASE)("a round grants no lease if %s before or after its answer", (_, happen) => {
+  for (const when of ["never", "before", "after"]) {
+    const scene = readsOf();
+    scene.read();
+    scene.turn();
+    if (when === "before") happen(scene);
+    scene.confirm(5n);
+    if (when === "after") happen(scene);
+    scene.read({ lease: true });
+    expect(scene.reads.count, when).toBe(when === "never" ? 0 : 1);
+  }
+});
+
+test("a read that may be stale is served at once from what is applied, however many others wait", async () => {
+  const { clock, state, read, turn, confirm, outcomes } = readsOf();
+  state.applied = 3n;
+  read();
+  turn();
+  confirm(2n);
+  for (const maxStalenessMs of [0, undefined, 1]) read({ maxStalenessMs });
+  await clock.settle();
+  expect(outcomes).toEqual([2n, 3n]);
+});

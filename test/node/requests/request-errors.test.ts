@@ -1,0 +1,56 @@
+// What a caller may conclude from an error: for every code, and for every reason that the core has to drop a request.
+
+import { expect, test } from "vitest";
+import type { DropReason } from "../../../src/core/types.js";
+import { RaftNodeError, type RaftNodeErrorCode } from "../../../src/node/errors.js";
+import { noSpace, proposalDropped } from "../../../src/node/requests/request-errors.js";
+
+const MAY_BE_APPLIED: Readonly<Record<RaftNodeErrorCode, boolean>> = {
+  ...{ outcomeUnknown: true, deadlineExceeded: true, aborted: true, nodeStopped: true },
+  ...{ notLeader: false, proposalDropped: false, inboxFull: false, noSpace: false, tooLarge: false },
+  ...{ invalidArgument: false, membershipRefused: false, notMember: false, noLeader: false },
+  readDropped: false,
+};
+
+test.each(Object.keys(MAY_BE_APPLIED) as RaftNodeErrorCode[])(
+  "%s says whether a write may be applied, unless more is known",
+  (code) => {
+    const usually = MAY_BE_APPLIED[code];
+    expect(new RaftNodeError(code, "").mayBeApplied).toBe(usually);
+    expect(new RaftNodeError(code, "", { mayBeApplied: !usually }).mayBeApplied).toBe(!usually);
+  },
+);
+
+const DROPPED: Readonly<Record<DropReason, readonly [RaftNodeErrorCode, string]>> = {
+  noLeader: ["notLeader", "node 3 leads"],
+  forwardingDisabled: ["notLeader", "node 3 leads"],
+  malformedConfChange: ["invalidArgument", "not an encoded ConfChangeV2"],
+  notMember: ["proposalDropped", "no longer a member"],
+  transferInProgress: ["proposalDropped", "leadership is being transferred"],
+  uncommittedLimit: ["proposalDropped", "limit of uncommitted entries"],
+  readLimit: ["proposalDropped", "too many reads"],
+  pendingConfChange: ["proposalDropped", "a membership change has to be applied first"],
+  localMessage: ["proposalDropped", "localMessage"],
+  unknownPeer: ["proposalDropped", "unknownPeer"],
+  notPromotable: ["proposalDropped", "notPromotable"],
+  requestSnapshotDropped: ["proposalDropped", "requestSnapshotDropped"],
+};
+
+test.each(Object.keys(DROPPED) as DropReason[])(
+  "what the core drops for %s is not applied, and its caller learns why or where to go",
+  (reason) => {
+    const [code, words] = DROPPED[reason];
+    expect(proposalDropped(reason, 3n)).toMatchObject({
+      code,
+      message: expect.stringContaining(words),
+      mayBeApplied: false,
+      leaderHint: code === "notLeader" ? 3n : undefined,
+      reason: code === "proposalDropped" ? reason : undefined,
+    });
+  },
+);
+
+test("a refusal for want of space says whether deletes would still be taken", () => {
+  expect(noSpace("full").message).toContain("new commands are refused");
+  expect(noSpace("exhausted").message).toContain("even deletes are refused");
+});

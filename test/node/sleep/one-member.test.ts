@@ -1,0 +1,365 @@
+// One member's part in its group's sleep, rule by rule: a real core, and peers that the test plays.
+
+import { describe, expect, test } from "vitest";
+import type { ConfigInput } from "../../../src/core/index.js";
+import { newMessage, newNormalEntry } from "../../../src/core/messages.js";
+import { type Message, MessageType } from "../../../src/gen/eraftpb_pb.js";
+import { NodeMetrics } from "../../../src/node/metrics.js";
+import { Calls } from "../../../src/node/requests/calls.js";
+import {
+  encodeAsleep,
+  encodeSleepRequest,
+  READY,
+  readSleepRequest,
+  WAKE_UP,
+} from "../../../src/node/sleep/marks.js";
+import { Sleep } from "../../../src/node/sleep/sleep.js";
+import { ManualClock } from "../../support/node-clock.js";
+import { ELECTION_MS } from "../../support/node-harness.js";
+import { TestLiveness } from "../../support/node-liveness.js";
+import { ack, fromPeer, heartbeatResponse, ofType } from "../../support/peer-messages.js";
+import { bytes, snapshotOf, TestNode } from "../../support/test-node.js";
+
+const { MsgAppend, MsgHeartbeat, MsgHeartbeatResponse, MsgRequestPreVote, MsgSnapshot } = MessageType;
+const VOTERS = [1n, 2n, 3n, 4n, 5n];
+const ELECTION_TICKS = 10;
+const NOTHING = new Uint8Array();
+
+class Member {
+  readonly clock = new ManualClock();
+  readonly liveness = new TestLiveness();
+  readonly calls = new Calls(this.clock, 5_000, new NodeMetrics());
+  /** What was done to the ticker and to the peers' times. */
+  readonly steps: string[] = [];
+  /** What was sent past the core. */
+  readonly sent: Message[] = [];
+  readonly sleep: Sleep;
+  isRemoved = false;
+
+  constructor(readonly core: TestNode) {
+    const { calls, clock, liveness } = this;
+    const note = (step: string) => () => void this.steps.push(step);
+    this.sleep = new Sleep(
+      { calls, clock, wake: () => {} },
+      {
+        ...{ id: core.id, node: core.node, liveness, electionTimeoutMs: ELECTION_MS },
+        ticker: { start: note("start"), stop: note("stop") },
+        peers: { pause: note("pause"), resume: note("resume") },
+        isRemoved: () => this.isRemoved,
+        randomInt: (min) => min,
+        send: (messages) => this.sent.push(...messages),
+      },
+    );
+  }
+
+  hear(message: Message): void {
+    this.core.node.step(message);
+    this.sleep.heard(message);
+    this.core.settle();
+  }
+
+  tick(times = 1): void {
+    for (let tick = 0; tick < times; tick += 1) {
+      this.core.tick();
+      this.sleep.ticked();
+    }
+  }
+
+  /** The context of a heartbeat, or of an answer to one, that leaves now. */
+  says(msgType: MessageType): Uint8Array {
+    const message = newMessage(msgType, 9n);
+    this.sleep.mark([message]);
+    return message.context;
+  }
+
+  openCall(): void {
+    this.calls.open("wait", undefined, { outcome: () => "" });
+  }
+
+  /** How often it has asked for votes since this was called last. */
+  campaigns(): number {
+    return ofType(this.core.takeMessages(), MsgRequestPreVote).length / (VOTERS.length - 1);
+  }
+}
+
+/** Node 1 leads term 2, and this one has its whole log. */
+function follower(id = 2n, config: Partial<ConfigInput> = {}): Member {
+  const given = { voters: VOTERS, logTerms: [1n, 2n], commit: 2n, config: { preVote: true, ...config } };
+  const member = new Member(new TestNode(id, given));
+  member.hear(fromPeer(member.core, 1, MsgHeartbeat));
+  return member;
+}
+
+const toSleep = ({ core }: Member, round = 7, successor = 3n) =>
+  fromPeer(core, 1, MsgHeartbeat, { context: encodeSleepRequest({ round, successor }) });
+
+function asleep(member: Member, successor?: bigint): Member {
+  member.hear(toSleep(member, 7, successor));
+  expect(member.sleep.isAsleep).toBe(true);
+  return member;
+}
+
+describe("a follower", () => {
+  test("says that it could sleep, falls asleep once, and answers each request with its round", () => {
+    const member = follower();
+    expect(member.says(MsgHeartbeatResponse)).toEqual(READY);
+    for (const round of [7, 8]) {
+      member.hear(toSleep(member, round));
+      expect(member.says(MsgHeartbeatResponse)).toEqual(encodeAsleep(round));
+    }
+    expect(member.steps).toEqual(["stop", "pause"]);
+  });
+
+  const entry = { index: 2n, logTerm: 2n, entries: [newNormalEntry(2n, 3n)] };
+  test.each<[string, (member: Member) => void]>([
+    ["does not know that its leader's process lives", ({ liveness }) => liveness.lose(1n)],
+    [
+      "has an entry that is not committed",
+      (member) => member.hear(fromPeer(member.core, 1, MsgAppend, entry)),
+    ],
+    ["has asked for a snapshot", ({ core }) => core.node.requestSnapshot()],
+    ["has a caller", (member) => member.openCall()],
+  ])("that %s neither offers to sleep nor does", (_, hinder) => {
+    const member = follower();
+    hinder(member);
+    member.hear(toSleep(member));
+    expect(member.sleep.isAsleep).toBe(false);
+    expect(member.says(MsgHeartbeatResponse)).toEqual(NOTHING);
+  });
+
+  test.each<[string, Partial<Message>]>([
+    ["of an earlier term", { term: 1n }],
+    ["that is no heartbeat", { msgType: MsgAppend, index: 2n, logTerm: 2n }],
+  ])("does not sleep for a request %s", (_, fields) => {
+    const member = follower();
+    member.hear({ ...toSleep(member), ...fields });
+    expect(member.sleep.isAsleep).toBe(false);
+  });
+
+  test.each<[string, bigint, MessageType, Partial<Message>, boolean]>([
+    ["a heartbeat of its leader", 1n, MsgHeartbeat, {}, false],
+    ["entries of its leader", 1n, MsgAppend, entry, false],
+    ["a snapshot of its leader", 1n, MsgSnapshot, { snapshot: snapshotOf(9n, 2n, VOTERS) }, false],
+    ["a member that wakes everybody", 3n, MsgHeartbeatResponse, { context: WAKE_UP }, false],
+    ["a candidate", 3n, MsgRequestPreVote, { term: 3n }, true],
+    ["its leader of an earlier term", 1n, MsgHeartbeat, { term: 1n }, true],
+  ])("that is woken by %s wakes the others unless they are awake", (_, from, type, fields, wakesOthers) => {
+    const member = asleep(follower());
+    member.hear({ ...fromPeer(member.core, from, type), ...fields });
+    expect(member.steps).toEqual(["stop", "pause", "start", "resume"]);
+    expect(member.sent.map(({ to }) => to)).toEqual(wakesOthers ? [1n, 3n, 4n, 5n] : []);
+  });
+
+  test.each<[string, (member: Member) => void]>([
+    ["is answered at once", ({ sleep }) => sleep.interrupt()],
+    ["waits", (member) => member.openCall()],
+  ])("is woken by a call that %s, and tells the others how far it is", (_, call) => {
+    const member = asleep(follower());
+    call(member);
+    member.sleep.beginTurn();
+    const fields = { from: 2n, term: 2n, commit: 2n, context: WAKE_UP };
+    expect(member.sent).toEqual([1n, 3n, 4n, 5n].map((to) => newMessage(MsgHeartbeatResponse, to, fields)));
+  });
+
+  test("sleeps on when a process is lost that does not lead, or when one comes back", () => {
+    const member = asleep(follower());
+    member.liveness.lose(3n);
+    for (const id of [3n, 1n]) member.liveness.revive(id);
+    member.sleep.beginTurn();
+    expect(member.sleep.isAsleep).toBe(true);
+  });
+
+  test.each([
+    { heartbeatTick: 1, at: [10] },
+    { heartbeatTick: 7, at: [14] },
+  ])("wakes the others after half an election timeout, or two heartbeats, without one: %o", (given) => {
+    const member = follower(2n, { electionTick: 20, heartbeatTick: given.heartbeatTick });
+    const ticks = Array.from({ length: 19 }, (_, at) => at + 1).filter(() => {
+      member.tick();
+      return member.sent.splice(0).length > 0;
+    });
+    expect(ticks).toEqual(given.at);
+  });
+
+  test("wakes nobody when it ends", () => {
+    const member = asleep(follower());
+    member.sleep.resign();
+    expect(member.sent).toEqual([]);
+  });
+
+  test("that was removed sleeps, and its answers are no part of any round", () => {
+    const member = asleep(follower());
+    member.hear(fromPeer(member.core, 1, MsgHeartbeat));
+    member.isRemoved = true;
+    member.tick();
+    expect(member.sleep.isAsleep).toBe(true);
+    expect(member.says(MsgHeartbeatResponse)).toEqual(NOTHING);
+  });
+});
+
+test("a node that waits for a group stays awake while a caller waits there", () => {
+  const member = new Member(new TestNode(1n));
+  member.openCall();
+  member.tick();
+  expect(member.sleep.isAsleep).toBe(false);
+});
+
+describe("when the leader's process is lost", () => {
+  function loseLeader({ clock, liveness, sleep }: Member): void {
+    clock.jump(ELECTION_MS);
+    liveness.lose(1n);
+    sleep.beginTurn();
+  }
+
+  test.each([
+    { named: 3n, lost: [], next: 3n },
+    { named: 3n, lost: [3n], next: 4n },
+    { named: 5n, lost: [5n], next: 2n },
+    { named: 4n, lost: [4n, 5n], next: 2n },
+    { named: 9n, lost: [], next: 2n },
+  ])("all forget it, and the first from the named one on that lives campaigns: %o", (given) => {
+    const members = [2n, 3n, 4n, 5n]
+      .filter((id) => !given.lost.some((lost) => lost === id))
+      .map((id) => asleep(follower(id), given.named));
+    for (const member of members) {
+      for (const id of given.lost) member.liveness.lose(id);
+      loseLeader(member);
+      expect(member.core.leader).toBe(0n);
+    }
+    expect(members.filter((member) => member.campaigns() > 0).map(({ core }) => core.id)).toEqual([
+      given.next,
+    ]);
+  });
+
+  test("a successor that is refused leaves it to the others, and is no successor any more", () => {
+    const member = asleep(follower(), 2n);
+    loseLeader(member);
+    expect(member.campaigns()).toBe(1);
+    for (const from of [3, 4, 5])
+      member.hear(fromPeer(member.core, from, MessageType.MsgRequestPreVoteResponse, { reject: true }));
+    member.tick(4);
+    member.hear(fromPeer(member.core, 1, MsgHeartbeat));
+    loseLeader(member);
+    expect(member.campaigns()).toBe(0);
+  });
+
+  test("a successor that campaigns already does not begin anew", () => {
+    const member = asleep(follower(), 2n);
+    member.liveness.lose(1n);
+    member.sleep.beginTurn();
+    member.tick(ELECTION_TICKS);
+    member.clock.jump(ELECTION_MS);
+    member.tick(4);
+    expect(member.campaigns()).toBe(1);
+  });
+
+  test("only the leader itself can say that it leads no more", () => {
+    const member = asleep(follower(), 2n);
+    const campaignsAfter = (from: bigint, fields: Partial<Message>) => {
+      member.hear({ ...heartbeatResponse(member.core, from), ...fields });
+      return member.campaigns();
+    };
+    expect(campaignsAfter(3n, { context: WAKE_UP }), "another member wakes it").toBe(0);
+    expect(campaignsAfter(1n, { context: READY }), "the leader says something else").toBe(0);
+    expect(campaignsAfter(1n, { context: WAKE_UP, term: 1n }), "in an earlier term").toBe(0);
+    expect(campaignsAfter(1n, { context: WAKE_UP })).toBe(1);
+  });
+});
+
+describe("a leader", () => {
+  const PEERS = VOTERS.slice(1);
+
+  function answer(member: Member, context: Uint8Array, peers = PEERS): void {
+    const { core } = member;
+    for (const id of peers)
+      member.hear(heartbeatResponse(core, id, { context, commit: core.raft.log.committed }));
+  }
+
+  /** Everybody has its log, and could sleep. */
+  function leader(): Member {
+    const member = new Member(new TestNode(1n, { voters: VOTERS }).forceLeader());
+    for (const id of PEERS) member.hear(ack(member.core, id, 1n));
+    answer(member, READY);
+    return member;
+  }
+
+  /** In which its heartbeats ask the others to sleep; undefined: they do not. */
+  const roundOf = (member: Member) =>
+    readSleepRequest(newMessage(MsgHeartbeat, 2n, { context: member.says(MsgHeartbeat) }))?.round;
+
+  test("asks the others to sleep after an election timeout, in one round however long they take, and sleeps last", () => {
+    const member = leader();
+    member.tick(ELECTION_TICKS - 1);
+    expect(roundOf(member)).toBeUndefined();
+    member.tick();
+    answer(member, encodeAsleep(1), [2n, 3n, 4n]);
+    member.tick(2 * ELECTION_TICKS);
+    expect([roundOf(member), member.steps]).toEqual([1, []]);
+    answer(member, encodeAsleep(1), [5n]);
+    expect(member.steps).toEqual(["stop", "pause"]);
+    answer(member, encodeAsleep(1), [5n]);
+    expect(member.steps, "an answer that comes twice").toEqual(["stop", "pause"]);
+  });
+
+  const OBSTACLES = Object.entries<(member: Member) => unknown>({
+    "transfers leadership": ({ core }) => core.node.transferLeader(2n),
+    "has a read to confirm": ({ core }) => core.node.readIndex(bytes("read")),
+    "has a caller": (member) => member.openCall(),
+    "has an entry that is not committed": ({ core }) => core.propose("x"),
+    "probes a member": ({ core }) => core.node.reportUnreachable(2n),
+    "was told by a member that it could not sleep any more": (member) => answer(member, NOTHING, [2n]),
+    "has no living majority": ({ liveness }) => {
+      for (const id of [2n, 3n, 4n]) liveness.lose(id);
+    },
+  });
+
+  test.each(OBSTACLES)("that %s asks nobody to sleep", (_, hinder) => {
+    const member = leader();
+    hinder(member);
+    // Not the core's ticks, with which a transfer would end.
+    for (let tick = 0; tick < 2 * ELECTION_TICKS; tick += 1) member.sleep.ticked();
+    expect(roundOf(member)).toBeUndefined();
+  });
+
+  test.each(OBSTACLES)("that %s when the last answer comes stays awake", (_, hinder) => {
+    const member = leader();
+    member.tick(ELECTION_TICKS);
+    answer(member, encodeAsleep(1), [2n, 3n, 4n]);
+    hinder(member);
+    answer(member, encodeAsleep(1), [5n]);
+    expect(member.sleep.isAsleep).toBe(false);
+  });
+
+  test.each([
+    { what: "lacks the last entry", acknowledged: 1n, commit: 2n },
+    { what: "does not know of the last commit", acknowledged: 2n, commit: 1n },
+  ])("asks nobody to sleep while a member $what", ({ acknowledged, commit }) => {
+    const member = leader();
+    const { core } = member;
+    core.propose("x");
+    core.settle();
+    for (const id of PEERS) member.hear(ack(core, id, id === 5n ? acknowledged : 2n));
+    answer(member, READY, [2n, 3n, 4n]);
+    member.hear(heartbeatResponse(core, 5, { context: READY, commit }));
+    member.tick(2 * ELECTION_TICKS);
+    expect(roundOf(member)).toBeUndefined();
+  });
+
+  test.each<[string, (member: Member) => void, boolean]>([
+    ["a member's process is lost", ({ liveness }) => liveness.lose(2n), true],
+    ["a member sends something else", (member) => member.hear(ack(member.core, 2, 1n)), true],
+    [
+      "a member, which hears its next heartbeat, calls to wake up",
+      (member) => answer(member, WAKE_UP),
+      false,
+    ],
+  ])("begins to count anew, or not, when %s", (_, happen, countsAnew) => {
+    const member = leader();
+    member.tick(ELECTION_TICKS - 1);
+    happen(member);
+    member.tick();
+    expect(roundOf(member)).toBe(countsAnew ? undefined : 1);
+    member.tick(ELECTION_TICKS - 1);
+    expect(roundOf(member)).toBe(1);
+  });
+});

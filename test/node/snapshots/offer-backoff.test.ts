@@ -1,0 +1,39 @@
+// How often a peer that does not take a snapshot is offered one.
+
+import { expect, test } from "vitest";
+import { OfferBackoff } from "../../../src/node/snapshots/offer-backoff.js";
+import { ManualClock } from "../../support/node-clock.js";
+
+function offersOf() {
+  const clock = new ManualClock();
+  const offers = new OfferBackoff(clock);
+  /** How long each of the next offers waits, if it is tried all the time. */
+  const waitsMs = (to: bigint, count: number) =>
+    Array.from({ length: count }, () => {
+      const begunMs = clock.nowMs();
+      while (!offers.tryOffer(to) && clock.nowMs() - begunMs < 60_000) clock.jump(10);
+      return clock.nowMs() - begunMs;
+    });
+  return { clock, waitsMs };
+}
+
+test("each offer in a row waits twice as long as the one before, up to five seconds", () => {
+  expect(offersOf().waitsMs(2n, 11)).toEqual([0, 50, 100, 200, 400, 800, 1_600, 3_200, 5_000, 5_000, 5_000]);
+});
+
+test("one peer does not wait for another, nor end its row", () => {
+  const { waitsMs } = offersOf();
+  waitsMs(2n, 5);
+  expect(waitsMs(3n, 2)).toEqual([0, 50]);
+  expect(waitsMs(2n, 2)).toEqual([750, 1_600]);
+});
+
+test.each([
+  { afterMs: 9_999, nextMs: 1_600 },
+  { afterMs: 10_000, nextMs: 50 },
+])("a row ends after ten seconds without an offer: %o", ({ afterMs, nextMs }) => {
+  const { clock, waitsMs } = offersOf();
+  waitsMs(2n, 5);
+  clock.jump(afterMs);
+  expect(waitsMs(2n, 2)).toEqual([0, nextMs]);
+});

@@ -1,0 +1,163 @@
+// What a node says of itself, as a whole, and when its figures all differ; and what its listeners hear. Real nodes on ports in memory.
+
+import { expect, test } from "vitest";
+import { newMessage } from "../../src/core/messages.js";
+import { MessageType } from "../../src/gen/eraftpb_pb.js";
+import { EventHub } from "../../src/node/events.js";
+import { NO_MEMBERSHIP } from "../../src/node/membership/membership.js";
+import { SILENT } from "../../src/node/options.js";
+import { addressOf, ELECTION_MS, Group, type Station } from "../support/node-harness.js";
+import { bytesOf } from "../support/node-machine.js";
+import { nodeStatus } from "../support/node-status.js";
+import { answerOf, holdDisk, holdMachine, settledGroup } from "./support.js";
+
+test("a node that waits for a group knows nothing", async () => {
+  const group = await Group.of([]);
+  const { node } = await group.add(7n);
+  expect(node.status()).toEqual(
+    nodeStatus({
+      ...{ id: 7n, clusterId: "test", role: "follower", leaderId: undefined, leaderAddress: undefined },
+      ...{ firstIndex: 1n, membership: NO_MEMBERSHIP, member: false, promotable: false },
+    }),
+  );
+  expect(node).toMatchObject({ id: 7n, clusterId: "test", isMember: false, failure: undefined });
+  await group.stop();
+});
+
+test("a leader under load tells how far each of its parts has got", async () => {
+  const { group, leader, follower } = await settledGroup();
+  const { id, node, log } = leader;
+  const write = async (count: number) => {
+    for (let nth = 0; nth < count; nth += 1) node.propose(bytesOf("x")).catch(() => {});
+    await group.clock.settle();
+  };
+  await write(2);
+  await answerOf(group, node.takeSnapshot());
+  await write(1);
+  const letGo = [holdMachine(leader)];
+  await write(1);
+  group.network.disconnect(id);
+  await write(1);
+  letGo.push(holdDisk(leader));
+  for (const count of [1, 2]) await write(count);
+  for (let nth = 0; nth < 4; nth += 1) node.readIndex().catch(() => {});
+  node.transferLeadership(follower.id).catch(() => {});
+  await group.clock.settle();
+  log.space.state = "full";
+  const indexes = {
+    firstIndex: 2n,
+    snapshotIndex: 4n,
+    applied: 5n,
+    commit: 6n,
+    persisted: 7n,
+    lastIndex: 10n,
+  };
+  expect(node.status()).toEqual(
+    nodeStatus({
+      ...{
+        id,
+        clusterId: "test",
+        term: 2n,
+        vote: id,
+        leaderId: id,
+        leaderAddress: addressOf(id),
+        ...indexes,
+      },
+      ...{ pendingProposals: 5, pendingReads: 4, readysInFlight: 3, space: "full" },
+      ...{ transferringTo: follower.id, membership: follower.node.membership, progress: expect.any(Array) },
+    }),
+  );
+  expect(node).toMatchObject({ applied: 5n, commit: 6n, term: 2n });
+
+  node.fail(new Error("its disk is gone"));
+  expect(node.status()).toMatchObject({ transferringTo: undefined, progress: [], leaderAddress: undefined });
+  for (const release of letGo) release();
+  await group.stop();
+});
+
+test("a follower names its leader's address, and a learner is a member that cannot lead", async () => {
+  const group = await Group.led([1n]);
+  const { node } = await group.add(2n);
+  await answerOf(group, group.node(1n).addLearner(2n, addressOf(2n)));
+  await group.clock.advance(ELECTION_MS);
+  const leader = { leaderId: 1n, leaderAddress: addressOf(1n) };
+  expect(node.status()).toMatchObject({ ...leader, vote: undefined, member: true, promotable: false });
+  expect(node).toMatchObject({ ...leader, isMember: true, isLeader: false });
+  await group.stop();
+});
+
+/** Everything that listeners hear from now on. */
+function heardAt({ node }: Station): readonly string[] {
+  const heard: string[] = [];
+  for (const name of ["leader", "role", "snapshot", "fatal"] as const)
+    node.on(name, (event) => heard.push(`${name} ${Object.values(event).map(String)}`));
+  node.on("membership", ({ membership, removed }) => heard.push(`membership ${membership.index},${removed}`));
+  return heard;
+}
+
+test("listeners hear of each change once, with its term, from a group's beginning to its end", async () => {
+  const group = await Group.of([]);
+  const [first, second, third] = [await group.add(1n), await group.add(2n), await group.add(3n)];
+  const heard = [first, second, third].map(heardAt);
+  await answerOf(group, first.node.initialize([{ id: 1, address: addressOf(1n) }]));
+  await group.elect();
+  await answerOf(group, first.node.addLearner(2n, addressOf(2n)));
+  await group.clock.advance(ELECTION_MS);
+  await answerOf(group, first.node.updateAddress(2n, "elsewhere:1"));
+  await group.stop();
+  expect(heard).toEqual([
+    [
+      ...["membership 1,false", "role candidate,2", "leader 1,2", "role leader,2", "membership 3,false"],
+      ...["snapshot created,3,2", "membership 4,false", "leader undefined,2", "role follower,2"],
+    ],
+    [
+      "leader 1,2",
+      "membership 3,false",
+      "role learner,2",
+      "snapshot installed,3,2",
+      "membership 4,false",
+      "leader undefined,2",
+    ],
+    [],
+  ]);
+});
+
+test("an event is fit for JSON", async () => {
+  const group = await Group.of([1n]);
+  const roles = group.node(1n).events("role");
+  await group.elect();
+  expect(JSON.stringify((await roles.next()).value)).toBe('{"role":"candidate","term":"2"}');
+  await group.stop();
+});
+
+test("a listener that another one adds hears the next event, and not this one", () => {
+  const events = new EventHub(SILENT);
+  const heard: string[] = [];
+  const cancel = events.on("space", () => {
+    cancel();
+    events.on("space", ({ state }) => heard.push(state));
+  });
+  for (const state of ["full", "ok"] as const) events.emit("space", { state });
+  expect(heard).toEqual(["ok"]);
+});
+
+test("messages that wait are told, and those that the gate or the core refuses are counted as dropped", async () => {
+  const { group, leader } = await settledGroup();
+  const { id, node } = leader;
+  const before = node.metrics.counters;
+  const stranger = { from: 9n, term: node.term };
+  group.network
+    .inboxOf(id)
+    .step([
+      newMessage(MessageType.MsgHeartbeat, id, { ...stranger, commit: 99n }),
+      newMessage(MessageType.MsgAppendResponse, id, stranger),
+    ]);
+  expect(node.status().inboxMessages).toBe(2);
+  await group.clock.settle();
+  expect(node.metrics.counters).toEqual({
+    ...before,
+    messagesReceived: before.messagesReceived + 2,
+    messagesDropped: before.messagesDropped + 2,
+  });
+  await group.stop();
+});

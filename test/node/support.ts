@@ -1,0 +1,52 @@
+// What the tests of the runtime share: a group that has settled under its leader, and ways to hold up a step.
+
+import type { Cancel, Logger } from "../../src/node/ports.js";
+import { Group, type Station, type TestOptions, TICK_MS } from "../support/node-harness.js";
+
+/** Three voters, of which all follow the leader's log. */
+export async function settledGroup(options: TestOptions = {}) {
+  const group = await Group.led([1n, 2n, 3n], options);
+  await group.clock.advance(3 * TICK_MS);
+  const leader = group.leader();
+  const [follower, other] = group.stations.filter(({ node }) => !node.isLeader);
+  if (leader === undefined || follower === undefined || other === undefined) throw new Error("no group");
+  return { group, leader, follower, other };
+}
+
+/** Lets the group work until the call has ended. */
+export async function answerOf<T>(group: Group, call: Promise<T>): Promise<T> {
+  await group.settled(call);
+  return call;
+}
+
+/** A promise, and what resolves it. */
+export function gateOf(): [Cancel, Promise<void>] {
+  let open = () => {};
+  const gate = new Promise<void>((resolve) => {
+    open = resolve;
+  });
+  return [open, gate];
+}
+
+/** Nothing gets to the disk until the returned function is called. */
+export function holdDisk({ log }: Pick<Station, "log">): Cancel {
+  log.held = true;
+  return () => {
+    log.held = false;
+    log.release();
+  };
+}
+
+/** Nothing is applied until the returned function is called. */
+export function holdMachine({ machine }: Pick<Station, "machine">): Cancel {
+  const [open, gate] = gateOf();
+  machine.gate = gate;
+  return open;
+}
+
+/** Notes each line as its level, its message and its fields. */
+export function loggerInto(lines: unknown[]): Logger {
+  const at = (level: keyof Logger) => (fields: object, message: string) =>
+    lines.push([level, message, fields]);
+  return { debug: () => {}, info: at("info"), warn: at("warn"), error: at("error") };
+}
