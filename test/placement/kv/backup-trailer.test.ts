@@ -1,9 +1,14 @@
 // What stands behind a backup that etcd's tools fetch: they take it for complete by its length alone, whatever the store holds.
 
+import { crc32 } from "node:zlib";
 import { create, fromBinary } from "@bufbuild/protobuf";
 import { expect, test } from "vitest";
 import { SnapshotInfoSchema } from "../../../src/gen/service_pb.js";
-import { BACKUP_FOOTER_BYTES, encodeBackupTrailerForEtcd } from "../../../src/placement/backup-trailer.js";
+import {
+  BACKUP_FOOTER_BYTES,
+  encodeBackupTrailer,
+  encodeBackupTrailerForEtcd,
+} from "../../../src/placement/backup-trailer.js";
 
 const SECTOR_BYTES = 512;
 const CHECKSUM_BYTES = 32;
@@ -20,3 +25,17 @@ test("a backup of any size is a number of whole sectors and a checksum, and says
   }
   expect(wrong).toEqual([]);
 });
+
+test.each(Object.entries({ encodeBackupTrailer, encodeBackupTrailerForEtcd }))(
+  "a backup ends with its mark, and the length and the checksum of its description, for every version to find: %s",
+  (_, encode) => {
+    const trailer = encode(create(SnapshotInfoSchema, { sizeBytes: 7n, clusterId: "c" }));
+    const [description, footer] = [trailer.subarray(0, -16), trailer.subarray(-16)];
+    expect([footer.toString("latin1", 0, 8), footer.readUInt32BE(8), footer.readUInt32BE(12)]).toEqual([
+      "RAFTBAK1",
+      description.length,
+      crc32(description),
+    ]);
+    expect(fromBinary(SnapshotInfoSchema, description)).toMatchObject({ sizeBytes: 7n, clusterId: "c" });
+  },
+);

@@ -23,9 +23,11 @@ import { expect, onTestFinished, test } from "vitest";
 import { Election } from "../../../src/gen/etcd/election_pb.js";
 import { Lock } from "../../../src/gen/etcd/lock_pb.js";
 import {
+  Cluster,
   Compare_CompareTarget,
   KV,
   Lease,
+  Maintenance,
   type RequestOp,
   RequestOpSchema,
   Watch,
@@ -368,6 +370,24 @@ test("an operation of a transaction is authorized as it is by itself, on either 
       }
     }
   }
+});
+
+test("a lease whose id is negative in etcd's API is authorized by its keys, too", () => {
+  const uses = kvKeyUses({ get: (id) => (id === 2n ** 64n - 1n ? lease : undefined) });
+  const { leaseRevoke } = Lease.method;
+  const keys = uses(leaseRevoke, create(leaseRevoke.input, { ID: -1n }))?.flatMap(
+    ({ span }) => span?.key ?? [],
+  );
+  expect(keys).toEqual([...lease.keys]);
+});
+
+test("of etcd's other calls, those that only tell how nodes are, and where, are open to whoever has limits", () => {
+  const others = [KV.method.compact, ...Cluster.methods, ...Maintenance.methods];
+  const open = others.flatMap((method) => {
+    const uses = shown(method, create(method.input));
+    return uses === undefined ? [] : [[method.name, uses]];
+  });
+  expect(Object.fromEntries(open)).toEqual({ MemberList: [], Status: [], Alarm: [] });
 });
 
 test("the name of a lock is checked by its bytes, also if it is no text", () => {

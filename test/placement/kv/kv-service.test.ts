@@ -1,96 +1,33 @@
 // KvService on a node that always leads, without log, disk and network: what it takes and refuses, and what is left afterwards.
 
-import { createClient, createRouterTransport, type Transport } from "@connectrpc/connect";
+import type { CallOptions } from "@connectrpc/connect";
 import { expect, test } from "vitest";
-import { KvService, ReadConsistency } from "../../../src/gen/service_pb.js";
+import { ReadConsistency } from "../../../src/gen/service_pb.js";
 import { RaftNodeError } from "../../../src/node/errors.js";
-import { systemClock } from "../../../src/node/loop/system-clock.js";
-import type { ProposeOptions } from "../../../src/node/requests/proposals.js";
 import {
   encodeAllowFormat,
   encodeSet,
   NEWEST_COMMAND_FORMAT,
 } from "../../../src/placement/kv/commands/kv-command.js";
-import { type KvRoutesOptions, kvRoutes } from "../../../src/placement/kv/kv-service.js";
-import type { KvRangeQuery } from "../../../src/placement/kv/kv-state.js";
 import { encodePageToken } from "../../../src/placement/kv/ranges/kv-page-token.js";
-import { errorDetail } from "../../../src/services/connect-errors.js";
-import { LeaderCalls } from "../../../src/services/leader/leader-calls.js";
-import { ManualClock } from "../../support/node-clock.js";
-import { memoryStore } from "./support.js";
-
-const MAX_VALUE_BYTES = 20_000;
-const ALL = { range: { case: "prefix", value: "" } } as const;
-const bytes = (length: number) => new Uint8Array(length);
-
-/** @param leader where a node that does not lead sends its calls */
-function startService(options: Partial<KvRoutesOptions> = {}, leader?: Transport) {
-  const { state, records, apply } = memoryStore();
-  const clock = new ManualClock();
-  const seen = { essential: [] as boolean[], losesAnswers: 0, catchUp: () => {}, stop: () => {} };
-  const stopped = new Promise<void>((resolve) => {
-    seen.stop = resolve;
-  });
-  const node = {
-    ...{ id: 1n, isLeader: leader === undefined, leaderId: 1n, leaderAddress: "memory:1", term: 1n, stopped },
-    on: () => () => {},
-    readIndex: async () => {
-      seen.catchUp();
-      return 0n;
-    },
-    propose: async (data: Uint8Array, { essential = false }: ProposeOptions = {}) => {
-      seen.essential.push(essential);
-      const result = apply(data);
-      state.history.wake();
-      if (seen.losesAnswers === 0) return { index: 0n, result };
-      seen.losesAnswers -= 1;
-      throw new RaftNodeError("outcomeUnknown", "nobody knows");
-    },
-  };
-  const machine = {
-    get: (key: string) => records.get(key),
-    exists: (key: string) => records.has(key),
-    range: (query: KvRangeQuery) => state.range(query),
-    history: state.history,
-    leases: state.leases,
-    sessions: state.sessions,
-    restoredRevisions: [],
-    get revision() {
-      return state.revision;
-    },
-    get commandFormats() {
-      return { newest: NEWEST_COMMAND_FORMAT, allowed: state.commandFormat, allow: encodeAllowFormat };
-    },
-  };
-  const dialer = { dial: () => leader ?? expect.fail("there are no other nodes"), neverSent: () => false };
-  const calls = new LeaderCalls({ node, dialer, clock: systemClock });
-  const routes = kvRoutes({ node, calls, machine, clock, maxValueBytes: MAX_VALUE_BYTES, ...options });
-  const transport = createRouterTransport(routes);
-  return { client: createClient(KvService, transport), transport, state, apply, clock, seen };
-}
-
-type Client = ReturnType<typeof startService>["client"];
-
-/** `ok`, or why not. */
-async function outcomeOf(call: PromiseLike<unknown>): Promise<string> {
-  try {
-    await call;
-    return "ok";
-  } catch (error) {
-    return errorDetail(error)?.reason ?? String(error);
-  }
-}
-
-async function firstOf<T>(items: AsyncIterable<T>): Promise<T | undefined> {
-  for await (const item of items) return item;
-  return undefined;
-}
+import {
+  ALL,
+  bytes,
+  type Client,
+  firstOf,
+  MAX_VALUE_BYTES,
+  outcomeOf,
+  startService,
+} from "./memory-service.js";
 
 const id = (clientBytes: number, sequence = 1n, finishedBelow = 0n) => ({
   writeId: { clientId: bytes(clientBytes), sequence, finishedBelow },
 });
 const gets = (count: number) =>
   Array.from({ length: count }, () => ({ operation: { case: "get" as const, value: { key: "k" } } }));
+const interval = (start: string, end: string) => ({
+  range: { range: { case: "interval" as const, value: { start, end } } },
+});
 const setOf = (length: number) => ({
   operation: { case: "set" as const, value: { key: "k", value: bytes(length) } },
 });
@@ -117,6 +54,15 @@ const LIMITS: Readonly<
     1_024,
     1_025,
   ],
+  "prefix of letters of two bytes": [
+    (client, size) => client.deleteRange({ range: { range: { case: "prefix", value: "ü".repeat(size) } } }),
+    512,
+    513,
+  ],
+  "start of an interval": [(client, size) => client.range(interval("k".repeat(size), "")), 1_024, 1_025],
+  "end of an interval": [(client, size) => client.range(interval("a", "k".repeat(size))), 1_024, 1_025],
+  "interval without a key": [(client, size) => client.range(interval("k", "k".repeat(size))), 2, 1],
+  "keys to watch": [(client, size) => firstOf(client.watch(interval("k".repeat(size), ""))), 1_024, 1_025],
   value: [
     (client, size) => client.set({ key: "k", value: bytes(size) }),
     MAX_VALUE_BYTES,
@@ -168,22 +114,34 @@ const LIMITS: Readonly<
     600_001,
   ],
   "client id": [(client, size) => client.set({ key: "k", ...id(size) }), 16, 15],
+  "longer client id": [(client, size) => client.set({ key: "k", ...id(size) }), 16, 17],
   "first write of a client": [(client, at) => client.set({ key: "k", ...id(16, BigInt(at)) }), 1, 0],
   "finished writes": [(client, below) => client.set({ key: "k", ...id(16, 5n, BigInt(below)) }), 5, 6],
 };
 
+const JUDGED_IN_THE_LOG = ["client id", "longer client id", "first write of a client", "finished writes"];
+
 test.each(Object.entries(LIMITS))(
   "what is allowed is taken up to its limit: %s",
-  async (_, [ask, within, beyond, reason = "invalidArgument"]) => {
-    const { client, state } = startService();
+  async (name, [ask, within, beyond, reason = "invalidArgument"]) => {
+    const { client, state, apply, seen } = startService();
+    apply(encodeAllowFormat(NEWEST_COMMAND_FORMAT));
     await client.grantLease({ leaseId: 1n, ttlMs: 1_000 });
     await client.set({ key: "other" });
     expect(await outcomeOf(ask(client, within))).toBe("ok");
     const before = state.revision;
+    seen.essential = [];
     expect(await outcomeOf(ask(client, beyond))).toBe(reason);
     expect(state.revision).toBe(before);
+    expect(seen.essential, "proposals").toHaveLength(JUDGED_IN_THE_LOG.includes(name) ? 1 : 0);
   },
 );
+
+test("a value may have a mebibyte, unless the service is told otherwise", async () => {
+  const { client } = startService({ maxValueBytes: undefined });
+  expect(await outcomeOf(client.set({ key: "k", value: bytes(1_048_576) }))).toBe("ok");
+  expect(await outcomeOf(client.set({ key: "k", value: bytes(1_048_577) }))).toBe("tooLarge");
+});
 
 const write = { value: bytes(1), writeId: { clientId: bytes(16), sequence: 1n } };
 const remove = { operation: { case: "delete" as const, value: { key: "k" } } };
@@ -232,6 +190,119 @@ test.each(Object.entries(WRITES))(
     expect(await outcomeOf(ask(client, {}))).toBe("outcomeUnknown");
   },
 );
+
+/** Every call that is answered once. */
+const CALLS: Readonly<
+  Record<Exclude<keyof Client, "watch">, (client: Client, call: CallOptions) => Promise<unknown>>
+> = {
+  set: (client, call) => client.set({ key: "k" }, call),
+  delete: (client, call) => client.delete({ key: "k" }, call),
+  deleteRange: (client, call) => client.deleteRange({ range: ALL }, call),
+  txn: (client, call) => client.txn({ success: [remove] }, call),
+  get: (client, call) => client.get({ key: "k" }, call),
+  exists: (client, call) => client.exists({ key: "k" }, call),
+  range: (client, call) => client.range({ range: ALL }, call),
+  grantLease: (client, call) => client.grantLease({ ttlMs: 1_000 }, call),
+  keepLease: (client, call) => client.keepLease({ leaseId: 1n }, call),
+  revokeLease: (client, call) => client.revokeLease({ leaseId: 1n }, call),
+  leases: (client, call) => client.leases({}, call),
+};
+
+test.each(Object.entries(CALLS))("the node is given the time that its caller has: %s", async (_, ask) => {
+  const leader = startService({ formats: { require: async () => {} } });
+  const follower = startService({}, leader.transport);
+  await leader.client.grantLease({ leaseId: 1n, ttlMs: 1_000 });
+  leader.asked.length = 0;
+  await ask(follower.client, { timeoutMs: 50_000 });
+  const deadlines = [...leader.asked, ...follower.asked].map(({ deadlineMs }) => deadlineMs);
+  expect(deadlines).toHaveLength(1);
+  expect(deadlines[0]).toBeGreaterThan(10_000);
+  expect(deadlines[0]).toBeLessThanOrEqual(50_000);
+});
+
+test.each(["keepLease", "leases"] as const)(
+  "what does no harm twice is sent again without an id when nobody knows what became of it: %s",
+  async (name) => {
+    const { transport, seen } = startService();
+    const { client } = startService({}, transport);
+    await client.grantLease({ leaseId: 1n, ttlMs: 1_000 });
+    seen.catchUp = () => {
+      seen.catchUp = () => {};
+      throw new RaftNodeError("outcomeUnknown", "nobody knows");
+    };
+    expect(await outcomeOf(CALLS[name](client, {}))).toBe("ok");
+  },
+);
+
+test.each(["get", "exists", "range"] as const)("%s is as fresh as it is asked to be", async (name) => {
+  const { client, apply, seen, asked } = startService();
+  seen.catchUp = () => apply(encodeSet("k", bytes(1)));
+  const read = async (consistency: ReadConsistency, maxStalenessMs = 0) =>
+    (await client[name]({ key: "k", range: ALL, consistency, maxStalenessMs })).revision;
+  expect(await read(ReadConsistency.SERIALIZABLE)).toBe(0n);
+  expect(await read(ReadConsistency.LINEARIZABLE)).toBe(1n);
+  expect(await read(ReadConsistency.LEADER_LEASE)).toBe(2n);
+  expect(await read(ReadConsistency.SERIALIZABLE, 7)).toBe(3n);
+  expect(asked).toMatchObject([{ lease: false }, { lease: true }, { maxStalenessMs: 7 }]);
+});
+
+test("a page of a revision that this node has is given without asking the leader, where any state would do", async () => {
+  const { client, apply, asked } = startService();
+  apply(encodeSet("a", bytes(1)));
+  await client.range({ range: ALL, revision: 1n, consistency: ReadConsistency.SERIALIZABLE });
+  expect(asked).toEqual([]);
+});
+
+test("every answer tells all that the store knows of it", async () => {
+  const { client, apply } = startService();
+  apply(encodeAllowFormat(NEWEST_COMMAND_FORMAT));
+  for (const key of ["a", "b", "k", "k"]) await client.set({ key });
+  expect(await client.grantLease({ leaseId: 9n, ttlMs: 7_000 })).toMatchObject({ leaseId: 9n, revision: 4n });
+  expect(await client.grantLease({ leaseId: 9n, ttlMs: 1_000 })).toMatchObject({ refused: true });
+  expect(await client.keepLease({ leaseId: 9n })).toMatchObject({ ttlMs: 7_000 });
+  await client.delete({ key: "b" });
+  expect(await client.set({ key: "k", value: bytes(2), leaseId: 9n })).toMatchObject({ revision: 6n });
+  await client.set({ key: "z" });
+  const record = { value: { length: 2 }, createRevision: 3n, modRevision: 6n, version: 3n, leaseId: 9n };
+  expect(await client.get({ key: "k" })).toMatchObject({ found: true, ...record, revision: 7n });
+  expect(await client.exists({ key: "k" })).toMatchObject({ exists: true, revision: 7n });
+  expect(await client.leases({ keysPerLease: 1 })).toMatchObject({
+    leases: [{ firstKeys: [{ key: "k", createRevision: 3n }] }],
+  });
+  expect(await client.deleteRange({ range: ALL, ifUnchangedSince: 6n })).toMatchObject({ refused: true });
+  expect(await client.deleteRange({ range: ALL, limit: 1, previousEntries: true })).toMatchObject({
+    ...{ deleted: 1n, revision: 8n, refused: false, more: true },
+    entries: [{ key: "a" }],
+  });
+  expect(await client.revokeLease({ leaseId: 9n })).toMatchObject({ revoked: true, revision: 9n });
+  expect(await client.revokeLease({ leaseId: 9n })).toMatchObject({ revoked: false, revision: 9n });
+  expect(await client.delete({ key: "z" })).toMatchObject({ deleted: true, revision: 10n });
+});
+
+test.each([
+  ["no comparison", [], "answerLost"],
+  ["a comparison", [{ key: "k", target: { case: "exists" as const, value: true } }], "txnAnswerLost"],
+])(
+  "a transaction with %s whose answer was too long to keep tells what is still known",
+  async (_, compare, reason) => {
+    const { client } = startService();
+    await client.set({ key: "k", value: bytes(MAX_VALUE_BYTES) });
+    const txn = { compare, success: gets(1), ...id(16) };
+    expect(await outcomeOf(client.txn(txn))).toBe("ok");
+    expect(await outcomeOf(client.txn(txn))).toBe(reason);
+  },
+);
+
+test("the ranges of a transaction are cut to what an answer holds", async () => {
+  const { client, apply } = startService();
+  for (const key of ["a", "b"]) apply(encodeSet(key, bytes(2_100_000)));
+  const { results } = await client.txn({
+    success: [{ operation: { case: "range", value: { range: ALL } } }],
+  });
+  expect(
+    results.map(({ result }) => result.case === "range" && [result.value.entries.length, result.value.more]),
+  ).toEqual([[1, true]]);
+});
 
 test("a condition holds for the key as it is", async () => {
   const { client } = startService();
@@ -284,7 +355,7 @@ test("leases are listed by id, in pages, with as many keys as are asked for", as
   for (const key of ["b", "a", "c"]) await client.set({ key, leaseId: 2n });
   await clock.advance(1_000);
   await client.keepLease({ leaseId: 3n });
-  await clock.advance(1_000);
+  await clock.advance(999.5);
   const { leases, more } = await client.leases({ limit: 2, afterLeaseId: 1n, keysPerLease: 2 });
   expect(leases).toMatchObject([
     {
@@ -306,7 +377,7 @@ test("leases are listed by id, in pages, with as many keys as are asked for", as
     more: true,
   });
   expect((await client.leases({})).leases).toHaveLength(3);
-  await clock.advance(3_600);
+  await clock.advance(3_600.5);
   expect((await client.leases({})).leases).toMatchObject([{ leaseId: 3n }]);
   expect(await outcomeOf(client.keepLease({ leaseId: 2n }))).toBe("leaseNotFound");
   expect(await outcomeOf(client.set({ key: "k", leaseId: 2n }))).toBe("leaseNotFound");

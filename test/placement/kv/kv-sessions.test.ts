@@ -1,10 +1,10 @@
 // Writes that take effect once: a command that stands in the log several times is applied the first time, whatever
 // comes between, over restarts and snapshots; what is remembered is bounded, and what was forgotten is refused.
 
-import { create } from "@bufbuild/protobuf";
+import { create, fromBinary } from "@bufbuild/protobuf";
 import fc from "fast-check";
 import { describe, expect, onTestFinished, test } from "vitest";
-import { KvStoreStateSchema, SessionProblem } from "../../../src/gen/records_pb.js";
+import { KvSessionSchema, KvStoreStateSchema, SessionProblem } from "../../../src/gen/records_pb.js";
 import {
   type TxnRequest,
   TxnRequestSchema,
@@ -309,6 +309,54 @@ describe("what is remembered", () => {
     sessions.expire(106n);
     expect([sessions.count, sessions.bytes]).toEqual([0, 0]);
   });
+});
+
+test("clients are told apart by every byte of their ids, which are kept as they came", () => {
+  const sessions = new KvSessions();
+  const idOf = (last: number) => Uint8Array.from({ length: 16 }, (_, at) => (at === 15 ? last : 0xff));
+  const lasts = [0x00, 0x80, 0xfe, 0xff];
+  // Ids are parts of the log's entries, whose memory is not the store's.
+  const entry = new Uint8Array(20);
+  for (const last of lasts) {
+    entry.set(idOf(last), 2);
+    const id = create(WriteIdSchema, { clientId: entry.subarray(2, 18), sequence: 1n });
+    expect(sessions.admit(id).kind).toBe("new");
+    sessions.record(id, 1n, 1n, Uint8Array.of(last));
+  }
+  const written = sessions.takeDirty().map(({ id, body = new Uint8Array() }) => ({
+    id: Uint8Array.from(id),
+    clientId: fromBinary(KvSessionSchema, body).clientId,
+  }));
+  expect(written).toEqual(lasts.map((last) => ({ id: idOf(last), clientId: idOf(last) })));
+});
+
+test("the disk is told once of each session that has changed or gone, and of none that a snapshot has replaced", () => {
+  const sessions = new KvSessions({ maxSessions: 2 });
+  const record = (client: number) =>
+    sessions.record(writeId(client, 1n), BigInt(client), 1n, new Uint8Array());
+  const changes = () => sessions.takeDirty().map(({ id, body }) => `${id[0]} ${body ? "kept" : "gone"}`);
+  for (const client of [1, 2]) record(client);
+  expect(changes()).toEqual(["1 kept", "2 kept"]);
+  record(3);
+  expect(changes()).toEqual(["3 kept", "1 gone"]);
+  expect(changes()).toEqual([]);
+  record(4);
+  sessions.load(create(KvStoreStateSchema), []);
+  expect(changes()).toEqual([]);
+});
+
+test("all sessions that are idle for too long go at once, and the revision up to which some were forgotten never falls", () => {
+  const sessions = new KvSessions({ maxIdleEntries: 10 });
+  sessions.load(create(KvStoreStateSchema, { forgottenRevision: 7n }), []);
+  for (const client of [1, 2, 3]) sessions.record(writeId(client, 1n), BigInt(client), 5n, new Uint8Array());
+  sessions.expire(13n);
+  expect([sessions.count, sessions.forgottenRevision]).toEqual([1, 7n]);
+});
+
+test("the client that has just written is remembered, however much that takes", () => {
+  const sessions = new KvSessions({ maxBytes: 1 });
+  for (const client of [1, 2]) sessions.record(writeId(client, 1n), BigInt(client), 1n, new Uint8Array());
+  expect([1, 2].map((client) => sessions.admit(writeId(client, 1n)).kind)).toEqual(["expired", "known"]);
 });
 
 test("a client that was forgotten is remembered again", () => {

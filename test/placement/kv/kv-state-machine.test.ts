@@ -7,11 +7,19 @@ import { join } from "node:path";
 import { create } from "@bufbuild/protobuf";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { KvRecordSchema, KvStoreStateSchema } from "../../../src/gen/records_pb.js";
-import { decodeResult, encodeCompact } from "../../../src/placement/kv/commands/kv-command.js";
+import { DeleteRangeRequestSchema } from "../../../src/gen/service_pb.js";
+import {
+  decodeResult,
+  encodeCompact,
+  encodeDeleteRange,
+  NEWEST_COMMAND_FORMAT,
+} from "../../../src/placement/kv/commands/kv-command.js";
+import { bodyForNewStore } from "../../../src/placement/kv/disk/kv-snapshot-format.js";
 import { KvStore } from "../../../src/placement/kv/disk/kv-store.js";
 import { KvStoreBuilder } from "../../../src/placement/kv/disk/kv-store-builder.js";
-import { keySpan } from "../../../src/placement/kv/kv-key-range.js";
+import { keySpan, prefixSpan } from "../../../src/placement/kv/kv-key-range.js";
 import { KvStateMachine, type KvStateMachineOptions } from "../../../src/placement/kv/kv-state-machine.js";
+import { RecordingLogger } from "../../transport/support/doubles.js";
 import {
   applyAll,
   deleteCommand,
@@ -108,6 +116,8 @@ describe("commands", () => {
       setCommand(3n, "", "no key"),
       setCommand(4n, "é".repeat(513), "1,026 bytes"),
       setCommand(5n, "é".repeat(512), "1,024 bytes"),
+      deleteCommand(6n, ""),
+      nonsense(7n, encodeDeleteRange(create(DeleteRangeRequestSchema))),
     ]);
     expect(results.map(({ rejected }) => rejected)).toEqual([
       "the bytes are not a KvCommand",
@@ -115,10 +125,57 @@ describe("commands", () => {
       "key is empty: give 1 to 1,024 bytes of UTF-8",
       "key has more than 1,024 bytes of UTF-8 (at least 1,026): use a shorter one",
       "",
+      "key is empty: give 1 to 1,024 bytes of UTF-8",
+      "range is missing: give a key, a prefix or an interval",
     ]);
     expect(machine.recordCount).toBe(1n);
     await machine.flush();
     expect(textOf(machine, "é".repeat(512))).toBe("1,024 bytes");
+  });
+
+  test("a value of any size is the store's own: it stays when the memory of its command is used again", async () => {
+    const { machine } = await openMachine();
+    const values = [0, 1, 4_096, 4_096, 1, 4_097, 9_000].map((length, at) => `${at}`.repeat(length));
+    const commands = values.map((value, at) => setCommand(BigInt(at + 1), `k${at}`, value));
+    await applyAll(machine, commands);
+    for (const { data } of commands) data.fill(0);
+    expect(values.map((_, at) => textOf(machine, `k${at}`))).toEqual(values);
+  });
+
+  test("a blank store allows the first format of commands, and has no origin until it is restored from backups", async () => {
+    const { machine } = await openMachine();
+    const { commandFormats } = machine;
+    expect([commandFormats.allowed, machine.origin]).toEqual([1, 0n]);
+    await applyAll(machine, [{ index: 1n, term: 1n, data: commandFormats.allow(commandFormats.newest) }]);
+    await machine.restore(1n, bodyForNewStore(inChunks(await snapshotBytes(machine), 100), 1));
+    expect([commandFormats.allowed, machine.origin]).toEqual([NEWEST_COMMAND_FORMAT, 2_000_000_000n]);
+  });
+
+  test("watches hear of what is applied when it can be read, and of the store's end", async () => {
+    const { machine } = await openMachine();
+    expect(machine.isWatched).toBe(false);
+    const told: unknown[] = [];
+    machine.history.onChange(keySpan(undefined), () =>
+      told.push([machine.appliedIndex, machine.history.ended]),
+    );
+    expect(machine.isWatched).toBe(true);
+    await applyAll(machine, [setCommand(1n, "a", "1"), setCommand(2n, "b", "1")]);
+    await machine.close();
+    expect(told).toEqual([
+      [2n, false],
+      [2n, true],
+    ]);
+  });
+
+  test("the records of a span are those on the disk and those in memory", async () => {
+    const { machine } = await openMachine();
+    await applyAll(
+      machine,
+      ["a", "b1", "b3"].map((key, at) => setCommand(BigInt(at + 1), key, "1")),
+    );
+    await machine.flush();
+    await applyAll(machine, [setCommand(4n, "b2", "1"), deleteCommand(5n, "b3")]);
+    expect([...machine.records(prefixSpan("b"))].map(({ key }) => key)).toEqual(["b1", "b2"]);
   });
 
   test("entries without a command move the applied index", async () => {
@@ -223,6 +280,24 @@ describe("durability", () => {
     expect(await applyAll(again, [setCommand(4n, "c", "1")])).toMatchObject([{ revision: 4n }]);
   });
 
+  test("while one file takes the place of another, a read is told to come again", async () => {
+    const { machine } = await openMachine();
+    const outcomes: unknown[] = [];
+    const { open } = KvStore;
+    const opening = vi.spyOn(KvStore, "open").mockImplementation(async (path) => {
+      outcomes.push(
+        await Promise.resolve()
+          .then(() => machine.get("a"))
+          .catch((error: unknown) => error),
+      );
+      return open(path);
+    });
+    onTestFinished(() => opening.mockRestore());
+    await machine.clear();
+    expect(outcomes).toMatchObject([{ code: "readDropped" }]);
+    expect(machine.get("a")).toBeUndefined();
+  });
+
   test("after close nothing is applied or read", async () => {
     const { machine } = await openMachine();
     await machine.close();
@@ -262,7 +337,8 @@ describe("a step that fails", () => {
       const { machine: other } = await openMachine();
       await applyAll(other, [setCommand(1n, "a", "1"), setCommand(2n, "a", "2"), setCommand(3n, "a", "3")]);
       const body = await snapshotBytes(other);
-      const { dir, machine } = await openMachine();
+      const logger = new RecordingLogger();
+      const { dir, machine } = await openMachine({ logger });
       await applyAll(machine, [setCommand(1n, "a", "1")]);
       await machine.flush();
       await applyAll(machine, [setCommand(2n, "a", "2")]);
@@ -277,6 +353,10 @@ describe("a step that fails", () => {
       expect(() => machine.apply([setCommand(4n, "a", "4")], 4n)).toThrow(reason);
       expect(() => machine.get("b")).toThrow(reason);
       await expect(machine.snapshot()).rejects.toThrow(reason);
+      const unread = inChunks(body, 1_000);
+      await expect(machine.restore(3n, unread)).rejects.toThrow(reason);
+      expect((await unread.next()).done, "a body was read for a store that has failed").toBe(false);
+      expect(logger.lines).toMatchObject([{ level: "error", fields: { error: { message: reason } } }]);
       await machine.close();
       const { machine: again } = await openMachine({ dir });
       expect(again.appliedIndex).toBeGreaterThanOrEqual(1n);
@@ -303,6 +383,17 @@ describe("a step that fails", () => {
     const { machine: again } = await openMachine({ dir });
     await applyAll(again, commands.slice(Number(again.appliedIndex)));
     expect(entriesAt(again, 3n)).toEqual(["a=a v1", "b=b v1", "c=c v1"]);
+  });
+
+  test("the last write is told to who closes the store, which is closed all the same", async () => {
+    const { machine } = await openMachine();
+    await applyAll(machine, [setCommand(1n, "a", "1")]);
+    const writing = vi
+      .spyOn(KvStore.prototype, "write")
+      .mockRejectedValueOnce(new Error("the disk is broken"));
+    onTestFinished(() => writing.mockRestore());
+    await expect(machine.close()).rejects.toThrow("the disk is broken");
+    expect(() => machine.get("b")).toThrow("the disk is broken");
   });
 
   test("closing leaves no timer behind, whatever is applied meanwhile", async () => {

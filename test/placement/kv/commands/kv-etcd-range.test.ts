@@ -1,11 +1,17 @@
 // What a RangeRequest of etcd's makes of the keys that are found, whatever the pages in which they are read.
 
-import { create } from "@bufbuild/protobuf";
+import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import fc from "fast-check";
 import { expect, test } from "vitest";
 import { RangeRequestSchema, RangeResponseSchema } from "../../../../src/gen/etcd/rpc_pb.js";
 import { KeyValueSchema } from "../../../../src/gen/service_pb.js";
-import { type ReadPage, readEtcdRange } from "../../../../src/placement/kv/commands/kv-etcd-range.js";
+import {
+  etcdSpan,
+  isPlainGet,
+  type ReadPage,
+  readEtcdRange,
+} from "../../../../src/placement/kv/commands/kv-etcd-range.js";
+import { keyText } from "../../../../src/placement/kv/kv-key.js";
 import { propertyRuns } from "../../../support/property.js";
 import { etcdRange } from "../plain-store.js";
 
@@ -18,7 +24,7 @@ const entry = fc.record({
 });
 const rareBound = fc.oneof({ weight: 4, arbitrary: fc.constant(0n) }, few);
 const request = fc.record({
-  limit: fc.integer({ min: 0, max: 5 }).map(BigInt),
+  limit: fc.integer({ min: -1, max: 5 }).map(BigInt),
   sortTarget: fc.nat(4),
   sortOrder: fc.nat(2),
   keysOnly: fc.boolean(),
@@ -48,7 +54,8 @@ test("a range has the keys, the number and the word of more that a plain list ha
     while (step.done !== true) step = reading.next();
     const plain = etcdRange(
       entries.map((one) => [Buffer.from(one.key).toString("hex"), one]),
-      whole,
+      // A negative limit is none.
+      { ...whole, limit: whole.limit < 0n ? 0n : whole.limit },
     );
     expect(step.value).toEqual(create(RangeResponseSchema, plain));
   };
@@ -59,3 +66,62 @@ test("a range has the keys, the number and the word of more that a plain list ha
 });
 
 type Rest = readonly [typeof request extends fc.Arbitrary<infer T> ? T : never, number];
+
+/** Of ten keys in pages of three, each of 100 bytes: whether it was read with its values, and the bytes that are held after it. */
+function pagesOf(asked: MessageInitShape<typeof RangeRequestSchema>): string[] {
+  const entries = Array.from({ length: 10 }, (_, at) => create(KeyValueSchema, { key: `k${at}` }));
+  const steps: string[] = [];
+  const read: ReadPage = (span, _limit, _maxBytes, keysOnly) => {
+    steps.push(keysOnly ? "keys" : "values");
+    const found = entries.filter(({ key }) => span.includes(key));
+    return { entries: found.slice(0, 3), more: found.length > 3, bytes: 100 };
+  };
+  const whole = { ...create(RangeRequestSchema, asked), key: Buffer.from("k"), rangeEnd: Buffer.from("l") };
+  for (const { bytes } of readEtcdRange(read, whole)) steps.push(`${bytes}`);
+  return steps;
+}
+
+test.each<[string, MessageInitShape<typeof RangeRequestSchema>, string]>([
+  ["all", {}, "values 100 values 200 values 300 values"],
+  ["the first three", { limit: 3n }, "values 100 keys 100 keys 100 keys"],
+  ["the first four by key", { limit: 4n, sortOrder: 1 }, "values 100 values 200 keys 200 keys"],
+  ["the last one", { limit: 1n, sortOrder: 2 }, "values 100 values 200 values 300 values"],
+  ["keys", { keysOnly: true }, "keys 100 keys 200 keys 300 keys"],
+  ["their number", { countOnly: true }, "keys 0 keys 0 keys 0 keys"],
+])(
+  "who asks for %s has no more read and held than it takes, and others have their turn",
+  (_, asked, steps) => {
+    expect(pagesOf(asked).join(" ")).toBe(steps);
+  },
+);
+
+test("a request is a plain get unless one of its fields may change the answer for its key", () => {
+  const given = {
+    minModRevision: 1n,
+    maxModRevision: 1n,
+    minCreateRevision: 1n,
+    maxCreateRevision: 1n,
+    rangeEnd: Buffer.of(0),
+    revision: 1n,
+    keysOnly: true,
+    countOnly: true,
+  };
+  const isPlain = (asked: MessageInitShape<typeof RangeRequestSchema>) =>
+    isPlainGet(create(RangeRequestSchema, asked));
+  expect(Object.entries(given).filter(([field, value]) => isPlain({ [field]: value }))).toEqual([]);
+  expect(isPlain({ key: Buffer.from("k"), revision: -1n, limit: 1n, serializable: true })).toBe(true);
+});
+
+test.each<[string, number[], number[], number[][]]>([
+  ["is empty", [1], [], [[1]]],
+  ["is a zero byte", [1], [0], [[1], [1, 0], [0xff], [0xff, 0]]],
+  ["begins with a zero byte", [0], [0, 1], [[0], [0, 0]]],
+  ["is another byte", [0], [1], [[0], [0, 0]]],
+  ["is before the key", [0xff], [1], []],
+  ["is what would end the prefix of the key as text", [0xff], [0xef, 0xbf, 0xbe], []],
+])("a range whose end %s has the keys that it has in etcd", (_, key, rangeEnd, expected) => {
+  const span = etcdSpan(Buffer.from(key), Buffer.from(rangeEnd));
+  const keys = [[0], [0, 0], [1], [1, 0], [0xff], [0xff, 0]];
+  expect(keys.filter((each) => span.includes(keyText(Buffer.from(each))))).toEqual(expected);
+  expect([...span.start]).toEqual(key);
+});

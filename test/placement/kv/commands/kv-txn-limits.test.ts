@@ -4,12 +4,14 @@ import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import { expect, test } from "vitest";
 import {
   TxnRequestSchema as EtcdTxnRequestSchema,
+  type PutRequestSchema,
   type RequestOpSchema,
 } from "../../../../src/gen/etcd/rpc_pb.js";
 import { KvRecordSchema } from "../../../../src/gen/records_pb.js";
-import { TxnRequestSchema } from "../../../../src/gen/service_pb.js";
+import { Compare_Relation, TxnRequestSchema } from "../../../../src/gen/service_pb.js";
 import { operationMessage, type TxnStep } from "../../../../src/placement/client/kv.js";
 import { decodeResult, encodeEtcdTxn, encodeTxn } from "../../../../src/placement/kv/commands/kv-command.js";
+import { txnLeasedValueProblem } from "../../../../src/placement/kv/commands/kv-etcd-txn.js";
 import { MAX_LEASED_VALUE_BYTES } from "../../../../src/placement/kv/kv-limits.js";
 import { memoryStore } from "../support.js";
 
@@ -137,6 +139,17 @@ test.each<[string, MessageInitShape<typeof TxnRequestSchema>]>([
   ["compare[0]: relation 99 is not", { compare: [{ key: "k", relation: JSON.parse("99"), target: EXISTS }] }],
   ["failure[0]: key is empty", { failure: [{ operation: { case: "delete", value: {} } }] }],
   ["failure[0]: value has 16,385 bytes", { failure: [{ operation: { case: "set", value: LEASED } }] }],
+  ["failure[0]: key is empty", { failure: [{ operation: { case: "set", value: {} } }] }],
+  ["failure[0]: key is empty", { failure: [{ operation: { case: "get", value: {} } }] }],
+  ["failure[0]: range is missing", { failure: [{ operation: { case: "range", value: {} } }] }],
+  [
+    "compare[0]: exists can only be",
+    { compare: [{ key: "k", relation: Compare_Relation.LESS, target: EXISTS }] },
+  ],
+  [
+    "compare[0]: exists can only be",
+    { compare: [{ key: "k", relation: Compare_Relation.GREATER, target: EXISTS }] },
+  ],
   ["failure[0]: range is missing", { failure: [{ operation: { case: "deleteRange", value: {} } }] }],
   ["failure[0]: it has no operation", { failure: [{}] }],
 ])("a transaction that makes no sense changes nothing, whichever list would be done: %s", (problem, txn) => {
@@ -147,6 +160,87 @@ test.each<[string, MessageInitShape<typeof TxnRequestSchema>]>([
   );
   expect([rejected, state.revision]).toEqual([expect.stringContaining(problem), 0n]);
 });
+
+const NO_KEY = "etcdserver: key is not provided";
+const key = bytes("k");
+const putOf = (value: MessageInitShape<typeof PutRequestSchema>): Operation => ({
+  request: { case: "requestPut", value },
+});
+
+test.each<[string, string, MessageInitShape<typeof EtcdTxnRequestSchema>]>([
+  ["compares no key", NO_KEY, { compare: [{}] }],
+  ["compares what is not known", "target 9 with result 0", { compare: [{ key, target: JSON.parse("9") }] }],
+  ["compares in an unknown way", "target 0 with result 9", { compare: [{ key, result: JSON.parse("9") }] }],
+  [
+    "compares one thing with another",
+    "of version is given lease",
+    { compare: [{ key, targetUnion: { case: "lease", value: 1n } }] },
+  ],
+  ["compares too much", "too many operations", { compare: Array(129).fill({ key }) }],
+  ["does too much", "too many operations", { failure: Array(129).fill(get("k")) }],
+  ["reads no key", NO_KEY, { failure: [get("")] }],
+  ["deletes no key", NO_KEY, { failure: [remove("", "")] }],
+  ["puts no key", NO_KEY, { failure: [put("")] }],
+  ["puts too long a key", "key has more than 1,024 bytes", { failure: [put("k".repeat(1_025))] }],
+  ["puts a key twice", "duplicate key", { failure: [put("k"), put("k")] }],
+  [
+    "gives a value to ignore",
+    "value is provided",
+    { failure: [putOf({ key, value: key, ignoreValue: true })] },
+  ],
+  [
+    "gives a lease to ignore",
+    "lease is provided",
+    { failure: [putOf({ key, lease: -1n, ignoreLease: true })] },
+  ],
+  [
+    "leases too much",
+    "value has 16,385 bytes",
+    { failure: [putOf({ key, value: LEASED.value, lease: 1n })] },
+  ],
+  ["does what is not known", "an operation that is not known here", { failure: [{}] }],
+])("a transaction of etcd's that %s changes nothing, wherever it stands", (_, problem, init) => {
+  const { state, run } = storeOf([], 0, 0);
+  const txn = create(EtcdTxnRequestSchema, init);
+  const nested = etcdTxn(put("done"), otherwise({ request: { case: "requestTxn", value: txn } }));
+  for (const whole of [txn, nested]) expect(run(encodeEtcdTxn(whole)).rejected).toContain(problem);
+  expect(state.revision).toBe(0n);
+});
+
+test("a comparison of etcd's that is given nothing to compare with takes zero, or the empty value", () => {
+  const { run } = storeOf(["k"], 1, 0);
+  const held = [0, 1, 2, 3, 4].map((target) => {
+    const txn = create(EtcdTxnRequestSchema, { compare: [{ key: bytes("k0"), target }] });
+    return run(encodeEtcdTxn(txn)).etcdTxn?.succeeded;
+  });
+  // Its version is 1; it has neither revisions, nor a value, nor a lease.
+  expect(held).toEqual([false, true, true, true, true]);
+});
+
+test("a range in a transaction has no entry when those before it have taken all room", () => {
+  const { run } = storeOf(["a", "b"], 1, 4 * MIB);
+  const { txn } = run(
+    encodeTxn(ownTxn({ kind: "get", key: "a0" }, { kind: "range", keys: { prefix: "b" } })),
+  );
+  expect(txn?.results[1]?.result.value).toMatchObject({ entries: { length: 0 }, more: true });
+});
+
+test.each([
+  ["its value", { ignoreValue: true, lease: 1n }, true],
+  ["its lease", { ignoreLease: true, value: LEASED.value }, true],
+  ["its value, and ends its lease", { ignoreValue: true }, false],
+  ["its lease, with a small value", { ignoreLease: true }, false],
+  ["both", { ignoreValue: true, ignoreLease: true }, false],
+])(
+  "a key that an earlier version has let be too large for its lease, and a put that keeps %s",
+  (_, kept, isRefused) => {
+    const record = create(KvRecordSchema, { value: LEASED.value, leaseId: 1n });
+    const store = { read: () => record, records: () => [], restoredRevisions: [] };
+    expect(txnLeasedValueProblem(store, etcdTxn(putOf({ key, ...kept })))).toEqual(
+      isRefused ? expect.stringContaining("value has 16,385 bytes") : undefined,
+    );
+  },
+);
 
 const DUPLICATE = "etcdserver: duplicate key given in txn request";
 

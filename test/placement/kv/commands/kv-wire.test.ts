@@ -4,19 +4,29 @@
 import { create, equals, fromBinary, toBinary } from "@bufbuild/protobuf";
 import fc from "fast-check";
 import { expect, test } from "vitest";
-import { KvCommandSchema, KvRecordSchema, KvResultSchema } from "../../../../src/gen/records_pb.js";
+import {
+  KvCommandSchema,
+  KvPastPageSchema,
+  KvRecordSchema,
+  KvResultSchema,
+  SessionProblem,
+} from "../../../../src/gen/records_pb.js";
 import { WriteIdSchema } from "../../../../src/gen/service_pb.js";
 import {
   encodeSetCommand,
   encodeWriteResult,
+  historyChangeBytes,
   leaseIdOf,
   newResult,
+  putHistoryChange,
   putRecord,
+  readHistoryChanges,
   readRecord,
   readSetCommand,
   readWriteResult,
   recordBytes,
 } from "../../../../src/placement/kv/commands/kv-wire.js";
+import { keyBytes, keyText } from "../../../../src/placement/kv/kv-key.js";
 import { propertyRuns } from "../../../support/property.js";
 
 const EDGES = [7n, 14n, 21n, 28n, 31n, 32n, 35n, 42n, 49n, 53n, 56n, 63n].flatMap((bits) => [
@@ -59,6 +69,54 @@ test("so is the lease of a set", () => {
     const command = create(KvCommandSchema, { command: { case: "set", value: set } });
     const ours = encodeSetCommand("k", bytesOf(3), undefined, undefined, leaseId);
     expect(Buffer.compare(ours, toBinary(KvCommandSchema, command)), `${leaseId}`).toBe(0);
+  }
+});
+
+test("so is every number of a write id", () => {
+  for (const field of ["sequence", "finishedBelow", "knownRevision"]) {
+    for (const number of NUMBERS) {
+      const writeId = create(WriteIdSchema, { clientId: bytesOf(16), [field]: number });
+      const command = create(KvCommandSchema, { command: { case: "set", value: { key: "k" } }, writeId });
+      const ours = encodeSetCommand("k", bytesOf(0), undefined, writeId);
+      expect(ours, `${field} ${number}`).toStrictEqual(toBinary(KvCommandSchema, command));
+    }
+  }
+});
+
+test("changes of the past are encoded as protobuf-es encodes them, and read back", () => {
+  const previous = create(KvRecordSchema, { value: bytesOf(200), version: 1n, leaseId: 1n << 63n });
+  for (const key of ["a", "k".repeat(128), "grüße/€/𝄞", keyText(Buffer.of(0x61, 0xff))]) {
+    const changes = [undefined, previous, { ...previous, leaseId: 1n }].map((before, at) => ({
+      revision: 127n + BigInt(at),
+      key,
+      previous: before,
+    }));
+    for (const some of [changes, changes.toSpliced(1, 1)]) {
+      const sizes = some.map((each) => historyChangeBytes(each.revision, key, each.previous));
+      const ours = Buffer.alloc(sizes.reduce((sum, size) => sum + size));
+      some.reduce((at, each) => putHistoryChange(ours, at, each.revision, key, each.previous), 0);
+      const page = create(KvPastPageSchema, {
+        changes: some.map(({ revision, previous }) => ({
+          revision,
+          key: keyBytes(key),
+          ...(previous && { previous }),
+        })),
+      });
+      const theirs = toBinary(KvPastPageSchema, page);
+      expect(Uint8Array.from(ours)).toEqual(theirs);
+      expect(readHistoryChanges(theirs)).toEqual(some);
+    }
+  }
+});
+
+test("a field of a later version in a record or in a page of changes is passed over", () => {
+  const later = [(14 << 3) | 2, 2, 4 << 3, 9];
+  const record = create(KvRecordSchema, { version: 1n });
+  expect(readRecord(Uint8Array.of(...toBinary(KvRecordSchema, record), ...later))).toMatchObject(record);
+  const change = [1 << 3, 5, (2 << 3) | 2, 1, 0x6b];
+  const pageOf = (body: readonly number[]) => [(1 << 3) | 2, body.length, ...body];
+  for (const page of [[...later, ...pageOf(change)], pageOf([...later, ...change])]) {
+    expect(readHistoryChanges(Uint8Array.from(page))).toEqual([{ revision: 5n, key: "k" }]);
   }
 });
 
@@ -124,7 +182,16 @@ test("the result of a write is encoded and read as by protobuf-es; any other is 
     if (revision < 2n ** 53n && result.modRevision < 2n ** 53n) expect(read).toEqual(result);
     else expect(read).toBeUndefined();
   }
-  for (const more of [{ refused: true }, { rejected: "no" }, { leaseId: 1n }, { txn: {} }, { etcdTxn: {} }]) {
+  for (const more of [
+    ...[{ refused: true }, { rejected: "no" }, { overLimit: "no" }, { missingLeaseId: 1n }],
+    ...[
+      { sessionProblem: SessionProblem.EXPIRED },
+      { leaseId: 1n },
+      { deleted: 1n },
+      { txn: {} },
+      { etcdTxn: {} },
+    ],
+  ]) {
     const result = create(KvResultSchema, { revision: 3n, ...more });
     expect(encodeWriteResult(result)).toBeUndefined();
     expect(readWriteResult(toBinary(KvResultSchema, result))).toBeUndefined();

@@ -20,7 +20,10 @@ function start(retention: AutoCompaction) {
   const nodes = [1, 2].map((id) => {
     const node = { isLeader: id === 1, stopped: new Promise<void>((resolve) => stops.push(resolve)) };
     const compact = async (revision: bigint) => {
-      if (!node.isLeader) throw new Error("only the leader is to ask");
+      if (!node.isLeader) {
+        asked.push(`${id}, which does not lead`);
+        return;
+      }
       const refusal = refusals.pop();
       if (refusal !== undefined) throw refusal;
       asked.push(`${id}: ${revision}`);
@@ -54,7 +57,7 @@ test("a time is kept, and a tenth of it more at most, also over a change of lead
     expect(machine.revision - machine.compactedRevision).toBeGreaterThanOrEqual(60n);
     expect(machine.revision - machine.compactedRevision).toBeLessThanOrEqual(66n);
   }
-  expect(new Set(asked.map((line) => line[0]))).toEqual(new Set(["1", "2"]));
+  expect(new Set(asked.map((line) => line.split(":")[0]))).toEqual(new Set(["1", "2"]));
 });
 
 test("a number of revisions is kept, and nothing is asked for when nothing was written", async () => {

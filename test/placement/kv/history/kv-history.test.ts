@@ -1,10 +1,12 @@
 // The history beside a plain list of all changes: what it keeps is what the list has, however much was forgotten before.
 
+import { setImmediate as nextTurn } from "node:timers/promises";
 import { create } from "@bufbuild/protobuf";
 import fc from "fast-check";
 import { expect, test } from "vitest";
 import { type KvRecord, KvRecordSchema } from "../../../../src/gen/records_pb.js";
 import { type KvEvent, KvHistory, lacksPrevious } from "../../../../src/placement/kv/history/kv-history.js";
+import { collectGarbage } from "../../../support/garbage.js";
 import { propertyRuns } from "../../../support/property.js";
 
 const LIMITS = { maxRevisions: 8, maxBytes: 6_000 };
@@ -86,6 +88,18 @@ test("what is kept of the past is as it was, and what a key had is known for eve
     }),
     propertyRuns(100),
   );
+});
+
+test("a value that the history has forgotten is not held by it", async () => {
+  const history = new KvHistory({ maxRevisions: 1 });
+  const values = ["a", "b"].map((key) => {
+    const record = create(KvRecordSchema, { value: new Uint8Array(1), version: 1n });
+    history.append([{ key, record, previous: undefined }]);
+    return new WeakRef(record.value);
+  });
+  await nextTurn();
+  collectGarbage();
+  expect(values.map((value) => value.deref())).toEqual([undefined, history.latest("b")?.record?.value]);
 });
 
 function previousBytesOf(events: readonly KvEvent[]): number {

@@ -4,7 +4,7 @@
 import { getEventListeners } from "node:events";
 import { create } from "@bufbuild/protobuf";
 import fc from "fast-check";
-import { expect, test } from "vitest";
+import { expect, test, vi } from "vitest";
 import { KvRecordSchema } from "../../../../src/gen/records_pb.js";
 import {
   KeyRangeSchema,
@@ -19,7 +19,7 @@ import {
   type WatchOptions,
   watchChanges,
 } from "../../../../src/placement/kv/history/kv-watch.js";
-import { keySpan } from "../../../../src/placement/kv/kv-key-range.js";
+import { keySpan, prefixSpan } from "../../../../src/placement/kv/kv-key-range.js";
 import { ManualClock } from "../../../support/node-clock.js";
 import { propertyRuns } from "../../../support/property.js";
 
@@ -162,6 +162,20 @@ test("the history knows whether anybody waits for what is applied", async () => 
   expect(history.isWatched).toBe(false);
 });
 
+test("a watch that has had everything is never too slow, however little the history holds", async () => {
+  const clock = new ManualClock();
+  const history = new KvHistory({ maxBytes: 100 }, clock);
+  append(history, "k");
+  const watch = watchOf(history, { clock, fromRevision: 0n });
+  await watch.next();
+  for (const revision of [2n, 3n]) {
+    const next = nextOf(watch);
+    await clock.settle();
+    append(history, "k");
+    expect(await next).toEqual([revision, 1]);
+  }
+});
+
 test("a watch whose place was forgotten is told so", async () => {
   const history = new KvHistory({ maxRevisions: 10 });
   const watch = watchOf(history);
@@ -184,6 +198,93 @@ test("responses are cut between revisions, by number and by bytes", async () => 
   for (let number = 0; number < 3; number += 1) append(history, "k", 600_000);
   expect(await nextOf(watch)).toEqual([2_502n, 2]);
   expect(await nextOf(watch)).toEqual([2_503n, 1]);
+});
+
+test("a watch that has much to look through lets others have their turn, and finds what lies behind it without waiting", async () => {
+  const clock = new ManualClock();
+  const history = new KvHistory({}, clock);
+  const other = { key: "other", record: undefined, previous: undefined };
+  for (let number = 0; number < 9_000; number += 1) history.append([other]);
+  append(history, "k");
+  const turns = vi.spyOn(history.turns, "next");
+  const watch = watchOf(history, { clock, idle: () => expect.fail("it has not seen everything") });
+  await watch.next();
+  expect(await nextOf(watch)).toEqual([9_001n, 1]);
+  expect(turns).toHaveBeenCalledTimes(3);
+});
+
+test("a watch that is ended while it waits for its turn tells nothing more, and counts until then", async () => {
+  const clock = new ManualClock();
+  const history = new KvHistory({}, clock);
+  append(history, "k");
+  const controller = new AbortController();
+  const watch = watchOf(history, { clock, signal: controller.signal });
+  await watch.next();
+  // Another one takes all of this turn.
+  void history.turns.next();
+  clock.jump(100);
+  const next = watch.next();
+  expect([history.listeners, history.isWatched]).toEqual([0, true]);
+  controller.abort();
+  await clock.settle();
+  expect((await next).done).toBe(true);
+});
+
+test("a watch from a revision that is forgotten is refused before it is told anything", async () => {
+  const history = new KvHistory({ maxRevisions: 2 });
+  for (let number = 0; number < 3; number += 1) append(history, "k");
+  await expect(watchOf(history).next()).rejects.toThrow("revision 1 was compacted");
+  expect(await nextOf(watchOf(history, { fromRevision: 2n }))).toEqual([1n, 0]);
+});
+
+test("a watch is not too slow while the history has room, nor in the newer three quarters of a full one", () => {
+  const history = new KvHistory({ maxRevisions: 100 });
+  const lastEndangered = (count: number) => {
+    while (history.head < count) append(history, "k");
+    const kept = Array.from({ length: count }, (_, at) => at + 1).slice(Number(history.floor));
+    return kept.findLast((revision) => history.isNearlyCompacted(BigInt(revision)));
+  };
+  expect([75, 76, 100, 300].map(lastEndangered)).toEqual([undefined, 19, 25, 225]);
+});
+
+test.each(HUNDRED)(
+  "waiting watches are reminded after each quarter of the history, counted from where it was loaded: %o",
+  async (limits) => {
+    const clock = new ManualClock();
+    const history = new KvHistory(limits, clock);
+    for (let number = 0; number < 20; number += 1) append(history, "other");
+    history.load(1_000n, [], () => undefined);
+    const told: (bigint | undefined)[] = [];
+    history.onChange(prefixSpan("k"), (next) => told.push(next));
+    for (let number = 0; number < 60; number += 1) {
+      clock.jump(1_000);
+      append(history, "other");
+    }
+    // Each has seen all before that revision.
+    expect(told).toEqual([1_026n, 1_051n]);
+  },
+);
+
+test("a limit of the history that is left undefined has its default", () => {
+  const given: object = { maxBytes: undefined };
+  const history = new KvHistory({ ...given });
+  for (let number = 0; number < 3; number += 1) append(history, "k", 12 * 1024 * 1024);
+  expect(history.floor).toBe(1n);
+});
+
+test("only what a watch would be told of counts for its limit of earlier values, and only that is said to be left out", async () => {
+  const history = new KvHistory();
+  const previous = create(KvRecordSchema, { value: Buffer.alloc(60), version: 1n });
+  const deletions = (...keys: string[]) => keys.map((key) => ({ key, record: undefined, previous }));
+  history.append(deletions("k1", "other"));
+  history.append([...deletions("k2", "k3"), { key: "k4", record: previous, previous: undefined }]);
+  const watch = watchOf(history, { previousValues: true, maxPreviousBytes: 60 });
+  await watch.next();
+  const events: readonly WatchEvent[] = (await watch.next()).value?.events ?? [];
+  expect(events.filter(({ previousOmitted }) => previousOmitted).map(({ entry }) => entry?.key)).toEqual([
+    "k2",
+    "k3",
+  ]);
 });
 
 test("earlier values beyond a limit are left out, and said to be", async () => {

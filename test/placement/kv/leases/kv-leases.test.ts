@@ -193,6 +193,33 @@ test.each(Object.entries({ txnOf, etcdTxnOf }))(
   },
 );
 
+test("the keys of a lease go in the order of their UTF-16 units, on members of every version and language", () => {
+  const { state, run } = storeWithLeases([0]);
+  const keys = ["B", "a", "a10", "a9", "z", "ä", "\u{1f600}", "\uffee"];
+  for (const key of keys.toReversed()) run(set(key, 1n));
+  const { revision } = run(encodeRevokeLease(1n));
+  expect(state.history.at(revision)?.events.map(({ key }) => key)).toEqual(keys);
+});
+
+test("a key that is written again under its lease keeps its place among the others", () => {
+  const { state, run } = storeWithLeases([0]);
+  for (const key of ["a", "b", "a"]) run(set(key, 1n));
+  expect([...(state.leases.get(1n)?.keys ?? [])]).toEqual(["a", "b"]);
+});
+
+test("the disk is told once of each lease that has come or gone, and nothing stays of those that a snapshot has replaced", () => {
+  const leases = new KvLeases();
+  const changes = () => leases.takeDirty().map(({ id, body }) => `${id.at(-1)} ${body ? "kept" : "gone"}`);
+  for (const id of [1n, 2n]) leases.grant(id, TTL_MS);
+  expect(changes()).toEqual(["1 kept", "2 kept"]);
+  leases.forget(1n);
+  expect(changes()).toEqual(["1 gone"]);
+  leases.grant(3n, TTL_MS);
+  leases.move("k", 0n, 3n);
+  leases.load([], new Map());
+  expect([changes(), leases.count, leases.keyCount]).toEqual([[], 0, 0]);
+});
+
 test("an expiry that was found in another term than its entry's has no effect", async () => {
   const { machine } = await openMachine();
   await applyNext(machine, encodeGrantLease(1n, TTL_MS), set("a", 1n));

@@ -6,6 +6,7 @@ import fc from "fast-check";
 import { describe, expect, test, vi } from "vitest";
 import { KvLeaseSchema, type KvRecord, KvRecordSchema } from "../../../../src/gen/records_pb.js";
 import { RaftNodeError } from "../../../../src/node/errors.js";
+import type { CallOptions } from "../../../../src/node/requests/calls.js";
 import {
   applyEncodedCommand,
   encodeGrantLease,
@@ -153,11 +154,37 @@ test("a leader that was replaced, and does not know it yet, tells nothing of lea
   }
 });
 
-test("a lease ends also while the disk is too full for other commands", async () => {
+test("the end of a lease is proposed once, for this term alone, without a deadline, and also while the disk is too full", async () => {
   const world = new World();
   const propose = vi.spyOn(world.first, "propose");
+  world.first.roundMs = 1_000;
+  await world.clock.advance(TTL_MS + 2 * SLACK_MS);
+  expect(propose.mock.calls).toEqual([
+    [encodeRevokeLease(1n, undefined, world.term), { essential: true, deadlineMs: Number.POSITIVE_INFINITY }],
+  ]);
+});
+
+test("an end that has failed for an unknown reason may still come: its lease is not said to live", async () => {
+  const world = new World();
+  vi.spyOn(world.first, "propose").mockRejectedValue(new Error("something else"));
   await world.clock.advance(TTL_MS + SLACK_MS);
-  expect(propose).toHaveBeenCalledWith(expect.anything(), expect.objectContaining({ essential: true }));
+  expect(await outcomeOf(world.first.lessor.keep(1n))).toBe("leaseNotFound");
+});
+
+test.each<[string, (lessor: Lessor, call: CallOptions) => Promise<unknown>, unknown]>([
+  ["renewed", (lessor, call) => lessor.keep(2n, call), TTL_MS],
+  ["looked for", (lessor, call) => lessor.find(2n, call), { lease: { id: 2n }, remainingMs: TTL_MS }],
+  ["listed", (lessor, call) => lessor.list(call), [{ lease: { id: 1n } }, { lease: { id: 2n } }]],
+])("a lease that a new leader has yet to apply is there when it is %s", async (_, ask, expected) => {
+  const world = new World();
+  const readIndex = vi.spyOn(world.first, "readIndex").mockImplementation(async () => {
+    await world.clock.settle();
+    world.apply(encodeGrantLease(2n, TTL_MS), world.term);
+    return 0n;
+  });
+  const call = { deadlineMs: 7 };
+  expect({ answer: await ask(world.first.lessor, call) }).toMatchObject({ answer: expected });
+  expect(readIndex.mock.calls).toEqual([[call]]);
 });
 
 test("leases that are over together leave room for other commands, and all of them end", async () => {

@@ -2,12 +2,16 @@
 // is asked for it.
 
 import { create } from "@bufbuild/protobuf";
-import { expect, onTestFinished, test } from "vitest";
+import { expect, onTestFinished, test, vi } from "vitest";
+import { KvRecordSchema } from "../../../../src/gen/records_pb.js";
 import { RangeRequestSchema } from "../../../../src/gen/service_pb.js";
+import { encodeDelete, encodeSet } from "../../../../src/placement/kv/commands/kv-command.js";
+import { keyText } from "../../../../src/placement/kv/kv-key.js";
+import type { KvRangeQuery } from "../../../../src/placement/kv/kv-state.js";
 import { KvStateMachine } from "../../../../src/placement/kv/kv-state-machine.js";
 import { decodePageToken, encodePageToken } from "../../../../src/placement/kv/ranges/kv-page-token.js";
 import { readRange } from "../../../../src/placement/kv/ranges/kv-range-pages.js";
-import { applyAll, setCommand, temporaryFolder } from "../support.js";
+import { applyAll, memoryStore, setCommand, temporaryFolder } from "../support.js";
 
 const MIB = 1024 * 1024;
 
@@ -33,6 +37,37 @@ test("all pages together are all keys, however many fit into an answer", async (
     } while (pageToken.length > 0);
     expect(found).toEqual(keysOf(count));
   }
+});
+
+const ALL = { range: { case: "prefix", value: "" } } as const;
+
+test("all pages are of the revision of the first, in the order of bytes, whatever is written between them", () => {
+  const { state, records, apply } = memoryStore();
+  const keys = ["a", "\uffee", "\u{1f600}", keyText(Buffer.of(0xfe)), keyText(Buffer.of(0xff))];
+  for (const key of keys) records.set(key, create(KvRecordSchema, { version: 1n }));
+  apply(encodeSet("a", Buffer.from("first")));
+  const pages = [];
+  let pageToken: Uint8Array = new Uint8Array();
+  for (let nth = 0; nth < keys.length; nth += 1) {
+    const page = readRange(state, create(RangeRequestSchema, { range: ALL, limit: 1, pageToken }));
+    pages.push([page.revision, ...page.entries.map(({ key }) => key)]);
+    pageToken = page.nextPageToken;
+    for (const data of [encodeDelete("\u{1f600}"), encodeSet(`new ${nth}`, Buffer.of())]) apply(data);
+  }
+  expect(pages).toEqual(keys.map((key) => [1n, key]));
+  expect(pageToken).toHaveLength(0);
+});
+
+test("no more is read for a page than an answer holds: a thousand entries, unless it is told otherwise", () => {
+  const range = vi.fn((_: KvRangeQuery) => ({ entries: [], more: false, bytes: 0 }));
+  for (const asked of [{}, { limit: 7, keysOnly: true, revision: 2n }]) {
+    readRange({ revision: 3n, range }, create(RangeRequestSchema, { range: ALL, ...asked }));
+  }
+  const maxBytes = 4 * MIB - 16 * 1024;
+  expect(range.mock.calls.flat()).toMatchObject([
+    { revision: 3n, limit: 1_000, keysOnly: false, maxBytes },
+    { revision: 2n, limit: 7, keysOnly: true, maxBytes },
+  ]);
 });
 
 test("a node of any version goes on where one of any other version has ended a page", () => {

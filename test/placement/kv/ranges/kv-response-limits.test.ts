@@ -5,6 +5,7 @@ import fc from "fast-check";
 import { expect, test } from "vitest";
 import { KvRecordSchema } from "../../../../src/gen/records_pb.js";
 import {
+  Compare_Relation,
   KeyValueSchema,
   type TxnOperation,
   TxnOperationSchema,
@@ -207,4 +208,16 @@ test.each<[string, readonly TxnStep[], readonly string[] | "refused"]>([
           : [],
     );
   expect(problem === undefined ? ranges() : "refused").toEqual(expected);
+});
+
+test("what a transaction would read is judged by the list that a restored store would do", () => {
+  const record = create(KvRecordSchema, { value: bytesOfSize(3 * MIB), modRevision: 1n });
+  const txn = create(TxnRequestSchema, {
+    compare: [{ key: "a", relation: Compare_Relation.GREATER, target: { case: "modRevision", value: 5n } }],
+    success: ["a", "b"].map((key) => operationMessage(get(key))),
+  });
+  const problemIn = (restoredRevisions: readonly bigint[]) =>
+    txnResponseProblem({ restoredRevisions, get: () => record, range: () => ({ entries: [] }) }, txn);
+  expect(problemIn([])).toBeUndefined();
+  expect(problemIn([1_000_000_001n])).toContain("read less in one transaction");
 });

@@ -1,0 +1,104 @@
+// KvService on a node without log, disk and network, whose part a test plays.
+
+import { EventEmitter } from "node:events";
+import { createClient, createRouterTransport, type Transport } from "@connectrpc/connect";
+import { expect } from "vitest";
+import { KvService } from "../../../src/gen/service_pb.js";
+import { RaftNodeError } from "../../../src/node/errors.js";
+import { systemClock } from "../../../src/node/loop/system-clock.js";
+import type { ProposeOptions } from "../../../src/node/requests/proposals.js";
+import type { ReadIndexOptions } from "../../../src/node/requests/reads.js";
+import { encodeAllowFormat, NEWEST_COMMAND_FORMAT } from "../../../src/placement/kv/commands/kv-command.js";
+import { type KvRoutesOptions, kvRoutes } from "../../../src/placement/kv/kv-service.js";
+import type { KvRangeQuery } from "../../../src/placement/kv/kv-state.js";
+import { errorDetail } from "../../../src/services/connect-errors.js";
+import { LeaderCalls } from "../../../src/services/leader/leader-calls.js";
+import { ManualClock } from "../../support/node-clock.js";
+import { memoryStore } from "./support.js";
+
+export const MAX_VALUE_BYTES = 20_000;
+export const ALL = { range: { case: "prefix", value: "" } } as const;
+export const bytes = (length: number) => new Uint8Array(length);
+
+/** @param leader where a node that does not lead sends its calls */
+export function startService(options: Partial<KvRoutesOptions> = {}, leader?: Transport) {
+  const { state, records, apply } = memoryStore();
+  const clock = new ManualClock();
+  const seen = { essential: [] as boolean[], losesAnswers: 0, catchUp: () => {}, stop: () => {} };
+  /** What came with each proposal, and with each question for the leader's index. */
+  const asked: (ProposeOptions | ReadIndexOptions)[] = [];
+  const events = new EventEmitter();
+  const stopped = new Promise<void>((resolve) => {
+    seen.stop = resolve;
+  });
+  const node = {
+    ...{ id: 1n, isLeader: leader === undefined, leaderAddress: "memory:1", term: 1n, stopped },
+    leaderId: 1n as bigint | undefined,
+    isMember: true,
+    on: <Event>(name: string, listener: (event: Event) => void) => {
+      events.on(name, listener);
+      return () => void events.off(name, listener);
+    },
+    readIndex: async (call: ReadIndexOptions = {}) => {
+      asked.push(call);
+      seen.catchUp();
+      return 0n;
+    },
+    propose: async (data: Uint8Array, call: ProposeOptions = {}) => {
+      asked.push(call);
+      seen.essential.push(call.essential ?? false);
+      const result = apply(data);
+      state.history.wake();
+      if (seen.losesAnswers === 0) return { index: 0n, result };
+      seen.losesAnswers -= 1;
+      throw new RaftNodeError("outcomeUnknown", "nobody knows");
+    },
+  };
+  const machine = {
+    get: (key: string) => records.get(key),
+    exists: (key: string) => records.has(key),
+    range: (query: KvRangeQuery) => state.range(query),
+    history: state.history,
+    leases: state.leases,
+    sessions: state.sessions,
+    restoredRevisions: [],
+    get revision() {
+      return state.revision;
+    },
+    get commandFormats() {
+      return { newest: NEWEST_COMMAND_FORMAT, allowed: state.commandFormat, allow: encodeAllowFormat };
+    },
+  };
+  const dialer = { dial: () => leader ?? expect.fail("there are no other nodes"), neverSent: () => false };
+  const calls = new LeaderCalls({ node, dialer, clock: systemClock });
+  const routes = kvRoutes({ node, calls, machine, clock, maxValueBytes: MAX_VALUE_BYTES, ...options });
+  const transport = createRouterTransport(routes);
+  return {
+    client: createClient(KvService, transport),
+    transport,
+    state,
+    apply,
+    clock,
+    seen,
+    asked,
+    node,
+    events,
+  };
+}
+
+export type Client = ReturnType<typeof startService>["client"];
+
+/** `ok`, or why not. */
+export async function outcomeOf(call: PromiseLike<unknown>): Promise<string> {
+  try {
+    await call;
+    return "ok";
+  } catch (error) {
+    return errorDetail(error)?.reason ?? String(error);
+  }
+}
+
+export async function firstOf<T>(items: AsyncIterable<T>): Promise<T | undefined> {
+  for await (const item of items) return item;
+  return undefined;
+}
