@@ -1,6 +1,6 @@
 // What people type to configure a node: what is taken, how every mistake is named, and which part of the node it reaches.
 
-import { existsSync, writeFileSync } from "node:fs";
+import { existsSync, mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { createClient } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
@@ -11,12 +11,14 @@ import { RaftNode } from "../../src/node/raft-node.js";
 import {
   checkPlacementConfig,
   type PlacementConfig,
+  PlacementConfigInvalid,
   parseAddress,
+  parseEndpoints,
   parseEtcdAddress,
   parsePeers,
 } from "../../src/placement/config.js";
 import { KvStateMachine } from "../../src/placement/kv/kv-state-machine.js";
-import { startPlacementCenter } from "../../src/placement/server.js";
+import { findPlacementProblems, startPlacementCenter } from "../../src/placement/server.js";
 import { createToken, tokenLines } from "../../src/services/access/access-tokens.js";
 import { GroupLogs } from "../../src/storage/group-logs.js";
 import { addressesFor, refusalOf, transportTo } from "../services/nodes.js";
@@ -67,6 +69,13 @@ describe("peers", () => {
     ]);
   });
 
+  test("ids may be as high as they get, and addresses are spelled in one way", () => {
+    expect([...parsePeers(" 18446744073709551615=h:007 ,1=[::1]:1")]).toEqual([
+      [2n ** 64n - 1n, "h:7"],
+      [1n, "[::1]:1"],
+    ]);
+  });
+
   test.each([
     ["", '--members "" is not id=host:port'],
     [
@@ -77,11 +86,39 @@ describe("peers", () => {
     ["18446744073709551616=h:1", "is not id=host:port with an id of 1 or higher"],
     ["1=h:1,1=h:2", "--members names node 1 twice"],
     ["1=h:1,2=h:1", "--members gives nodes 1 and 2 the same address h:1"],
+    ["1=h:1,2=h:01", "--members gives nodes 1 and 2 the same address h:1"],
+    ["x1=h:1", '"x1=h:1" is not id=host:port'],
     ["1=h", '--members: address of node 1 "h" has no port'],
     ["1=h:0", '--members: address of node 1 "h:0" has port 0, which cannot be dialled'],
     ["1=h:1,", '"" is not id=host:port'],
   ])("%j is refused", (text, message) => {
     expect(() => parsePeers(text, "--members")).toThrow(message);
+  });
+});
+
+describe("endpoints", () => {
+  test.each([
+    [" a:1 , [::1]:2"],
+    [["a:1", "[::1]:2"]],
+    [
+      [
+        { host: "a", port: 1 },
+        { host: "::1", port: 2 },
+      ],
+    ],
+  ])("%j are taken", (given) => {
+    expect(parseEndpoints(given)).toEqual(["a:1", "[::1]:2"]);
+  });
+
+  test.each([
+    [undefined, "endpoints is empty"],
+    [[], "endpoints is empty"],
+    ["a:1,b", 'endpoint "b" has no port'],
+    [["a:1", "b:0"], 'endpoint "b:0" has port 0'],
+    [[{ host: "a", port: 0 }], 'endpoint "a:0" has port 0'],
+  ])("%j are refused", (given, message) => {
+    expect(() => parseEndpoints(given)).toThrow(message);
+    expect(() => parseEndpoints(given)).toThrow(PlacementConfigInvalid);
   });
 });
 
@@ -92,8 +129,26 @@ describe("a configuration", () => {
     expect(checkPlacementConfig(good)).toMatchObject({
       listen: { host: "127.0.0.1", port: 7001 },
       http: undefined,
-      limits: { maxValueBytes: 1_048_576, defaultDeadlineMs: 5_000 },
+      etcd: undefined,
+      console: "on",
+      limits: { maxValueBytes: 1_048_576, defaultDeadlineMs: 5_000, historyRevisions: 100_000 },
     });
+  });
+
+  test.each<[Partial<PlacementConfig>, object]>([
+    [{ clusterId: "Aa0._-".padEnd(64, "z") }, {}],
+    [{ console: "read-only" }, { console: "read-only" }],
+    [{ http: "h:1" }, { http: { host: "h", port: 1 } }],
+    [{ etcd: "h" }, { etcd: { host: "h", port: 2379 } }],
+    [{ etcd: { host: "h", port: 1 } }, { etcd: { host: "h", port: 1 } }],
+  ])("takes %j", (given, expected) => {
+    expect(checkPlacementConfig({ ...good, ...given })).toMatchObject(expected);
+  });
+
+  test("may name members without this node once its folder has a log: they are not looked at any more", () => {
+    const dataDir = temporaryFolder(onTestFinished);
+    mkdirSync(join(dataDir, "log"));
+    expect(() => checkPlacementConfig({ ...good, dataDir, members: new Map([[2n, "h:1"]]) })).not.toThrow();
   });
 
   test("takes ids as numbers, members as a list, and addresses in parts", () => {
@@ -120,6 +175,12 @@ describe("a configuration", () => {
       { clusterId: "a/b" },
       'cluster id "a/b" must be 1 to 64 letters, digits, ".", "_" or "-"',
     ],
+    ["an empty cluster id", { clusterId: "" }, "must be 1 to 64 letters"],
+    ["too long a cluster id", { clusterId: "c".repeat(65) }, "must be 1 to 64 letters"],
+    ["an unknown console", JSON.parse('{ "console": "yes" }'), 'console is "yes": give on, '],
+    ["a malformed listen", { listen: "7001" }, 'listen "7001" has no port'],
+    ["a malformed etcd", { etcd: { host: "h", port: -1 } }, "etcd"],
+    ["a data folder that is no text", JSON.parse('{ "dataDir": null }'), "data folder is empty"],
     ["no data folder", { dataDir: "" }, "data folder is empty"],
     [
       "members without this node",
@@ -136,6 +197,7 @@ describe("a configuration", () => {
   ];
   test.each(mistakes)("with %s is refused", (_, change, message) => {
     expect(() => checkPlacementConfig({ ...good, ...change })).toThrow(message);
+    expect(() => checkPlacementConfig({ ...good, ...change })).toThrow(PlacementConfigInvalid);
   });
 
   /** Options that the embedded node reads. */
@@ -154,15 +216,31 @@ describe("a configuration", () => {
     expect(existsSync(dataDir)).toBe(false);
   });
 
+  const MEMBERS = [1, 2].map((id) => ({ id, address: `localhost:700${id}` }));
+  test.each<[Partial<PlacementConfig>, object]>([
+    [{ etcd: "127.0.0.1" }, { hasPeers: true, addresses: { clients: { port: 2379 } } }],
+    [{ members: MEMBERS.slice(0, 1) }, { hasPeers: false, addresses: { advertise: { host: "localhost" } } }],
+    [
+      { members: MEMBERS, advertise: "localhost:9" },
+      { hasPeers: true, addresses: { advertise: { port: 9 } } },
+    ],
+  ])(
+    "with %j is checked for access without a start, by the addresses and peers that it would have",
+    async (change, checked) => {
+      const problem = new Error("not like this");
+      const loading = vi.spyOn(NodeAccess, "load").mockRejectedValue(problem);
+      onTestFinished(() => loading.mockRestore());
+      expect(await findPlacementProblems({ ...good, ...change })).toEqual([problem]);
+      expect(loading.mock.lastCall?.[0]).toMatchObject(checked);
+    },
+  );
+
   test("says how long calls may take that do not say it themselves", async () => {
     const center = await startPlacementCenter({
       ...good,
       listen: "127.0.0.1:0",
       // The other one is not there, so that no leader is.
-      members: new Map([
-        [1n, "127.0.0.1:7001"],
-        [2n, "127.0.0.1:1"],
-      ]),
+      members: await addressesFor(2),
       dataDir: join(temporaryFolder(onTestFinished), "data"),
       limits: { defaultDeadlineMs: 20 },
     });
@@ -278,11 +356,19 @@ test("every option reaches the part of the node that it is for", async () => {
     ...{ access, insecurePeers, hasPeers: true },
     addresses: { advertise: { host: "localhost", port } },
   });
-  expect(parts.store.mock.lastCall?.[0]).toMatchObject({ history: { maxRevisions: 14, maxBytes: 15_000 } });
+  expect(parts.store.mock.lastCall?.[0]).toMatchObject({
+    dir: join(config.dataDir, "kv"),
+    logger: expect.anything(),
+    history: { maxRevisions: 14, maxBytes: 15_000 },
+  });
   expect([center.httpAddress?.port, center.etcdAddress?.port]).toEqual([
     expect.any(Number),
     expect.any(Number),
   ]);
+  expect(new Set([port, center.httpAddress?.port, center.etcdAddress?.port]).size).toBe(3);
+  const reloading = vi.spyOn(NodeAccess.prototype, "reload").mockResolvedValue(true);
+  onTestFinished(() => reloading.mockRestore());
+  expect([await center.reloadTls(), await center.reloadAccess()]).toEqual([false, true]);
   expect(logger.lines.length).toBeGreaterThan(0);
   expect((await createClient(RaftAdminService, transportTo(at)).logLevel({})).level).toBe("warn");
   // The other member is not there: who forwards would wait for a leader.

@@ -1,6 +1,6 @@
 // The placement center in memory: its clients share a store, and nothing else.
 
-import { expect, onTestFinished, test } from "vitest";
+import { expect, onTestFinished, test, vi } from "vitest";
 import { MemoryPlacementCenter } from "../../src/testing.js";
 
 test("a client that is closed takes nothing from the others; the center ends them all", async () => {
@@ -16,4 +16,28 @@ test("a client that is closed takes nothing from the others; the center ends the
   expect((await center.client().get("a"))?.text).toBe("1");
   await center.close();
   await expect(two.get("a")).rejects.toMatchObject({ outcome: "notApplied" });
+});
+
+test("a center that is closed leaves no timer behind", async () => {
+  vi.useFakeTimers({ toFake: ["setInterval", "clearInterval", "setTimeout", "clearTimeout"] });
+  onTestFinished(() => void vi.useRealTimers());
+  const center = new MemoryPlacementCenter();
+  expect(vi.getTimerCount()).toBe(1);
+  await center.close();
+  await vi.advanceTimersByTimeAsync(0);
+  expect(vi.getTimerCount()).toBe(0);
+});
+
+test("a client has the options that it is given", async () => {
+  await using center = new MemoryPlacementCenter();
+  expect(() => center.client({ deadlineMs: -1 })).toThrow("deadlineMs");
+});
+
+test("what is too large for a node's log is refused as a whole", async () => {
+  await using center = new MemoryPlacementCenter();
+  const client = center.client();
+  const value = new Uint8Array(800_000);
+  const success = ["a", "b"].map((key) => ({ kind: "set", key, value }) as const);
+  await expect(client.txn({ success })).rejects.toMatchObject({ reason: "tooLarge", outcome: "notApplied" });
+  expect(await client.get("a")).toBeUndefined();
 });
