@@ -63,6 +63,7 @@ const ENTRY = {
 };
 const REVISIONS = { createRevision: "11", modRevision: "12", version: "13", leaseId: "14" };
 const SHOWN = { key: "k", value: "dg==", text: "v", ...REVISIONS };
+const EMPTY = new Uint8Array();
 const OTHER = { ...ENTRY, key: "l", value: Uint8Array.of(255) };
 const MEMBERS = [
   { id: "1", address: "h:1", learner: false },
@@ -119,6 +120,7 @@ const CASES: readonly (readonly [line: string, answers: Kv, said: Said])[] = [
     { exists: () => ({ exists: false, revision: 21n }) },
     { status: ExitStatus.notFound, text: ["false"], json: [{ key: "k", exists: false }] },
   ],
+  ["exists l", {}, { text: ["true"], json: [{ key: "l", exists: true }] }],
   [
     "delete k",
     { delete: () => ({ deleted: true, revision: 21n }) },
@@ -145,6 +147,14 @@ const CASES: readonly (readonly [line: string, answers: Kv, said: Said])[] = [
     "delete --prefix k",
     { deleteRange: () => ({ deleted: 1n, revision: 21n }) },
     { text: ["1 key deleted at revision 21"], json: [{ prefix: "k", deleted: 1, revision: "21" }] },
+  ],
+  [
+    "delete --prefix none",
+    { deleteRange: () => ({ revision: 21n }) },
+    {
+      ...{ status: ExitStatus.notFound, isNote: true },
+      ...{ text: ["no such keys"], json: [{ prefix: "none", deleted: 0, revision: "21" }] },
+    },
   ],
   [
     "delete --from k --to l",
@@ -237,6 +247,55 @@ const CASES: readonly (readonly [line: string, answers: Kv, said: Said])[] = [
             { kind: "delete", deleted: true },
           ],
         },
+      ],
+    },
+  ],
+  [
+    "txn --then 'range k' --then 'delete b'",
+    {
+      txn: () => ({
+        succeeded: true,
+        revision: 21n,
+        results: [
+          { result: { case: "range", value: { entries: [ENTRY], more: false } } },
+          { result: { case: "delete", value: { deleted: false } } },
+        ],
+      }),
+    },
+    {
+      text: ["every condition held; revision 21", "k\tv", "b: no such key"],
+      json: [
+        {
+          ...{ succeeded: true, revision: "21" },
+          results: [
+            { kind: "range", entries: [SHOWN], more: false },
+            { kind: "delete", deleted: false },
+          ],
+        },
+      ],
+    },
+  ],
+  [
+    "watch --previous --count 2",
+    {
+      range: () => ({}),
+      watch: async function* () {
+        const events = [
+          {
+            kind: WatchEvent_Kind.SET,
+            entry: { ...ENTRY, key: "a\tb" },
+            previous: { ...ENTRY, value: EMPTY },
+          },
+          { kind: WatchEvent_Kind.DELETE, entry: { key: "k", modRevision: 21n }, previous: ENTRY },
+        ];
+        yield { revision: 21n, events };
+      },
+    },
+    {
+      text: ['12\tset\t"a\\tb"\tv\tbefore: ', "21\tdelete\tk\tbefore: v"],
+      json: [
+        { kind: "set", ...SHOWN, key: "a\tb", previous: { ...SHOWN, value: "", text: "" } },
+        { kind: "delete", key: "k", modRevision: "21", previous: SHOWN },
       ],
     },
   ],

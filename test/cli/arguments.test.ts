@@ -6,6 +6,7 @@ import {
   parseClusterId,
   parseCount,
   parseEndpoints,
+  parseEtcdHostPort,
   parseHostPort,
   parseMember,
   parseMembers,
@@ -13,6 +14,20 @@ import {
   parseNodeId,
 } from "../../src/cli/arguments.js";
 import { createProgram } from "../../src/cli/program.js";
+
+const PROGRAM = createProgram({ line: () => {}, bytes: () => {}, note: () => {} }, () => {});
+
+/** Of all commands, each under its name, as in `lock --wait-ms`. */
+function optionsTaking(value: RegExp, command: Command = PROGRAM, path = ""): (readonly [string, Option])[] {
+  const own = command.options.filter(({ flags }) => value.test(flags));
+  return [
+    ...own.map((option) => [`${path} ${option.long}`, option] as const),
+    ...command.commands.flatMap((child) => optionsTaking(value, child, `${path} ${child.name()}`.trim())),
+  ];
+}
+
+/** As commander shows it, with status 2. */
+const REFUSAL = expect.objectContaining({ code: "commander.invalidArgument" });
 
 describe("node ids", () => {
   test.each(["1", "7", "18446744073709551615"])("take %s", (text) => {
@@ -61,6 +76,10 @@ describe("addresses", () => {
   test("of a single node are taken as typed", () => {
     expect(parseHostPort("localhost:0")).toBe("localhost:0");
   });
+
+  test("for clients of etcd need no port", () => {
+    expect(["h", "[::1]", "h:1"].map(parseEtcdHostPort)).toEqual(["h", "[::1]", "h:1"]);
+  });
 });
 
 describe("members", () => {
@@ -87,7 +106,7 @@ test("where one member is wanted there is one, which may be an id alone where it
 });
 
 test("the id of a cluster is short, and has no character that would have to be quoted", () => {
-  const longest = `${"a".repeat(60)}.Z_9`;
+  const longest = `${"a".repeat(59)}-.Z_9`;
   expect(parseClusterId(longest)).toBe(longest);
   for (const text of ["", `${longest}-`, "a b", "a/b", "ä"]) {
     expect(() => parseClusterId(text), text).toThrow("1 to 64 letters");
@@ -122,17 +141,11 @@ describe("the limits of numbers", () => {
     ...{ "--compact-keep-entries": [0n, 10n ** 9n], "--restored-before": [0n, 1_000n] },
   };
 
-  const NUMBER = /<(count|number|milliseconds|bytes|index|id|port)>/;
-  const optionsOf = (command: Command, path = ""): (readonly [path: string, option: Option])[] => [
-    ...command.options.filter(({ flags }) => NUMBER.test(flags)).map((option) => [path, option] as const),
-    ...command.commands.flatMap((child) => optionsOf(child, `${path} ${child.name()}`.trim())),
-  ];
+  const options = optionsTaking(/<(count|number|milliseconds|bytes|index|id|port)>/);
 
   test("are those of the table for every option, which takes no more and no less", () => {
-    const options = optionsOf(createProgram({ line: () => {}, bytes: () => {}, note: () => {} }, () => {}));
     expect(options.length).toBeGreaterThan(60);
-    for (const [path, option] of options) {
-      const name = `${path} ${option.long}`;
+    for (const [name, option] of options) {
       const [least, most, usual] = LIMITS[name] ?? LIMITS[option.long ?? ""] ?? [];
       if (least === undefined || most === undefined) throw new Error(`say in LIMITS what ${name} takes`);
       const parse = (number: bigint) => String(option.parseArg?.(`${number}`, undefined));
@@ -141,5 +154,51 @@ describe("the limits of numbers", () => {
         expect(() => parse(beyond), `${name} ${beyond}`).toThrow();
       if (usual !== undefined) expect(option.defaultValue, name).toBe(usual);
     }
+  });
+
+  test("are not evaded by what else JavaScript takes for a number", () => {
+    for (const [name, option] of options) {
+      for (const text of ["", " 1", "1 ", "+1", "1.0", "1e3", "0x10"]) {
+        expect(() => option.parseArg?.(text, undefined), `${name} "${text}"`).toThrow(REFUSAL);
+      }
+    }
+  });
+});
+
+test.each<[string, RegExp, right: string, wrong: string]>([
+  ["an address", /<host:port>/, "h:1", "h:port"],
+  ["addresses", /<host:port,\.\.\.>/, "h:1,h:2", "h:1,h"],
+  ["members", /<id=host:port/, "1=h:1", "1=h"],
+  ["the id of a cluster", /cluster-id <name>/, "prod", "my prod"],
+])("every option that takes %s checks it", (_, value, right, wrong) => {
+  const options = optionsTaking(value);
+  expect(options.length).toBeGreaterThan(2);
+  for (const [name, option] of options) {
+    expect(option.parseArg?.(right, undefined), name).toBeDefined();
+    expect(() => option.parseArg?.(wrong, undefined), name).toThrow(REFUSAL);
+  }
+});
+
+test("every client takes its usual options from the environment, and looks for a local cluster without", () => {
+  const usual = optionsTaking(/--(endpoints|token-file|tls-(ca|cert|key)) /)
+    .filter(([name]) => !name.startsWith("start "))
+    .map(([, { long, envVar, defaultValue = "none" }]) => `${long}, ${envVar}, ${defaultValue}`);
+  expect([...new Set(usual)]).toEqual([
+    "--endpoints, PLACEMENT_ENDPOINTS, 127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003",
+    "--token-file, PLACEMENT_TOKEN_FILE, none",
+    "--tls-ca, PLACEMENT_TLS_CA, none",
+    "--tls-cert, PLACEMENT_TLS_CERT, none",
+    "--tls-key, PLACEMENT_TLS_KEY, none",
+  ]);
+});
+
+test("a command gives up after five seconds, unless it has whole stores to work on", () => {
+  const others = optionsTaking(/--deadline-ms/)
+    .filter(([, { defaultValue }]) => defaultValue !== 5_000)
+    .map(([name, { defaultValue }]) => [name, defaultValue]);
+  expect(Object.fromEntries(others)).toEqual({
+    "leader balance --deadline-ms": 600_000,
+    "compact --deadline-ms": 600_000,
+    "snapshot take --deadline-ms": 600_000,
   });
 });

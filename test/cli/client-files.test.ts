@@ -1,14 +1,16 @@
-// How commands read the certificates of their client.
+// How commands read the token and the certificates of their client.
 
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { afterEach, expect, onTestFinished, test, vi } from "vitest";
-import { certificateProblem, readClientTls } from "../../src/cli/client-files.js";
+import { certificateProblem, readAgain, readClientTls, readToken } from "../../src/cli/client-files.js";
+import { createToken } from "../../src/services/access/access-tokens.js";
 import { temporaryFolder } from "../placement/kv/support.js";
 import { createAuthority } from "../transport/support/certificates.js";
 
 afterEach(() => {
   vi.useRealTimers();
+  vi.unstubAllEnvs();
 });
 
 const REACH = { endpoints: ["h:1"], deadlineMs: 1_000 };
@@ -45,4 +47,58 @@ test("TLS is used where it is asked for, or any of its files is named", () => {
   for (const half of [{ tlsCert }, { tlsKey }, { tlsCa: join(folder, "none") }]) {
     expect(() => readClientTls({ ...REACH, ...half })).toThrow(expect.objectContaining({ exitStatus: 2 }));
   }
+});
+
+test("a file is read again five times a second at most, and while it is of no use the last one goes on", () => {
+  vi.useFakeTimers({ toFake: ["performance"] });
+  const readAtMs: number[] = [];
+  let content: string | undefined = "first";
+  const current = readAgain(() => {
+    readAtMs.push(performance.now());
+    if (content === undefined) throw new Error("it is being replaced");
+    return content;
+  });
+  for (const [laterMs, inFile, expected] of [
+    [199, "second", "first"],
+    [1, "second", "second"],
+    [199, "third", "second"],
+    [1, undefined, "second"],
+    [199, "third", "second"],
+    [1, "third", "third"],
+  ] as const) {
+    vi.advanceTimersByTime(laterMs);
+    content = inFile;
+    expect(current(), `at ${performance.now()} ms`).toBe(expected);
+  }
+  expect(readAtMs).toEqual([0, 200, 400, 600]);
+});
+
+test("the token is that of the file, else that of the environment, and none for who wants none", () => {
+  const [inFile = "", inVariable = ""] = ["file", "variable"].map(
+    (name) => createToken(name, ["client"]).token,
+  );
+  const tokenFile = join(temporaryFolder(onTestFinished), "token");
+  // As PowerShell writes it.
+  writeFileSync(tokenFile, `\uFEFF${inFile}\r\n`, "utf16le");
+  const tokens = () =>
+    [{}, { tokenFile: "" }, { tokenFile }, { tokenFile, withoutToken: true }].map((options) =>
+      readToken({ ...REACH, ...options }),
+    );
+  vi.stubEnv("PLACEMENT_CENTER_TOKEN", "");
+  expect(tokens()).toEqual([undefined, undefined, inFile, undefined]);
+  vi.stubEnv("PLACEMENT_CENTER_TOKEN", `${inVariable}\n`);
+  expect(tokens()).toEqual([inVariable, inVariable, inFile, undefined]);
+  writeFileSync(tokenFile, "");
+  expect(tokens).toThrow(
+    expect.objectContaining({ exitStatus: 2, message: expect.stringMatching(/^\S*token: it has no token/) }),
+  );
+});
+
+test("notes beside a certificate may be in any code page", () => {
+  const tlsCa = join(temporaryFolder(onTestFinished), "ca");
+  const { ca, cert } = createAuthority("authority").issue("me", { until: "210101" });
+  writeFileSync(tlsCa, `für uns\n${ca}`, "latin1");
+  expect(readClientTls({ ...REACH, tlsCa })).toMatchObject({ ca: expect.stringContaining(ca) });
+  writeFileSync(tlsCa, `für mich\n${cert}`, "latin1");
+  expect(certificateProblem({ ...REACH, tlsCert: tlsCa })).toMatch(/has expired/);
 });

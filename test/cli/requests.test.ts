@@ -61,6 +61,7 @@ const CALLS: Readonly<Record<string, readonly object[]>> = {
   "delete --from a --to b --if-unchanged-since 5": [
     { DeleteRange: { range: INTERVAL, ifUnchangedSince: "5" } },
   ],
+  "delete --from a": [{ DeleteRange: { range: { interval: { start: "a" } } } }],
   "delete --to b": [{ DeleteRange: { range: { interval: { end: "b" } } } }],
   "delete --from a --to b --in-parts": [{ DeleteRange: { range: INTERVAL, limit: 10_000 } }],
   range: [{ Range: { range: { prefix: "" }, limit: 1_000 } }],
@@ -68,9 +69,11 @@ const CALLS: Readonly<Record<string, readonly object[]>> = {
     { Range: { range: { prefix: "k" }, limit: 1_000, keysOnly: true, revision: "7", ...STALE } },
   ],
   "range --from a --to b --limit 3": [{ Range: { range: INTERVAL, limit: 3 } }],
+  "range --from -a --to --b": [{ Range: { range: { interval: { start: "-a", end: "--b" } }, limit: 1_000 } }],
   "range --from a": [{ Range: { range: { interval: { start: "a" } }, limit: 1_000 } }],
   "range --to b": [{ Range: { range: { interval: { end: "b" } }, limit: 1_000 } }],
   "txn --then 'put k v'": [{ Txn: { success: [{ set: { key: "k", value: V } }] } }],
+  "txn --else 'get a'": [{ Txn: { failure: [{ get: { key: "a" } }] } }],
   "txn --if 'a exists' --if 'b mod = 7' --then 'get a' --then 'get b' --else 'delete c' --else 'get d'": [
     {
       Txn: {

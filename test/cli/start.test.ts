@@ -2,8 +2,10 @@
 
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { InvalidArgumentError } from "commander";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { SETTING_NAMES, SETTINGS, type SettingName } from "../../src/cli/config/settings.js";
+import { CommandError, ExitStatus } from "../../src/cli/exit-status.js";
 import type { runNode } from "../../src/cli/run-node.js";
 import type { PlacementConfig } from "../../src/placement/config.js";
 import { temporaryFolder } from "../placement/kv/support.js";
@@ -38,6 +40,8 @@ const CONFIG: PlacementConfig = {
   space: { quotaBytes: 17_000_000, minFreeBytes: 18_000_000_000 },
 };
 
+const JOINING = ["--id", "4", "--cluster-id", "c", "--data", "d", "--join"];
+const MIB = 1024 ** 2;
 const RUN_NODE = "../../src/cli/run-node.js";
 
 /** With what a node would run. */
@@ -60,7 +64,7 @@ test("every setting is taken from its flag, and from the file that --check-confi
 
 test("a switch that is given turns on nothing else", async () => {
   const files = ["--tls-cert", "crt", "--tls-key", "key"];
-  const node = ["--id", "4", "--cluster-id", "c", "--data", "d", "--join", ...files];
+  const node = [...JOINING, ...files];
   for (const name of ["tlsOptionalClientCerts", "insecurePeers", "anonymous", "leaseReads"] as const) {
     const [[config] = []] = await startedWith(...node, `--${SETTINGS[name].key}`);
     const switches = {
@@ -73,7 +77,58 @@ test("a switch that is given turns on nothing else", async () => {
   }
 });
 
-test("a node that joins has no members to begin with", async () => {
-  const [[config] = []] = await startedWith("--id", "4", "--cluster-id", "c", "--data", "d", "--join");
-  expect(config).toMatchObject({ id: 4n, members: undefined, tls: undefined, autoCompaction: undefined });
+test("a node that is told no more than it needs has no members, no TLS, and the documented defaults", async () => {
+  const usual: PlacementConfig = {
+    ...{ id: 4n, clusterId: "c", dataDir: "d", listen: "127.0.0.1:7001", console: "on" },
+    ...{ insecurePeers: false, access: { anonymous: false } },
+    ...{ tickIntervalMs: 100, leaseReads: false, forwarding: "forward" },
+    limits: {
+      ...{ maxValueBytes: MIB, defaultDeadlineMs: 5_000 },
+      ...{ historyRevisions: 100_000, historyBytes: 32 * MIB },
+    },
+    compaction: { afterEntries: 10_000, keepEntries: 5_000 },
+    space: { quotaBytes: 8_192 * MIB, minFreeBytes: 256 * MIB },
+  };
+  expect(await startedWith(...JOINING)).toEqual([[usual, "info", false]]);
+  expect(await startedWith(...JOINING, "--auto-compaction-retention", "2", "--etcd", "localhost")).toEqual([
+    [{ ...usual, autoCompaction: { retentionMs: 7_200_000 }, etcd: "localhost" }, "info", false],
+  ]);
+});
+
+test("a node that fails ends the command as it says, after the warning of a client's certificate", async () => {
+  const fail = () => Promise.reject(new CommandError(ExitStatus.failed, "the disk is full"));
+  vi.doMock(RUN_NODE, () => ({ runNode: fail }));
+  vi.stubEnv("PLACEMENT_TLS_CERT", "mine");
+  onTestFinished(() => {
+    vi.doUnmock(RUN_NODE);
+    vi.unstubAllEnvs();
+  });
+  const file = join(temporaryFolder(onTestFinished), "node.toml");
+  writeFileSync(file, 'tls-cert = "crt"\ntls-key = "key"');
+  expect(await runInProcess("start", "--config", file, ...JOINING)).toEqual({
+    ...{ status: ExitStatus.failed, lines: [] },
+    notes: expect.stringMatching(/^warning: tls-cert is mine, .*\nerror: the disk is full$/),
+  });
+});
+
+const NO_SWITCH = ["yes", "1", "TRUE"];
+const NO_ADDRESS = ["h", "7001"];
+/** Besides the empty text. Numbers have their limits in arguments.test.ts. */
+const WRONG_TEXTS: Readonly<Partial<Record<SettingName, readonly string[]>>> = {
+  ...{ listen: NO_ADDRESS, http: NO_ADDRESS, advertise: NO_ADDRESS, etcd: ["h:", "a b"] },
+  ...{ join: NO_SWITCH, tlsOptionalClientCerts: NO_SWITCH, insecurePeers: NO_SWITCH },
+  ...{ anonymous: NO_SWITCH, leaseReads: NO_SWITCH, tlsPeerNames: ["a,,b", "a, "] },
+  ...{ console: ["true", "readonly"], forwarding: ["redirect"], logLevel: ["trace", "configured"] },
+  autoCompactionMode: ["hourly"],
+  autoCompactionRetention: ["1d", "h", "-1h", "1h30", "1h 30m", "1000000000"],
+};
+
+test.each(SETTING_NAMES)("%s takes no empty text, and no other that it does not know", (name) => {
+  for (const text of ["", ...(WRONG_TEXTS[name] ?? [])]) {
+    expect(() => SETTINGS[name].parse(text), text).toThrow(InvalidArgumentError);
+  }
+});
+
+test("names of peers may have spaces around their commas", () => {
+  expect(SETTINGS.tlsPeerNames.parse("a, b ,c")).toEqual(["a", "b", "c"]);
 });

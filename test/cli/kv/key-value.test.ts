@@ -1,7 +1,6 @@
-// Ranges, transactions, watches and conditions as they are typed, against one real node; and the words of transactions.
+// Ranges, transactions, watches and conditions as they are typed, against one real node.
 
-import { describe, expect, onTestFinished, test } from "vitest";
-import { parseCompare, parseStep } from "../../../src/cli/kv/txn-syntax.js";
+import { expect, onTestFinished, test } from "vitest";
 import { runProgram } from "../../../src/cli/program.js";
 import { TestCluster } from "../../placement/cluster.js";
 import { type Ran, runInProcess } from "../recorded-output.js";
@@ -35,48 +34,6 @@ test("range lists a prefix, an interval or everything, in order, and no more tha
   const { modRevision }: { modRevision: string } = JSON.parse(line);
   await command("put", "a", "2");
   expect((await command("range", "a", "--revision", modRevision)).lines).toEqual(["a\t1"]);
-});
-
-test.each([
-  [["delete", "--from", "b", "--to", ""], /--to is empty: leave it out/],
-  [["delete", "--from", "", "--to", "b"], /--from is empty: leave it out/],
-  [["delete", "--from", "--to", "b"], /'--to' is invalid.*put a variable in quotes/],
-  [["range", "--from", "a", "--to", "--endpoints=127.0.0.1:1"], /is invalid.*put a variable in quotes/],
-  [["watch", "--key", "--json"], /'--json' is invalid/],
-])("%j, as empty variables leave it, is wrong usage", async (args, message) => {
-  const { status, notes } = await runInProcess(...args, "-e", "127.0.0.1:1");
-  expect(status).toBe(2);
-  expect(notes).toMatch(message);
-});
-
-test.each<[readonly string[]]>([
-  [["get"]],
-  [["get", "k", "--colour"]],
-  [["put", "k"]],
-  [["put", "k", "v", "--if-absent", "--if-mod-revision", "7"]],
-  [["delete", "--prefix", "k", "--if-mod-revision", "7"]],
-  [["delete", "--from", "a", "--if-mod-revision", "7"]],
-  [["delete", "--prefix", "k", "--if-unchanged-since", "7", "--in-parts"]],
-  [["delete", "k", "--if-unchanged-since", "7"]],
-  [["delete", "k", "--in-parts"]],
-  [["txn", "--if", "k exists"]],
-])("%j is wrong usage, and told as JSON where that is wanted", async (args) => {
-  const { status, lines, notes } = await runInProcess(...args, "-e", "127.0.0.1:1", "--json");
-  expect([status, lines]).toEqual([2, []]);
-  expect(JSON.parse(notes)).toEqual({ error: { reason: "usage", message: expect.stringMatching(/./) } });
-});
-
-test("a value like an option of the program is refused, and written behind --", async () => {
-  for (const value of ["-V", "-Verbose", "--version"]) {
-    expect(await runInProcess("put", "flags", value)).toMatchObject({
-      status: 2,
-      notes: expect.stringMatching(/unknown option '-/),
-    });
-  }
-  for (const question of [["-V"], ["put", "--version"], ["member", "add", "-V"]]) {
-    const { status, lines } = await runInProcess(...question);
-    expect({ status, lines }).toEqual({ status: 0, lines: [expect.stringMatching(/^\d+\./)] });
-  }
 });
 
 test("put and delete keep to their conditions: status 6, and nothing is changed", async () => {
@@ -171,14 +128,6 @@ test("watch prints what has changed since a revision, each once, and ends after 
   }
 });
 
-test("watch takes one selection of keys", async () => {
-  for (const other of [["jobs/"], ["--from", "a"], ["--to", "a"]]) {
-    const { status, notes } = await runInProcess("watch", "--key", "k", ...other, "-e", "127.0.0.1:1");
-    expect(status).toBe(2);
-    expect(notes).toMatch(/either --key, or a prefix/);
-  }
-});
-
 test("watch says that nobody is there, and waits", async () => {
   const cluster = await TestCluster.start(onTestFinished, 1);
   const [endpoint = ""] = cluster.endpoints;
@@ -201,45 +150,4 @@ test("watch says that nobody is there, and waits", async () => {
   await isBack;
   expect(notes[0]).toMatch(/^warning: .*start a node there, or name others/);
   expect({ status, lines }).toEqual({ status: 0, lines: [expect.stringMatching(/\tset\tk\tv$/)] });
-});
-
-describe("the words of a transaction", () => {
-  test.each([
-    ["k exists", { key: "k", exists: true }],
-    ["k missing", { key: "k", exists: false }],
-    ["k value != a b", { key: "k", relation: "notEqual", value: "a b" }],
-    ["k value = ", { key: "k", relation: "equal", value: "" }],
-    ["k mod = 7", { key: "k", relation: "equal", modRevision: 7n }],
-    ["k version > 0", { key: "k", relation: "greater", version: 0n }],
-    ['"my key" value = "a \\"b\\""', { key: "my key", relation: "equal", value: 'a "b"' }],
-    ["'my key' missing", { key: "my key", exists: false }],
-    ["k created < 9", { key: "k", relation: "less", createRevision: 9n }],
-  ])("%s", (text, compare) => {
-    expect(parseCompare(text)).toEqual(compare);
-  });
-
-  test.each([
-    ["put k a b", { kind: "set", key: "k", value: "a b" }],
-    ['put "my key" "my value"', { kind: "set", key: "my key", value: "my value" }],
-    ["put 'my key' 'my value'", { kind: "set", key: "my key", value: "my value" }],
-    ['put k {"a": "b"}', { kind: "set", key: "k", value: '{"a": "b"}' }],
-    ['put k "a" and "b"', { kind: "set", key: "k", value: '"a" and "b"' }],
-    ['delete-prefix "my keys/"', { kind: "deleteRange", keys: { prefix: "my keys/" } }],
-    ["delete k", { kind: "delete", key: "k" }],
-    ["get k", { kind: "get", key: "k" }],
-    ["range k/", { kind: "range", keys: { prefix: "k/" } }],
-  ])("%s", (text, step) => {
-    expect(parseStep(text)).toEqual(step);
-  });
-
-  test.each(["", "k", "k is there", "k mod = x", "k value ~ x"])("%j is no condition", (text) => {
-    expect(() => parseCompare(text)).toThrow(/KEY missing/);
-  });
-
-  test.each(["", "put k", "delete", "get a b", 'put "my key my value', 'get "my'])(
-    "%j is no step",
-    (text) => {
-      expect(() => parseStep(text)).toThrow(/put KEY VALUE/);
-    },
-  );
 });

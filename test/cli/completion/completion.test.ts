@@ -3,10 +3,10 @@
 
 import { spawnSync } from "node:child_process";
 import { beforeAll, describe, expect, test } from "vitest";
-import { allCommands, commandTree } from "../../src/cli/completion/command-tree.js";
-import { SHELLS } from "../../src/cli/completion/scripts.js";
-import { createProgram } from "../../src/cli/program.js";
-import { runInProcess } from "./recorded-output.js";
+import { allCommands, commandTree } from "../../../src/cli/completion/command-tree.js";
+import { SHELLS } from "../../../src/cli/completion/scripts.js";
+import { createProgram } from "../../../src/cli/program.js";
+import { runInProcess } from "../recorded-output.js";
 
 const SILENT_OUTPUT = { line: () => {}, bytes: () => {}, note: () => {} };
 const scripts = new Map<string, string>();

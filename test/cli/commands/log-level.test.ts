@@ -1,0 +1,45 @@
+// `placement-center log-level`: shows and changes what the node in a folder is asked for, and nothing where none runs.
+
+import { readdirSync } from "node:fs";
+import { join } from "node:path";
+import { expect, onTestFinished, test } from "vitest";
+import { ExitStatus } from "../../../src/cli/exit-status.js";
+import { requestedLogLevel } from "../../../src/cli/log-level.js";
+import { FolderLock } from "../../../src/storage/folder-lock.js";
+import { temporaryFolder } from "../../placement/kv/support.js";
+import { runInProcess } from "../recorded-output.js";
+
+test("the level is shown without being changed, and changed until it is taken back", async () => {
+  const folder = temporaryFolder(onTestFinished);
+  const node = await FolderLock.acquire(folder);
+  onTestFinished(() => node.release());
+  for (const [words, status, lines, requested] of [
+    [[], 0, ["configured"], undefined],
+    [["debug"], 0, ["debug, within 1 s"], "debug"],
+    [[], 0, ["debug"], "debug"],
+    [["--json"], 0, ['{"level":"debug"}'], "debug"],
+    [["loud"], ExitStatus.usage, [], "debug"],
+    [["warn", "--json"], 0, ['{"level":"warn"}'], "warn"],
+    [["configured"], 0, ["configured, within 1 s"], undefined],
+    [["configured", "--json"], 0, ['{"level":"configured"}'], undefined],
+  ] as const) {
+    const ran = await runInProcess("log-level", folder, ...words);
+    expect({ ...ran, requested: await requestedLogLevel(folder) }, words.join(" ")).toMatchObject({
+      ...{ status, lines, requested },
+    });
+  }
+});
+
+test.each([
+  ["no node runs", "", /^error: no node runs in /],
+  ["there is no folder", "missing", /^error: .*missing cannot be read: ENOENT/],
+])("where %s, nothing is shown or written", async (_, name, message) => {
+  const folder = temporaryFolder(onTestFinished);
+  for (const words of [[], ["debug"]]) {
+    expect(await runInProcess("log-level", join(folder, name), ...words)).toEqual({
+      ...{ status: ExitStatus.failed, lines: [] },
+      notes: expect.stringMatching(message),
+    });
+  }
+  expect(readdirSync(folder)).toEqual([]);
+});

@@ -1,0 +1,50 @@
+// The scripts for a small program that has an option of each kind. Few machines have zsh and fish: where a script changes, try it in its
+// shell before it is recorded anew with `vitest -u`.
+
+import { Command, Option } from "commander";
+import { expect, test } from "vitest";
+import { commandTree } from "../../../src/cli/completion/command-tree.js";
+import { completionScript, SHELLS } from "../../../src/cli/completion/scripts.js";
+
+function smallProgram(): Command {
+  const program = new Command("placement-center").option("-q, --quiet", "say nothing");
+  program
+    .command("member")
+    .summary("change members")
+    .description("All about members.")
+    .command("add")
+    .description("Add a node. Start it first.")
+    .option("--id <number>", "of the node")
+    .option("--data <folder>", "its data")
+    .addOption(new Option("--role <role>", "its role").choices(["voter", "learner"]));
+  return program;
+}
+
+test.each(SHELLS)("the script for %s is the recorded one", async (shell) => {
+  const script = completionScript(shell, commandTree(smallProgram()));
+  await expect(`${script.join("\n")}\n`).toMatchFileSnapshot(`recorded.${shell}`);
+});
+
+test.each([
+  ["--force", "none"],
+  ["--join [true|false]", "none"],
+  ["--id <number>", "word"],
+  ["--config <file>", "file"],
+  ["--data <folder>", "file"],
+  ["-f, --file <path>", "file"],
+])("what is offered behind %s: %s", (flags, value) => {
+  expect(commandTree(new Command().option(flags)).options[0]).toMatchObject({ value });
+});
+
+test.each([
+  ["Read a key.", "Read a key"],
+  ["Read a key. Or two.", "Read a key"],
+  ["read a key; or two", "read a key"],
+  ["PEM: the key", "PEM"],
+  ["first line\nsecond line", "first line"],
+  ["for 0.0.0.0 and node.toml", "for 0.0.0.0 and node.toml"],
+  ['the node\'s "own" `id` in $HOME\\[host:port]', "the nodes own id in HOMEhostport"],
+])("of %j a shell shows one sentence, with nothing that it would interpret", (text, summary) => {
+  const tree = commandTree(new Command().description(text).option("--force", text));
+  expect([tree.summary, tree.options[0]?.summary]).toEqual([summary, summary]);
+});

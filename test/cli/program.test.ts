@@ -1,0 +1,133 @@
+// What all commands share: help, the version, and how each way to end becomes a status and a sentence.
+
+import { createRouterTransport } from "@connectrpc/connect";
+import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
+import { CommandError, EXIT_STATUS_HELP, ExitStatus } from "../../src/cli/exit-status.js";
+import { type Output, OutputClosed } from "../../src/cli/output.js";
+import { runProgram } from "../../src/cli/program.js";
+import { packageVersion } from "../../src/embed/package-files.js";
+import { KvService } from "../../src/gen/service_pb.js";
+import { callInMemory } from "./called-nodes.js";
+import { runInProcess } from "./recorded-output.js";
+
+const TO_NODE = ["-e", "h:1", "--deadline-ms", "600000"];
+
+beforeEach(() => {
+  const answers = { exists: () => ({ exists: false, revision: 1n }), set: () => ({ revision: 1n }) };
+  callInMemory(() => createRouterTransport(({ service }) => service(KvService, answers)));
+});
+afterEach(() => {
+  vi.restoreAllMocks();
+  vi.unstubAllEnvs();
+});
+
+test("exit statuses are the numbers that scripts rely on, and their names are the reasons of errors", () => {
+  const reasons = Object.values(ExitStatus).map((status) => [status, new CommandError(status, "so").reason]);
+  expect(Object.fromEntries(reasons)).toEqual({
+    ...{ 0: "ok", 1: "failed", 2: "usage", 3: "notFound" },
+    ...{ 4: "unavailable", 5: "outcomeUnknown", 6: "refused", 7: "lost" },
+  });
+});
+
+describe("help", () => {
+  test("that was asked for is a result, with the exit statuses", async () => {
+    const { status, lines, notes } = await runInProcess("--help");
+    expect([status, notes]).toEqual([ExitStatus.ok, ""]);
+    expect(lines.join("\n")).toContain(EXIT_STATUS_HELP);
+  });
+
+  test("of a command shows what happens without each option", async () => {
+    const { status, lines } = await runInProcess("start", "-h");
+    const text = lines.join(" ").replaceAll(/\s+/g, " ");
+    expect(status).toBe(ExitStatus.ok);
+    expect(text).toContain("--data <folder> the data folder of this node alone --listen");
+    expect(text).toContain("for peers and clients (default: 127.0.0.1:7001)");
+    expect(text).toContain("(default: none: then join is required) --join [true|false]");
+    expect(text).toContain("in place of members --tls-cert <file>");
+  });
+
+  test.each([[""], ["member"]])(
+    "in place of a command behind %j is wrong usage, and no result",
+    async (word) => {
+      const { status, lines, notes } = await runInProcess(...(word === "" ? [] : [word]));
+      expect([status, lines]).toEqual([ExitStatus.usage, []]);
+      expect(notes).toMatch(new RegExp(`^Usage: placement-center ${word}`));
+      expect(notes).not.toContain("error:");
+    },
+  );
+});
+
+test("a mistake is told once, with what may have been meant", async () => {
+  expect(await runInProcess("recovr")).toEqual({
+    ...{ status: ExitStatus.usage, lines: [] },
+    notes: "error: unknown command 'recovr'\n(Did you mean recover?)",
+  });
+});
+
+describe("the version", () => {
+  test.each(["-V", "--version", "completion --version", "log dump -V"])("is told by %s", async (line) => {
+    expect(await runInProcess(...line.split(" "))).toEqual({
+      status: 0,
+      lines: [packageVersion()],
+      notes: "",
+    });
+  });
+
+  test.each(["put flags -V", "put flags -Verbose", "put flags --version", "put -V value"])(
+    "is not told in place of a write: %s",
+    async (line) => {
+      expect(await runInProcess(...line.split(" "), ...TO_NODE)).toMatchObject({
+        ...{ status: ExitStatus.usage, lines: [] },
+        notes: expect.stringMatching(/unknown option '-/),
+      });
+    },
+  );
+
+  test("is a value like any other behind --", async () => {
+    expect((await runInProcess("put", ...TO_NODE, "--", "flags", "-V")).lines).toEqual([
+      "flags: written at revision 1",
+    ]);
+  });
+});
+
+describe("a command whose result is 3", () => {
+  async function endWith(failing: Partial<Output>, ...options: readonly string[]) {
+    const notes: string[] = [];
+    const output = { line: () => {}, bytes: () => {}, note: (text: string) => void notes.push(text) };
+    const status = await runProgram(["exists", "k", ...TO_NODE, ...options], { ...output, ...failing });
+    return { status, notes };
+  }
+
+  test("ends so when its reader has gone, without a word", async () => {
+    expect(await endWith({ drained: () => Promise.reject(new OutputClosed()) })).toEqual({
+      status: ExitStatus.notFound,
+      notes: [],
+    });
+  });
+
+  const bug = new TypeError("x is not a function");
+  const ofSocket = Object.assign(new Error("read ECONNRESET"), { code: "ECONNRESET", syscall: "read" });
+  const ofFile = Object.assign(new Error("EACCES: open 'x'"), { code: "EACCES", syscall: "open", path: "x" });
+  test.each<[string, unknown, string | undefined]>([
+    ["ENOSPC", new CommandError(ExitStatus.failed, "no room", "ENOSPC"), "no room"],
+    ["EACCES", ofFile, ofFile.message],
+    ["unexpected", bug, bug.stack],
+    ["unexpected", ofSocket, ofSocket.stack],
+    ["unexpected", "no error at all", "no error at all"],
+  ])("ends with 1 and the reason %s when that cannot be written: %s", async (reason, error, message) => {
+    const failing = { drained: () => Promise.reject(error) };
+    expect(await endWith(failing)).toEqual({ status: ExitStatus.failed, notes: [`error: ${message}`] });
+    expect(await endWith(failing, "--json")).toEqual({
+      status: ExitStatus.failed,
+      notes: [JSON.stringify({ error: { reason, message } })],
+    });
+  });
+});
+
+test("a node refuses a misspelt variable, and does not warn of it as well", async () => {
+  vi.stubEnv("PLACEMENT_LISTN", "h:1");
+  expect(await runInProcess("start", "--check-config")).toEqual({
+    ...{ status: ExitStatus.usage, lines: [] },
+    notes: "error: unknown variable PLACEMENT_LISTN in the environment: did you mean PLACEMENT_LISTEN?",
+  });
+});
