@@ -197,7 +197,7 @@ test.each([
     () => files.create(metadata, MEMBERS, (sink) => sink(BODY)),
     (name) => (name === "write" ? Promise.reject(refusal) : undefined),
   );
-  await expect(made).rejects.toMatchObject({ code: says });
+  await expect(made).rejects.toMatchObject(says === code ? { code } : { code: says, cause: refusal });
 });
 
 test("a snapshot that the disk refuses fails by itself, also if whoever writes it does not wait for the disk", async () => {

@@ -206,6 +206,9 @@ test("room is what an ordinary process may write, without what is kept for root"
     syncBuiltinESMExports();
   });
   expect(await freeBytesOf(folder)).toBe(7 * 512);
+  statfs.mockClear();
+  const log = await openLog(folder, { clock: WITHOUT_TIMERS });
+  expect([log.stats().diskFreeBytes, statfs.mock.calls[0]], "where the log is").toEqual([7 * 512, [folder]]);
 });
 
 test.each([
@@ -245,6 +248,27 @@ test("a log that was cut knows of its room when it answers, and does not look wh
   expect(short.space).toBe("full");
   await cut.compact(3n);
   expect(short.space).toBe("ok");
+});
+
+test("a log that is large deletes what is dead at once, and is measured in the file that it has by now", async () => {
+  // Enough for commands, and no more.
+  const freeBytes = async () => 256 * MIB;
+  const logs = await openGroups(await temporaryFolder(), { freeBytes, clock: WITHOUT_TIMERS });
+  const log = await openGroup(logs, 7n);
+  expect(await logs.compactFile()).toBe(true);
+  await log.append(writeOf(entriesOf(2, 9, 1, 9_000), 9));
+  await log.compact(3n);
+  const { space, garbageKeys, usedBytes } = log.stats();
+  expect([space, log.space.isLogLarge, garbageKeys]).toEqual(["ok", true, 0]);
+  expect(log.space.figures).toMatchObject({ usedBytes });
+});
+
+test("a log whose space is merely full is written anew for less than one that has room", async () => {
+  const options = { freeBytes: async () => 200 * MIB, compactFileBytes: MIB, clock: WITHOUT_TIMERS };
+  const log = await openLog(await temporaryFolder(), { ...options, bootstrap: MEMBERS });
+  await log.append(writeOf(entriesOf(2, 11, 1, 50_000), 11));
+  await log.compact(9n);
+  await expect.poll(() => log.stats(), { interval: 1 }).toMatchObject({ space: "full", fileCompactions: 1 });
 });
 
 test("a log is full from the start when the disk is", async () => {

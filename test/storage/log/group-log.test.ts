@@ -200,6 +200,7 @@ describe("that begins without members", () => {
     const log = await openGroup(logs, 7n, {});
     await log.append(write);
     const before = stateOf(log);
+    expect(before.isBlank).toBe(true);
     await log.close();
     expect(stateOf(await openGroup(logs, 7n))).toEqual(before);
   });

@@ -3,11 +3,12 @@
 
 import { appendFileSync, existsSync, readdirSync, renameSync, truncateSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { setImmediate as nextTurn } from "node:timers/promises";
 import { create, fromBinary } from "@bufbuild/protobuf";
 import { expect, test } from "vitest";
 import { type Snapshot, SnapshotMetadataSchema } from "../../../src/gen/eraftpb_pb.js";
 import { type SnapshotDescriptor, SnapshotDescriptorSchema } from "../../../src/gen/records_pb.js";
-import { SnapshotFiles } from "../../../src/storage/snapshots/snapshot-files.js";
+import { SnapshotFiles, SnapshotNotFound } from "../../../src/storage/snapshots/snapshot-files.js";
 import { beforeFileOperations } from "../../support/failing-files.js";
 import { MEMBERS, quiet, temporaryFolder } from "../support.js";
 
@@ -63,6 +64,36 @@ test.each([1, 2])(
   },
 );
 
+test("one that waits to be installed stays when one from before a start is installed", async () => {
+  const [first, second] = await sentOnes();
+  const dir = await temporaryFolder();
+  await receive(await SnapshotFiles.open(dir), first);
+  const files = await SnapshotFiles.open(dir);
+  await receive(files, second);
+  for (const { snapshot } of [first, second]) await files.install(snapshot);
+  expect(files.latest()).toEqual(second.snapshot);
+});
+
+test("an older one that is being opened stays, and need not be sent again; one that is being removed is not found", async () => {
+  const files = await SnapshotFiles.open(await temporaryFolder());
+  const { descriptor, body } = await make(files, 10n);
+  const open = () => files.openRead(descriptor.snapshotId);
+  let newer: Promise<Sent> | undefined;
+  const reader = await beforeFileOperations(open, () => {
+    if (newer !== undefined) return undefined;
+    newer = nextTurn().then(() => make(files, 20n));
+    return newer.then(() => {});
+  });
+  expect(body.equals(await reader.read(0, BODY_BYTES))).toBe(true);
+  expect((await files.receive(descriptor)).receivedBytes).toBe(BODY_BYTES);
+  const late: Promise<unknown>[] = [];
+  await beforeFileOperations(
+    () => reader.close(),
+    (name) => void (name === "rm" && late.push(open().catch((error: unknown) => error))),
+  );
+  expect(await Promise.all(late)).toEqual([expect.any(SnapshotNotFound)]);
+});
+
 test("one that is being made is left alone by others that are made or arrive meanwhile", async () => {
   const [first, second] = await sentOnes();
   const files = await SnapshotFiles.open(await temporaryFolder());
@@ -88,6 +119,7 @@ test("one that is made at the same place takes the place of the one before", asy
   const { snapshot, descriptor } = await make(files, 10n);
   expect(files.latest()).toEqual(snapshot);
   expect(readdirSync(dir)).toEqual([`${descriptor.snapshotId}.snap`]);
+  expect(descriptor.snapshotId, "begins with term and index").toMatch(/^2-10-[0-9a-f]{16}$/);
 });
 
 test("a transfer goes on behind all that is there, also what a write has left that failed", async () => {
@@ -148,6 +180,8 @@ test("one that is damaged is not offered again because an older one turns out to
     expect(files.latest()).toBeUndefined();
   }
   for (const reader of readers) await reader.close();
+  await files.removeBefore(21n);
+  expect(readdirSync(dir), "once the log has passed them").toEqual([]);
 });
 
 test("whoever makes one waits until all older ones are gone, also those that somebody else is removing", async () => {
@@ -202,4 +236,10 @@ test("a store that nobody needs yet has no folder, and makes it for the first th
     expect(again.latest()).toEqual(files.latest());
     expect(again.latest()?.metadata?.index).toBe(10n);
   }
+});
+
+test("any other store has its folder from the beginning", async () => {
+  const dir = join(await temporaryFolder(), "groups", "7");
+  await SnapshotFiles.open(dir);
+  expect(readdirSync(dir)).toEqual([]);
 });

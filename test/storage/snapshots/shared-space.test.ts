@@ -13,7 +13,7 @@ const NO_SPACE = { code: "noSpace" };
 
 /** A disk that is full with these files of 100 bytes, the oldest first, in the folders `a` and `b`. */
 async function diskWith(...names: readonly string[]) {
-  const dir = await temporaryFolder();
+  const dir = join(await temporaryFolder(), "node.data");
   const at = (name: string) => join(dir, name);
   const add = (name: string, age = 0): void => {
     mkdirSync(dirname(at(name)), { recursive: true });
@@ -27,7 +27,7 @@ async function diskWith(...names: readonly string[]) {
       .toSorted();
   const freeBytes = async () => (names.length - left().length) * FILE_BYTES;
   const space = new SnapshotSpace(dir, { keepFreeBytes: 0, freeBytes });
-  for (const folder of ["a", "b"]) space.enter(at(folder));
+  for (const folder of ["a", "b", "not made yet"]) space.enter(at(folder));
   return { space, at, add, left };
 }
 
@@ -59,6 +59,16 @@ test("one that is held counts for nothing that could give way, until all who hol
     space.release(held);
   }
   await space.check(at("new"), 2 * FILE_BYTES);
+});
+
+test("one that was begun after its folder was found empty gives way, too", async () => {
+  const { space, at, add, left } = await diskWith("a/0.snap");
+  await expect(space.check(at("new"), 1)).rejects.toMatchObject(NO_SPACE);
+  const held = space.hold(at("a/1"));
+  add("a/1.part");
+  space.release(held);
+  await space.check(at("new"));
+  expect(left()).toEqual(["a/0.snap"]);
 });
 
 test("one that is taken up again while room is made stays", async () => {

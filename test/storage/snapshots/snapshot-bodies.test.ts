@@ -12,6 +12,7 @@ import { crc32 } from "../../../src/storage/checksum.js";
 import { descriptorOf, encodeTrailer } from "../../../src/storage/snapshots/snapshot-file.js";
 import { SnapshotFiles } from "../../../src/storage/snapshots/snapshot-files.js";
 import { beforeFileOperations } from "../../support/failing-files.js";
+import { openFiles } from "../../support/open-files.js";
 import { MEMBERS, temporaryFolder } from "../support.js";
 
 const BODY = Buffer.from("0123456789");
@@ -142,6 +143,13 @@ describe("a receiver", () => {
     },
   );
 
+  test.skipIf(process.platform !== "linux")("that cannot read what is there keeps no file open", async () => {
+    const { dir, files } = await storeWith({ "s.part": BODY });
+    (await watchReads()).mockRejectedValueOnce(new Error("EIO"));
+    await expect(files.receive(descriptor)).rejects.toThrow("EIO");
+    expect(openFiles(dir)).toEqual([]);
+  });
+
   test("needs no byte of a partial file that is whole, and keeps none of one that is too long", async () => {
     const { dir, files } = await storeWith({ "s.part": BODY, "long.part": Buffer.alloc(BODY.length + 1) });
     const [whole, long] = [
@@ -165,6 +173,13 @@ describe("an installation", () => {
     const { dir, files } = await storeWith({ "s.body": Buffer.concat([BODY, Buffer.alloc(1_000)]) });
     await files.install(snapshot);
     expect(readFileSync(join(dir, "s.snap"))).toEqual(Buffer.concat([BODY, encodeTrailer(snapshot)]));
+  });
+
+  test("gives no name to a file that cannot be read back", async () => {
+    const { dir, files } = await storeWith({ "s.body": BODY });
+    (await watchReads()).mockResolvedValueOnce({ bytesRead: 0, buffer: BODY });
+    await expect(files.install(snapshot)).rejects.toMatchObject({ code: "incomplete" });
+    expect([files.latest(), readdirSync(dir)]).toEqual([undefined, ["s.body"]]);
   });
 
   test("may be asked for twice at once, and beside another offer", async () => {

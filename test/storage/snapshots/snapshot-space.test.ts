@@ -320,6 +320,22 @@ test("a body that is offered again needs no second room for its state, and keeps
   await expect(files.receive(descriptorOf("2-2", 1))).rejects.toMatchObject({ code: "noSpace" });
 });
 
+test("a body that the core has not wanted needs room for its state again, if that is on the disk by then", async () => {
+  const disk = { free: KEEP_BYTES + MAX_BYTES, hasState: false };
+  const files = await SnapshotFiles.open(await temporaryFolder(), {
+    keepFreeBytes: KEEP_BYTES,
+    freeBytes: async () => disk.free,
+    isStateOnDisk: () => disk.hasState,
+  });
+  const descriptor = descriptorOf("2-1", MAX_BYTES);
+  const receiver = await files.receive(descriptor);
+  await receiver.write(0, new Uint8Array(MAX_BYTES));
+  await receiver.finish();
+  files.release("2-1");
+  Object.assign(disk, { free: KEEP_BYTES, hasState: true });
+  await expect(files.receive(descriptor)).rejects.toMatchObject({ code: "noSpace" });
+});
+
 test("the room for the state of a snapshot is free for the next one when it is installed", async () => {
   const files = await SnapshotFiles.open(await temporaryFolder(), {
     keepFreeBytes: KEEP_BYTES,

@@ -228,6 +228,30 @@ describe("a log that a node has open", () => {
     },
   );
 
+  test("is read as of when its pages are kept for the reader, not as of the first look", async () => {
+    const dir = await temporaryFolder();
+    const log = await openLog(dir, { bootstrap: MEMBERS });
+    const early = LmdbFile.open(join(dir, "raft.mdb"));
+    await log.append(writeOf(entriesOf(2, 5, 1)));
+    const looks = vi.spyOn(LmdbFile, "open").mockReturnValueOnce(early);
+    const later = vi.spyOn(early, "readAgain");
+    for (let look = 0; look < 10; look += 1) {
+      later.mockImplementationOnce(() => {
+        throw new Error("the meta pages do not fit together");
+      });
+    }
+    onTestFinished(() => looks.mockRestore());
+    expect(shown((await inspect(dir)).items())).toEqual(numbered(2, 5, 1));
+  });
+
+  test("is not taken for a node's when the caller holds the lock itself", async () => {
+    const dir = await temporaryFolder();
+    await openLog(dir);
+    const inspector = await LogInspector.open(dir, { exclusive: true });
+    await inspector.close();
+    expect(inspector.holderPid).toBeUndefined();
+  });
+
   test("is looked at again when its first pages are just being written; of a stopped node that is damage", async () => {
     const dir = await temporaryFolder();
     const log = await openLog(dir, { bootstrap: MEMBERS });
@@ -462,10 +486,13 @@ test("a report tells commands, empty entries and changes of the membership apart
     ]),
   );
   await log.close();
-  const told: number[] = [];
-  const report = await verifyLog(await inspect(dir), (items) => told.push(items));
+  const told: (number | string)[] = [];
+  const report = await verifyLog(await inspect(dir), (items) => {
+    told.push(items);
+    setImmediate(() => told.push("others have their turn"));
+  });
   expect(report.byType).toEqual({ normal: 4_997, empty: 1, membership: 1 });
-  expect(told).toEqual([4_096]);
+  expect(told).toEqual([4_096, "others have their turn"]);
 });
 
 test("what an open log says of the room in its file is what a look at the file finds", async () => {

@@ -180,11 +180,16 @@ describe("of several survivors", () => {
     });
   });
 
-  test("none may hold a change of the membership in its log", async () => {
-    const rewrite = await openRewrite(await stoppedLog(18));
-    expect(rewrite.facts.membershipEntries).toEqual([18n]);
-    expect(() => rewrite.plan({ members: SURVIVORS })).toThrow(/entries 18.*recover one node alone/);
-  });
+  test.each([8, 18])(
+    "none may hold a change of the membership in its log, committed or not: %d",
+    async (index) => {
+      const rewrite = await openRewrite(await stoppedLog(index));
+      expect(rewrite.facts.membershipEntries).toEqual([BigInt(index)]);
+      expect(() => rewrite.plan({ members: SURVIVORS })).toThrow(
+        new RegExp(`entries ${index}.*recover one node alone`),
+      );
+    },
+  );
 
   test("the node itself must be among them", async () => {
     const rewrite = await openRewrite(await stoppedLog());

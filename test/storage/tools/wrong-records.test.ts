@@ -5,6 +5,7 @@ import { dirname, join } from "node:path";
 import { toBinary } from "@bufbuild/protobuf";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { newConfState, newHardState, newNormalEntry, newSnapshot } from "../../../src/core/messages.js";
+import { SnapshotSchema } from "../../../src/gen/eraftpb_pb.js";
 import { MembershipRecordSchema } from "../../../src/gen/records_pb.js";
 import { loadLogFile } from "../../../src/storage/log/loading/load-log.js";
 import { groupEntryKey, groupRecordKey } from "../../../src/storage/log/records/group-keys.js";
@@ -20,7 +21,7 @@ import { encodeIndex } from "../../../src/storage/log/records/record-values.js";
 import { StorageFault } from "../../../src/storage/storage-fault.js";
 import { findLogFile, LogInspector } from "../../../src/storage/tools/inspect-log.js";
 import { verifyLog } from "../../../src/storage/tools/verify-log.js";
-import { DrawnFile, described, HEADER, NODE, node } from "../lmdb/drawn-file.js";
+import { DrawnFile, described, HEADER, NODE, node, PAGE_BYTES } from "../lmdb/drawn-file.js";
 import { putRaw, recordOf } from "../stored-records.js";
 import {
   contents,
@@ -231,6 +232,12 @@ test.each<[string, readonly Edit[], readonly string[], readonly string[]]>([
     ['"other": the key is unknown to this program'],
   ],
   [
+    "something wrong beside another key among those of the groups",
+    [entry(5n), ofGroups(Buffer.from("other"), JUNK)],
+    ['all: inconsistent at "other"'],
+    [`/raft/entry/5: ${LOST}`, '"other": the key is unknown to this program'],
+  ],
+  [
     "an unknown record of a group",
     [ofGroups(groupRecordKey(7n, GROUP_RECORD_KEYS.state).fill("X", 15), JUNK)],
     ['7: inconsistent at "/group/7/raft/XXXXX"'],
@@ -276,6 +283,29 @@ describe("a node", () => {
   ])("keeps all entries of a group that it refuses: %s is damaged", async (_, edits, counts) => {
     const { size, dead } = (await loadLogFile(await fileWith(...edits))).shared;
     expect({ size, dead }).toEqual(counts);
+  });
+
+  test("keeps records apart that have pages of their own", async () => {
+    const members = {
+      ...MEMBERS,
+      addresses: MEMBERS.addresses.map((each) => ({ ...each, address: "x".repeat(2_000) })),
+    };
+    const snapshot = { ...SNAPSHOT, data: new Uint8Array(5_000) };
+    const edits = [
+      [RECORD_KEYS.confState, toBinary(MembershipRecordSchema, members)] as const,
+      [RECORD_KEYS.snapshot, toBinary(SnapshotSchema, snapshot)] as const,
+    ].flatMap(([key, payload]) => [
+      sealed(key, payload),
+      recordOfGroup(7n, key, sealRecord(key, payload, groupChecksum(7n))),
+    ]);
+    const { groups } = await loadLogFile(await fileWith(...edits));
+    for (const groupId of [0n, 7n])
+      expect(groups.get(groupId)).toMatchObject({ membership: members, snapshot });
+  });
+
+  test("knows from the start that what is dead takes enough to be deleted", async () => {
+    const file = await fileWith(ofGroups(groupEntryKey(99, 9n, 10n), Buffer.alloc(2 * 1024 ** 2)));
+    expect((await loadLogFile(file)).shared.isCollecting).toBe(true);
   });
 
   test("deletes what a crash has left before the log and behind it, whatever is in it", async () => {
@@ -394,6 +424,15 @@ describe("a tool", () => {
       "page 2: it is marked as page 7",
       '"a": a tree stands where an entry should',
     ]);
+  });
+
+  test("names a file that is too short, and a group that it cannot find in it as damaged", async () => {
+    const path = join(await temporaryFolder(), "raft.mdb");
+    writeFileSync(path, new DrawnFile().bytes.subarray(0, 3 * PAGE_BYTES));
+    expect(await problemsOf(path)).toContain(
+      "the file: the file is too short (1536 bytes): page 3 lies behind its end",
+    );
+    await expect(inspect(path, 7n)).rejects.toMatchObject({ code: "corrupt", key: "group 7" });
   });
 
   test("looks for the log in the folder of its own first, and takes no folder for it", async () => {

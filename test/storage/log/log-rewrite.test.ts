@@ -1,0 +1,118 @@
+// The copy of a file beside the batches that are written to it, each at a moment that the test chooses. Real LMDB files, without a writer.
+
+import { join } from "node:path";
+import { expect, onTestFinished, test, vi } from "vitest";
+import type { Entry } from "../../../src/gen/eraftpb_pb.js";
+import { LogEnvironment } from "../../../src/storage/lmdb/environment.js";
+import { LogRewrite, type RewrittenLog } from "../../../src/storage/log/compaction/log-rewrite.js";
+import type { LogExtent } from "../../../src/storage/log/records/record-values.js";
+import { SharedLog } from "../../../src/storage/log/shared-log.js";
+import { places } from "../../support/entries.js";
+import { changeOf, entriesOf, numbered, temporaryFolder } from "../support.js";
+
+/** Group 0 has entries from 1 on, and group 7 so many. */
+async function rewriteOf(last: number, ofOther = 0) {
+  const dir = await temporaryFolder();
+  const shared = new SharedLog();
+  const environment = LogEnvironment.open(join(dir, "raft.mdb"), shared);
+  const extentTo = (index: number): LogExtent => ({ boundary: { index: 0n, term: 0n }, last: BigInt(index) });
+  let extent = extentTo(last);
+  await environment.write([
+    changeOf({ entries: entriesOf(1, last, 1) }),
+    changeOf({ groupId: 7n, entries: entriesOf(1, ofOther, 1), extent: extentTo(ofOther) }),
+  ]);
+  let rewritten: RewrittenLog | undefined;
+  let batch = Promise.resolve();
+  const waiting = vi.fn();
+  const rewrite = new LogRewrite({
+    dir,
+    environment,
+    extent: () => extent,
+    shared,
+    exclusively: (run) => batch.then(waiting).then(run),
+    replace: (log) => {
+      rewritten = log;
+    },
+  });
+  onTestFinished(() => (rewritten?.environment ?? environment).close());
+
+  /** Behind a change of another group; reaches the disk when `held` has resolved. */
+  const write = (entries: readonly Entry[], held?: Promise<void>): Promise<void> => {
+    const changes = [changeOf({ groupId: 8n }), changeOf({ entries })];
+    rewrite.batchBegins(changes);
+    batch = Promise.resolve(held).then(async () => {
+      await environment.write(changes);
+      extent = extentTo(Number(entries.at(-1)?.index));
+      rewrite.batchEnded();
+    });
+    return batch;
+  };
+  const run = async () => {
+    if (!(await rewrite.run()) || rewritten === undefined) return "given up";
+    const entries = places(rewritten.environment.readEntries(0n, 1n, extent.last + 1n, Infinity));
+    return { entries, garbage: rewritten.garbage.filter(({ from, to }) => from <= to) };
+  };
+  return { rewrite, write, run, waiting };
+}
+
+/** Notes how many entries of group 0 each write to the copy has, and runs `after` behind it. */
+function watchSlices(after: (nth: number) => Promise<void> | undefined): readonly number[] {
+  const slices: number[] = [];
+  const { writeRecords } = LogEnvironment.prototype;
+  const watched = vi.spyOn(LogEnvironment.prototype, "writeRecords");
+  watched.mockImplementation(async function (this: LogEnvironment, entries, records) {
+    await writeRecords.call(this, entries, records);
+    if (entries.records.length > 0) await after(slices.push(entries.records.length));
+  });
+  onTestFinished(() => watched.mockRestore());
+  return slices;
+}
+
+test("what is replaced after it was copied is copied again, and what lay behind it is left to be deleted", async () => {
+  const { write, run } = await rewriteOf(300);
+  watchSlices((nth) => (nth === 2 ? write(entriesOf(100, 110, 2)) : undefined));
+  expect(await run()).toEqual({
+    entries: [...numbered(1, 99, 1), ...numbered(100, 110, 2)],
+    garbage: [{ from: 111n, to: 256n }],
+  });
+});
+
+test("what a batch under way replaces is not copied before it has ended", async () => {
+  const { write, run } = await rewriteOf(300);
+  let release = (): void => {};
+  const held = new Promise<void>((resolve) => {
+    release = resolve;
+  });
+  void write(entriesOf(100, 300, 2), held);
+  const slices = watchSlices(async () => release());
+  expect(await run()).toEqual({ entries: [...numbered(1, 99, 1), ...numbered(100, 300, 2)], garbage: [] });
+  expect(slices[0]).toBe(99);
+});
+
+test("more is copied at a time while appends are faster, and less again when they are not", async () => {
+  const { write, run } = await rewriteOf(700);
+  const slices = watchSlices((nth) =>
+    nth <= 2 ? write(entriesOf(401 + nth * 300, 700 + nth * 300, 1)) : undefined,
+  );
+  expect(await run()).toEqual({ entries: numbered(1, 1_300, 1), garbage: [] });
+  expect(slices).toEqual([128, 256, 512, 256, 128, 20]);
+});
+
+test("writes are made to wait for the rest when a few entries are appended as fast as they are copied", async () => {
+  const { write, run, waiting } = await rewriteOf(5);
+  const slices = watchSlices((nth) =>
+    waiting.mock.calls.length > 0 ? undefined : write(entriesOf(5 * nth + 1, 5 * nth + 5, 1)),
+  );
+  expect(await run()).toMatchObject({ garbage: [] });
+  expect(slices.length).toBeLessThan(5);
+});
+
+test("one that is given up copies no further entries of other groups", async () => {
+  const { rewrite, run } = await rewriteOf(1, 600);
+  const writeItems = vi
+    .spyOn(LogEnvironment.prototype, "writeItems")
+    .mockImplementation(async () => rewrite.abandon());
+  onTestFinished(() => writeItems.mockRestore());
+  expect(await run()).toBe("given up");
+  expect(writeItems).toHaveBeenCalledOnce();
+});
