@@ -1,13 +1,19 @@
 // Processes of nodes that are none: a test sees with what each would be started, and says what it does.
 
-import childProcess, { ChildProcess } from "node:child_process";
-import { syncBuiltinESMExports } from "node:module";
-import { onTestFinished, vi } from "vitest";
-import type { NodeReport } from "../../src/cli/processes/supervision.js";
+import childProcess, { ChildProcess, type ForkOptions } from "node:child_process";
+import net, { Server } from "node:net";
+import { isStopRequest, type NodeReport } from "../../src/cli/processes/supervision.js";
+import { replace, systemError } from "./surroundings.js";
 
 export interface StandIn {
   readonly id: number;
   readonly listen: string;
+  readonly args: readonly string[];
+  readonly options: ForkOptions;
+  /** What its parent has of it. */
+  readonly child: ChildProcess;
+  /** The argument after a flag; empty: there is none. */
+  after(flag: string): string;
   /** With what it has ended: an exit status, or a signal. Undefined: it runs. */
   readonly ending: number | NodeJS.Signals | undefined;
   say(report: NodeReport): void;
@@ -27,14 +33,14 @@ export function standInForNodes({
   stopped = (node) => node.end(0),
 }: Behaviour = {}): readonly StandIn[] {
   const nodes: StandIn[] = [];
-  const fork = vi.spyOn(childProcess, "fork").mockImplementation((_, given) => {
-    const args = Array.isArray(given) ? given.map(String) : [];
-    const after = (flag: string) => args[args.indexOf(flag) + 1] ?? "";
+  replace(childProcess, "fork", (_: string, args: readonly string[], options: ForkOptions) => {
+    const after = (flag: string) => (args.includes(flag) ? (args[args.indexOf(flag) + 1] ?? "") : "");
     const child = new ChildProcess();
     let ending: StandIn["ending"];
     const node: StandIn = {
       id: Number(after("--id")),
       listen: after("--listen"),
+      ...{ args, options, child, after },
       get ending() {
         return ending;
       },
@@ -47,22 +53,45 @@ export function standInForNodes({
         setImmediate(() => child.emit("exit", code, signal));
       },
     };
-    const send = () => {
-      stopped(node);
+    const send = (message: unknown) => {
+      if (!child.connected) throw new Error("the channel is closed");
+      if (isStopRequest(message)) stopped(node);
       return true;
     };
-    const kill = () => {
-      node.end("SIGKILL");
+    const kill = (signal: NodeJS.Signals) => {
+      if (signal === "SIGKILL") node.end(signal);
+      else stopped(node);
       return true;
     };
     nodes.push(node);
     setImmediate(() => started(node));
     return Object.assign(child, { pid: 0, connected: true, send, kill });
   });
-  syncBuiltinESMExports();
-  onTestFinished(() => {
-    fork.mockRestore();
-    syncBuiltinESMExports();
-  });
   return nodes;
+}
+
+/**
+ * No port is really asked for, until the test is over.
+ * @param refusalAt undefined: it can be had
+ * @returns those that are listened on
+ */
+export function standInForPorts(refusalAt: (port: number) => string | undefined): ReadonlySet<number> {
+  const open = new Set<number>();
+  replace(net, "createServer", () => {
+    const server = new Server();
+    const listen = ({ port }: { port: number }, listening: () => void) => {
+      const refusal = refusalAt(port);
+      if (refusal !== undefined) return void server.emit("error", systemError(refusal));
+      open.add(port);
+      const close = (closed?: () => void) =>
+        setImmediate(() => {
+          open.delete(port);
+          closed?.();
+        });
+      Object.assign(server, { close });
+      listening();
+    };
+    return Object.assign(server, { listen });
+  });
+  return open;
 }

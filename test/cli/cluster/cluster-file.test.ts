@@ -1,7 +1,7 @@
 // What a local cluster keeps about itself: found again at the second start, and never taken from somebody else's
 // folder. Real folders.
 
-import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import fs, { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
@@ -11,6 +11,7 @@ import {
   findCluster,
   saveCluster,
 } from "../../../src/cli/cluster/cluster-file.js";
+import { replace, systemError } from "../surroundings.js";
 
 const DEFAULT_PORTS = { port: undefined, httpPort: undefined };
 let parent = "";
@@ -55,13 +56,16 @@ test("other ports are kept, and named when they no longer fit", () => {
 test("ports that overlap are refused before anything is written", () => {
   const folder = join(parent, "data");
   expect(() => openClusterFile(folder, { port: 8000, httpPort: undefined })).toThrow(
-    /8001 would be needed twice/,
+    expect.objectContaining({
+      exitStatus: 2,
+      message: expect.stringContaining("8001 would be needed twice"),
+    }),
   );
   expect(existsSync(folder)).toBe(false);
 });
 
 test("a folder with other things in it is refused and stays as it is", () => {
-  writeFileSync(join(parent, "letter.txt"), "dear");
+  for (const name of ["letter.txt", "cluster.json.tmp"]) writeFileSync(join(parent, name), "dear");
   expect(() => openClusterFile(parent, DEFAULT_PORTS)).toThrow(/choose another folder with --data/);
   expect(existsSync(join(parent, "cluster.json"))).toBe(false);
 });
@@ -81,6 +85,42 @@ test.each(["", "{}", "[1]", '{"format":2,"clusterId":"x","nodes":[]}', "\0\0"])(
     expect(readFileSync(path, "utf8")).toBe(content);
   },
 );
+
+const NODE = { id: 1, listen: "h:1", http: "h:2" };
+
+test.each<[string, object]>([
+  ["another format", { format: 2 }],
+  ["no id", { clusterId: undefined }],
+  ["two nodes", { nodes: [NODE, NODE] }],
+  ["four nodes", { nodes: [NODE, NODE, NODE, NODE] }],
+  ["a node that is none", { nodes: [NODE, NODE, null] }],
+  ["a node whose id is no whole number", { nodes: [NODE, NODE, { ...NODE, id: 1.5 }] }],
+  ["a node without an address", { nodes: [NODE, NODE, { ...NODE, listen: undefined }] }],
+  ["a node without an address for HTTP", { nodes: [NODE, NODE, { ...NODE, http: undefined }] }],
+])("a cluster.json with %s is refused, though all else is right", (_, wrong) => {
+  const cluster = { clusterId: "c", nodes: [NODE, NODE, NODE] };
+  const found = (changed: object) => {
+    writeFileSync(join(parent, "cluster.json"), JSON.stringify({ format: 1, ...cluster, ...changed }));
+    return findCluster(parent, DEFAULT_PORTS);
+  };
+  expect(found({})).toEqual(cluster);
+  expect(() => found(wrong)).toThrow(expect.objectContaining({ exitStatus: 1, reason: "foreignData" }));
+});
+
+test("a cluster.json is there as a whole or not at all, and is not written again", () => {
+  const made = openClusterFile(join(parent, "made"), DEFAULT_PORTS);
+  const write = fs.writeFileSync;
+  replace(fs, "writeFileSync", (path: string, text: string) => {
+    write(path, text.slice(0, 5));
+    throw systemError("ENOSPC");
+  });
+  expect(openClusterFile(join(parent, "made"), DEFAULT_PORTS)).toEqual(made);
+  const folder = join(parent, "new");
+  expect(() => openClusterFile(folder, DEFAULT_PORTS)).toThrow(
+    expect.objectContaining({ exitStatus: 1, reason: "notWritable" }),
+  );
+  expect(findCluster(folder, DEFAULT_PORTS).nodes).toHaveLength(3);
+});
 
 test("a start that was cut short while it wrote is made good by the next", () => {
   const folder = join(parent, "data");

@@ -70,6 +70,7 @@ describe("on a terminal", () => {
     const display = new ClusterDisplay(screen);
     display.show([leader(1)], 0);
     display.print("one", "two");
+    expect(screen.lines, "they are back at once").toHaveLength(4);
     display.show([leader(1, 3n)], 500);
     expect(screen.lines.slice(0, 2)).toEqual(["one", "two"]);
     expect(screen.lines).toHaveLength(4);
@@ -81,13 +82,20 @@ describe("on a terminal", () => {
     expect(Math.max(...screen.lines.map((line) => line.length))).toBe(19);
   });
 
+  test("lines that are cut are not redrawn for what is not seen of them", () => {
+    const screen = new TestScreen(true, 20);
+    const display = new ClusterDisplay(screen);
+    for (const term of [2n, 3n]) display.show([leader(1, term)], 0);
+    expect(screen.written).toHaveLength(1);
+  });
+
   test("after the end the last lines stay", () => {
     const screen = new TestScreen(true);
     const display = new ClusterDisplay(screen);
     display.show([leader(1)], 0);
     display.finish();
     display.print("stopped");
-    expect(screen.lines).toHaveLength(3);
+    expect(screen.lines).toEqual([expect.stringMatching(/^node/), expect.stringMatching(/^1/), "stopped"]);
   });
 });
 
@@ -103,10 +111,30 @@ describe("in a pipe", () => {
     ]);
   });
 
+  test.each<[string, NodeView, NodeView]>([
+    ["the role", follower(3), leader(3)],
+    ["the term", leader(3), leader(3, 3n)],
+    ["why it does not answer", { kind: "silent", id: 3 }, killed],
+  ])("it is enough that %s of one node changes", (_, before, after) => {
+    const screen = new TestScreen(false);
+    const display = new ClusterDisplay(screen);
+    for (const node of [before, after]) display.show([follower(1), node], 0);
+    expect(screen.written).toHaveLength(2);
+  });
+
+  test("a cluster at rest is not told again, and text that stays is written as it is", () => {
+    const screen = new TestScreen(false);
+    const display = new ClusterDisplay(screen);
+    display.show([leader(1)], 0);
+    display.print("one", "two");
+    display.show([leader(1)], 60_000);
+    expect(screen.written).toEqual(["node 1 leader term 2 commit 5 applied 5\n", "one\ntwo\n"]);
+  });
+
   test("progress alone is written now and then, not at every look", () => {
     const screen = new TestScreen(false);
     const display = new ClusterDisplay(screen);
-    for (let at = 0; at <= 10_000; at += 500) display.show([leader(1, 2n, BigInt(at))], at);
+    for (let at = 0; at < 20_000; at += 500) display.show([leader(1, 2n, BigInt(at))], at);
     expect(screen.written).toEqual([
       "node 1 leader term 2 commit 0 applied 0\n",
       "node 1 leader term 2 commit 10000 applied 10000\n",

@@ -1,11 +1,13 @@
 // Commands that are printed to be pasted: they are called as this one was, name the right cluster, and keep odd folders whole.
 
 import { execFileSync } from "node:child_process";
+import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { findCluster } from "../../../src/cli/cluster/cluster-file.js";
 import { exampleCommands, restartCommand } from "../../../src/cli/cluster/hints.js";
 import { readLockFile } from "../../../src/cli/demo/records.js";
+import { temporaryFolder } from "../../placement/kv/support.js";
 
 function calledAs(script: string): void {
   const [node = "", own = ""] = process.argv;
@@ -31,6 +33,19 @@ test.each([
   );
 });
 
+test("every example reaches the cluster at its own ports", () => {
+  calledAs("/usr/bin/placement-center");
+  const lines = exampleCommands(findCluster("no/such/folder", { port: 17_001, httpPort: 9_201 }));
+  const at = "--endpoints 127.0.0.1:17001,127.0.0.1:17002,127.0.0.1:17003";
+  expect(lines.filter((line) => /placement-center|http/.test(line))).toEqual([
+    "Look at it in a browser: http://127.0.0.1:9201/",
+    ...["put greeting hello", "get greeting", "status", "leader transfer"].map(
+      (command) => `  placement-center ${command} ${at}`,
+    ),
+    expect.stringMatching(/^ {2}curl .* http:\/\/127.0.0.1:9201\/raftnode.v1.KvService\/Get$/),
+  ]);
+});
+
 test("a node is started again in its own folder, whatever that is called", () => {
   calledAs("/usr/bin/placement-center");
   const cluster = newCluster();
@@ -40,6 +55,7 @@ test("a node is started again in its own folder, whatever that is called", () =>
   expect([after("--id"), after("--data"), after("--listen"), after("--http")]).toEqual([
     ...["2", join("it's $HOME", "node-2"), "127.0.0.1:7002", "127.0.0.1:8002"],
   ]);
+  expect(words.slice(0, 2)).toEqual(["placement-center", "start"]);
   expect(after("--cluster-id")).toBe(cluster.clusterId);
   expect(after("--members")).toBe("1=127.0.0.1:7001,2=127.0.0.1:7002,3=127.0.0.1:7003");
 });
@@ -50,6 +66,14 @@ test("the demonstration's records are the packages of a lock file, and nothing e
   expect(own?.key).toBe("(this project)");
   expect(JSON.parse(new TextDecoder().decode(own?.value))).toMatchObject({ name: "raft-node" });
   expect(new Set(records.map(({ key }) => key)).size).toBe(records.length);
-  expect(() => readLockFile("README.md")).toThrow("cannot be read as a package-lock.json");
-  expect(() => readLockFile("package.json")).toThrow("the input has no packages");
+  const wrongUsage = (says: string) =>
+    expect.objectContaining({ exitStatus: 2, message: expect.stringContaining(says) });
+  for (const file of ["README.md", "no/such/file"]) {
+    expect(() => readLockFile(file)).toThrow(wrongUsage("cannot be read as a package-lock.json"));
+  }
+  const file = join(temporaryFolder(onTestFinished), "package-lock.json");
+  for (const text of ["{}", "null", "7", '{"packages":null}', '{"packages":"some"}']) {
+    writeFileSync(file, text);
+    expect(() => readLockFile(file), text).toThrow(wrongUsage("the input has no packages"));
+  }
 });

@@ -1,10 +1,11 @@
 // Ports for processes that are started a moment later.
 
 import { createServer } from "node:net";
-import { expect, onTestFinished, test } from "vitest";
+import { expect, onTestFinished, test, vi } from "vitest";
 import { refuseUsedPorts } from "../../../src/cli/cluster/local-cluster.js";
 import { findFreePorts, listenProblem } from "../../../src/cli/processes/ports.js";
 import { freePorts } from "../../support/ports.js";
+import { standInForPorts } from "../stand-ins.js";
 
 test("free ports are different, can be had, and are none that an outgoing connection may take", async () => {
   const ports = await findFreePorts("127.0.0.1", 50);
@@ -32,6 +33,20 @@ test("a local cluster is not started where another program has any of its ports"
   }
 });
 
-test("where none can be had, that is said at once", async () => {
-  await expect(findFreePorts("203.0.113.1", 1)).rejects.toThrow(/cannot listen on 203\.0\.113\.1/);
+test("a port that is in use or was drawn before is passed over, and those that are found are free again", async () => {
+  const open = standInForPorts((port) => (port === 22_000 ? "EADDRINUSE" : undefined));
+  const random = vi.spyOn(Math, "random");
+  onTestFinished(() => random.mockRestore());
+  for (const share of [0, 0.5, 0, 0.999_999]) random.mockReturnValueOnce(share);
+  expect(await findFreePorts("h", 2)).toEqual([12_000, 31_999]);
+  expect([...open]).toEqual([]);
+});
+
+test("where none can be had, that is said at once, and not put down to another program", async () => {
+  standInForPorts(() => "EACCES");
+  await expect(findFreePorts("h", 1)).rejects.toThrow(/^cannot listen on h:\d+: EACCES/);
+  await expect(refuseUsedPorts([{ id: 1, listen: "h:80", http: "h:81" }])).rejects.toMatchObject({
+    ...{ exitStatus: 1, reason: "portInUse" },
+    message: expect.stringContaining("Cannot listen on h:80 (EACCES)"),
+  });
 });

@@ -140,6 +140,7 @@ test("one Ctrl-C that arrives twice, as through npm, is no second request", () =
     signals.release();
   });
   process.emit("SIGHUP", "SIGHUP");
+  now.mockReturnValue(5_999);
   process.emit("SIGHUP", "SIGHUP");
   expect([signals.first.aborted, signals.second.aborted]).toEqual([true, false]);
   now.mockReturnValue(6_000);

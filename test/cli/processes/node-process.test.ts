@@ -3,9 +3,13 @@
 
 import { closeSync, mkdirSync, openSync, readFileSync, readSync, truncateSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
-import { expect, onTestFinished, test, vi } from "vitest";
+import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { NodeProcess } from "../../../src/cli/processes/node-process.js";
 import { temporaryFolder } from "../../placement/kv/support.js";
+import { soon } from "../../placement/memory-node.js";
+import { openFiles } from "../../support/open-files.js";
+import { type Behaviour, standInForNodes } from "../stand-ins.js";
+import { emitterOf, simulateTime } from "../surroundings.js";
 
 const LONG_BYTES = 17 * 1024 * 1024;
 
@@ -79,4 +83,89 @@ test("one that takes too long is told so, or killed, and whatever way it ends, n
     { code: null, signal: "SIGKILL" },
     0,
   ]);
+});
+
+describe("with a stand-in for the process", () => {
+  function start(behaviour: Behaviour = {}, kind = NodeProcess) {
+    const nodes = standInForNodes(behaviour);
+    const logFile = join(temporaryFolder(onTestFinished), "node-1.jsonl");
+    const node = kind.start({ name: "node 1", args: ["--id", "1"], logFile });
+    const [standIn] = nodes;
+    if (standIn === undefined) throw new Error("no process was started");
+    onTestFinished(() => node.kill());
+    return { node, standIn };
+  }
+
+  test.each([
+    [{}, { UV_THREADPOOL_SIZE: "8", NODE_OPTIONS: "--max-semi-space-size=32" }],
+    [
+      { UV_THREADPOOL_SIZE: "2", NODE_OPTIONS: "--max-semi-space-size=1" },
+      { UV_THREADPOOL_SIZE: "2", NODE_OPTIONS: "--max-semi-space-size=32 --max-semi-space-size=1" },
+    ],
+  ])("it is tuned for a node, but what is set by hand wins: %o", (byHand: NodeJS.ProcessEnv, env) => {
+    for (const name of Object.keys(env)) vi.stubEnv(name, byHand[name]);
+    onTestFinished(() => void vi.unstubAllEnvs());
+    const { args, options } = start().standIn;
+    const [, log] = options.stdio ?? [];
+    expect(args).toEqual(["start", "--id", "1"]);
+    // Without this process's own options, such as the port of its debugger.
+    expect(options).toEqual({
+      ...{ stdio: ["ignore", log, log, "ipc"], execArgv: [] },
+      env: expect.objectContaining(env),
+    });
+  });
+
+  test.runIf(process.platform === "linux")("its log is not kept open here", () => {
+    expect(openFiles(start().node.logFile)).toEqual([]);
+  });
+
+  test("it listens when it says so, whatever else it says, and then has no deadline any more", async () => {
+    simulateTime();
+    const { node, standIn } = start({ started: () => {} });
+    for (const message of [null, { kind: "other" }]) {
+      standIn.child.emit("message", message);
+    }
+    expect(await soon(node.listening.then(() => "listens"))).toBeUndefined();
+    standIn.say({ kind: "listening" });
+    await node.listening;
+    expect(node).toMatchObject({ isRunning: true, exit: undefined, diedUnexpectedly: false });
+    expect(vi.getTimerCount()).toBe(0);
+  });
+
+  test("one that could not be started at all has ended, unlike one that could not be signalled", async () => {
+    const { node, standIn } = start();
+    standIn.child.emit("error", new Error("kill EPERM"));
+    expect(node.isRunning).toBe(true);
+
+    const never = start({ started: () => {} });
+    Object.assign(never.standIn.child, { pid: undefined }).emit("error", new Error("spawn EAGAIN"));
+    expect(never.node.isRunning).toBe(false);
+    await expect(never.node.listening).rejects.toThrow("node 1 could not be started");
+  });
+
+  test("one whose channel is closed is stopped by a signal, and may still clean up", async () => {
+    const { node, standIn } = start();
+    Object.assign(standIn.child, { connected: false });
+    expect(await node.stop(60_000)).toBe(true);
+    expect(node).toMatchObject({ exit: { code: 0, signal: null }, diedUnexpectedly: false });
+  });
+
+  test("one that is killed is gone afterwards, as was expected", async () => {
+    const { node } = start();
+    await node.kill();
+    expect(node).toMatchObject({ exit: { code: null, signal: "SIGKILL" }, diedUnexpectedly: false });
+  });
+
+  test("none outlives this process, and none that has ended is signalled", async () => {
+    const exit = emitterOf("exit");
+    // Loaded once more, so that what it does at the exit can be told from what others do.
+    const again = "../../../src/cli/processes/node-process.js?again";
+    const { NodeProcess: kind }: { NodeProcess: typeof NodeProcess } = await import(again);
+    const [runs, ended] = [start({}, kind), start({}, kind)];
+    await ended.node.stop(60_000);
+    const kill = vi.spyOn(ended.standIn.child, "kill");
+    exit(1);
+    expect(runs.standIn.ending).toBe("SIGKILL");
+    expect(kill).not.toHaveBeenCalled();
+  });
 });

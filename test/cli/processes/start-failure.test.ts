@@ -7,7 +7,12 @@ import { NodeAccess } from "../../../src/embed/access.js";
 import { Certificates } from "../../../src/embed/tls.js";
 import { DataLossDetected, NodeRemoved } from "../../../src/node/errors.js";
 import { SILENT } from "../../../src/node/options.js";
+import { PlacementConfigInvalid } from "../../../src/placement/config.js";
+import { AccessConfigInvalid } from "../../../src/services/access/access-tokens.js";
+import { StorageFault } from "../../../src/storage/storage-fault.js";
+import { ListenError } from "../../../src/transport/listeners/listen.js";
 import { ManualClock } from "../../support/node-clock.js";
+import { systemError } from "../surroundings.js";
 
 const FILES = { certFile: "/no/such.crt", keyFile: "/no/such.key" };
 const PROCESS = { clock: new ManualClock(), logger: SILENT };
@@ -29,6 +34,27 @@ test.each<[string, () => Promise<unknown>, ExitStatus]>([
   expect(describeStartFailure(error)).toMatchObject({ name: "CommandError", exitStatus });
 });
 
+test.each<[Error, ExitStatus, string]>([
+  [new PlacementConfigInvalid("id must not be 0"), ExitStatus.usage, "usage"],
+  [new AccessConfigInvalid("two tokens have one name"), ExitStatus.usage, "usage"],
+  [new ListenError("addressInUse", "h:1 is in use", undefined), ExitStatus.failed, "addressInUse"],
+  [new StorageFault("locked", { file: "f", problem: "in use", remedy: "wait" }), ExitStatus.failed, "locked"],
+  [new NodeRemoved(3n, 17n), ExitStatus.failed, "nodeRemoved"],
+])("keeps its words, and has a status and a reason for scripts: %s", (error, exitStatus, reason) => {
+  const { message } = error;
+  expect(describeStartFailure(error)).toMatchObject({ name: "CommandError", message, exitStatus, reason });
+});
+
+test.each(["EACCES", "EPERM", "ENOTDIR", "EEXIST", "EROFS", "ENOSPC", "EMFILE"])(
+  "%s is put down to the data folder",
+  (reason) => {
+    expect(describeStartFailure(systemError(reason))).toMatchObject({
+      ...{ name: "CommandError", exitStatus: ExitStatus.failed, reason },
+      message: expect.stringContaining(`the data folder cannot be used: ${reason}`),
+    });
+  },
+);
+
 test("a node that was removed says so, and how its machine comes back", () => {
   const described = describeStartFailure(new NodeRemoved(3n, 17n));
   expect(described).toBeInstanceOf(CommandError);
@@ -47,13 +73,16 @@ test("a node that has lost its data says how it is replaced", () => {
     /^the node has failed for good: node 2 has lost data .*its folder is another/,
   );
   expect(described.message).toMatch(/placement-center member replace 2 --with NEW-ID=HOST:PORT$/);
+  expect(described).toMatchObject({ exitStatus: ExitStatus.failed, reason: "memoryLost" });
   expect(describeFatalFailure(new Error("no disk"))).toMatchObject({
     exitStatus: ExitStatus.failed,
+    reason: "fatal",
     message: "the node has failed for good: no disk",
   });
 });
 
 test("what nobody foresaw keeps its stack", () => {
-  const bug = new TypeError("undefined is not a function");
-  expect(describeStartFailure(bug)).toBe(bug);
+  for (const bug of [new TypeError("undefined is not a function"), systemError("ERR_INVALID_ARG_TYPE")]) {
+    expect(describeStartFailure(bug)).toBe(bug);
+  }
 });

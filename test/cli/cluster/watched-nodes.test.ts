@@ -1,0 +1,121 @@
+// The processes of a local cluster, as stand-ins: with what each is started, and what is seen of it.
+
+import { getEventListeners } from "node:events";
+import { readdirSync } from "node:fs";
+import { join } from "node:path";
+import { createRouterTransport } from "@connectrpc/connect";
+import { afterEach, expect, onTestFinished, test, vi } from "vitest";
+import { LocalCluster, watchCluster } from "../../../src/cli/cluster/local-cluster.js";
+import { ConnectDialer } from "../../../src/embed/peer-dialer.js";
+import { RaftMetricsService, Role } from "../../../src/gen/service_pb.js";
+import { temporaryFolder } from "../../placement/kv/support.js";
+import { soon } from "../../placement/memory-node.js";
+import { inTime } from "../../support/simulated-time.js";
+import { callInMemory } from "../called-nodes.js";
+import { type Behaviour, standInForNodes } from "../stand-ins.js";
+import { simulateTime } from "../surroundings.js";
+
+afterEach(() => {
+  vi.restoreAllMocks();
+});
+
+const NODES = [1, 2, 3].map((id) => ({ id, listen: `h:${id}`, http: `web:${id}` }));
+const FIGURES = { term: 5n, commit: 7n, applied: 6n };
+
+/** `answering`: which node answers at an address, whatever runs. */
+async function start(behaviour: Behaviour = {}) {
+  simulateTime();
+  const nodes = standInForNodes(behaviour);
+  const answering = new Map(NODES.map(({ id, listen }) => [listen, id]));
+  const asked = callInMemory((endpoint) => {
+    const id = answering.get(endpoint);
+    if (id === undefined) return undefined;
+    const metrics = () => ({ id: BigInt(id), role: Role.FOLLOWER, ...FIGURES });
+    return createRouterTransport(({ service }) => service(RaftMetricsService, { metrics }));
+  });
+  const folder = temporaryFolder(onTestFinished);
+  const cluster = await LocalCluster.start(folder, { clusterId: "c", nodes: NODES });
+  onTestFinished(async () => void (await cluster.stop(AbortSignal.abort())));
+  return { cluster, folder, nodes, answering, asked };
+}
+
+test("each node has its own addresses, folder and log, and all begin with the same members", async () => {
+  const { folder, nodes } = await start();
+  expect(nodes.map(({ args }) => args)).toEqual(
+    NODES.map(({ id, listen, http }) => [
+      ...["start", "--id", `${id}`, "--listen", listen, "--http", http, "--data", join(folder, `node-${id}`)],
+      ...["--cluster-id", "c", "--members", "1=h:1,2=h:2,3=h:3"],
+    ]),
+  );
+  expect(readdirSync(join(folder, "logs"))).toEqual(NODES.map(({ id }) => `node-${id}.jsonl`));
+});
+
+test("a node is shown as it answers, also when it was started again by hand; if it does not, as its process is", async () => {
+  const { cluster, nodes, answering, asked } = await start();
+  const running = (id: number) => ({ kind: "running", id, role: "follower", ...FIGURES });
+  expect(await cluster.nodeViews()).toEqual([1, 2, 3].map(running));
+  expect(Math.max(...asked.map(({ timeoutMs }) => timeoutMs ?? Number.NaN))).toBeLessThan(1_000);
+
+  for (const node of nodes.slice(1)) node.end(7);
+  for (const address of ["h:1", "h:2"]) answering.delete(address);
+  expect(await inTime(soon(cluster.allExited()).then(() => cluster.nodeViews()))).toEqual([
+    { kind: "silent", id: 1 },
+    { kind: "stopped", id: 2, how: "ended with exit status 7" },
+    running(3),
+  ]);
+});
+
+test("another node that answers at its address is not taken for it", async () => {
+  const { cluster, answering } = await start();
+  answering.set("h:1", 9);
+  expect((await cluster.nodeViews())[0]).toEqual({ kind: "silent", id: 1 });
+});
+
+test("one that dies is told with its log, and the others go on until they are stopped, with nothing left", async () => {
+  const { cluster, folder, nodes } = await start();
+  const died = vi.fn();
+  cluster.onUnexpectedExit(died);
+  nodes[1]?.end("SIGSEGV");
+  expect(await soon(cluster.allExited().then(() => "all have ended"))).toBeUndefined();
+
+  const close = vi.spyOn(ConnectDialer.prototype, "close");
+  const { signal } = new AbortController();
+  expect(await cluster.stop(signal)).toEqual([]);
+  expect(died.mock.calls).toEqual([
+    [NODES[1], "was killed by SIGSEGV", join(folder, "logs", "node-2.jsonl")],
+  ]);
+  expect(close).toHaveBeenCalled();
+  expect(getEventListeners(signal, "abort")).toEqual([]);
+});
+
+test("nodes have ten seconds to stop, all at the same time", async () => {
+  const { cluster, nodes } = await start({ stopped: () => {} });
+  const killed = cluster.stop(new AbortController().signal);
+  await vi.advanceTimersByTimeAsync(9_999);
+  nodes[1]?.end(0);
+  await soon(killed);
+  await vi.advanceTimersByTimeAsync(1);
+  expect(await soon(killed)).toEqual([NODES[0], NODES[2]]);
+});
+
+test.each([
+  ["between two looks", [0, 500, 1_000]],
+  ["during a look", [0, 500]],
+])(
+  "it is looked at once in every period, and no more as soon as it is told so %s",
+  async (when, expected) => {
+    const { cluster } = await start();
+    const over = new AbortController();
+    vi.spyOn(cluster, "nodeViews").mockImplementation(async () => {
+      if (when === "during a look" && performance.now() >= 1_000) over.abort();
+      return [];
+    });
+    const seenAtMs: number[] = [];
+    const watched = watchCluster(cluster, 500, over.signal, () => {
+      if (seenAtMs.push(performance.now()) > 3) over.abort();
+    });
+    await vi.advanceTimersByTimeAsync(1_200);
+    over.abort();
+    expect([await soon(watched.then(() => "ended")), seenAtMs]).toEqual(["ended", expected]);
+  },
+);

@@ -1,0 +1,190 @@
+// Which processes of a command under a lock are signalled, and when. The processes, their table and the time are all made up.
+
+import childProcess, { ChildProcess, type SpawnOptions } from "node:child_process";
+import { getEventListeners } from "node:events";
+import fs from "node:fs";
+import { describe, expect, test, vi } from "vitest";
+import { runLocked } from "../../../src/cli/processes/locked-command.js";
+import { replace, simulateTime, systemError } from "../surroundings.js";
+
+const PID = 100;
+const MARGIN_MS = 4_000;
+
+/** Lines of `/proc/PID/stat`: name, state, parent, group and session. */
+const COMMAND = "100 (sh) S 1 100 100 0";
+const IN_ITS_GROUP = "101 (sleep) S 100 100 100 0";
+const IN_ANOTHER_GROUP = "102 (odd) name) S 100 102 100 0";
+const STRANGER = "200 (daemon) S 100 200 200 0";
+
+function start({ ownSession = true, hasTable = true } = {}) {
+  simulateTime();
+  const child = Object.assign(new ChildProcess(), { pid: PID });
+  const spawn = vi.fn((_file: string, _args: readonly string[], _options: SpawnOptions) => child);
+  replace(childProcess, "spawn", spawn);
+  const system = { processes: [COMMAND, STRANGER], refusal: "" };
+  const sent: string[] = [];
+  replace(process, "kill", (target: number, signal: string | 0) => {
+    if (system.refusal !== "") throw systemError(system.refusal);
+    if (signal !== 0) sent.push(`${signal} to ${target} at ${performance.now()} ms`);
+  });
+  standInForProcessTable(hasTable ? () => system.processes : undefined);
+
+  const [lost, first, second] = [new AbortController(), new AbortController(), new AbortController()];
+  const notes: string[] = [];
+  let status: number | undefined;
+  void runLocked(
+    ["sh", "-c", "work"],
+    { key: "jobs/1", revision: 7n, signal: lost.signal, lease: { marginMs: MARGIN_MS } },
+    { first: first.signal, second: second.signal },
+    { ownSession, note: (text) => void notes.push(text) },
+  ).then((ended) => {
+    status = ended;
+  });
+  return {
+    ...{ spawn, system, sent, notes, lost, first, second },
+    exit: (exitCode: number, ...leftBehind: readonly string[]) => {
+      system.processes = [STRANGER, ...leftBehind];
+      Object.assign(child, { exitCode }).emit("exit", exitCode, null);
+    },
+    /** Undefined: it is still waited for. */
+    statusAfter: async (ms: number) => {
+      await vi.advanceTimersByTimeAsync(ms);
+      return status;
+    },
+    left: () => ({
+      timers: vi.getTimerCount(),
+      listeners: [lost, first, second].flatMap(({ signal }) => getEventListeners(signal, "abort")).length,
+    }),
+  };
+}
+
+/** It also lists a process that has gone when it is read. Undefined: the system has none. */
+function standInForProcessTable(lines: (() => readonly string[]) | undefined): void {
+  const pidOf = (line: string) => line.split(" ")[0];
+  const files = {
+    existsSync: () => lines !== undefined,
+    readdirSync: () => ["self", "99", ...(lines?.() ?? []).map(pidOf)],
+    readFileSync: (path: string) => {
+      const found = lines?.().find((line) => path === `/proc/${pidOf(line)}/stat`);
+      if (found === undefined) throw systemError("ENOENT");
+      return found;
+    },
+  };
+  for (const name of ["existsSync", "readdirSync", "readFileSync"] as const) {
+    const real = fs[name];
+    replace(fs, name, (path: unknown, ...more: readonly unknown[]): unknown =>
+      String(path).startsWith("/proc") ? files[name](String(path)) : Reflect.apply(real, fs, [path, ...more]),
+    );
+  }
+}
+
+const NOTHING = { timers: 0, listeners: 0 };
+
+describe.each([
+  { ownSession: true, target: -PID },
+  { ownSession: false, target: PID },
+])("with a session of its own: $ownSession,", ({ ownSession, target }) => {
+  test("it has the input, the output and the environment of this process", () => {
+    const env = { ...process.env, PLACEMENT_LOCK_KEY: "jobs/1", PLACEMENT_LOCK_REVISION: "7" };
+    expect(start({ ownSession }).spawn.mock.calls).toEqual([
+      ["sh", ["-c", "work"], { stdio: "inherit", detached: ownSession, env }],
+    ]);
+  });
+
+  test("what it leaves behind when it ends by itself goes on", async () => {
+    const command = start({ ownSession });
+    command.exit(0, IN_ITS_GROUP);
+    expect(await command.statusAfter(0)).toBe(0);
+    expect([command.sent, command.left()]).toEqual([[], NOTHING]);
+  });
+
+  test("it has all the time that it needs while the lock is held, and half of the margin once that is lost", async () => {
+    const command = start({ ownSession });
+    command.first.abort();
+    await command.statusAfter(60_000);
+    command.lost.abort();
+    await command.statusAfter(60_000);
+    expect(command.sent).toEqual([
+      `SIGTERM to ${target} at 0 ms`,
+      `SIGTERM to ${target} at 60000 ms`,
+      `SIGKILL to ${target} at ${60_000 + MARGIN_MS / 2} ms`,
+    ]);
+  });
+
+  test("nothing is killed later when it has ended in time", async () => {
+    const command = start({ ownSession });
+    command.lost.abort();
+    command.exit(3);
+    expect([await command.statusAfter(0), command.left()]).toEqual([3, NOTHING]);
+  });
+
+  test("that it has just gone is not worth a word", () => {
+    const command = start({ ownSession });
+    command.system.refusal = "ESRCH";
+    command.first.abort();
+    expect(command.notes).toEqual([]);
+  });
+});
+
+test("without a session of its own, its number is not signalled once it has ended: another process may have it", async () => {
+  const command = start({ ownSession: false });
+  command.exit(0, IN_ITS_GROUP);
+  command.first.abort();
+  expect([await command.statusAfter(0), command.sent]).toEqual([0, []]);
+});
+
+test("each group of its session is signalled once, and no other", () => {
+  const command = start();
+  command.system.processes.push(IN_ITS_GROUP, IN_ANOTHER_GROUP);
+  command.first.abort();
+  expect(command.sent).toEqual(["SIGTERM to -100 at 0 ms", "SIGTERM to -102 at 0 ms"]);
+});
+
+test("a group that may not be signalled does not spare the next one", () => {
+  const command = start();
+  command.system.processes.push(IN_ANOTHER_GROUP);
+  command.system.refusal = "EPERM";
+  command.first.abort();
+  expect(command.notes).toHaveLength(2);
+});
+
+describe("what is left of its session after it has ended at a signal is waited for, and killed", () => {
+  test.each<[string, Partial<Record<"lost" | "second", number>>, number]>([
+    ["ten seconds later", {}, 10_000],
+    ["within the margin where the lock was lost", { lost: 0 }, MARGIN_MS / 2],
+    ["within the margin where the lock is lost meanwhile", { lost: 1_000 }, 1_000 + MARGIN_MS / 2],
+    ["at once for whoever asks twice", { second: 1_000 }, 1_000],
+  ])("%s", async (_, firesAtMs, killedAtMs) => {
+    const command = start();
+    for (const name of ["lost", "second"] as const) {
+      if (name in firesAtMs) setTimeout(() => command[name].abort(), firesAtMs[name]);
+    }
+    command.first.abort();
+    await command.statusAfter(0);
+    command.exit(3, IN_ANOTHER_GROUP);
+    expect(await command.statusAfter(11_000)).toBeUndefined();
+    expect(command.sent.find((sent) => sent.startsWith("SIGKILL"))).toBe(
+      `SIGKILL to -102 at ${killedAtMs} ms`,
+    );
+    command.system.processes = [STRANGER];
+    expect([await command.statusAfter(100), command.left()]).toEqual([3, NOTHING]);
+  });
+});
+
+test("the dead that nobody has reaped are not waited for", async () => {
+  const command = start();
+  command.first.abort();
+  command.exit(3, "101 (sleep) Z 1 100 100 0", "102 (sleep) X 1 102 100 0");
+  expect(await command.statusAfter(0)).toBe(3);
+});
+
+test("without a table of processes its group is signalled, and waited for until it is known to be gone", async () => {
+  const command = start({ hasTable: false });
+  command.first.abort();
+  command.exit(3);
+  expect([await command.statusAfter(100), command.sent]).toEqual([undefined, ["SIGTERM to -100 at 0 ms"]]);
+  command.system.refusal = "EPERM";
+  expect(await command.statusAfter(100)).toBeUndefined();
+  command.system.refusal = "ESRCH";
+  expect(await command.statusAfter(100)).toBe(3);
+});

@@ -1,0 +1,51 @@
+// What a command finds around it, replaced until the test is over: the process, Node's own modules, and time.
+
+import { syncBuiltinESMExports } from "node:module";
+import timers from "node:timers/promises";
+import { onTestFinished, vi } from "vitest";
+import { systemClock } from "../../src/node/loop/system-clock.js";
+import { delay } from "../../src/util/delay.js";
+import { SIMULATED_TIMERS } from "../support/simulated-time.js";
+
+/** Also for those who have imported it by name. */
+export function replace<Owner extends object>(owner: Owner, name: keyof Owner, value: unknown): void {
+  const real = Object.getOwnPropertyDescriptor(owner, name);
+  Object.defineProperty(owner, name, { value, configurable: true, enumerable: true, writable: true });
+  syncBuiltinESMExports();
+  onTestFinished(() => {
+    if (real === undefined) Reflect.deleteProperty(owner, name);
+    else Object.defineProperty(owner, name, real);
+    syncBuiltinESMExports();
+  });
+}
+
+/** Also for the pauses of `node:timers/promises`, which vitest's timers leave alone. */
+export function simulateTime(): void {
+  vi.useFakeTimers(SIMULATED_TIMERS);
+  onTestFinished(() => void vi.useRealTimers());
+  replace(timers, "setTimeout", async (ms: number, _: undefined, options?: { signal?: AbortSignal }) => {
+    await delay(systemClock, ms, options?.signal);
+    options?.signal?.throwIfAborted();
+  });
+}
+
+/**
+ * For events that the test runner listens to as well, such as `exit` and `message`.
+ * @returns what emits the event to those alone who listen from now on; they are removed when the test is over
+ */
+export function emitterOf(event: string): (...args: readonly unknown[]) => void {
+  const events: NodeJS.EventEmitter = process;
+  const before = events.listeners(event);
+  const added = () => events.listeners(event).filter((listener) => !before.includes(listener));
+  onTestFinished(() => {
+    for (const listener of added()) Reflect.apply(events.off, events, [event, listener]);
+  });
+  return (...args) => {
+    for (const listener of added()) listener(...args);
+  };
+}
+
+/** As the system reports it. */
+export function systemError(code: string): Error {
+  return Object.assign(new Error(`${code}: as the test wants it`), { code, syscall: "test" });
+}
