@@ -1,0 +1,194 @@
+// The demonstration on stand-ins for its nodes: it does what it says, is content only if each member has all that was acknowledged, and
+// leaves nothing behind, however it ends.
+
+import { appendFileSync, existsSync, writeFileSync } from "node:fs";
+import { dirname, join } from "node:path";
+import { Code, ConnectError } from "@connectrpc/connect";
+import { describe, expect, onTestFinished, test, vi } from "vitest";
+import { runDemo } from "../../../src/cli/demo/demo-script.js";
+import { ConnectDialer } from "../../../src/embed/peer-dialer.js";
+import { temporaryFolder } from "../../placement/kv/support.js";
+import { inTime } from "../../support/simulated-time.js";
+import { runInProcess } from "../recorded-output.js";
+import type { StandIn } from "../stand-ins.js";
+import { SharedStore, STEP_MS, type Troubles } from "./shared-store.js";
+
+const RECORDS = 16;
+
+interface Circumstances extends Troubles {
+  readonly firstLeader?: number;
+  readonly count?: number;
+  readonly signal?: AbortSignal;
+}
+
+/** `story`: what it tells, and after `>` what happens to the nodes. */
+async function run({ firstLeader = 2, count = RECORDS, signal, ...troubles }: Circumstances = {}) {
+  const story: string[] = [];
+  const store = new SharedStore(firstLeader, (what) => story.push(`> ${what}`), troubles);
+  const tell = (line: string) => {
+    const lagging = /caught up|compared/.test(line) ? store.lagging() : [];
+    story.push(line.replace(/^ *\d+\.\d s {2}/, "") + lagging.map((id) => `, but node ${id} lags`).join(""));
+  };
+  const close = vi.spyOn(ConnectDialer.prototype, "close");
+  const records = Array.from({ length: count }, (_, at) => ({ key: `r${at}`, value: Uint8Array.of(at) }));
+  const ended = runDemo(records, tell, signal ?? new AbortController().signal);
+  const outcome = await inTime(ended).catch((error: unknown) => error);
+
+  const { nodes } = store;
+  const running = nodes.filter(({ ending }) => ending === undefined).map(({ id }) => id);
+  const open = [...new Set(vi.mocked(ConnectDialer.prototype.dial).mock.contexts)].filter(
+    (dialer) => !close.mock.contexts.includes(dialer),
+  );
+  expect({ running, clients: open.length, hasFolder: existsSync(folderOf(nodes)) }).toEqual({
+    ...{ running: [], clients: 0, hasFolder: false },
+  });
+  return { outcome, story, nodes };
+}
+
+const folderOf = ([first]: readonly StandIn[]) => dirname(first?.after("--data") ?? "");
+const changesIn = (story: readonly string[]) => story.filter((line) => /^> (?!node)/.test(line));
+const CHANGES = ["> add 4 where node 4 is", "> promote 4", "> transfer to 4", "> remove 3"];
+const refusal = () => new ConnectError("not now", Code.PermissionDenied);
+
+test("each step is taken when the one before has come about", async () => {
+  const { outcome, story, nodes } = await run();
+  expect(story).toEqual([
+    "starting 3 nodes, each a process of its own, with LMDB on disk",
+    ...["> node 1 starts", "> node 2 starts", "> node 3 starts"],
+    "node 2 leads",
+    "writing 16 records, 4 at a time",
+    expect.stringMatching(/^(8|9|10|11) acknowledged; killing the leader, node 2, with SIGKILL$/),
+    expect.stringMatching(/^writing goes on \d+ ms after the kill$/),
+    "16 of 16 records acknowledged",
+    "starting node 2 again with what it had on disk",
+    "> node 2 starts",
+    "node 2 has caught up",
+    "starting node 4 and adding it as a learner",
+    ...["> node 4 joins", "> add 4 where node 4 is"],
+    "node 4 has caught up; promoting it to a voter",
+    "> promote 4",
+    "transferring leadership to node 4",
+    "> transfer to 4",
+    "node 4 leads",
+    "removing node 3",
+    ...["> remove 3", "> node 3 stops"],
+    ...["node 1", "node 2", "node 4", "linearizable"].map(
+      (who) => `${who}: 16 records read back and compared`,
+    ),
+  ]);
+  expect(outcome).toEqual({
+    ...{
+      records: RECORDS,
+      acknowledged: RECORDS,
+      lost: 0,
+      failoverMs: expect.toSatisfy((ms) => ms >= STEP_MS && ms < 2 * STEP_MS),
+    },
+    seconds: expect.closeTo(performance.now() / 1_000, 0),
+  });
+
+  const [first, killed, , again] = nodes;
+  expect(again?.args).toEqual(killed?.args);
+  const members = nodes.slice(0, 3).map(({ id, listen }) => `${id}=${listen}`);
+  expect(first?.after("--members")).toBe(members.join());
+  const places = nodes.flatMap((node) => ["--listen", "--http", "--data"].map((flag) => node.after(flag)));
+  expect(new Set(places).size, "places of four nodes").toBe(4 * 3);
+});
+
+test("the node that was killed is not the one that is removed: it is still to be compared", async () => {
+  const { story } = await run({ firstLeader: 3 });
+  expect(story).toEqual(expect.arrayContaining(["> remove 2", "node 3: 16 records read back and compared"]));
+});
+
+test.each<[string, NonNullable<Troubles["loss"]>, number]>([
+  ["one that came back lacks two", (node, key) => (node === 2 && /^r1[01]$/.test(key) ? "" : undefined), 2],
+  ["only a linearizable read misses one", (node, key) => (node === 0 && key === "r15" ? "" : undefined), 1],
+  ["all have another value of one", (_, key) => (key === "r0" ? "x" : undefined), 1],
+])("records are lost where %s", async (_, loss, lost) => {
+  expect((await run({ loss })).outcome).toMatchObject({ acknowledged: RECORDS, lost });
+});
+
+test("a change that is refused is tried again, and one whose answer is lost is not made twice", async () => {
+  const refused = new Set<string>();
+  const { outcome, story } = await run({
+    before: (change) => {
+      if (refused.has(change)) return;
+      refused.add(change);
+      throw refusal();
+    },
+    losesAnswer: (change) => /^(transfer|remove)/.test(change),
+  });
+  expect(outcome).toMatchObject({ lost: 0 });
+  expect(changesIn(story)).toEqual(CHANGES);
+});
+
+describe("it fails", () => {
+  const failure = (message: string) => ({ exitStatus: 1, reason: "demoFailed", message });
+  const whilePromoting =
+    (happens: (nodes: readonly StandIn[]) => void): NonNullable<Troubles["before"]> =>
+    (change, nodes) => {
+      if (change !== "promote 4") return;
+      happens(nodes);
+      throw refusal();
+    };
+
+  test("when a node ends by itself, and shows the end of each log", async () => {
+    const lines = Array.from({ length: 21 }, (_, at) => `line ${at}`);
+    const { outcome, story } = await run({
+      before: whilePromoting((nodes) => {
+        if (nodes[2]?.ending !== undefined) return;
+        appendFileSync(join(folderOf(nodes), "logs", "node-3.jsonl"), `${lines.join("\n")}\n`);
+        nodes[2]?.end(1);
+      }),
+    });
+    expect(outcome).toMatchObject(failure("node 3 ended by itself"));
+    const heading = (id: number) => `--- end of the log of node ${id}`;
+    expect(story.slice(story.indexOf(heading(1))).filter((line) => line !== "")).toEqual([
+      ...[heading(1), heading(2), heading(3), ...lines.slice(1), heading(4)],
+    ]);
+  });
+
+  test("when a step has not come about in 30 seconds, and says what was answered last", async () => {
+    let attempts = 0;
+    const { outcome } = await run({
+      before: async (change) => {
+        if (change !== "promote 4") return;
+        attempts += 1;
+        await vi.advanceTimersByTimeAsync(1_000);
+        throw refusal();
+      },
+    });
+    expect(outcome).toMatchObject(
+      failure(expect.stringMatching(/^waited 30 s in vain for promoting it; the last answer was: .*not now/)),
+    );
+    expect(attempts).toBeCloseTo(30, -1);
+  });
+
+  test("when it is stopped, and spares whoever did that the logs", async () => {
+    const over = new AbortController();
+    const { outcome, story } = await run({ signal: over.signal, before: whilePromoting(() => over.abort()) });
+    expect(outcome).toMatchObject(failure("stopped while waiting for promoting it"));
+    expect(story.at(-1)).toContain("promoting it to a voter");
+  });
+
+  test("when no write has begun after the kill", async () => {
+    expect((await run({ count: 2 })).outcome).toMatchObject(
+      failure("the input is too small: nothing was left to write after the kill"),
+    );
+  });
+});
+
+test.each([0, 1])(
+  "the command writes the packages of a lock file, and fails if any is lost: %d",
+  async (lost) => {
+    new SharedStore(1, () => {}, {
+      loss: (node, key) => (lost > 0 && node === 4 && key === "r7" ? "{}" : undefined),
+    });
+    const file = join(temporaryFolder(onTestFinished), "package-lock.json");
+    const packages = Array.from({ length: RECORDS }, (_each, at) => [`r${at}`, { version: `${at}` }]);
+    writeFileSync(file, JSON.stringify({ packages: Object.fromEntries(packages) }));
+    const { status, lines, notes } = await inTime(runInProcess("demo", "--json", "--input", file));
+    expect(status, notes).toBe(lost === 0 ? 0 : 1);
+    expect(JSON.parse(lines[0] ?? "")).toMatchObject({ records: RECORDS, acknowledged: RECORDS, lost });
+    if (lost > 0) expect(notes).toContain(`${lost} acknowledged records are lost`);
+  },
+);

@@ -1,0 +1,171 @@
+// Stand-ins for the nodes of the demonstration, in simulated time. They share one log, which each of them applies a little later.
+
+import { Code, ConnectError, createRouterTransport, type Transport } from "@connectrpc/connect";
+import { onTestFinished, vi } from "vitest";
+import {
+  KvService,
+  RaftAdminService,
+  RaftMetricsService,
+  ReadConsistency,
+  Role,
+} from "../../../src/gen/service_pb.js";
+import { systemClock } from "../../../src/node/loop/system-clock.js";
+import { delay } from "../../../src/util/delay.js";
+import { callInMemory } from "../called-nodes.js";
+import { type StandIn, standInForNodes, standInForPorts } from "../stand-ins.js";
+import { simulateTime } from "../surroundings.js";
+
+/** Until a node answers after its start, and until a follower has an entry or is elected. To catch up after a start takes three times that. */
+export const STEP_MS = 100;
+const WRITE_MS = 10;
+
+export interface Troubles {
+  /** What a node has of a record, instead of what was written; empty: nothing. Node 0: the cluster as a whole. */
+  readonly loss?: (node: number, key: string) => string | undefined;
+  /** Runs ahead of each change but writes, and may refuse it by throwing. */
+  readonly before?: (change: string, nodes: readonly StandIn[]) => void | Promise<void>;
+  /** A change of which it is true takes effect, and the answer is an error. */
+  readonly losesAnswer?: (change: string) => boolean;
+}
+
+export class SharedStore {
+  readonly nodes: readonly StandIn[];
+  readonly #log: { readonly atMs: number; readonly key?: string; readonly value?: Uint8Array }[] = [];
+  readonly #startedAtMs = new Map<StandIn, number>();
+  #members = [1, 2, 3];
+  #wanted: number;
+  #term = 2n;
+  #electedAtMs = 0;
+
+  /** @param happened is told of each change but writes */
+  constructor(
+    firstLeader: number,
+    private readonly happened: (what: string) => void,
+    private readonly troubles: Troubles = {},
+  ) {
+    simulateTime();
+    standInForPorts(() => undefined);
+    this.#wanted = firstLeader;
+    this.nodes = standInForNodes({
+      started: (node) => {
+        this.#startedAtMs.set(node, performance.now());
+        happened(`node ${node.id} ${node.args.includes("--join") ? "joins" : "starts"}`);
+        node.say({ kind: "listening" });
+      },
+      stopped: (node) => {
+        happened(`node ${node.id} stops`);
+        node.end(0);
+      },
+    });
+    const transports = new Map<StandIn, Transport>();
+    // As where something else listens: nobody waits for it.
+    const nobody = createRouterTransport(() => {});
+    callInMemory((endpoint) => {
+      const node = this.#answering().find(({ listen }) => listen === endpoint);
+      if (node === undefined) return nobody;
+      if (!transports.has(node)) transports.set(node, this.#serve(node));
+      return transports.get(node);
+    });
+    onTestFinished(() => void vi.restoreAllMocks());
+  }
+
+  /** Ids of the nodes that run, and lack some of what was written. */
+  lagging(): number[] {
+    const written = this.#log.findLastIndex(({ key }) => key !== undefined) + 1;
+    const lags = (node: StandIn) => node.ending === undefined && this.#appliedBy(node) < written;
+    return this.nodes.filter(lags).map(({ id }) => id);
+  }
+
+  #ageMs(node: StandIn): number {
+    return performance.now() - (this.#startedAtMs.get(node) ?? Number.POSITIVE_INFINITY);
+  }
+
+  #answering(): StandIn[] {
+    return this.nodes.filter((node) => node.ending === undefined && this.#ageMs(node) >= STEP_MS);
+  }
+
+  /** The first of the others follows a leader that was killed. */
+  #electIfKilled(): void {
+    if (this.nodes.findLast(({ id }) => id === this.#wanted)?.ending === undefined) return;
+    this.#wanted = this.#answering()[0]?.id ?? 0;
+    this.#electedAtMs = performance.now() + STEP_MS;
+    this.#term += 1n;
+  }
+
+  #leader(): StandIn | undefined {
+    this.#electIfKilled();
+    return this.#answering().find(({ id }) => id === this.#wanted);
+  }
+
+  #appliedBy(node: StandIn): number {
+    if (node === this.#leader()) return this.#log.length;
+    if (!this.#members.includes(node.id) || this.#ageMs(node) < 3 * STEP_MS) return 0;
+    return this.#log.filter(({ atMs }) => atMs + STEP_MS <= performance.now()).length;
+  }
+
+  #membership() {
+    const addressOf = (id: number) => this.nodes.find((node) => node.id === id)?.listen ?? "";
+    return { members: this.#members.map((id) => ({ id: BigInt(id), address: addressOf(id) })) };
+  }
+
+  async #change(change: string, apply: () => void = () => {}) {
+    await this.troubles.before?.(change, this.nodes);
+    this.happened(change);
+    apply();
+    this.#log.push({ atMs: performance.now() });
+    if (this.troubles.losesAnswer?.(change) === true) throw new ConnectError("lost", Code.PermissionDenied);
+    return { membership: this.#membership() };
+  }
+
+  #serve(node: StandIn): Transport {
+    return createRouterTransport(({ service }) => {
+      service(KvService, {
+        exists: () => ({ revision: 1n }),
+        set: async ({ key, value }) => {
+          this.#electIfKilled();
+          await delay(systemClock, Math.max(WRITE_MS, this.#electedAtMs - performance.now()));
+          return { revision: BigInt(this.#log.push({ atMs: performance.now(), key, value })) };
+        },
+        get: ({ key, consistency }) => {
+          const isOwn = consistency === ReadConsistency.SERIALIZABLE;
+          const had = this.troubles.loss?.(isOwn ? node.id : 0, key);
+          const log = isOwn ? this.#log.slice(0, this.#appliedBy(node)) : this.#log;
+          const value = had === undefined ? log.find((entry) => entry.key === key)?.value : Buffer.from(had);
+          return value === undefined || had === "" ? {} : { found: true, value };
+        },
+      });
+      service(RaftMetricsService, {
+        metrics: () => {
+          const leads = node === this.#leader();
+          const applied = BigInt(this.#appliedBy(node));
+          // Node 3 led long ago, and believes that it still does as soon as another one does.
+          const isDeposed = node.id === 3 && !leads && this.#leader() !== undefined;
+          return {
+            ...{ id: BigInt(node.id), applied, commit: applied, membership: this.#membership() },
+            ...{ term: isDeposed ? 1n : this.#term, role: leads || isDeposed ? Role.LEADER : Role.FOLLOWER },
+          };
+        },
+      });
+      service(RaftAdminService, {
+        addLearner: ({ nodeId, address }) => {
+          const there = this.nodes.find(({ listen }) => listen === address);
+          return this.#change(`add ${nodeId} where node ${there?.id} is`, () => {
+            this.#members = [...this.#members, Number(nodeId)];
+          });
+        },
+        promoteLearner: ({ nodeId }) => this.#change(`promote ${nodeId}`),
+        removeNode: ({ nodeId }) =>
+          this.#change(`remove ${nodeId}`, () => {
+            this.#members = this.#members.filter((member) => member !== Number(nodeId));
+          }),
+        transferLeader: async ({ nodeId }) => {
+          await this.#change(`transfer to ${nodeId}`, () => {
+            this.#wanted = Number(nodeId);
+            this.#term += 1n;
+          });
+          return { leaderId: nodeId };
+        },
+      });
+    });
+  }
+}
