@@ -1,16 +1,32 @@
 // What `doctor` says of data folders whose parts do not fit together: a node would not start with them, or not for long.
 
-import { cpSync, mkdirSync, readdirSync, renameSync, rmSync, writeFileSync } from "node:fs";
+import {
+  cpSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from "node:fs";
 import fileSystem from "node:fs/promises";
-import { syncBuiltinESMExports } from "node:module";
-import { join } from "node:path";
-import { expect, onTestFinished, test, vi } from "vitest";
+import { join, relative } from "node:path";
+import { create } from "@bufbuild/protobuf";
+import { describe, expect, onTestFinished, test } from "vitest";
 import { restoreBackup } from "../../../src/cli/backup/restore-backup.js";
 import { checkFolder } from "../../../src/cli/doctor/check-folder.js";
+import { newNormalEntry } from "../../../src/core/messages.js";
+import { SnapshotMetadataSchema } from "../../../src/gen/eraftpb_pb.js";
+import { MembershipRecordSchema } from "../../../src/gen/records_pb.js";
 import { KvStateMachine } from "../../../src/placement/kv/kv-state-machine.js";
+import { FolderLock } from "../../../src/storage/folder-lock.js";
+import { SnapshotFiles } from "../../../src/storage/snapshots/snapshot-files.js";
 import { allowCommand, applyAll, setCommand, temporaryFolder } from "../../placement/kv/support.js";
-import { openLog } from "../../storage/support.js";
+import { entriesOf, MEMBERS, openGroup, openGroups, openLog, writeOf } from "../../storage/support.js";
+import { openFiles } from "../../support/open-files.js";
 import { INDEX, newBackup, restoreRequest } from "../backup/backup-files.js";
+import { replace, systemError } from "../surroundings.js";
 
 const quiet = () => {};
 
@@ -32,6 +48,30 @@ async function replaceState(data: string, index: bigint): Promise<void> {
 }
 
 const removeSnapshots = (data: string) => rmSync(join(data, "snapshots"), { recursive: true });
+
+/** Beside those that there are, under a name of one's choice. */
+async function addSnapshot(data: string, index: bigint, name: string): Promise<void> {
+  const dir = temporaryFolder(onTestFinished);
+  const metadata = create(SnapshotMetadataSchema, { index, term: 1n });
+  const snapshots = await SnapshotFiles.open(dir);
+  await snapshots.create(metadata, create(MembershipRecordSchema), (sink) => sink(Buffer.from("the body")));
+  cpSync(join(dir, readdirSync(dir)[0] ?? ""), join(data, "snapshots", name));
+}
+
+/** Where each of the texts stands last in the file. */
+function damage(file: string, ...texts: readonly string[]): void {
+  const bytes = readFileSync(file);
+  for (const text of texts) bytes.writeUInt8(0, bytes.lastIndexOf(text));
+  writeFileSync(file, bytes);
+}
+
+/** But for that of the disk, which depends on the machine. */
+async function allSaidOf(data: string, progress: (what: string) => void = quiet): Promise<string[]> {
+  const findings = await checkFolder(data, progress);
+  return findings.flatMap(({ severity, check, says }) =>
+    check === "disk" ? [] : `${severity} ${check}: ${says}`,
+  );
+}
 
 /** That of the disk depends on the machine. */
 async function complaintsAbout(data: string): Promise<string[]> {
@@ -85,6 +125,35 @@ const FOLDERS: Readonly<
     },
     [`problem state: the state ends at 4, but the log begins after ${INDEX} and no snapshot lies between`],
   ],
+  "whose state is behind the log, and so is its only snapshot": [
+    async (data) => {
+      await replaceState(data, 4n);
+      removeSnapshots(data);
+      await addSnapshot(data, INDEX - 1n, "older.snap");
+    },
+    [`problem state: the state ends at 4, but the log begins after ${INDEX} and no snapshot lies between`],
+  ],
+  "whose state is gone, which the newest of several snapshots has": [
+    async (data) => {
+      rmSync(join(data, "kv"), { recursive: true });
+      for (const name of ["!first.snap", "~last.snap"]) await addSnapshot(data, 4n, name);
+    },
+    [],
+  ],
+  "that has applied a snapshot, which its log was about to take over": [
+    async (data) => {
+      await replaceState(data, INDEX + 1n);
+      await addSnapshot(data, INDEX + 1n, "newer.snap");
+    },
+    [],
+  ],
+  "with a snapshot that is still being written, and one that has just been replaced": [
+    (data) => {
+      writeFileSync(join(data, "snapshots", "next.snap.tmp"), "half");
+      symlinkSync(join(data, "nowhere"), join(data, "snapshots", "gone.snap"));
+    },
+    [],
+  ],
   "with the state of another node": [
     (data) => replaceState(data, INDEX + 1n),
     [
@@ -97,6 +166,140 @@ test.each(Object.entries(FOLDERS))("a node %s", async (_, [change, says]) => {
   const data = await restoredNode();
   await change(data);
   expect(await complaintsAbout(data)).toEqual(says);
+});
+
+const STATE = `ok state: 5 keys as of index ${INDEX}; all pages and checksums are correct`;
+
+test("all that is read of a stopped node is told, and nothing is left open or locked", async () => {
+  const data = await restoredNode();
+  const log = await openLog(join(data, "log"), { clusterId: "new" });
+  await log.append(writeOf(entriesOf(11, 14, 7), 12, 7));
+  await log.close();
+  removeSnapshots(data);
+  await addSnapshot(data, 6n, "a.snap");
+  const before = readdirSync(data);
+  const steps: string[] = [];
+  expect(await allSaidOf(relative(process.cwd(), data), (what) => steps.push(what))).toEqual([
+    "ok lock: no process uses it",
+    "ok identity: node 1 of cluster new, format version 1",
+    "ok checksums: log: 4 entries up to 14, term 7, commit 12; all pages and checksums are correct",
+    `ok members: voters 1, as of index ${INDEX}`,
+    "ok snapshot: a.snap: index 6, 8 bytes, the checksum is correct",
+    STATE,
+  ]);
+  expect(steps).toEqual(["reading the log", "reading snapshots", "reading the state"]);
+  expect(readdirSync(data)).toEqual(before);
+  if (process.platform === "linux") expect(openFiles(data)).toEqual([]);
+});
+
+test("a node that is started while its state is read has to wait", async () => {
+  const data = await restoredNode();
+  const { open } = KvStateMachine;
+  let starting: unknown;
+  replace(KvStateMachine, "open", async (...args: Parameters<typeof open>) => {
+    const machine = await open.apply(KvStateMachine, args);
+    starting = await FolderLock.acquire(data).catch((error: unknown) => error);
+    return machine;
+  });
+  await checkFolder(data, quiet);
+  expect(starting).toMatchObject({ code: "locked" });
+});
+
+test("a folder that cannot be locked is not taken for that of a node that runs", async () => {
+  const data = await restoredNode();
+  replace(FolderLock, "acquire", () => Promise.reject(systemError("EROFS")));
+  expect(await complaintsAbout(data)).toEqual([expect.stringMatching(/^problem state: EROFS/)]);
+});
+
+test("a log that cannot be opened hides nothing else, and what is wrong is told apart from what to do", async () => {
+  const data = await restoredNode();
+  rmSync(join(data, "log", "raft.mdb"));
+  removeSnapshots(data);
+  await addSnapshot(data, 6n, "a.snap");
+  const snapshot = join(data, "snapshots", "a.snap");
+  damage(snapshot, "the body");
+  expect((await checkFolder(data, quiet)).slice(2)).toMatchObject([
+    {
+      severity: "problem",
+      check: "log",
+      subject: data,
+      advice: expect.stringMatching(/^name the data folder/),
+    },
+    {
+      ...{ severity: "problem", check: "snapshot", says: `${snapshot}: the body's checksum does not match` },
+      advice: "delete this file: a snapshot that is needed is made or received anew",
+    },
+    { severity: "ok", check: "state", says: expect.stringMatching(/^5 keys/) },
+  ]);
+  if (process.platform === "linux") expect(openFiles(data)).toEqual([]);
+  rmSync(join(data, "kv"), { recursive: true });
+  expect((await allSaidOf(data)).at(-1)).toBe("ok state: there is none yet: it is made from the log");
+});
+
+describe("a node whose log has all entries from the first", () => {
+  async function nodeWith(entries: Parameters<typeof writeOf>[0]): Promise<string> {
+    const data = temporaryFolder(onTestFinished);
+    const log = await openLog(join(data, "log"), { bootstrap: MEMBERS });
+    await log.append(writeOf(entries, 1));
+    await log.close();
+    return data;
+  }
+
+  test("needs neither a state nor a snapshot, and a long one tells how far it has been read", async () => {
+    const data = await nodeWith(entriesOf(2, 4_100, 1));
+    const steps: string[] = [];
+    await checkFolder(data, (what) => steps.push(what));
+    expect(steps).toContain("4096 entries read");
+    expect(await complaintsAbout(data)).toEqual([]);
+    mkdirSync(join(data, "kv"));
+    await replaceState(data, 0n);
+    expect(await complaintsAbout(data)).toEqual([]);
+  });
+
+  test.each([5, 6])("has five of %d damaged entries named, and is not called correct", async (count) => {
+    const indexes = Array.from({ length: 12 }, (_, at) => at + 2);
+    const data = await nodeWith(indexes.map((at) => newNormalEntry(1n, BigInt(at), Buffer.from(`<${at}>`))));
+    const damaged = indexes.filter((at) => at % 2 === 0).slice(0, count);
+    damage(join(data, "log", "raft.mdb"), ...damaged.map((at) => `<${at}>`));
+    expect((await allSaidOf(data)).filter((said) => said.includes("checksums:"))).toEqual([
+      ...damaged
+        .slice(0, 5)
+        .map((at) => expect.stringContaining(`problem checksums: log, /raft/entry/${at}: `)),
+      ...(count > 5 ? ["problem checksums: log: 6 problems in all"] : []),
+    ]);
+  });
+});
+
+test.each([
+  [[7n, 8n], "the entries of 2 groups", /^ok members: each group has its own: .* --group ID$/],
+  [[0n, 7n], "0 entries up to 1, term 1, commit 1, and 1 group more", /^ok members: voters 1, 2, 3, /],
+])(
+  "of a process with the groups %s no state is read: only its program knows them",
+  async (ids, log, members) => {
+    const data = temporaryFolder(onTestFinished);
+    const logs = await openGroups(join(data, "log"));
+    for (const id of ids) await openGroup(logs, id);
+    await logs.close();
+    for (const name of ["recovery-1.json", "recovery-2.json.tmp", "no-recovery-3.json"]) {
+      writeFileSync(join(data, name), "{}");
+    }
+    expect((await allSaidOf(data)).slice(2)).toEqual([
+      `ok checksums: log: ${log}; all pages and checksums are correct`,
+      expect.stringMatching(members),
+      "ok recovery: the membership was rewritten by hand: see recovery-1.json",
+    ]);
+  },
+);
+
+test("of a file, or of a folder that may not be entered, nothing else is said", async () => {
+  const data = temporaryFolder(onTestFinished);
+  writeFileSync(join(data, "log"), "");
+  expect(await allSaidOf(join(data, "log"))).toEqual(["problem folder: it is not a folder"]);
+  // Missing permissions do not stop root.
+  replace(fileSystem, "access", () => Promise.reject(systemError("EACCES")));
+  expect(await allSaidOf(data)).toEqual([
+    expect.stringMatching(/^problem folder: it cannot be read: EACCES/),
+  ]);
 });
 
 test("a node that waits to be added says so", async () => {
@@ -144,17 +347,13 @@ const MIB = 1024 ** 2;
 test.each([
   [255, 1_000, "problem", "255 MiB are free, 25 % of the disk"],
   [256, 2_600, "warning", "256 MiB are free, 9 % of the disk"],
+  [256, 0, "ok", "256 MiB are free, 100 % of the disk"],
   [256, 2_560, "ok", "256 MiB are free, 10 % of the disk"],
 ])("%d MiB free of %d are a %s", async (free, size, severity, says) => {
   const data = temporaryFolder(onTestFinished);
   mkdirSync(join(data, "log"));
   const found = Object.assign(await fileSystem.statfs(data), { bsize: MIB, bavail: free, blocks: size });
-  const statfs = vi.spyOn(fileSystem, "statfs").mockResolvedValue(found);
-  syncBuiltinESMExports();
-  onTestFinished(() => {
-    statfs.mockRestore();
-    syncBuiltinESMExports();
-  });
+  replace(fileSystem, "statfs", async () => found);
   const disk = (await checkFolder(data, quiet)).find(({ check }) => check === "disk");
   expect(disk).toMatchObject({ severity, says });
 });

@@ -5,9 +5,12 @@ import { createServer, type RequestListener } from "node:http";
 import { join } from "node:path";
 import { createRouterTransport } from "@connectrpc/connect";
 import { afterEach, expect, onTestFinished, test, vi } from "vitest";
+import { paintFor } from "../../../src/cli/colours.js";
 import { checkMetrics } from "../../../src/cli/doctor/check-metrics.js";
 import { getPage } from "../../../src/cli/doctor/get-page.js";
+import { noAnswer } from "../../../src/cli/doctor/no-answer.js";
 import { printFindings } from "../../../src/cli/doctor/print-findings.js";
+import { queryNodes } from "../../../src/cli/doctor/query-nodes.js";
 import { ok, problem, warning } from "../../../src/diagnosis/finding.js";
 import { RaftMetricsService } from "../../../src/gen/service_pb.js";
 import { temporaryFolder } from "../../placement/kv/support.js";
@@ -15,6 +18,7 @@ import { inTime, SIMULATED_TIMERS } from "../../support/simulated-time.js";
 import { createAuthority } from "../../transport/support/certificates.js";
 import { callInMemory } from "../called-nodes.js";
 import { runInProcess } from "../recorded-output.js";
+import { replace } from "../surroundings.js";
 
 afterEach(() => {
   vi.useRealTimers();
@@ -71,6 +75,62 @@ test("nodes of which none answers soon have the rest of the deadline", async () 
   expect(given).toEqual([1_500, 2_000, 3_000, 2_000, 10_000]);
 });
 
+/** Each node answers after so many milliseconds, with its clock as it was halfway; the others are away. */
+function nodesThatTake(msOf: Readonly<Record<string, number>>, members: typeof MEMBERS = []) {
+  vi.useFakeTimers(SIMULATED_TIMERS);
+  return callInMemory((endpoint) => {
+    const ms = msOf[endpoint];
+    if (ms === undefined) return undefined;
+    const metrics = async () => {
+      await new Promise((resolve) => setTimeout(resolve, ms));
+      const nowMs = BigInt(Date.now() - ms / 2 + CLOCK_AHEAD_MS);
+      return { id: BigInt(endpoint.slice(2)), nowMs, membership: { members } };
+    };
+    return createRouterTransport(({ service }) => service(RaftMetricsService, { metrics }));
+  });
+}
+
+const CLOCK_AHEAD_MS = 30_000;
+const TWO_NODES = { endpoints: ["h:1", "h:2"], deadlineMs: 60_000, withoutToken: true };
+
+test.each<[string, Record<string, number>, number]>([
+  ["not when one has answered", { "h:1": 0, "h:2": 2_500 }, 2],
+  ["not when nobody is there", {}, 2],
+  ["also when one is away and the other slow", { "h:2": 2_500 }, 4],
+])("nodes are asked a second time: %s", async (_, msOf, questions) => {
+  const asked = nodesThatTake(msOf);
+  await inTime(queryNodes(TWO_NODES));
+  expect(asked).toHaveLength(questions);
+});
+
+test("each address is asked once, for the same group, and a member without an address is not", async () => {
+  const asked = nodesThatTake({ "h:1": 0, "h:4": 0 }, [...MEMBERS, { id: 5n, address: "" }]);
+  await inTime(queryNodes({ ...TWO_NODES, endpoints: ["h:1", "h:2", "h:4"] }, { group: 7n }));
+  expect(
+    asked.map(({ endpoint, group, timeoutMs }) => `${endpoint}: group ${group}, ${timeoutMs} ms`),
+  ).toEqual(["h:1", "h:2", "h:4", "old:3"].map((endpoint) => `${endpoint}: group 7, 2000 ms`));
+});
+
+test("the time that an answer takes is not put down to the node's clock", async () => {
+  nodesThatTake({ "h:1": 1_600 });
+  expect(await inTime(queryNodes(TWO_NODES))).toMatchObject([
+    { endpoint: "h:1", clockAheadMs: expect.closeTo(CLOCK_AHEAD_MS, -2) },
+    { endpoint: "h:2", why: expect.stringContaining("ECONNREFUSED") },
+  ]);
+});
+
+test("nodes that all refuse have answered, and each refusal is told once; if one is away, that is not known", () => {
+  const refused = { endpoint: "h:1", why: "who are you?", reason: "unauthenticated" };
+  const denied = { endpoint: "h:2", why: "not you", reason: "permissionDenied" };
+  expect(noAnswer([refused, refused, denied], TWO_NODES)).toMatchObject({
+    ...{ exitStatus: 1, reason: "unauthenticated", message: "who are you?\nnot you" },
+  });
+  expect(noAnswer([refused, { endpoint: "h:2", why: "it is away" }], TWO_NODES)).toMatchObject({
+    exitStatus: 4,
+    message: "no node answered: is one running at h:1, h:2?\nwho are you?\nit is away",
+  });
+});
+
 test("doctor names the certificate of whoever asks when it is of no more use", async () => {
   const folder = temporaryFolder(onTestFinished);
   const { cert, key } = createAuthority("authority").issue("me", { until: "210101" });
@@ -105,6 +165,10 @@ test("a page is read as a whole, or not at all", async () => {
     if (url === "/cut") {
       response.writeHead(200, { "content-length": 10 });
       response.write("some", () => response.destroy());
+    } else if (url === "/parts") {
+      // Within a character.
+      response.write(Buffer.from("ééé").subarray(0, 3));
+      response.end(Buffer.from("ééé").subarray(3));
     } else if (url !== "/silent") {
       response.writeHead(url === "/none" ? 404 : 200).end(headers.authorization ?? "nobody");
     }
@@ -118,6 +182,8 @@ test("a page is read as a whole, or not at all", async () => {
   await expect(getPage(address, "/", { ...options, maxBytes: 5 })).rejects.toThrow(
     "the answer exceeds 5 bytes",
   );
+  expect(await getPage(address, "/parts", options)).toEqual({ status: 200, text: "ééé" });
+  await expect(getPage(address, "/parts", { ...options, maxBytes: 5 })).rejects.toThrow("exceeds");
   await expect(getPage(address, "/cut", options)).rejects.toThrow();
   await expect(getPage(address, "/silent", { ...options, timeoutMs: 20 })).rejects.toThrow("aborted");
 });
@@ -127,7 +193,9 @@ test("checks counters by what was added between two scrapes, and reports why a p
   const pageWith = (fast: number, slow: number) =>
     `${name}_bucket{le="0.008"} ${fast}\n${name}_bucket{le="+Inf"} ${fast + slow}\n${name}_count ${fast + slow}\n`;
   const answers: (readonly [status: number, text: string])[] = [];
+  const askedAtMs: number[] = [];
   const address = await serve((_, response) => {
+    askedAtMs.push(performance.now());
     const [status, text] = answers.shift() ?? [500, ""];
     response.writeHead(status).end(text);
   });
@@ -142,12 +210,16 @@ test("checks counters by what was added between two scrapes, and reports why a p
   expect(await findingsIn([200, before], [200, after])).toEqual([
     expect.stringMatching(/^warning: .* above the largest/),
   ]);
+  const [firstMs = 0, secondMs = 0] = askedAtMs;
+  expect(secondMs - firstMs).toBeGreaterThanOrEqual(2_000);
   expect(await findingsIn([200, before], [503, ""])).toEqual([
     expect.stringMatching(/^ok: .* 8 ms, since its start/),
   ]);
-  expect(await findingsIn([401, "who are you?\n"])).toEqual([
-    expect.stringMatching(/^problem: who are you\? \(.*token/),
-  ]);
+  for (const status of [401, 403]) {
+    expect(await findingsIn([status, "who are you?\n"])).toEqual([
+      expect.stringMatching(/^problem: who are you\? \(.*token/),
+    ]);
+  }
   expect(await findingsIn([404, "no"])).toEqual([
     expect.stringMatching(/^problem: it answers with status 404/),
   ]);
@@ -177,6 +249,12 @@ test("what is wrong stands last, each with what to do, and the verdict below", (
     "not healthy: 1 problem, 2 warnings",
   ]);
   expect(printed([]).at(-1)).toBe("healthy, 2 warnings");
+  replace(process.stdout, "isTTY", true);
+  replace(process.stdout, "hasColors", () => true);
+  const paint = paintFor(process.stdout);
+  for (const word of [paint("green", "ok     "), paint("yellow", "warning"), paint("red", "problem")]) {
+    expect(printed([]).join("\n")).toContain(word);
+  }
   for (const left of [[], findings.slice(0, 1)]) {
     const [line = ""] = printed(left, true);
     expect(JSON.parse(line)).toEqual({ healthy: left.length === 0, findings });

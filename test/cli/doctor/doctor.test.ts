@@ -8,10 +8,8 @@ import { join } from "node:path";
 import { create } from "@bufbuild/protobuf";
 import { beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import { checkFolder } from "../../../src/cli/doctor/check-folder.js";
-import { findingsInMetrics } from "../../../src/cli/doctor/check-metrics.js";
-import { examine } from "../../../src/cli/doctor/examine.js";
 import { checkCluster } from "../../../src/diagnosis/check-cluster.js";
-import { type Finding, ok, passing, problem, warning } from "../../../src/diagnosis/finding.js";
+import type { Finding } from "../../../src/diagnosis/finding.js";
 import type { NodeResult } from "../../../src/diagnosis/node-result.js";
 import { SnapshotMetadataSchema } from "../../../src/gen/eraftpb_pb.js";
 import { MembershipRecordSchema } from "../../../src/gen/records_pb.js";
@@ -19,7 +17,6 @@ import { type MetricsResponse, MetricsResponseSchema, Role } from "../../../src/
 import { type PlacementCenter, startPlacementCenter } from "../../../src/placement/server.js";
 import { FolderLock } from "../../../src/storage/folder-lock.js";
 import { SnapshotFiles } from "../../../src/storage/snapshots/snapshot-files.js";
-import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { freePorts } from "../../support/ports.js";
 import { expectKnownCommands } from "../advice.js";
 import { runInProcess } from "../recorded-output.js";
@@ -296,123 +293,6 @@ describe("what is advised depends on what is possible:", () => {
   });
 });
 
-describe("with --wait-ms", () => {
-  const found = {
-    fine: ok("quorum", "cluster", "3 of 3 voters answer"),
-    lasting: warning("version", "cluster", "node 3 is older", "upgrade it"),
-    passing: passing("peer", "node 3", "it gets a snapshot", "wait"),
-    problem: problem("reachable", "node 3", "no answer", "start it"),
-  };
-  type Kind = keyof typeof found;
-
-  /** Each examination finds the next kind, and from then on the last. */
-  async function wait(waitMs: number, ...kinds: readonly Kind[]) {
-    const clock = new ManualClock();
-    let examinations = 0;
-    const check = async () => {
-      examinations += 1;
-      return [found.fine, found[kinds[examinations - 1] ?? kinds.at(-1) ?? "fine"]];
-    };
-    const examined = examine(check, { waitMs, clock, onWait: () => {} });
-    await clock.advance(waitMs);
-    return { examinations, left: (await examined).left };
-  }
-
-  test("what passes is waited for as a problem is, and a lasting warning is not", async () => {
-    expect(await wait(60_000, "problem", "passing", "passing", "lasting", "fine")).toEqual({
-      examinations: 4,
-      left: [],
-    });
-  });
-
-  test.each<Kind>(["passing", "problem"])("a %s that stays to the end is told then", async (kind) => {
-    expect(await wait(1_200, kind)).toEqual({ examinations: 4, left: [found[kind]] });
-  });
-
-  test("without it, only a problem counts, and nothing is waited for", async () => {
-    expect(await wait(0, "passing", "fine")).toEqual({ examinations: 1, left: [] });
-    expect(await wait(0, "problem", "fine")).toEqual({ examinations: 1, left: [found.problem] });
-  });
-
-  test("the command fails at the end of the time, and says what it still waited for", async () => {
-    const { status, lines, notes } = await runInProcess("doctor", "-e", "127.0.0.1:1", "--wait-ms", "1");
-    expect([status, lines.at(-1)]).toEqual([1, "not healthy: 1 problem, 0 warnings"]);
-    expect(notes).toMatch(/^after 1 ms still waiting for this to end: 127.0.0.1:1: .*ECONNREFUSED/);
-  });
-});
-
-describe("of what a node counts", () => {
-  function histogram(name: string, buckets: readonly (readonly [string, number])[]): string {
-    const count = buckets.at(-1)?.[1] ?? 0;
-    return [
-      ...buckets.map(([le, value]) => `${name}_bucket{le="${le}"} ${value}`),
-      `${name}_count ${count}`,
-    ].join("\n");
-  }
-  const fsync = "raftnode_disk_wal_fsync_duration_seconds";
-  const loop = "raftnode_process_event_loop_delay_seconds";
-
-  test.each<[string, string, readonly string[]]>([
-    ["nothing counted", "# HELP x y\n", []],
-    [
-      "fast",
-      histogram(fsync, [
-        ["0.001", 98],
-        ["0.008", 100],
-        ["+Inf", 100],
-      ]),
-      ["ok disk the 99th percentile of writes to the log is at most 8 ms, since its start"],
-    ],
-    [
-      "slow disk",
-      histogram(fsync, [
-        ["0.008", 90],
-        ["0.016", 99],
-        ["+Inf", 100],
-      ]),
-      ["warning disk the 99th percentile of writes to the log is at most 16 ms, since its start"],
-    ],
-    [
-      "beyond all bounds",
-      histogram(loop, [
-        ["0.008", 90],
-        ["+Inf", 100],
-      ]),
-      [
-        "warning event loop the 99th percentile of delays of its event loop is above the largest histogram bucket, since its start",
-      ],
-    ],
-    [
-      "no room",
-      "raftnode_server_out_of_space 1\n",
-      ["problem space it refuses writes, because its disk or its log quota is full"],
-    ],
-    ["failed", "raftnode_server_running 0\n", ["problem node it has failed and does not recover by itself"]],
-  ])("%s", (_, text, expected) => {
-    expect(
-      findingsInMetrics("h:1", text).map(({ severity, check, says }) => `${severity} ${check} ${says}`),
-    ).toEqual(expected);
-  });
-
-  test("the last seconds count, not the months before", () => {
-    const at = (fast: number, slow: number) =>
-      histogram(fsync, [
-        ["0.008", fast],
-        ["1.024", fast + slow],
-        ["+Inf", fast + slow],
-      ]);
-    const findingsAt = (text: string, earlier: string) =>
-      findingsInMetrics("h:1", text, earlier).map(({ severity, says }) => `${severity} ${says}`);
-    const months = 1e9;
-    const says = "the 99th percentile of writes to the log is at most";
-    expect(findingsAt(at(months, 3), at(months, 0))).toEqual([`warning ${says} 1024 ms`]);
-    expect(findingsAt(at(months + 3, months), at(months, months))).toEqual([`ok ${says} 8 ms`]);
-    // Nothing was written, or the node has started again.
-    expect(findingsAt(at(9, 0), at(9, 0))).toEqual([`ok ${says} 8 ms, since its start`]);
-    expect(findingsAt(at(9, 0), at(months, 0))).toEqual([`ok ${says} 8 ms, since its start`]);
-  });
-});
-
 describe("of a data folder", () => {
   let folder = "";
   let address = "";
@@ -442,6 +322,7 @@ describe("of a data folder", () => {
       http: httpAddress,
       members,
       compaction,
+      tickIntervalMs: 10,
     });
   }
 
@@ -490,7 +371,7 @@ describe("of a data folder", () => {
         says: expect.stringMatching(/^the 99th percentile of writes/),
       }),
     );
-    const dead = await runInProcess("doctor", "-e", "127.0.0.1:1");
+    const dead = await runInProcess("doctor", "-e", `127.0.0.1:${closedPort}`);
     expect([dead.status, dead.lines.at(-1)]).toEqual([1, "not healthy: 1 problem, 0 warnings"]);
   });
 
@@ -579,7 +460,7 @@ describe("of a data folder", () => {
       expect.stringContaining("cannot be read"),
     ]);
     // They would say nothing of a folder.
-    for (const option of ["--group=7", "--metrics=127.0.0.1:1"]) {
+    for (const option of ["--group=7", `--metrics=${httpAddress}`]) {
       const { status, notes } = await runInProcess("doctor", empty, option);
       expect([status, notes]).toEqual([2, expect.stringContaining("leave them out, or the folder")]);
     }

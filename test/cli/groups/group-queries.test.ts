@@ -2,7 +2,8 @@
 
 import type { MessageInitShape } from "@bufbuild/protobuf";
 import { Code, ConnectError, createRouterTransport, type ServiceImpl } from "@connectrpc/connect";
-import { afterEach, expect, test, vi } from "vitest";
+import { afterEach, describe, expect, test, vi } from "vitest";
+import { queryHost } from "../../../src/cli/groups/query-host.js";
 import {
   GroupState,
   type ProcessReportSchema,
@@ -170,6 +171,133 @@ test.each([3n, 7n])(
   },
 );
 
+describe("what is put together of several processes", () => {
+  const optionsFor = (...endpoints: string[]) => ({ endpoints, deadlineMs: 60_000, withoutToken: true });
+  const questionsOf = (asked: ReturnType<typeof hosts>) =>
+    asked.map(({ endpoint, method }) => `${endpoint} ${method}`);
+  const knowing = (self: bigint, ...others: bigint[]) => {
+    return () => ({ id: self, processes: [self, ...others].map((id) => processOf(id)) });
+  };
+
+  test("is in the order of groups and processes, each once, whoever was asked first", async () => {
+    const asked = chain();
+    const host = await queryHost(optionsFor("h:7", "h:7"), "all");
+    expect(host?.processes.map(({ id }) => id)).toEqual([1n, 2n, 3n, 4n, 5n, 6n, 7n]);
+    expect(host?.groups.map(({ id, processId }) => `${id} on ${processId}`)).toEqual([
+      ...["1 on 1", "1 on 2", "1 on 3", "2 on 3", "2 on 4", "2 on 5", "3 on 5", "3 on 6", "3 on 7"],
+    ]);
+    // Only those that know more are asked.
+    expect(questionsOf(asked)).toEqual([
+      ...[
+        "h:7 Processes",
+        "h:7 Groups",
+        "h:7 Groups",
+        "h:5 Processes",
+        "h:5 Groups",
+        "h:3 Processes",
+        "h:3 Groups",
+      ],
+    ]);
+  });
+
+  test.each([
+    [60_000, 3_000],
+    [2_500, 2_500],
+  ])("with a deadline of %d ms, each question has %d ms", async (deadlineMs, timeoutMs) => {
+    const asked = chain();
+    await queryHost({ ...optionsFor("h:1"), deadlineMs }, "all");
+    expect(new Set(asked.map((question) => question.timeoutMs))).toEqual(new Set([timeoutMs]));
+  });
+
+  test("has a process that is only known as a learner of a neighbour's group", async () => {
+    const report = { id: 5n, processId: 2n, voters: [2n], learners: [3n] };
+    const groups = () => ({ groups: [report] });
+    hosts({
+      "h:1": { processes: knowing(1n, 2n), groups },
+      "h:2": { processes: knowing(2n, 1n, 3n), groups },
+    });
+    const host = await queryHost(optionsFor("h:1"), "all");
+    expect(host?.processes.map(({ id }) => id)).toEqual([1n, 2n, 3n]);
+  });
+
+  test("blames a process that is late for any page, but not for a list that is not needed, nor its like elsewhere", async () => {
+    const lateForFirstPage: Host["groups"] = ({ fromId }) =>
+      fromId === 0n ? { silentProcesses: [2n, 5n], nextId: 9n } : { groups: [{ id: 9n, processId: 1n }] };
+    const away = { id: 5n, address: "h:5", problem: "it is away" };
+    const stranger = { ...processOf(2n), address: "x:2", metrics: { id: 2n, clusterId: "other" } };
+    const asked = hosts({
+      "h:1": { processes: () => ({ id: 1n, processes: [...ALL, away] }), groups: lateForFirstPage },
+      "h:4": { processes: knowing(4n, 3n), groups: () => ({ silentProcesses: [3n] }) },
+      "x:2": { processes: () => ({ id: 2n, processes: [stranger] }) },
+    });
+    const host = await queryHost(optionsFor("h:1", "h:4", "x:2"), "all");
+    expect(host?.processes.map(({ address, problem }) => `${address} ${problem}`.trim())).toEqual([
+      ...["h:1", "h:2 it did not list its groups in time", "h:3", "h:4", "h:5 it is away", "x:2"],
+    ]);
+    expect(questionsOf(asked)).not.toContain("x:2 Groups");
+  });
+
+  test("has no groups of another cluster, also where its processes have other ids", async () => {
+    const stranger = { ...processOf(8n), metrics: { id: 8n, clusterId: "other" } };
+    const groups = () => ({ groups: [{ id: 9n, processId: 8n }] });
+    hosts({ "h:1": {}, "h:8": { processes: () => ({ id: 8n, processes: [stranger] }), groups } });
+    expect((await queryHost(optionsFor("h:8", "h:1"), "all"))?.groups.map(({ id }) => id)).toEqual([
+      1n,
+      2n,
+      3n,
+    ]);
+  });
+
+  test("keeps what a process has said of itself, though another one has not reached it", async () => {
+    const away = [2n, 3n].map((id) => ({ id, address: `h:${id}`, problem: "it is away" }));
+    hosts({ "h:1": {}, "h:4": { processes: () => ({ id: 4n, processes: [processOf(4n), ...away] }) } });
+    for (const endpoints of [
+      ["h:1", "h:4"],
+      ["h:4", "h:1"],
+    ]) {
+      const host = await queryHost(optionsFor(...endpoints), "all");
+      expect(
+        host?.processes.map(({ problem }) => problem),
+        endpoints.join(),
+      ).toEqual(["", "", "", ""]);
+    }
+  });
+
+  test("of one group is read from a single page", async () => {
+    const asked = hosts({ "h:1": {} });
+    expect((await queryHost(optionsFor("h:1"), { id: 2n }))?.groups).toMatchObject([{ id: 2n }]);
+    expect(asked.map(({ request }) => request)).toEqual([{}, { fromId: "2", limit: 1, allProcesses: true }]);
+  });
+
+  test.each(["running", "opening", "failed", "removed"])(
+    "is nothing where the only group is number 0, and is %s",
+    async (state) => {
+      const processes = [{ ...processOf(1n), groups: { [state]: 1 } }];
+      const groups: Host["groups"] = ({ fromId }) => ({ groups: fromId === 0n ? [{ id: 0n }] : [] });
+      const asked = hosts({ "h:1": { processes: () => ({ id: 1n, processes }), groups } });
+      expect(await queryHost(optionsFor("h:1"), "all")).toBeUndefined();
+      expect(asked.at(-1)?.request).toEqual({ fromId: "1", limit: 1, allProcesses: true });
+    },
+  );
+
+  test("is there where a process has no group at all yet: it is no node of a single one", async () => {
+    const processes = [{ ...processOf(1n), groups: {} }];
+    hosts({ "h:1": { processes: () => ({ id: 1n, processes }), groups: () => ({}) } });
+    expect(await queryHost(optionsFor("h:1"), "all")).toMatchObject({ processes: [{ id: 1n }], groups: [] });
+  });
+
+  test("fails as unavailable when a process goes away between two pages", async () => {
+    const groups: Host["groups"] = (request, context) => {
+      if (request.fromId === 2n) throw new ConnectError("shutting down", Code.Unavailable);
+      return pages(request, context);
+    };
+    hosts({ "h:1": { groups } });
+    await expect(queryHost(optionsFor("h:1"), "all")).rejects.toMatchObject({
+      ...{ exitStatus: 4, reason: "unreachable", message: expect.stringContaining("shutting down") },
+    });
+  });
+});
+
 test("a group is only said to be missing on nodes that have answered", async () => {
   const processes: MessageInitShape<typeof ProcessReportSchema>[] = [
     processOf(1n),
@@ -203,10 +331,12 @@ test("doctor goes on waiting when a process goes away while it is asked, as in a
 });
 
 test("who has a single group is told how its leader is chosen, in place of spreading the leaders of many", async () => {
-  callInMemory(() =>
-    createRouterTransport((router) => router.service(RaftMetricsService, { metrics: () => ({ id: 1n }) })),
+  const node = createRouterTransport(({ service }) =>
+    service(RaftMetricsService, { metrics: () => ({ id: 1n }) }),
   );
-  expect(await jsonOf("leader", "balance", "-e", "h:1")).toMatchObject({
+  callInMemory((endpoint) => (endpoint === "h:1" ? node : undefined));
+  expect(await jsonOf("leader", "balance", "-e", "h:2")).toMatchObject({ status: 4 });
+  expect(await jsonOf("leader", "balance", "-e", "h:1,h:2")).toMatchObject({
     ...{ status: 1, said: [] },
     notes: expect.stringContaining("`placement-center leader transfer` chooses the leader"),
   });
@@ -231,6 +361,31 @@ test("of one group, each member says how it is, also one that does not have it",
     status: 1,
     notes: expect.stringContaining("there is no group 3 on the nodes 1, 2, 3"),
   });
+});
+
+test("of one group, only members that run it are asked, and of each other one it is told why it says nothing", async () => {
+  const voters = [1n, 2n, 3n, 4n];
+  const reports = [
+    ...[1n, 2n].map((processId) => ({ id: 7n, processId, state: GroupState.RUNNING, voters })),
+    { id: 7n, processId: 3n, state: GroupState.FAILED, problem: "torn" },
+    { id: 7n, processId: 5n, state: GroupState.REMOVED },
+  ];
+  const processes = [...ALL, { id: 4n, address: "h:4", problem: "it did not answer" }, processOf(5n)];
+  const asked = hosts({
+    "h:1": { processes: () => ({ id: 1n, processes }), groups: () => ({ groups: reports }) },
+  });
+  const { said } = await jsonOf("status", "-e", "h:1", "--group", "7");
+  expect(said).toEqual([
+    expect.objectContaining({ endpoint: "h:1", term: "4" }),
+    { endpoint: "h:2", id: "2", problem: expect.stringContaining("ECONNREFUSED") },
+    { endpoint: "h:3", id: "3", state: "failed", problem: "node 3 failed: torn" },
+    { endpoint: "h:4", id: "4", problem: "it did not answer" },
+    { endpoint: "h:5", id: "5", state: "removed", problem: "node 5 removed" },
+  ]);
+  expect(asked.filter(({ method }) => method === "Metrics")).toMatchObject([
+    { endpoint: "h:1", group: "7" },
+    { endpoint: "h:2", group: "7" },
+  ]);
 });
 
 test.each([
@@ -279,4 +434,21 @@ test("leader balance asks every process, and says where it could not be done", a
       { id: "3", moved: 0, problem: expect.stringContaining("ECONNREFUSED") },
     ],
   });
+});
+
+test("leader balance does not wait once more for a process that has not answered", async () => {
+  const processes = [processOf(1n), { id: 2n, address: "h:2", problem: "it did not answer" }];
+  const host: Host = {
+    processes: () => ({ id: 1n, processes }),
+    balanceLeaders: () => ({ moved: 2, waiting: 3 }),
+  };
+  const asked = hosts({ "h:1": host, "h:2": host });
+  expect(await jsonOf("leader", "balance", "-e", "h:1")).toMatchObject({
+    status: 1,
+    said: [
+      { endpoint: "h:1", id: "1", moved: 2, waiting: 3, problem: "" },
+      { endpoint: "h:2", id: "2", moved: 0, waiting: 0, problem: "it did not answer" },
+    ],
+  });
+  expect(asked.filter(({ method }) => method === "BalanceLeaders")).toMatchObject([{ endpoint: "h:1" }]);
 });

@@ -397,6 +397,43 @@ describe("of many groups, status shows", () => {
     expect(hostJson(given)).toHaveLength(3 + 2_000);
   });
 
+  test("groups as alike only where the same has happened on the same nodes, and each is counted once", () => {
+    const troubles: Readonly<Record<string, Said>> = {
+      ...{ "1 on 1": failed("groups/1/state: torn"), "1 on 2": opening },
+      ...{ "2 on 1": failed("groups/2/state: torn"), "2 on 2": opening },
+      ...{ "3 on 2": opening, "4 on 3": opening, "5 on 3": { state: GroupState.REMOVED } },
+    };
+    const given = unhealthy(facts({ groups: 6, member: (id, node) => troubles[`${id} on ${node}`] ?? {} }));
+    expect(hostTable(given).slice(4)).toEqual([
+      "",
+      "5 groups have a leader, and 5 are unhealthy; `placement-center doctor` says what to do:",
+      "group  on node  state",
+      "1, 2   1        failed: groups/1/state: torn",
+      "       2        opening",
+      "3      2        opening",
+      "4      3        opening",
+      "5      3        removed",
+    ]);
+  });
+
+  test("an endpoint where nobody is without an id, and a single group as one", () => {
+    const { processes, groups } = facts({
+      groups: 1,
+      member: (_, node) => (node === 1n ? { ...failed("torn"), leaderId: 2n } : {}),
+    });
+    const nobody = create(ProcessReportSchema, { address: "h:9", problem: "it is away" });
+    const given = unhealthy({ processes: [nobody, ...processes], groups });
+    expect(hostTable(given)[1]).toMatch(/^h:9 +no answer$/);
+    expect(hostTable(given)).toContainEqual(
+      expect.stringMatching(/^1 group has a leader, and 1 is unhealthy/),
+    );
+    const said = hostJson(given).map((line): unknown => JSON.parse(line));
+    expect([said[0], said.at(-1)]).toEqual([
+      { endpoint: "h:9", id: "0", problem: "it is away" },
+      { group: "1", id: "1", state: "failed", problem: "torn", leaderId: "2" },
+    ]);
+  });
+
   test("those that run and know no leader", () => {
     const lines = hostTable(facts({ groups: 1, member: () => ({ leaderId: 0n }) }));
     expect(lines.at(-1)).toMatch(/^1 +1, 2, 3 +knows no leader$/);

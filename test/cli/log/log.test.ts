@@ -8,11 +8,17 @@ import { join } from "node:path";
 import { create, fromBinary, type MessageInitShape, toBinary } from "@bufbuild/protobuf";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { membersOf } from "../../../src/cli/log/format.js";
-import { summarizePayload } from "../../../src/cli/log/payload.js";
+import { entryTypeName, summarizePayload } from "../../../src/cli/log/payload.js";
 import { OutputClosed } from "../../../src/cli/output.js";
 import { runProgram } from "../../../src/cli/program.js";
 import { newNormalEntry } from "../../../src/core/messages.js";
-import { ConfChangeType, ConfChangeV2Schema, EntrySchema, EntryType } from "../../../src/gen/eraftpb_pb.js";
+import {
+  ConfChangeSchema,
+  ConfChangeType,
+  ConfChangeV2Schema,
+  EntrySchema,
+  EntryType,
+} from "../../../src/gen/eraftpb_pb.js";
 import {
   KvCommandSchema,
   MembershipContextSchema,
@@ -247,6 +253,28 @@ describe("what an entry asks for", () => {
       encodeSet("k", Buffer.from("é".repeat(40).replace("é", "e"))),
       /^set "k" "eé{23}" … 79 bytes$/,
     ],
+    ["a value that just fits is not cut", encodeSet("k", Buffer.alloc(48, "a")), /^set "k" "a{48}"$/],
+    ["a value that ends inside of a character is no text", encodeSet("k", Buffer.of(0x61, 0xc3)), / 0x61c3$/],
+    [
+      "long bytes are cut as text is",
+      encodeSet("k", Buffer.alloc(49, 0xff)),
+      /^set "k" 0x(ff){48} … 49 bytes$/,
+    ],
+    [
+      "a key or a value never begins a new line",
+      encodeSet("a\nb", Buffer.from("c\nd")),
+      /^set "a\\nb" "c\\nd"$/,
+    ],
+    [
+      "a command of a newer version is told as unknown",
+      Buffer.of(0xf8, 0x07, 1),
+      /^unknown command, 3 bytes$/,
+    ],
+    [
+      "of many bytes that are no command, the first are shown",
+      Buffer.alloc(99, 0xff),
+      /, 99 bytes: (ff){16}$/,
+    ],
     [
       "bytes that are no command are shown as such",
       Buffer.from([0xff, 0xff]),
@@ -276,6 +304,10 @@ describe("what an entry asks for", () => {
     [{ case: "grantLease", value: { ttlMs: 5, leaseId: 7n } }, "grant lease 7 for 5 ms"],
     [{ case: "revokeLease", value: { leaseId: 7n } }, "revoke lease 7"],
     [{ case: "revokeLease", value: { leaseId: 7n, expiredInTerm: 3n } }, "revoke lease 7: expired"],
+    [
+      { case: "auth", value: { change: { case: "userDelete", value: { name: "ann" } } } },
+      "users: userDelete",
+    ],
     [{ case: "auth", value: {} }, "users: nothing that is known here"],
   ])("of the store, in words: %o", (command, said) => {
     const data = toBinary(KvCommandSchema, create(KvCommandSchema, { command }));
@@ -305,9 +337,26 @@ describe("what an entry asks for", () => {
     ]);
   });
 
+  test("of the members, also in the older form, with each one's own address, or with none that can be read", () => {
+    const said = (entryType: EntryType, data: Uint8Array) =>
+      `${entryTypeName(entryType)}: ${summarizePayload({ ...newNormalEntry(1n, 1n, data), entryType })}`;
+    const [older, newer] = [EntryType.EntryConfChange, EntryType.EntryConfChangeV2];
+    const removal = create(ConfChangeSchema, { changeType: ConfChangeType.RemoveNode, nodeId: 3n });
+    expect(said(older, toBinary(ConfChangeSchema, removal))).toBe("change: remove 3");
+    const { changes } = create(ConfChangeV2Schema, { changes: [{ nodeId: 5n }, ...change.changes] });
+    const withContext = (context: Uint8Array) =>
+      toBinary(ConfChangeV2Schema, { ...change, changes, context });
+    expect(said(newer, withContext(change.context))).toBe(
+      "change2: add voter 5, add learner 4 at node-4:4001",
+    );
+    expect(said(newer, withContext(Uint8Array.of(0xff)))).toBe("change2: add voter 5, add learner 4");
+    expect(said(newer, Uint8Array.of(0xff))).toBe("change2: not decodable, 1 bytes: ff");
+  });
+
   test("a type that nobody knows is no obstacle", () => {
     // Open enums let any number through the decoder: type 9, term 1, index 1.
     const entry = fromBinary(EntrySchema, Uint8Array.of(8, 9, 16, 1, 24, 1));
     expect(summarizePayload(entry)).toBe("unknown type 9, 0 bytes");
+    expect(entryTypeName(entry.entryType)).toBe("9");
   });
 });

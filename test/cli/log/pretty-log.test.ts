@@ -1,9 +1,7 @@
 // What a node prints for people: the words, what belongs to them, and colours only where there are any.
 
-import { setImmediate as nextTurn } from "node:timers/promises";
-import { expect, test, vi } from "vitest";
+import { expect, test } from "vitest";
 import { paintFor } from "../../../src/cli/colours.js";
-import { LogOutput } from "../../../src/cli/log/log-output.js";
 import { prettyLine } from "../../../src/cli/log/pretty-log.js";
 
 const PLAIN = paintFor({ isTTY: false, hasColors: () => true });
@@ -25,6 +23,7 @@ test("a line has its time, level, words and details, and nothing that is in ever
 });
 
 test.each([
+  [10, "dim", "trace"],
   [20, "dim", "debug"],
   [30, "green", "info "],
   [40, "yellow", "warn "],
@@ -36,8 +35,28 @@ test.each([
   expect(words.slice(1)).toEqual([`<${colour} ${name}>`, "said", '<dim why="two words" none="" count=0>\n']);
 });
 
-test("what is no JSON stays as it is", () => {
-  expect(prettyLine("words\n", PLAIN)).toBe("words\n");
+test("a line without details ends with its words, and has the time at which it was written", () => {
+  const time = new Date(2026, 0, 1, 13, 4, 5).getTime();
+  expect(prettyLine(JSON.stringify({ level: 30, time, msg: "said" }), PLAIN)).toBe("13:04:05  info   said\n");
+  expect(prettyLine(JSON.stringify({ level: 35, time }), PLAIN).trim()).toBe("13:04:05");
+});
+
+test.each<[unknown, string]>([
+  ["a=b", '"a=b"'],
+  ['a"b', '"a\\"b"'],
+  ["a\nb", '"a\\nb"'],
+  [null, "null"],
+  [[1, 2], "[1,2]"],
+  [{ host: "h" }, '{"host":"h"}'],
+  [{ message: 7 }, '{"message":7}'],
+])("the detail %j is shown as %s", (detail, shown) => {
+  expect(prettyLine(JSON.stringify({ level: 30, time: 0, detail }), PLAIN).split("detail=")[1]).toBe(
+    `${shown}\n`,
+  );
+});
+
+test.each(["words\n", "7\n", "null\n"])("what is no object of JSON stays as it is: %j", (line) => {
+  expect(prettyLine(line, PLAIN)).toBe(line);
 });
 
 test("there are colours on a terminal that has them, and nowhere else", () => {
@@ -45,60 +64,4 @@ test("there are colours on a terminal that has them, and nowhere else", () => {
   for (const screen of [{}, { isTTY: true }, { isTTY: true, hasColors: () => false }]) {
     expect(paintFor(screen)("red", "x")).toBe("x");
   }
-});
-
-test("lines that find no room are dropped, and counted when there is room again", async () => {
-  let room = 12;
-  let text = "";
-  const output = new LogOutput(
-    async (bytes) => {
-      if (room === 0) throw Object.assign(new Error("no space left on device"), { code: "ENOSPC" });
-      const part = bytes.subarray(0, room);
-      room -= part.length;
-      text += part.toString();
-      return part.length;
-    },
-    (dropped) => output.write(`${dropped} dropped\n`),
-  );
-  const write = async (line: string) => {
-    output.write(line);
-    await nextTurn();
-  };
-  await write("first line\n");
-  await write("second line\n");
-  await write("third line\n");
-  room = 1_000;
-  await write("fourth line\n");
-  expect(text).toBe("first line\nsecond line\nfourth line\n1 dropped\n");
-  // The next time is counted anew.
-  room = 0;
-  text = "";
-  await write("fifth line\n");
-  await write("sixth line\n");
-  room = 1_000;
-  await write("seventh line\n");
-  expect(text).toBe("seventh line\n2 dropped\n");
-});
-
-test("lines wait for a reader that is slow, as many as there is room for", async () => {
-  const line = `${"x".repeat(99)}\n`;
-  let text = "";
-  let isBusy = true;
-  const told: number[] = [];
-  const output = new LogOutput(
-    async (bytes) => {
-      if (isBusy) throw Object.assign(new Error("try again"), { code: "EAGAIN" });
-      text += bytes.toString();
-      return bytes.length;
-    },
-    (dropped) => void told.push(dropped),
-  );
-  output.write("first\n");
-  for (let count = 0; count < 20_000; count += 1) output.write(line);
-  isBusy = false;
-  await vi.waitFor(() => expect(told).toHaveLength(1), 60_000);
-  const [first, ...others] = text.trimEnd().split("\n");
-  expect(first).toBe("first");
-  expect(others.length * line.length).toBeGreaterThan(1024 * 1024);
-  expect(others.length + (told[0] ?? 0)).toBe(20_000);
 });

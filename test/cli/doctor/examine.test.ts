@@ -1,0 +1,85 @@
+// `doctor` examines again and again, until nothing is left to wait for or its time is over.
+
+import { describe, expect, test } from "vitest";
+import { examine } from "../../../src/cli/doctor/examine.js";
+import { CommandError, ExitStatus } from "../../../src/cli/exit-status.js";
+import { ok, passing, problem, warning } from "../../../src/diagnosis/finding.js";
+import { ManualClock } from "../../../src/testing/manual-clock.js";
+import { freePorts } from "../../support/ports.js";
+import { runInProcess } from "../recorded-output.js";
+
+describe("with --wait-ms", () => {
+  const found = {
+    fine: ok("quorum", "cluster", "3 of 3 voters answer"),
+    lasting: warning("version", "cluster", "node 3 is older", "upgrade it"),
+    passing: passing("peer", "node 3", "it gets a snapshot", "wait"),
+    problem: problem("reachable", "node 3", "no answer", "start it"),
+  };
+  type Kind = keyof typeof found;
+
+  /** Each examination finds the next kind, and from then on the last. */
+  async function wait(waitMs: number, ...kinds: readonly Kind[]) {
+    const clock = new ManualClock();
+    let examinations = 0;
+    const check = async () => {
+      examinations += 1;
+      return [found.fine, found[kinds[examinations - 1] ?? kinds.at(-1) ?? "fine"]];
+    };
+    const examined = examine(check, { waitMs, clock, onWait: () => {} });
+    await clock.advance(waitMs);
+    return { examinations, left: (await examined).left };
+  }
+
+  test("what passes is waited for as a problem is, and a lasting warning is not", async () => {
+    expect(await wait(60_000, "problem", "passing", "passing", "lasting", "fine")).toEqual({
+      examinations: 4,
+      left: [],
+    });
+  });
+
+  test.each<Kind>(["passing", "problem"])("a %s that stays to the end is told then", async (kind) => {
+    expect(await wait(1_200, kind)).toEqual({ examinations: 4, left: [found[kind]] });
+  });
+
+  test("without it, only a problem counts, and nothing is waited for", async () => {
+    expect(await wait(0, "passing", "fine")).toEqual({ examinations: 1, left: [] });
+    expect(await wait(0, "problem", "fine")).toEqual({ examinations: 1, left: [found.problem] });
+  });
+
+  test("it looks twice a second and at the very end, and tells what it waits for in between", async () => {
+    const clock = new ManualClock();
+    const startMs = clock.nowMs();
+    const findings = [found.fine, found.passing, found.problem];
+    const steps: string[] = [];
+    const check = async () => {
+      steps.push(`looks at ${clock.nowMs() - startMs}`);
+      return findings;
+    };
+    const examined = examine(check, { waitMs: 700, clock, onWait: ({ says }) => steps.push(says) });
+    await clock.advance(5_000);
+    expect(await examined).toEqual({ findings, left: findings.slice(1) });
+    const waits = found.passing.says;
+    expect(steps).toEqual(["looks at 0", waits, "looks at 500", waits, "looks at 700"]);
+  });
+
+  test.each([new CommandError(ExitStatus.usage, "no such file"), new TypeError("a bug")])(
+    "what no waiting helps against ends it at once: %s",
+    async (error) => {
+      const onWait = () => expect.unreachable("it waits");
+      const examined = examine(() => Promise.reject(error), {
+        waitMs: 700,
+        clock: new ManualClock(),
+        onWait,
+      });
+      await expect(examined).rejects.toBe(error);
+    },
+  );
+
+  test("the command fails at the end of the time, and says what it still waited for", async () => {
+    const [closedPort] = await freePorts(1);
+    const nobody = `127.0.0.1:${closedPort}`;
+    const { status, lines, notes } = await runInProcess("doctor", "-e", nobody, "--wait-ms", "1");
+    expect([status, lines.at(-1)]).toEqual([1, "not healthy: 1 problem, 0 warnings"]);
+    expect(notes).toMatch(/^after 1 ms still waiting for this to end: 127.0.0.1:\d+: .*ECONNREFUSED/);
+  });
+});

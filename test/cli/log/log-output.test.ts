@@ -1,0 +1,140 @@
+// A node's log where it cannot be written at once: lines wait or are dropped and counted, and none is ever mixed with another.
+
+import fs from "node:fs";
+import { setImmediate as nextTurn } from "node:timers/promises";
+import { promisify } from "node:util";
+import { expect, test, vi } from "vitest";
+import { LogOutput, logToStandardOutput } from "../../../src/cli/log/log-output.js";
+import { emitterOf, replace, simulateTime, systemError } from "../surroundings.js";
+
+test("lines that find no room are dropped, and counted when there is room again", async () => {
+  let room = 12;
+  let text = "";
+  const output = new LogOutput(
+    async (bytes) => {
+      if (room === 0) throw Object.assign(new Error("no space left on device"), { code: "ENOSPC" });
+      const part = bytes.subarray(0, room);
+      room -= part.length;
+      text += part.toString();
+      return part.length;
+    },
+    (dropped) => output.write(`${dropped} dropped\n`),
+  );
+  const write = async (line: string) => {
+    output.write(line);
+    await nextTurn();
+  };
+  await write("first line\n");
+  await write("second line\n");
+  await write("third line\n");
+  room = 1_000;
+  await write("fourth line\n");
+  expect(text).toBe("first line\nsecond line\nfourth line\n1 dropped\n");
+  // The next time is counted anew.
+  room = 0;
+  text = "";
+  await write("fifth line\n");
+  await write("sixth line\n");
+  room = 1_000;
+  await write("seventh line\n");
+  expect(text).toBe("seventh line\n2 dropped\n");
+});
+
+test("lines wait for a reader that is slow, as many as there is room for", async () => {
+  simulateTime();
+  const line = `${"x".repeat(99)}\n`;
+  let text = "";
+  let isBusy = true;
+  const told: number[] = [];
+  const output = new LogOutput(
+    async (bytes) => {
+      if (isBusy) throw Object.assign(new Error("try again"), { code: "EAGAIN" });
+      text += bytes.toString();
+      return bytes.length;
+    },
+    (dropped) => void told.push(dropped),
+  );
+  output.write("first\n");
+  for (let count = 0; count < 20_000; count += 1) output.write(line);
+  isBusy = false;
+  await vi.advanceTimersByTimeAsync(100);
+  expect(told).toHaveLength(1);
+  const [first, ...others] = text.trimEnd().split("\n");
+  expect(first).toBe("first");
+  expect(others.length * line.length).toBeGreaterThan(1024 * 1024);
+  expect(others.length * line.length).toBeLessThanOrEqual(1024 * 1024 + line.length);
+  expect(others.length + (told[0] ?? 0)).toBe(20_000);
+});
+
+test("wherever the room ends, each line is written as a whole, once, or counted", async () => {
+  const lines = ["één\n", "two\n", "three\n", "four\n", "five\n"];
+  for (let first = 0; first <= Buffer.byteLength(lines.join("")); first += 1) {
+    for (const second of [0, 1, 7]) {
+      let room = first;
+      const written: number[] = [];
+      const told: number[] = [];
+      const output = new LogOutput(
+        async (bytes) => {
+          if (room === 0) throw systemError("ENOSPC");
+          const part = bytes.subarray(0, Math.min(room, 3));
+          room -= part.length;
+          written.push(...part);
+          return part.length;
+        },
+        (dropped) => void told.push(dropped),
+      );
+      // All but the first wait, and are written together.
+      for (const line of lines.slice(0, -1)) output.write(line);
+      await nextTurn();
+      room += second;
+      output.write("five\n");
+      await nextTurn();
+      room = 1_000;
+      output.write("last\n");
+      await nextTurn();
+      const found = Buffer.from(written)
+        .toString()
+        .split(/(?<=\n)/);
+      const where = `with room for ${first} bytes, and then ${second}`;
+      expect(found, where).toEqual([...lines.filter((line) => found.includes(line)), "last\n"]);
+      expect(
+        told.reduce((sum, dropped) => sum + dropped, found.length),
+        where,
+      ).toBe(lines.length + 1);
+      expect(told, where).not.toContain(0);
+    }
+  }
+});
+
+test("a pipe that is full is tried ten times a second, and by one write at a time", async () => {
+  simulateTime();
+  const write = vi.fn(() => Promise.reject(systemError(performance.now() < 1_000 ? "EAGAIN" : "EPIPE")));
+  const output = new LogOutput(write, () => {});
+  for (const line of ["one\n", "two\n"]) output.write(line);
+  await vi.advanceTimersByTimeAsync(999);
+  expect(write).toHaveBeenCalledTimes(10);
+});
+
+test("it goes to standard output; what still waits at the exit is written then, if it can be", async () => {
+  const written: string[] = [];
+  const writeTwoBytes = async (file: number, bytes: Buffer) => {
+    written.push(`${file}: ${bytes.subarray(0, 2)}`);
+    return { bytesWritten: 2 };
+  };
+  replace(
+    fs,
+    "write",
+    Object.assign(() => {}, { [promisify.custom]: writeTwoBytes }),
+  );
+  replace(fs, "writeSync", (file: number, text: string) => {
+    written.push(`${file}, at once: ${text}`);
+    throw systemError("EPIPE");
+  });
+  const exit = emitterOf("exit");
+  const output = logToStandardOutput(() => {});
+  output.write("one\n");
+  await nextTurn();
+  for (const line of ["2\n", "stopped\n"]) output.write(line);
+  exit(0);
+  expect(written).toEqual(["1: on", "1: e\n", "1: 2\n", "1, at once: stopped\n"]);
+});
