@@ -2,13 +2,16 @@
 // group has no voter less than at first, and once it is repeated its members are those of a replacement that nothing disturbed.
 
 import { create } from "@bufbuild/protobuf";
-import { describe, expect, test } from "vitest";
+import { beforeEach, describe, expect, test, vi } from "vitest";
 import { toCommandError } from "../../src/cli/client-session.js";
 import { ExitStatus } from "../../src/cli/exit-status.js";
 import { type MembershipClient, replaceMember } from "../../src/cli/member-replace.js";
 import { type MetricsResponse, MetricsResponseSchema, Role } from "../../src/gen/service_pb.js";
-import type { ClusterMember, ClusterMembers } from "../../src/placement/client/client.js";
+import type { ClusterMember, ClusterMembers, RequestOptions } from "../../src/placement/client/client.js";
 import { PlacementError } from "../../src/placement/client/error.js";
+import { simulateTime } from "./surroundings.js";
+
+beforeEach(simulateTime);
 
 type Step = "addLearner" | "changeMembership" | "promote" | "transfer" | "remove";
 
@@ -18,8 +21,8 @@ type Cut = "request" | "answer";
 const addressOf = (id: bigint) => `h:${id}`;
 const voter = (id: bigint): ClusterMember => ({ id, address: addressOf(id), learner: false });
 
-function refusal(message: string): PlacementError {
-  return new PlacementError(message, "membershipRefused", "notApplied", undefined, undefined);
+function refusal(message: string, reason = "membershipRefused"): PlacementError {
+  return new PlacementError(message, reason, "notApplied", undefined, undefined);
 }
 
 /** Keeps the rules of the real thing, and no log. */
@@ -42,7 +45,7 @@ class Group implements MembershipClient {
     private readonly down: readonly bigint[] = [],
   ) {}
 
-  async metrics(endpoint: string): Promise<MetricsResponse> {
+  async metrics(endpoint: string, _options?: RequestOptions): Promise<MetricsResponse> {
     const found = this.members.find(({ address }) => address === endpoint);
     if (found === undefined || this.down.includes(found.id)) throw new Error("nobody answers");
     const { id } = found;
@@ -162,12 +165,15 @@ const ENDPOINTS = [1n, 2n].map(addressOf);
 async function replace(group: Group, address: string, more: { newId?: bigint; waitMs?: number } = {}) {
   const said: string[] = [];
   const { newId = 4n, waitMs = 0 } = more;
-  const answer = await replaceMember(
-    group,
-    ENDPOINTS,
-    { oldId: 3n, newId, address, waitMs },
-    { done: (step) => void said.push(step), waiting: (what) => void said.push(`waiting: ${what}`) },
-  );
+  const [answer] = await Promise.all([
+    replaceMember(
+      group,
+      ENDPOINTS,
+      { oldId: 3n, newId, address, waitMs },
+      { done: (step) => void said.push(step), waiting: (what) => void said.push(`waiting: ${what}`) },
+    ),
+    vi.runAllTimersAsync(),
+  ]);
   expect(answer.members).toMatchObject(group.members);
   return said;
 }
@@ -224,6 +230,88 @@ test("a new one that lags for a moment is waited for", async () => {
   expect(group.members.map(({ id }) => id)).toEqual([1n, 2n, 4n]);
 });
 
+test("one that goes on lagging is asked four times a second, for as long as was wanted", async () => {
+  const group = new Group(1n);
+  group.lag = 100;
+  const promote = vi.spyOn(group, "promote");
+  await expect(replace(group, addressOf(4n), { waitMs: 1_000 })).rejects.toMatchObject({
+    ...{ exitStatus: ExitStatus.failed, reason: "learnerLags" },
+    message: expect.stringContaining("node 4 did not catch up within 1000 ms"),
+  });
+  expect([promote.mock.calls.length, performance.now()]).toEqual([5, 1_000]);
+});
+
+test("an address is the same however it is spelt", async () => {
+  const group = new Group(1n, [3n]);
+  await replace(group, "H:03");
+  await replace(group, "h:3");
+  expect(group.steps).toEqual(["changeMembership", "promote"]);
+});
+
+test("a learner that has nothing to do with it stays one where the new node takes the old one's address", async () => {
+  const group = new Group(1n, [3n]);
+  const learner = { ...voter(5n), learner: true };
+  group.members = [...group.members, learner];
+  await replace(group, addressOf(3n));
+  expect(group.members).toEqual([voter(1n), voter(2n), learner, { ...voter(3n), id: 4n }]);
+});
+
+test("leadership is taken from an old one that has come to lead meanwhile", async () => {
+  const group = new Group(1n);
+  group.lag = 1;
+  setTimeout(() => {
+    group.leaderId = 3n;
+  }, 100);
+  expect(await replace(group, addressOf(4n), { waitMs: 1_000 })).toEqual([
+    "node 4 is added as a learner at h:4",
+    "waiting: it lags",
+    "node 4 has caught up and is a voter",
+    "leadership was transferred from node 3 to node 4",
+    "node 3 is removed: stop it, and never start it again",
+  ]);
+});
+
+describe("the search for the leader", () => {
+  const [down, denied] = [refusal("it is down", "unreachable"), refusal("no", "permissionDenied")];
+  const follower = create(MetricsResponseSchema, { role: Role.FOLLOWER });
+  type Answer = PlacementError | MetricsResponse;
+
+  test.each<[string, readonly Answer[], string, number]>([
+    ["ten seconds where nobody leads", [follower, follower], "noLeader", 10_000],
+    ["ten seconds where one is down and the other knows none", [down, follower], "noLeader", 10_000],
+    ["ten seconds where nobody answers", [down, down], "unreachable", 10_000],
+    ["ten seconds where one refuses and the other may come back", [down, denied], "unreachable", 10_000],
+    ["no time where all refuse", [denied, denied], "permissionDenied", 0],
+  ])("takes %s, and says so", async (_, answers, reason, afterMs) => {
+    const group = new Group(1n);
+    const metrics = vi.spyOn(group, "metrics").mockImplementation(async (endpoint) => {
+      const answer = answers[ENDPOINTS.indexOf(endpoint)] ?? down;
+      if (answer instanceof PlacementError) throw answer;
+      return answer;
+    });
+    await expect(replace(group, addressOf(4n))).rejects.toMatchObject({ reason, outcome: "notApplied" });
+    expect(performance.now()).toBe(afterMs);
+    expect(metrics).toHaveBeenLastCalledWith("h:2", { deadlineMs: 2_000 });
+  });
+
+  test("does not blame nodes that have come back since", async () => {
+    const group = new Group(1n);
+    vi.spyOn(group, "metrics")
+      .mockResolvedValue(follower)
+      .mockRejectedValueOnce(down)
+      .mockRejectedValueOnce(down);
+    await expect(replace(group, addressOf(4n))).rejects.toThrow("no leader was found through h:1, h:2");
+  });
+
+  test.each([1n, 2n])("does not believe node %d, which has led before", async (deposedId) => {
+    const group = new Group(3n - deposedId);
+    await group.addLearner(4n, addressOf(4n));
+    group.deposedId = deposedId;
+    await replace(group, addressOf(4n));
+    expect(group.steps).toEqual(["addLearner", "promote", "remove"]);
+  });
+});
+
 test("a leader of old is not believed, and a moment without any is no reason to give up", async () => {
   const group = new Group(1n);
   group.deposedId = 2n;
@@ -240,9 +328,10 @@ test("what cannot be meant changes nothing", async () => {
   await expect(replace(group, addressOf(4n), { newId: 2n })).rejects.toThrow(
     /node 2 is a member already, at h:2/,
   );
-  await expect(replace(group, addressOf(3n), { newId: 3n })).rejects.toThrow(
-    /node 3 cannot be replaced by itself/,
-  );
+  await expect(replace(group, addressOf(3n), { newId: 3n })).rejects.toMatchObject({
+    exitStatus: ExitStatus.usage,
+    message: expect.stringContaining("node 3 cannot be replaced by itself"),
+  });
   group.members = group.members.filter(({ id }) => id !== 3n);
   await expect(replace(group, addressOf(4n))).rejects.toThrow(/node 3 is not a member/);
   expect(group.steps).toEqual([]);

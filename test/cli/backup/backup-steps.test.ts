@@ -12,10 +12,9 @@ import {
   writeFileSync,
 } from "node:fs";
 import fileSystem from "node:fs/promises";
-import { syncBuiltinESMExports } from "node:module";
-import { join } from "node:path";
+import { dirname, join } from "node:path";
 import { create, fromBinary } from "@bufbuild/protobuf";
-import { describe, expect, onTestFinished, test, vi } from "vitest";
+import { describe, expect, test, vi } from "vitest";
 import { BackupFile } from "../../../src/cli/backup/backup-file.js";
 import { type RestoreRequest, restoreBackup } from "../../../src/cli/backup/restore-backup.js";
 import { type BackupClient, type SaveRequest, saveBackup } from "../../../src/cli/backup/save-backup.js";
@@ -25,10 +24,13 @@ import { type SnapshotInfo, SnapshotInfoSchema } from "../../../src/gen/service_
 import type { SnapshotPart } from "../../../src/placement/client/snapshot.js";
 import { KvStateMachine } from "../../../src/placement/kv/kv-state-machine.js";
 import { crc32 } from "../../../src/storage/checksum.js";
+import { FolderLock } from "../../../src/storage/folder-lock.js";
 import { LmdbStorage } from "../../../src/storage/lmdb-storage.js";
 import { SnapshotFiles } from "../../../src/storage/snapshots/snapshot-files.js";
 import { snapshotBytes } from "../../placement/kv/support.js";
 import { beforeFileOperations } from "../../support/failing-files.js";
+import { openFiles } from "../../support/open-files.js";
+import { replace, systemError } from "../surroundings.js";
 import { INDEX, KEYS, newBackup, restoreRequest, TERM } from "./backup-files.js";
 
 const REVISION = BigInt(KEYS);
@@ -58,6 +60,7 @@ function* allParts({ info, body }: Served): Generator<SnapshotPart> {
 interface Store {
   readonly revision?: bigint;
   readonly leader?: bigint | undefined;
+  readonly address?: string;
   readonly parts?: Parts;
 }
 
@@ -71,7 +74,7 @@ function clientOf(served: Served, store: Store = {}) {
     leader: async () => {
       asked.push("leader");
       const id = "leader" in store ? store.leader : 1n;
-      return { id, address: id === undefined ? "" : LEADER, term: TERM };
+      return { id, address: store.address ?? LEADER, term: TERM };
     },
     downloadSnapshot: async function* (endpoint, options) {
       asked.push(`${options?.take === true ? "new" : "old"} snapshot of ${endpoint}`);
@@ -126,6 +129,22 @@ async function stepsOf(call: () => Promise<unknown>): Promise<string[]> {
   return steps;
 }
 
+/** Linux tells; elsewhere nothing is found. */
+const openIn = (folder: string) => (process.platform === "linux" ? openFiles(realpathSync(folder)) : []);
+
+/** From now on: the paths whose names are flushed. */
+function flushedFolders(): string[] {
+  const flushed: string[] = [];
+  const { open } = fileSystem;
+  replace(fileSystem, "open", async (...args: Parameters<typeof open>) => {
+    const [handle, path] = [await open(...args), String(args[0])];
+    if (!statSync(path).isDirectory()) return handle;
+    const sync = async () => void flushed.push(...readdirSync(path).map((name) => join(path, name)));
+    return Object.assign(handle, { sync });
+  });
+  return flushed;
+}
+
 describe("a backup that is saved", () => {
   async function setUp() {
     const { folder, file: source } = await newBackup();
@@ -162,8 +181,52 @@ describe("a backup that is saved", () => {
 
   test("is on the disk before it has its name, and has that for good", async () => {
     const { served, file } = await setUp();
-    const steps = await stepsOf(() => saveBackup(clientOf(served).client, saveRequest(file), quiet));
-    expect(steps).toEqual(["write", "sync", "rename", "sync"]);
+    const save = () => saveBackup(clientOf(served).client, saveRequest(file), quiet);
+    expect(await stepsOf(save)).toEqual(["write", "sync", "rename", "sync"]);
+    const flushed = flushedFolders();
+    await save();
+    expect(flushed).toContain(file);
+  });
+
+  test("asks for no more than the revision, and each question ends with the deadline or the signal", async () => {
+    const { served, file } = await setUp();
+    const { client } = clientOf(served);
+    const [range, leader, download] = (["range", "leader", "downloadSnapshot"] as const).map((name) =>
+      vi.spyOn(client, name),
+    );
+    const request = saveRequest(file);
+    const received: bigint[] = [];
+    await saveBackup(client, request, (done, of) => received.push(done, of));
+    const limits = { deadlineMs: request.deadlineMs, signal: request.signal };
+    expect(range).toHaveBeenCalledWith({ prefix: "" }, { limit: 1, keysOnly: true, ...limits });
+    expect(leader).toHaveBeenCalledWith(limits);
+    expect(download).toHaveBeenCalledWith(LEADER, { take: true, signal: request.signal });
+    expect(received.slice(0, 4)).toEqual([50n, served.info.sizeBytes, 100n, served.info.sizeBytes]);
+  });
+
+  test.each<[string, Store, string]>([
+    ["nobody leads", { leader: undefined }, "noLeader"],
+    ["the leader's address is not known", { address: "" }, "noLeader"],
+    ["the leader is behind", { revision: REVISION + 1n }, "behind"],
+  ])("may be tried again by a script where %s", async (_, store, reason) => {
+    const { served, file } = await setUp();
+    const saved = saveBackup(clientOf(served, store).client, saveRequest(file), quiet);
+    await expect(saved).rejects.toMatchObject({ exitStatus: 4, reason });
+  });
+
+  test("may have more than was acknowledged before, and takes nothing over from one that was killed", async () => {
+    const { served, file } = await setUp();
+    writeFileSync(`${file}.partial`, "left", { mode: 0o644 });
+    await saveBackup(clientOf(served, { revision: REVISION - 1n }).client, saveRequest(file), quiet);
+    expect(statSync(file).mode & 0o777).toBe(0o600);
+  });
+
+  test("does not blame another command where its lock cannot be written", async () => {
+    const { served, target, file } = await setUp();
+    replace(FolderLock, "acquire", () => Promise.reject(systemError("ENOSPC")));
+    const saved = saveBackup(clientOf(served).client, saveRequest(file), quiet);
+    await expect(saved).rejects.toMatchObject({ reason: "backupUnwritable" });
+    expect(readdirSync(target)).toEqual([]);
   });
 
   test("takes no other file's place unless it was told to, and then asks nobody", async () => {
@@ -216,6 +279,7 @@ describe("a backup that is saved", () => {
     await saveBackup(clientOf(served).client, saveRequest(file), quiet);
     expect(readdirSync(target)).toEqual(["backup"]);
     expect(await servedFrom(file)).toEqual(served);
+    expect(openIn(target)).toEqual([]);
   });
 
   test("needs a folder that is there", async () => {
@@ -299,16 +363,28 @@ describe("a node that is restored", () => {
     const { folder, file } = await newBackup();
     const first = restoreRequest(file, join(folder, "first"), { members });
     const steps: string[] = [];
-    await restoreBackup(first, (what) => steps.push(what));
-    expect([...new Set(steps)]).toEqual(["checked", "copied", "restored"]);
+    const { sizeBytes } = (await servedFrom(file)).info;
+    const contents = await restoreBackup(first, (what, done, of) => steps.push(`${what} ${done} of ${of}`));
+    expect(contents).toEqual({ revision: REVISION, keys: REVISION, sessions: 0n });
+    expect(steps).toEqual(
+      ["checked", "copied", "restored"].map((what) => `${what} ${sizeBytes} of ${sizeBytes}`),
+    );
     const state = await stateOf(first);
     expect(state).toMatchObject({
       raft: {
         hardState: { term: TERM, vote: 0n, commit: INDEX },
         confState: { voters: [1n, 2n], learners: [] },
       },
-      membership: { index: INDEX, addresses: [...members].map(([id, address]) => ({ id, address })) },
-      ...{ first: INDEX + 1n, last: INDEX, snapshot: { index: INDEX, term: TERM } },
+      membership: {
+        index: INDEX,
+        confState: { voters: [1n, 2n] },
+        addresses: [...members].map(([id, address]) => ({ id, address })),
+      },
+      ...{
+        first: INDEX + 1n,
+        last: INDEX,
+        snapshot: { index: INDEX, term: TERM, confState: { voters: [1n, 2n] } },
+      },
       store: [INDEX, BigInt(KEYS)],
     });
     // Clients of the old cluster may know revisions that came after the backup.
@@ -325,6 +401,7 @@ describe("a node that is restored", () => {
       expect(readdirSync(folder).toSorted(), steps[step]).toEqual(["backup", "first"]);
     }
     await restoreBackup(second, quiet);
+    expect(openIn(folder)).toEqual([]);
     expect(await stateOf(second)).toEqual(state);
   });
 
@@ -395,10 +472,10 @@ describe("a node that is restored", () => {
       expect(readdirSync(path).toSorted(), path).toEqual(["kv", "log", "snapshots"]);
   });
 
-  test("is closed to those to whom the empty folder was closed", async () => {
+  test("is closed to those to whom the empty folder was closed, and open to its owner", async () => {
     const { folder, file } = await newBackup();
     const data = join(folder, "node");
-    mkdirSync(data, { mode: 0o700 });
+    mkdirSync(data, { mode: 0o500 });
     await restoreBackup(restoreRequest(file, data), quiet);
     expect((statSync(data).mode & 0o777).toString(8)).toBe("700");
   });
@@ -409,32 +486,56 @@ describe("a node that is restored", () => {
     expect(steps.slice(-2)).toEqual(["rename", "sync"]);
   });
 
-  test("is not made where it would fill the disk", async () => {
+  test("has the folders above it made, for good too", async () => {
     const { folder, file } = await newBackup();
-    const found = Object.assign(await fileSystem.statfs(folder), { bsize: 1, bavail: KEYS });
-    const statfs = vi.spyOn(fileSystem, "statfs").mockResolvedValue(found);
-    syncBuiltinESMExports();
-    onTestFinished(() => {
-      statfs.mockRestore();
-      syncBuiltinESMExports();
+    const data = join(folder, "var", "lib", "node");
+    const flushed = flushedFolders();
+    await restoreBackup(restoreRequest(file, data), quiet);
+    expect(flushed).toEqual(expect.arrayContaining([data, dirname(data), dirname(dirname(data))]));
+  });
+
+  test("does not take the place of a folder that has got something meanwhile", async () => {
+    const { folder, file } = await newBackup();
+    const data = join(folder, "node");
+    mkdirSync(data);
+    const restored = restoreBackup(restoreRequest(file, data), () => writeFileSync(join(data, "mine"), ""));
+    await expect(restored).rejects.toThrow();
+    expect([readdirSync(folder), readdirSync(data)]).toEqual([["backup", "node"], ["mine"]]);
+  });
+
+  test("does not replace what another command has finished just before it has the lock", async () => {
+    const { folder, file } = await newBackup();
+    const data = join(folder, "node");
+    const { acquire } = FolderLock;
+    replace(FolderLock, "acquire", (path: string) => {
+      mkdirSync(join(data, "log"), { recursive: true });
+      return acquire.call(FolderLock, path);
     });
-    const restored = restoreBackup(restoreRequest(file, join(folder, "node")), quiet);
-    await expect(restored).rejects.toMatchObject({ reason: "noSpace" });
+    const restored = restoreBackup(restoreRequest(file, data), quiet);
+    await expect(restored).rejects.toMatchObject({ reason: "folderNotEmpty" });
+    expect(openIn(folder)).toEqual([]);
+  });
+
+  test("is only made where there is room for three times its size", async () => {
+    const { folder, file } = await newBackup();
+    const needed = 3 * (await servedFrom(file)).body.length;
+    const real = await fileSystem.statfs(folder);
+    // Later steps look for themselves.
+    const free = [needed - 1, needed].map((bavail) => ({ ...real, bsize: 1, bavail }));
+    replace(fileSystem, "statfs", async () => free.shift() ?? real);
+    const restore = () => restoreBackup(restoreRequest(file, join(folder, "node")), quiet);
+    await expect(restore()).rejects.toMatchObject({ reason: "noSpace" });
     expect(readdirSync(folder)).toEqual(["backup"]);
+    await expect(restore()).resolves.toBeDefined();
   });
 });
 
 /** All that is within the folder seems to be on another device: mounting a real one takes root. */
 function mountAt(folder: string): void {
   const { stat } = fileSystem;
-  const mounted = vi.spyOn(fileSystem, "stat").mockImplementation(async (path) => {
+  replace(fileSystem, "stat", async (path: string) => {
     const stats = await stat(path);
-    if (String(path).startsWith(folder)) stats.dev += 1;
+    if (path.startsWith(folder)) stats.dev += 1;
     return stats;
-  });
-  syncBuiltinESMExports();
-  onTestFinished(() => {
-    mounted.mockRestore();
-    syncBuiltinESMExports();
   });
 }

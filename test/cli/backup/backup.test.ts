@@ -2,6 +2,7 @@
 // snapshot files can be read too; and a restore that was cut short leaves nothing that a node would start with.
 
 import { execFileSync } from "node:child_process";
+import { randomBytes } from "node:crypto";
 import {
   closeSync,
   existsSync,
@@ -9,15 +10,16 @@ import {
   openSync,
   readdirSync,
   readFileSync,
+  truncateSync,
   writeFileSync,
 } from "node:fs";
 import { join } from "node:path";
-import { create, toBinary } from "@bufbuild/protobuf";
+import { create, type MessageInitShape, toBinary } from "@bufbuild/protobuf";
 import { createRouterTransport } from "@connectrpc/connect";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { BackupFile } from "../../../src/cli/backup/backup-file.js";
 import { restoreBackup } from "../../../src/cli/backup/restore-backup.js";
-import { verifyBackup } from "../../../src/cli/backup/verify-backup.js";
+import { readContents, verifyBackup } from "../../../src/cli/backup/verify-backup.js";
 import { CommandError } from "../../../src/cli/exit-status.js";
 import { KvSnapshotHeaderSchema } from "../../../src/gen/records_pb.js";
 import { MembershipSchema, RaftAdminService } from "../../../src/gen/service_pb.js";
@@ -27,12 +29,23 @@ import { KvStateMachine } from "../../../src/placement/kv/kv-state-machine.js";
 import { startPlacementCenter } from "../../../src/placement/server.js";
 import { formatAddress } from "../../../src/services/address.js";
 import { crc32 } from "../../../src/storage/checksum.js";
+import { READ_BYTES } from "../../../src/storage/snapshots/snapshot-file.js";
 import { SnapshotFiles } from "../../../src/storage/snapshots/snapshot-files.js";
+import { openFiles } from "../../support/open-files.js";
 import { callInMemory } from "../called-nodes.js";
 import { runInProcess } from "../recorded-output.js";
 import { INDEX, KEYS, newBackup, restoreRequest, TERM } from "./backup-files.js";
 
 const quiet = () => {};
+
+/** The first frame of a body: its kind, length and checksum, and what it holds. */
+function headerOnly(header: MessageInitShape<typeof KvSnapshotHeaderSchema>): Buffer {
+  const payload = toBinary(KvSnapshotHeaderSchema, create(KvSnapshotHeaderSchema, header));
+  const head = Buffer.alloc(9, 1);
+  head.writeUInt32BE(payload.length, 1);
+  head.writeUInt32BE(crc32(payload), 5);
+  return Buffer.concat([head, payload]);
+}
 
 test("a sound backup is told as what it is", async () => {
   const { file } = await newBackup();
@@ -92,6 +105,44 @@ test("every damaged byte is noticed, and every place where the file may be cut o
     await refused(bytes.subarray(0, length), `cut off at ${length}`);
   }
   await refused(Buffer.concat([bytes, Buffer.alloc(1)]), "one byte more");
+  if (process.platform === "linux") expect(openFiles(folder)).toEqual([]);
+});
+
+test("a long body comes in pieces that may be kept, and the last of them only if all of it is sound", async () => {
+  const body = randomBytes(2 * READ_BYTES + 1);
+  const { file } = await newBackup({}, body);
+  const backup = await BackupFile.open(file);
+  onTestFinished(() => backup.close());
+  const pieces: Uint8Array[] = [];
+  const progress: number[] = [];
+  const read = async () => {
+    pieces.length = 0;
+    for await (const piece of backup.body((bytes) => progress.push(bytes))) pieces.push(piece);
+  };
+  await read();
+  expect(body.equals(Buffer.concat(pieces)), "it is what was written").toBe(true);
+  expect(progress).toEqual([READ_BYTES, 2 * READ_BYTES, body.length]);
+
+  writeFileSync(file, body.subarray(1, 9), { flag: "r+" });
+  await expect(read()).rejects.toThrow("its checksum does not match");
+  expect(pieces.length).toBe(2);
+  truncateSync(file, READ_BYTES + 5);
+  await expect(read()).rejects.toThrow(`it ends at byte ${READ_BYTES + 5}`);
+});
+
+test("a file that has a description and no body is damaged", async () => {
+  const { file } = await newBackup({}, Buffer.alloc(0));
+  const backup = await BackupFile.open(file);
+  onTestFinished(() => backup.close());
+  await expect(readContents(backup)).rejects.toMatchObject({ reason: "backupDamaged" });
+  await expect(verifyBackup(file)).rejects.toMatchObject({ reason: "backupDamaged" });
+});
+
+test("what a backup announces of itself is not mixed up", async () => {
+  const state = { revision: 9n, recordCount: 8n, sessionCount: 7n, commandFormat: 1 };
+  const backup = await BackupFile.open((await newBackup({}, headerOnly({ formatVersion: 5, state }))).file);
+  onTestFinished(() => backup.close());
+  expect(await readContents(backup)).toEqual({ revision: 9n, keys: 8n, sessions: 7n });
 });
 
 test.each([{ index: INDEX + 1n }, { sizeBytes: 100n }, { checksum: 1 }])(
@@ -106,13 +157,7 @@ test.each([
   { formatVersion: 1_000, commandFormat: 1 },
   { formatVersion: 5, commandFormat: NEWEST_COMMAND_FORMAT + 1 },
 ])("a backup of a newer version is not called damaged: %o", async ({ formatVersion, commandFormat }) => {
-  const header = create(KvSnapshotHeaderSchema, { formatVersion, state: { commandFormat } });
-  const payload = toBinary(KvSnapshotHeaderSchema, header);
-  // The first frame: its kind, length and checksum.
-  const head = Buffer.alloc(9, 1);
-  head.writeUInt32BE(payload.length, 1);
-  head.writeUInt32BE(crc32(payload), 5);
-  const { file } = await newBackup({}, Buffer.concat([head, payload]));
+  const { file } = await newBackup({}, headerOnly({ formatVersion, state: { commandFormat } }));
   for (const command of ["verify", "status"]) {
     const { status, notes } = await runInProcess("snapshot", command, file);
     expect(notes).not.toContain("damaged");
@@ -161,7 +206,11 @@ test("a snapshot from a node's own folder is read as well, and makes a node", as
   const [name = ""] = readdirSync(join(folder, "first", "snapshots"));
   const own = join(folder, "first", "snapshots", name);
   const backup = await BackupFile.open(own);
-  expect(backup).toMatchObject({ kind: "node", info: { index: INDEX, term: TERM } });
+  const membership = { members: [{ id: 1n, address: "127.0.0.1:1" }] };
+  expect(backup).toMatchObject({
+    kind: "node",
+    info: { index: INDEX, term: TERM, clusterId: "", membership },
+  });
   await backup.close();
   expect((await SnapshotFiles.open(join(folder, "first", "snapshots"))).latest()?.metadata?.index).toBe(
     INDEX,
