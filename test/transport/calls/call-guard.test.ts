@@ -39,7 +39,8 @@ async function open() {
     },
     return: () => {
       seen.hasReturned = true;
-      return Promise.resolve({ done: true, value: undefined });
+      // Nobody is there to hear of it.
+      return Promise.reject(new Error("the handler fails as it ends"));
     },
   };
   const call = guardInterceptor(() => ({

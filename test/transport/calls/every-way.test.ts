@@ -2,6 +2,7 @@
 // the log says of it.
 
 import { once } from "node:events";
+import { constants } from "node:http2";
 import { Code, ConnectError, type HandlerContext } from "@connectrpc/connect";
 import { describe, expect, test } from "vitest";
 import { KvService } from "../../../src/gen/service_pb.js";
@@ -125,10 +126,19 @@ describe.each(UNARY)("a single request by %s", (_, way) => {
     const { stream, ended } = open(way);
     stream.take(way.path === EXCHANGE_PATH ? Buffer.from([0, 1, 0, 0, 0]) : BEGINNING);
     stream.take(MORE);
-    if (way.type.includes("grpc") && way.type !== "application/grpc")
-      stream.take(Buffer.alloc(2 ** 16 - MORE.length));
     expect(wordsOf(await ended)).toMatch(/resource_exhausted|(grpc-status|code)\W+8/);
     await settle();
     expect({ begun: begun.length, held: held() }).toEqual({ begun: 1, held: [] });
   });
 });
+
+test.each(WAYS.filter(([, { http, path }]) => http === "2" && path.includes("KvService")))(
+  "an answer by %s that cannot be written is given up, and the log says why",
+  async (_, way) => {
+    const { open, logger } = nodeThat(({ responseHeader }) => responseHeader.set("keep-alive", "1"));
+    const { ends } = await open(way).finish(way.body(0));
+    expect(ends).toEqual([{ reset: constants.NGHTTP2_INTERNAL_ERROR }]);
+    const fields = { path: way.path, error: expect.stringContaining("keep-alive") };
+    expect(logger.lines).toEqual([{ level: "warn", fields, message: "a response could not be written" }]);
+  },
+);

@@ -21,6 +21,7 @@ import { Http2Session } from "../../../src/transport/sessions/http2-session.js";
 import { propertyRuns } from "../../support/property.js";
 import { RecordingLogger, systemClock } from "../support/doubles.js";
 import { GATEWAY, openOnHttp1, openOnHttp2 } from "../support/ways.js";
+import { nearNode } from "./near-node.js";
 
 /** Answers with its own name. */
 const storeOf =
@@ -125,6 +126,24 @@ describe("a unary call", () => {
     expect(await unary(transport, "0")).toBe("0");
     await createClient(RaftMetricsService, transport).leader({});
   });
+});
+
+it("a group's routes have the guard and the limits of the process, whose own routes come first for group 0", async () => {
+  const ofGroup = storeOf("the group's");
+  const { open } = nearNode({
+    ...{ routes: storeOf("own"), routesOfGroup: () => ofGroup, maxBytes: 20 },
+    guard: ({ authorization }) => {
+      if (authorization === undefined) throw new ConnectError("who are you?", Code.Unauthenticated);
+      return undefined;
+    },
+  });
+  const ask = async (headers: Record<string, string>, body = "") =>
+    (await open({ path: "/raftnode.v1.KvService/Get", type: "application/proto" }, headers).finish(body))
+      .body;
+  expect(await ask({ "raft-group": "0", token: "a" })).toContain("own");
+  expect(await ask({ "raft-group": "7", token: "a" })).toContain("the group's");
+  expect(await ask({ "raft-group": "7" })).toContain("who are you?");
+  expect(await ask({ "raft-group": "7", token: "a" }, "x".repeat(21))).toContain("readMaxBytes 20");
 });
 
 describe("a stream", () => {

@@ -2,7 +2,13 @@
 
 import { connect } from "node:http2";
 import { text } from "node:stream/consumers";
-import { Code, ConnectError, type ConnectRouter, type ServiceImpl } from "@connectrpc/connect";
+import {
+  Code,
+  ConnectError,
+  type ConnectRouter,
+  type HandlerContext,
+  type ServiceImpl,
+} from "@connectrpc/connect";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { Lease } from "../../../src/gen/etcd/rpc_pb.js";
 import { KvService } from "../../../src/gen/service_pb.js";
@@ -96,6 +102,30 @@ const HEADERS = { "content-type": "application/json", "cache-control": "no-store
 const nodeOf = (store: Partial<ServiceImpl<typeof KvService>>, options: NearNodeOptions = {}) =>
   nearNode({ routes: (router) => router.service(KvService, store), ...options });
 
+test.each([GET, WATCH])(
+  "a handler of $path is not told how the body came, which it gets in another form",
+  async (way) => {
+    const given: Headers[] = [];
+    const note = (_: unknown, { requestHeader }: HandlerContext) => {
+      given.push(requestHeader);
+      return {};
+    };
+    const { open } = nodeOf({
+      get: note,
+      async *watch(...call) {
+        yield note(...call);
+      },
+    });
+    for (const ofBody of [{ "content-length": "2" }, { "content-encoding": "gzip", "accept-encoding": "br" }])
+      await open(way, ofBody).finish("{}");
+    const own = ["connect-protocol-version", "connection", "content-type", "host", "user-agent"];
+    expect(given.map((headers) => [...headers.keys()].filter((name) => !own.includes(name)))).toEqual([
+      [],
+      [],
+    ]);
+  },
+);
+
 describe("a single call", () => {
   const echo = () => nodeOf({ get: ({ key }) => ({ value: Buffer.from(key), modRevision: 7n }) });
 
@@ -125,12 +155,6 @@ describe("a single call", () => {
       headers: [{ ":status": "405", allow: "POST" }],
       body: '{"error":"only POST is served here"}',
     });
-  });
-
-  test("does not pass on what was said of the body as it came", async () => {
-    const headers = { "content-length": "11", "content-encoding": "gzip" };
-    const { body } = await echo().open(GET, headers).finish('{"key":"k"}');
-    expect(JSON.parse(body)).toMatchObject({ value: btoa("k") });
   });
 
   test("is refused before its body has come, also by a guard that takes its time", async () => {
@@ -167,9 +191,9 @@ describe("a stream", () => {
     expect(headers).toMatchObject([{ ":status": "501" }]);
   });
 
-  test("of requests has each answered as soon as it is whole", async () => {
+  test("of requests has each answered as soon as it is whole, and takes up room for the next", async () => {
     const { leaseKeepAlive } = Lease.method;
-    const { open } = nearNode({
+    const { open, held } = nearNode({
       gateway: new Map([[WATCH.path, leaseKeepAlive]]),
       routes: (router) =>
         router.rpc(leaseKeepAlive, async function* (requests) {
@@ -179,6 +203,7 @@ describe("a stream", () => {
     const { stream, heard, finish } = open(WATCH);
     stream.take(Buffer.from('{"ID":1}{"ID"'));
     await expect.poll(() => heard.body, { interval: 1 }).toBe('{"result":{"ID":"1"}}\n');
+    expect(held()).toEqual(['{"ID"'.length]);
     expect((await finish(":2}")).body).toBe('{"result":{"ID":"1"}}\n{"result":{"ID":"2"}}\n');
   });
 

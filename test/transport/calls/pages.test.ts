@@ -1,6 +1,8 @@
 // Requests on HTTP/2 that no route serves: pages get them as they were sent, and what cannot be served is told why.
 
 import type { IncomingMessage } from "node:http";
+import { constants } from "node:http2";
+import type { Writable } from "node:stream";
 import { text } from "node:stream/consumers";
 import { describe, expect, test } from "vitest";
 import { KvService } from "../../../src/gen/service_pb.js";
@@ -44,6 +46,19 @@ test.each([
     ends: ["with data"],
   });
 });
+
+test.each(["before", "within"])(
+  "a page that gives up %s its answer is not said to have done nothing",
+  async (when) => {
+    const { open } = nearNode({
+      fallback: (_, response: Writable) => {
+        if (when === "before") response.destroy();
+        else response.write("the beginning", () => setImmediate(() => response.destroy()));
+      },
+    });
+    expect((await open(PAGE).finish()).ends).toEqual([{ reset: constants.NGHTTP2_INTERNAL_ERROR }]);
+  },
+);
 
 test("a page that fails within its answer is not followed by another answer", async () => {
   const { open } = nearNode({

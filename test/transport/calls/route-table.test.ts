@@ -78,15 +78,20 @@ describe.each(Object.entries(REGISTERED))("a route that is registered %s", (_, r
   });
 });
 
-test("a stream has limits of its own, too", async () => {
+test.each([
+  ["its own", { readMaxBytes: 5, writeMaxBytes: 5 }, 100],
+  ["the table's", {}, 5],
+])("a stream has limits, too: %s", async (_, own, maxBytes) => {
   async function* watch() {
     yield { revision: 2n ** 60n };
   }
-  const { open } = nearNode({
-    routes: (router) => router.rpc(KvService.method.watch, watch, { writeMaxBytes: 5 }),
-  });
-  const call = open({ path: "/raftnode.v1.KvService/Watch", type: "application/connect+proto" });
-  expect(wordsOf(await call.finish(Buffer.alloc(5)))).toContain("writeMaxBytes 5");
+  const { open } = nearNode({ routes: (router) => router.rpc(KvService.method.watch, watch, own), maxBytes });
+  const ask = async (bytes: number) => {
+    const call = open({ path: "/raftnode.v1.KvService/Watch", type: "application/grpc" });
+    return wordsOf(await call.finish(Buffer.from([0, 0, 0, 0, bytes, ...Buffer.alloc(bytes)])));
+  };
+  expect(await ask(0)).toContain("writeMaxBytes 5");
+  expect(await ask(6)).toContain("readMaxBytes 5");
 });
 
 test("routes can be chained and listed, and the last one for a path counts", async () => {
