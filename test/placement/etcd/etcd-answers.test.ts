@@ -8,7 +8,7 @@ import {
   fromBinary,
   type MessageInitShape,
 } from "@bufbuild/protobuf";
-import { Code, ConnectError, createRouterTransport, type Transport } from "@connectrpc/connect";
+import { Code, ConnectError, type Transport } from "@connectrpc/connect";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { Permission_Type } from "../../../src/gen/etcd/auth_pb.js";
 import { Election } from "../../../src/gen/etcd/election_pb.js";
@@ -23,12 +23,10 @@ import {
   Watch,
 } from "../../../src/gen/etcd/rpc_pb.js";
 import { KvCommandSchema } from "../../../src/gen/records_pb.js";
-import { systemClock } from "../../../src/node/loop/system-clock.js";
-import { etcdRoutes } from "../../../src/placement/etcd/etcd-routes.js";
 import { Passwords } from "../../../src/placement/users/passwords.js";
-import { LeaderCalls } from "../../../src/services/leader/leader-calls.js";
 import { callUnary } from "../../../src/services/unary.js";
-import { type MemoryNode, startMemoryNode } from "../memory-node.js";
+import { startMemoryNode } from "../memory-node.js";
+import { followerOf } from "./follower.js";
 
 const bytes = (text: string) => Uint8Array.from(Buffer.from(text));
 
@@ -239,15 +237,6 @@ const WRITES: readonly DescMethod[] = [
   ...Auth.methods.filter(({ name }) => /Add|Delete|Grant|Revoke|Change|able$/.test(name)),
 ];
 
-/** A node with these parts that sends its writes on to the leader. */
-function followerOf(leader: Transport, parts: MemoryNode["parts"]): Transport {
-  const dialer = { dial: () => leader, neverSent: () => false };
-  const readIndex = () => parts.node.readIndex();
-  const node = { id: 2n, isLeader: false, leaderId: 1n, leaderAddress: "h:1", readIndex, on: () => () => {} };
-  const calls = new LeaderCalls({ node, dialer, clock: systemClock });
-  return createRouterTransport(etcdRoutes({ ...parts, calls }));
-}
-
 test("a write is answered with its own revision, also by a node that has not applied it yet", async () => {
   const { transport: leader, parts } = await startNode();
   const follower = followerOf(leader, (await startMemoryNode(onTestFinished)).parts);
@@ -280,6 +269,58 @@ test("a write whose answer was lost is not sent again: etcd's clients give their
     tried.add(method);
   }
   expect([...tried]).toHaveLength(new Set(WRITES).size);
+});
+
+/** Only the leader knows the time of leases, and checks passwords. */
+const OF_THE_LEADER: readonly DescMethod[] = [
+  ...[Lease.method.leaseKeepAlive, Lease.method.leaseTimeToLive, Lease.method.leaseLeases],
+  Auth.method.authenticate,
+];
+
+test("what only the leader knows is answered the same by a node that knows nothing", async () => {
+  const { transport: leader } = await startNode();
+  const follower = followerOf(leader, (await startMemoryNode(onTestFinished)).parts);
+  for (const { method, ask, answer } of STEPS) {
+    const given = await ask(OF_THE_LEADER.includes(method) ? follower : leader);
+    expect(given, method.name).toMatchObject(answer);
+  }
+});
+
+/** They tell how the asked node is, and so need no other. */
+const OF_THE_NODE: readonly DescMethod[] = [Maintenance.method.status, Maintenance.method.alarm];
+
+test("what is read of users, leaders and members is read when the leader has confirmed it; how a node is, at once", async () => {
+  const { transport, parts } = await startNode();
+  const { authStatus, userGet, userList, roleGet, roleList } = auth;
+  const confirmed: readonly DescMethod[] = [
+    ...[authStatus, userGet, userList, roleGet, roleList],
+    ...[Election.method.leader, Election.method.observe, Cluster.method.memberList],
+  ];
+  const confirmations = vi.spyOn(parts.node, "readIndex");
+  for (const { method, ask } of STEPS) {
+    confirmations.mockClear();
+    await ask(transport);
+    if (confirmed.includes(method)) expect(confirmations, method.name).toHaveBeenCalled();
+    if (OF_THE_NODE.includes(method)) expect(confirmations, method.name).not.toHaveBeenCalled();
+  }
+});
+
+test("a node that stops refuses every call in etcd's words, by which clients go on at another one", async () => {
+  const { transport, parts } = await startNode();
+  await parts.calls.drain(0);
+  const { memberAdd, memberPromote, memberUpdate, memberRemove } = Cluster.method;
+  const peerURLs = ["http://h:2"];
+  const changes = [
+    ...[call(memberAdd, { peerURLs, isLearner: true }), call(memberPromote, { ID: 2n })],
+    ...[call(memberUpdate, { ID: 2n, peerURLs }), call(memberRemove, { ID: 2n })],
+  ];
+  for (const { method, ask } of [...STEPS, ...changes]) {
+    if (OF_THE_NODE.includes(method)) continue;
+    await expect(ask(transport), method.name).rejects.toMatchObject({
+      code: Code.Unavailable,
+      rawMessage: "etcdserver: server stopped",
+    });
+  }
 });
 
 test("what only makes room is taken while space is short, and so is whatever users need to get in", async () => {

@@ -438,6 +438,19 @@ test("tokens of the node go on beside users, and help when a password is lost", 
   await expect((await login("app")).kv.range({ key: bytes("other") })).rejects.toMatchObject(denied);
 });
 
+test("a user or role that does not exist is not found, whichever others there are", async () => {
+  const auth = createClient(Auth, (await startMemoryNode(onTestFinished)).transport);
+  await auth.userAdd({ name: "ann", options: { noPassword: true } });
+  await auth.roleAdd({ name: "readers" });
+  const notFound = (what: string) => ({
+    code: Code.FailedPrecondition,
+    rawMessage: `etcdserver: ${what} name not found`,
+  });
+  await expect(auth.userGet({ name: "readers" })).rejects.toMatchObject(notFound("user"));
+  await expect(auth.roleGet({ role: "ann" })).rejects.toMatchObject(notFound("role"));
+  await expect(auth.userDelete({ name: "bob" })).rejects.toMatchObject(notFound("user"));
+});
+
 test("a node with tokens says that authentication is enabled, also without users", async () => {
   const { parts } = await startMemoryNode(onTestFinished);
   const tokens = new TokenTable([createToken("operator", ["admin"])]);

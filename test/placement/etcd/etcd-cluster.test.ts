@@ -1,12 +1,17 @@
 // Membership by etcd's Cluster service: a node that was started joins, votes, moves and leaves, with the guards of the node's own
 // administration.
 
-import { Code, createClient } from "@connectrpc/connect";
+import { create } from "@bufbuild/protobuf";
+import { Code, createClient, createRouterTransport } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
-import { expect, onTestFinished, test, vi } from "vitest";
+import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { Cluster, Maintenance } from "../../../src/gen/etcd/rpc_pb.js";
+import { MembershipResponseSchema } from "../../../src/gen/service_pb.js";
 import { RaftNodeError } from "../../../src/node/errors.js";
+import { etcdRoutes } from "../../../src/placement/etcd/etcd-routes.js";
+import { toConnectError } from "../../../src/services/connect-errors.js";
 import { freePorts, TestCluster } from "../cluster.js";
+import { startMemoryNode } from "../memory-node.js";
 
 async function start() {
   const nodes = await TestCluster.start(onTestFinished, 1, { spare: 2 });
@@ -116,4 +121,77 @@ test("clients are sent to the addresses that serve them, also of a node that is 
   for (const id of [1n, 2n, 3n]) await expect.poll(() => listed(id)).toEqual(expected);
   await nodes.stopNode(2n);
   expect(await listed(1n)).toEqual(expected);
+});
+
+describe("a node with TLS that has not applied a change yet", () => {
+  const members = [
+    { id: 1n, address: "" },
+    { id: 2n, address: "h:2", learner: true },
+    { id: 3n, address: "h:3" },
+  ];
+  const second = {
+    ID: 2n,
+    name: "node-2",
+    isLearner: true,
+    peerURLs: ["https://h:2"],
+    clientURLs: ["https://h:22"],
+  };
+  const peerURLs = ["https://h:2/"];
+
+  async function startLagging() {
+    const { parts } = await startMemoryNode(onTestFinished);
+    const change = vi.fn(async (_: object) => create(MembershipResponseSchema, { membership: { members } }));
+    const routes = etcdRoutes({
+      ...parts,
+      scheme: "https",
+      clientsAddresses: async () => new Map([["h:2", "h:22"]]),
+      membershipCalls: {
+        ...{ addLearner: change, promoteLearner: change, removeNode: change, updateAddress: change },
+        ...{ changeMembership: change, idAt: async () => 2n },
+      },
+    });
+    return { node: parts.node, change, cluster: createClient(Cluster, createRouterTransport(routes)) };
+  }
+
+  test("forces nothing, and answers with the members that the leader has named", async () => {
+    const { cluster, change } = await startLagging();
+    const listed = {
+      members: [{ ID: 1n, peerURLs: [], clientURLs: [] }, second, { ID: 3n, isLearner: false }],
+    };
+    expect(await cluster.memberAdd({ peerURLs, isLearner: true })).toMatchObject({
+      ...listed,
+      member: second,
+    });
+    expect(await cluster.memberUpdate({ ID: 2n, peerURLs })).toMatchObject(listed);
+    expect(await cluster.memberPromote({ ID: 2n })).toMatchObject(listed);
+    expect(await cluster.memberRemove({ ID: 4n })).toMatchObject(listed);
+    expect(change.mock.calls.map(([request]) => request)).toMatchObject([
+      { $typeName: expect.stringContaining("AddLearner"), nodeId: 2n, address: "h:2", force: false },
+      { $typeName: expect.stringContaining("UpdateAddress"), nodeId: 2n, address: "h:2", force: false },
+      { $typeName: expect.stringContaining("PromoteLearner"), nodeId: 2n, force: false },
+      { $typeName: expect.stringContaining("RemoveNode"), nodeId: 4n, force: false },
+    ]);
+  });
+
+  test("takes no address without TLS", async () => {
+    const { cluster } = await startLagging();
+    await expect(cluster.memberUpdate({ ID: 2n, peerURLs: ["http://hh:2"] })).rejects.toMatchObject({
+      code: Code.InvalidArgument,
+      rawMessage: expect.stringContaining("given member URLs are invalid"),
+    });
+  });
+
+  test("calls a member unknown only if the change was refused, and the leader has confirmed that", async () => {
+    const { cluster, change, node } = await startLagging();
+    const failWith = (code: "membershipRefused" | "outcomeUnknown") =>
+      change.mockRejectedValue(toConnectError(new RaftNodeError(code, code), "write", node));
+    failWith("outcomeUnknown");
+    await expect(cluster.memberRemove({ ID: 2n })).rejects.toThrow("request timed out");
+    failWith("membershipRefused");
+    await expect(cluster.memberUpdate({ ID: 2n, peerURLs })).rejects.toThrow("member not found");
+    vi.spyOn(node, "readIndex").mockRejectedValue(new RaftNodeError("inboxFull", "too many wait"));
+    await expect(cluster.memberRemove({ ID: 2n })).rejects.toThrow("membershipRefused");
+    // Who does not ask for more gets the list without a leader.
+    expect((await cluster.memberList({})).members).toMatchObject([{ ID: 1n }]);
+  });
 });

@@ -6,6 +6,7 @@ import { expect, onTestFinished, test } from "vitest";
 import { KV, Maintenance } from "../../../src/gen/etcd/rpc_pb.js";
 import { PlacementClient } from "../../../src/placement/client/client.js";
 import { TestCluster } from "../cluster.js";
+import { startMemoryNode } from "../memory-node.js";
 
 const bytes = (text: string) => Uint8Array.from(Buffer.from(text));
 const COMPACTED = "etcdserver: mvcc: required revision has been compacted";
@@ -47,6 +48,14 @@ test("no node tells what was before the revision, also after a restart", async (
   onTestFinished(() => own.close());
   const watch = own.watch({ key: "a" }, { fromRevision: 3n })[Symbol.asyncIterator]();
   await expect(watch.next()).rejects.toMatchObject({ reason: "compacted" });
+});
+
+test("the newest revision can be compacted once, and is not called a future one after that", async () => {
+  const kv = createClient(KV, (await startMemoryNode(onTestFinished)).transport);
+  await kv.put({ key: bytes("a") });
+  const told: string[] = [];
+  for (const revision of [-1n, 3n, 3n]) told.push(await messageOf(kv.compact({ revision })));
+  expect(told).toEqual([COMPACTED, "ok", COMPACTED]);
 });
 
 test("nodes that are told how long to keep revisions forget them by themselves", async () => {

@@ -78,3 +78,31 @@ test("whichever step of a deletion in parts fails, its outcome is called unknown
   expect(told).toHaveLength(2 * keys.length + 1);
   expect(machine.recordCount).toBe(0n);
 });
+
+test("each part ends right behind its last key, so that keys which begin alike are neither passed over nor taken along", async () => {
+  const { transport, parts } = await startMemoryNode(onTestFinished);
+  const { node, machine } = parts;
+  const kv = createClient(KV, transport);
+  const inside = [bytes("b"), bytes("b\0"), bytes("b\0\0"), Uint8Array.of(0x62, 0xff), bytes("c")];
+  for (const key of [bytes("a"), ...inside, bytes("d")]) await kv.put({ key });
+  const before = machine.revision;
+  const range = machine.range.bind(machine);
+  vi.spyOn(machine, "range").mockImplementation((query) => range({ ...query, limit: 1 }));
+  vi.spyOn(node, "propose").mockRejectedValueOnce(new RaftNodeError("tooLarge", TOO_MANY_KEYS));
+  expect(await kv.deleteRange({ key: bytes("b"), rangeEnd: bytes("d") })).toMatchObject({
+    deleted: 5n,
+    header: { revision: before + 5n },
+  });
+  expect(machine.recordCount).toBe(2n);
+});
+
+test("a deletion that fails for another reason than its size is not tried again in parts", async () => {
+  const { transport, parts } = await startMemoryNode(onTestFinished);
+  const kv = createClient(KV, transport);
+  await kv.put({ key: bytes("a") });
+  vi.spyOn(parts.node, "propose").mockRejectedValueOnce(new RaftNodeError("outcomeUnknown", "who knows"));
+  await expect(kv.deleteRange({ key: bytes("a"), rangeEnd: bytes("z") })).rejects.toThrow(
+    "request timed out",
+  );
+  expect(parts.machine.recordCount).toBe(1n);
+});

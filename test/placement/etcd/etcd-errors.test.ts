@@ -3,19 +3,25 @@
 
 import { Code, ConnectError } from "@connectrpc/connect";
 import { expect, test } from "vitest";
-import { ErrorDetailSchema } from "../../../src/gen/service_pb.js";
+import { Election } from "../../../src/gen/etcd/election_pb.js";
+import { Lock } from "../../../src/gen/etcd/lock_pb.js";
+import { KV, Watch } from "../../../src/gen/etcd/rpc_pb.js";
+import { ErrorDetail_Outcome, ErrorDetailSchema, KvService } from "../../../src/gen/service_pb.js";
 import { RaftNodeError } from "../../../src/node/errors.js";
-import { withEtcdErrors } from "../../../src/placement/etcd/etcd-errors.js";
+import { etcdRefusal, withEtcdErrors } from "../../../src/placement/etcd/etcd-errors.js";
 import { AUTH_PROBLEMS } from "../../../src/placement/users/auth.js";
 import {
   ERROR_TABLE,
   type ErrorReason,
   errorDetail,
   RulesChanged,
+  ServiceError,
   toConnectError,
 } from "../../../src/services/connect-errors.js";
 
 const { Unavailable, ResourceExhausted, OutOfRange, NotFound, FailedPrecondition } = Code;
+
+const NOBODY = { leaderId: undefined, leaderAddress: undefined };
 
 /** Undefined: etcd has none for it, and it keeps its own. */
 const KNOWN: Readonly<Record<ErrorReason, readonly [Code, string?] | undefined>> = {
@@ -85,16 +91,46 @@ const SENTENCES: Readonly<Record<string, Code>> = {
 };
 
 test("what is wrong with a change of users has etcd's own code, too", async () => {
-  const nobody = { leaderId: undefined, leaderAddress: undefined };
   const thrown = [
     ...Object.values(AUTH_PROBLEMS).map((problem) => new RaftNodeError("invalidArgument", problem)),
     new RulesChanged(),
   ];
   const told = await Promise.all(
     thrown.map((error) =>
-      withEtcdErrors(() => Promise.reject(toConnectError(error, "write", nobody))).catch(ConnectError.from),
+      withEtcdErrors(() => Promise.reject(toConnectError(error, "write", NOBODY))).catch(ConnectError.from),
     ),
   );
   const known = told.filter(({ rawMessage }) => rawMessage.startsWith("etcdserver: "));
   expect(Object.fromEntries(known.map(({ rawMessage, code }) => [rawMessage, code]))).toEqual(SENTENCES);
+});
+
+test.each([KV.method.put, Lock.method.lock, Election.method.observe, Watch.method.watch])(
+  "who is not let in to $name hears it in etcd's words, and that nothing was done",
+  (method) => {
+    const told = (reason: "unauthenticated" | "permissionDenied", isAnonymous: boolean) => {
+      const refusal = etcdRefusal(
+        method,
+        toConnectError(new ServiceError(reason, "no"), "write", NOBODY),
+        isAnonymous,
+      );
+      expect(errorDetail(refusal)).toMatchObject({ reason, outcome: ErrorDetail_Outcome.NOT_APPLIED });
+      return [refusal.code, refusal.rawMessage];
+    };
+    expect(told("unauthenticated", true)).toEqual([Code.InvalidArgument, "etcdserver: user name is empty"]);
+    expect(told("permissionDenied", false)).toEqual(KNOWN.permissionDenied);
+    expect(told("unauthenticated", false)).toEqual(
+      method === Watch.method.watch
+        ? [Unavailable, "etcdserver: permission denied: log in again"]
+        : KNOWN.unauthenticated,
+    );
+  },
+);
+
+test("refusals of the store's own services, and errors that name no reason, stay as they are", async () => {
+  const refusal = toConnectError(new ServiceError("unauthenticated", "no"), "write", NOBODY);
+  for (const isAnonymous of [true, false]) {
+    expect(etcdRefusal(KvService.method.watch, refusal, isAnonymous)).toBe(refusal);
+  }
+  const bare = new ConnectError(AUTH_PROBLEMS.userExists, Code.Internal);
+  await expect(withEtcdErrors(() => Promise.reject(bare))).rejects.toBe(bare);
 });

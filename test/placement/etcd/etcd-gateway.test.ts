@@ -158,12 +158,16 @@ test("the address for etcd's clients takes JSON and gRPC over TLS, by whichever 
 test("probes of etcd are answered to everybody", async () => {
   const { http } = await start();
   expect(await (await fetch(`http://${http}/version`)).json()).toEqual({
-    etcdserver: expect.stringMatching(/^3\./),
-    etcdcluster: expect.stringMatching(/^3\./),
+    etcdserver: "3.5.21",
+    etcdcluster: "3.5.0",
   });
   await expect
     .poll(async () => (await fetch(`http://${http}/health`)).json())
     .toEqual({ health: "true", reason: "" });
+  for (const path of ["version", "health"]) {
+    const { status, headers } = await fetch(`http://${http}/${path}`, { method: "HEAD" });
+    expect([path, status, headers.get("content-type")]).toEqual([path, 200, "application/json"]);
+  }
 });
 
 test("a node that should get no clients says so, and why", async () => {
@@ -182,6 +186,14 @@ test("every method has a path", () => {
   ]);
   const served = [...ETCD_GATEWAY.paths.values()];
   expect(all.filter((method) => !served.includes(method)).map(String)).toEqual([]);
+});
+
+test("leases are also where older clients look for them", () => {
+  for (const path of ["lease/revoke", "lease/timetolive", "lease/leases"]) {
+    expect(ETCD_GATEWAY.paths.get(`/v3/kv/${path}`)?.name, path).toBe(
+      ETCD_GATEWAY.paths.get(`/v3/${path}`)?.name,
+    );
+  }
 });
 
 /** Paths that have other words than their methods. */

@@ -1,16 +1,17 @@
 // etcd's Lease service: its times are seconds, its numbers may be below zero, and a client may ask for what has ended.
 
 import { Code, createClient } from "@connectrpc/connect";
-import { expect, onTestFinished, test } from "vitest";
+import { expect, onTestFinished, test, vi } from "vitest";
 import { Lock } from "../../../src/gen/etcd/lock_pb.js";
 import { KV, Lease } from "../../../src/gen/etcd/rpc_pb.js";
+import { RaftNodeError } from "../../../src/node/errors.js";
 import { startMemoryNode } from "../memory-node.js";
 
 const bytes = (text: string) => Uint8Array.from(Buffer.from(text));
 const UNKNOWN = { rawMessage: "etcdserver: requested lease not found", code: Code.NotFound };
 
 async function start() {
-  const { transport, clock } = await startMemoryNode(onTestFinished);
+  const { transport, clock, parts } = await startMemoryNode(onTestFinished);
   const lease = createClient(Lease, transport);
   const keepAlive = async (...ids: readonly bigint[]) => {
     const left: bigint[] = [];
@@ -23,7 +24,14 @@ async function start() {
     }
     return left;
   };
-  return { kv: createClient(KV, transport), lock: createClient(Lock, transport), lease, keepAlive, clock };
+  return {
+    kv: createClient(KV, transport),
+    lock: createClient(Lock, transport),
+    lease,
+    keepAlive,
+    clock,
+    parts,
+  };
 }
 
 test("a lease has the number that its client chooses, in every call, also one below zero", async () => {
@@ -53,6 +61,7 @@ test("a lease has the number that its client chooses, in every call, also one be
 test("a lease lasts from one second to a day", async () => {
   const { lease } = await start();
   for (const [asked, given] of [
+    [-5n, 1n],
     [0n, 1n],
     [1n, 1n],
     [86_400n, 86_400n],
@@ -76,4 +85,21 @@ test("who keeps leases alive hears which of them have ended, and goes on with th
   expect(await keepAlive(404n, ID, short, ID)).toEqual([0n, 10n, 0n, 10n]);
   expect(await lease.leaseTimeToLive({ ID })).toMatchObject({ TTL: 10n });
   expect(await lease.leaseTimeToLive({ ID: short })).toMatchObject({ ID: short, TTL: -1n, grantedTTL: 0n });
+});
+
+test("a lease that cannot be kept just now is not called ended", async () => {
+  const { lease, keepAlive, parts } = await start();
+  const { ID } = await lease.leaseGrant({ TTL: 10n });
+  vi.spyOn(parts.writer.lessor, "keep").mockRejectedValue(new RaftNodeError("inboxFull", "too many wait"));
+  await expect(keepAlive(ID)).rejects.toMatchObject({ rawMessage: "etcdserver: too many requests" });
+});
+
+test("the keys of a lease are told to who asks for them, in order and whatever their bytes are", async () => {
+  const { kv, lease } = await start();
+  const { ID } = await lease.leaseGrant({ TTL: 10n });
+  const keys = [bytes("a"), bytes("b"), Uint8Array.of(0x63, 0xff)];
+  for (const key of keys.toReversed()) await kv.put({ key, lease: ID });
+  const told = await lease.leaseTimeToLive({ ID, keys: true });
+  expect(told.keys.map((key) => Uint8Array.from(key))).toEqual(keys);
+  expect((await lease.leaseTimeToLive({ ID })).keys).toEqual([]);
 });

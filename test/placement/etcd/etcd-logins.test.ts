@@ -2,17 +2,27 @@
 
 import { connect } from "node:net";
 import { create, toBinary } from "@bufbuild/protobuf";
-import { Code, createClient, createRouterTransport } from "@connectrpc/connect";
+import {
+  Code,
+  createClient,
+  createContextValues,
+  createHandlerContext,
+  createRouterTransport,
+} from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { Auth, KV } from "../../../src/gen/etcd/rpc_pb.js";
 import { KvLoginSchema } from "../../../src/gen/records_pb.js";
 import { KvService } from "../../../src/gen/service_pb.js";
 import { RaftNodeError } from "../../../src/node/errors.js";
+import { etcdAuth } from "../../../src/placement/etcd/etcd-auth.js";
 import { etcdRoutes } from "../../../src/placement/etcd/etcd-routes.js";
 import { Passwords } from "../../../src/placement/users/passwords.js";
+import { storeUsers } from "../../../src/placement/users/store-users.js";
+import { createToken, TokenTable } from "../../../src/services/access/access-tokens.js";
 import { errorDetail } from "../../../src/services/connect-errors.js";
 import { FORWARDED_HEADER } from "../../../src/services/leader/forwarding.js";
+import { connectionKey } from "../../../src/transport/calls/connection.js";
 import { TestCluster } from "../cluster.js";
 import { startMemoryNode, turnsUntil } from "../memory-node.js";
 
@@ -139,4 +149,76 @@ test("a login is answered only when the asked node knows all that the leader did
   await ports[0].authenticate({ name: "root" });
   vi.spyOn(parts.node, "readIndex").mockRejectedValue(new RaftNodeError("noLeader", "it lags"));
   await expect(ports[0].authenticate({ name: "root" })).rejects.toMatchObject({ code: Code.Unavailable });
+});
+
+const WRONG = {
+  code: Code.InvalidArgument,
+  rawMessage: "etcdserver: authentication failed, invalid user ID or password",
+};
+
+test("without users, a login says that none is needed; where the node has tokens, each is good for its own name alone", async () => {
+  const { parts, transport } = await startMemoryNode(onTestFinished);
+  await expect(createClient(Auth, transport).authenticate({ name: "ann" })).rejects.toMatchObject({
+    code: Code.FailedPrecondition,
+    rawMessage: "etcdserver: authentication is not enabled",
+  });
+  const [ann, bob] = [createToken("ann", ["admin"]), createToken("bob", ["admin"])];
+  const tokens = new TokenTable([ann, bob]);
+  const auth = createClient(Auth, createRouterTransport(etcdRoutes({ ...parts, tokens: () => tokens })));
+  expect(await auth.authenticate({ name: "ann", password: ann.token })).toMatchObject({ token: ann.token });
+  for (const password of [bob.token, "", "wrong"]) {
+    await expect(auth.authenticate({ name: "ann", password })).rejects.toMatchObject(WRONG);
+  }
+});
+
+test("every password waits in the turn of its caller's address, also that of a user who does not exist", async () => {
+  const { parts, isRight, letIn } = await startWithTwoPorts();
+  const hash = vi.spyOn(Passwords.prototype, "hash").mockResolvedValue("a hash");
+  onTestFinished(() => hash.mockRestore());
+  letIn();
+  const connection = { ...connectionKey.defaultValue, remoteAddress: "192.0.2.1" };
+  const { userAdd, userChangePassword, authenticate } = Auth.method;
+  const context = createHandlerContext({
+    ...{
+      service: Auth,
+      method: authenticate,
+      protocolName: "grpc",
+      requestMethod: "POST",
+      url: "http://node/",
+    },
+    contextValues: createContextValues().set(connectionKey, connection),
+  });
+  const service = etcdAuth(parts);
+  await service.userAdd(create(userAdd.input, { name: "ann", password: "one" }), context);
+  await service.userChangePassword(
+    create(userChangePassword.input, { name: "ann", password: "two" }),
+    context,
+  );
+  const login = (name: string) =>
+    service.authenticate(create(authenticate.input, { name, password: "two" }), context);
+  await login("ann");
+  await expect(login("nobody")).rejects.toMatchObject(WRONG);
+  expect(hash.mock.calls).toEqual([
+    ["one", "192.0.2.1"],
+    ["two", "192.0.2.1"],
+  ]);
+  expect(isRight.mock.calls).toEqual([
+    ["two", "a hash", "ann", "192.0.2.1"],
+    ["two", undefined, "nobody", "192.0.2.1"],
+  ]);
+});
+
+test("logins that were ended with the users stay so, when others are signed after these are enabled again", async () => {
+  const { parts, ports, letIn } = await startWithTwoPorts();
+  const [auth] = ports;
+  letIn();
+  const before = await auth.authenticate({ name: "root" });
+  await auth.authDisable({});
+  await auth.authEnable({});
+  const after = await auth.authenticate({ name: "root" });
+  const users = storeUsers(parts.machine);
+  expect({ before: users.find(before.token), after: users.find(after.token)?.name }).toEqual({
+    before: undefined,
+    after: "root",
+  });
 });

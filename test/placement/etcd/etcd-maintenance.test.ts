@@ -3,11 +3,12 @@
 import { Code, createClient, createRouterTransport } from "@connectrpc/connect";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { AlarmType, KV, Maintenance } from "../../../src/gen/etcd/rpc_pb.js";
+import { RaftNodeError } from "../../../src/node/errors.js";
 import type { SpaceState } from "../../../src/node/ports.js";
 import { etcdRoutes } from "../../../src/placement/etcd/etcd-routes.js";
 import { soon, startMemoryNode, turnsUntil } from "../memory-node.js";
 
-const NO_SPACE = { alarms: [AlarmType.NOSPACE], errors: ["etcdserver: no space"] };
+const NO_SPACE = { alarms: [{ memberID: 1n, alarm: AlarmType.NOSPACE }], errors: ["etcdserver: no space"] };
 const TOLD: Readonly<Record<SpaceState, object>> = {
   ok: { alarms: [], errors: [] },
   full: NO_SPACE,
@@ -21,7 +22,7 @@ test.each(Object.entries(TOLD))("while space is %s", async (space, told) => {
   const maintenance = createClient(Maintenance, transport);
   const { alarms } = await maintenance.alarm({});
   const { errors } = await maintenance.status({});
-  expect({ alarms: alarms.map(({ alarm }) => alarm), errors }).toEqual(told);
+  expect({ alarms, errors }).toMatchObject(told);
 });
 
 test("the status of a node is its own", async () => {
@@ -32,7 +33,9 @@ test("the status of a node is its own", async () => {
   expect(await createClient(Maintenance, transport).status({})).toMatchObject({
     ...{ leader: 9n, raftIndex: 8n, raftTerm: 7n, raftAppliedIndex: 6n, isLearner: true },
     dbSize: BigInt(parts.machine.fileBytes),
-    version: expect.stringMatching(/^3\./),
+    dbSizeInUse: BigInt(parts.machine.fileBytes),
+    version: "3.5.21",
+    storageVersion: "3.5.0",
   });
   Object.assign(status, { leaderId: undefined, promotable: true });
   expect(await createClient(Maintenance, transport).status({})).toMatchObject({
@@ -82,4 +85,32 @@ test("backups are counted together, by whichever port they are asked for", async
   for (let nth = 0; nth < 4; nth += 1) void begin(nth);
   await turnsUntil(() => open.mock.calls.length === 4);
   await expect(soon(begin(4))).rejects.toThrow("etcdserver: too many requests");
+});
+
+test("each part of a backup says how much is still to come, and the backup is of the store as it is", async () => {
+  const { transport, parts } = await startMemoryNode(onTestFinished);
+  const sizes: bigint[] = [];
+  for (const key of ["a", "b"]) {
+    await createClient(KV, transport).put({ key: Buffer.from(key), value: new Uint8Array(2_000) });
+    const totals = new Set<bigint>();
+    let received = 0n;
+    for await (const { blob, remainingBytes, header } of createClient(Maintenance, transport).snapshot({})) {
+      received += BigInt(blob.length);
+      totals.add(received + remainingBytes);
+      expect(header?.revision).toBe(parts.machine.revision);
+    }
+    expect([...totals]).toEqual([received]);
+    sizes.push(received);
+  }
+  expect(sizes[1]).toBeGreaterThan(sizes[0] ?? 0n);
+});
+
+test("leadership is not said to be moved when that has failed", async () => {
+  const { transport, parts } = await startMemoryNode(onTestFinished);
+  const late = new RaftNodeError("deadlineExceeded", "it took too long");
+  const transfer = vi.spyOn(parts.node, "transferLeadership").mockRejectedValue(late);
+  await expect(createClient(Maintenance, transport).moveLeader({ targetID: 1n })).rejects.toThrow(
+    "request timed out",
+  );
+  expect(transfer.mock.calls).toMatchObject([[1n, { deadlineMs: expect.any(Number) }]]);
 });

@@ -1,10 +1,12 @@
 // Waiting for locks and elections on one node in memory: what it costs, and what calls of one client do to each other.
 
-import { createClient } from "@connectrpc/connect";
+import { Code, createClient, createHandlerContext, type HandlerContext } from "@connectrpc/connect";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { Election } from "../../../src/gen/etcd/election_pb.js";
 import { Lock } from "../../../src/gen/etcd/lock_pb.js";
 import { KV, Lease } from "../../../src/gen/etcd/rpc_pb.js";
+import { RaftNodeError } from "../../../src/node/errors.js";
+import { cleanUp } from "../../../src/placement/etcd/etcd-queue.js";
 import { type MemoryNode, soon, startMemoryNode, turnsUntil } from "../memory-node.js";
 
 const bytes = (text: string) => Uint8Array.from(Buffer.from(text));
@@ -17,6 +19,9 @@ async function start() {
   return {
     ...node,
     kv,
+    leases,
+    lock: createClient(Lock, node.transport),
+    election: createClient(Election, node.transport),
     /** Who stands below the name. */
     queue: async () => {
       const { kvs } = await kv.range({ key: bytes("job/"), rangeEnd: bytes("job0") });
@@ -155,4 +160,98 @@ test.each(WAITS)("when all calls for %s at one place have ended, others pass", a
     }
     expect(await node.queue(), `first ${order[0]}`).toEqual(["job/first"]);
   }
+});
+
+test.each(WAITS)("only keys below its name stand in the way of %s", async (_, wait) => {
+  const node = await start();
+  for (const key of ["job", "job.", "job0", "jobs/1"]) await node.kv.put({ key: bytes(key) });
+  await node.leases.leaseGrant({ ID: -2n, TTL: 60n });
+  expect(await soon(wait(node.transport, -2n))).toBeDefined();
+  expect(await node.queue()).toEqual(["job/fffffffffffffffe"]);
+  expect((await node.election.leader({ name })).kv).toMatchObject({ lease: -2n });
+});
+
+test.each(WAITS)(
+  "of those who wait for %s, only the next one is woken, and only by a release",
+  async (_, wait) => {
+    const node = await start();
+    await node.kv.put({ key: bytes("job/first") });
+    const waiting: Promise<unknown>[] = [];
+    for (const count of [1, 2, 3]) {
+      waiting.push(wait(node.transport, await node.grant()).catch(() => undefined));
+      await turnsUntil(() => node.held().watches === count);
+    }
+    const reads = vi.spyOn(node.parts.node, "readIndex");
+    await node.kv.put({ key: bytes("job/first"), value: bytes("still mine") });
+    await node.kv.deleteRange({ key: bytes("job/first") });
+    expect(await soon(Promise.race(waiting))).toBeDefined();
+    // Whether anybody else is before it, and whether it still has its place.
+    expect(reads).toHaveBeenCalledTimes(2);
+    await node.parts.calls.drain(0);
+  },
+);
+
+test.each(WAITS)(
+  "a lease that was lent for %s is revoked when the call fails, and no other is",
+  async (_, wait) => {
+    const node = await start();
+    const ID = await node.grant();
+    await node.kv.put({ key: bytes("other") });
+    const reads = vi
+      .spyOn(node.parts.node, "readIndex")
+      .mockRejectedValue(new RaftNodeError("inboxFull", "too many wait"));
+    for (const lease of [0n, ID]) {
+      await expect(wait(node.transport, lease)).rejects.toThrow("etcdserver: too many requests");
+    }
+    reads.mockRestore();
+    expect((await node.leases.leaseLeases({})).leases).toMatchObject([{ ID }]);
+    expect(await node.queue()).toEqual([]);
+  },
+);
+
+test("a place keeps its lease whatever is said, and its value when it is asked for as a lock", async () => {
+  const { election, lock, grant } = await start();
+  const lease = await grant();
+  const { leader } = await election.campaign({ name, lease, value: bytes("one") });
+  await election.proclaim({ leader, value: bytes("two") });
+  expect((await election.leader({ name })).kv).toMatchObject({ lease, value: bytes("two") });
+  await lock.lock({ name, lease });
+  expect((await election.leader({ name })).kv).toMatchObject({ lease, value: bytes("two") });
+  await election.campaign({ name, lease });
+  expect((await election.leader({ name })).kv).toMatchObject({ lease, value: bytes("") });
+});
+
+test("what an election refuses has etcd's code and words, and changes nothing", async () => {
+  const { election, lock, grant, queue } = await start();
+  const noField = [Code.InvalidArgument, '"leader" field must be provided'] as const;
+  const noLease = [Code.NotFound, "etcdserver: requested lease not found"] as const;
+  const leader = { name, key: bytes("job/gone"), rev: 3n, lease: await grant() };
+  for (const [call, code, rawMessage] of [
+    [() => election.leader({ name }), Code.NotFound, "election: no leader"],
+    [() => election.proclaim({ leader }), Code.FailedPrecondition, "election: not leader"],
+    [() => election.proclaim({}), ...noField],
+    [() => election.resign({}), ...noField],
+    [() => election.campaign({ name, lease: 404n }), ...noLease],
+    [() => lock.lock({ name, lease: 404n }), ...noLease],
+  ] as const) {
+    await expect(call()).rejects.toMatchObject({ code, rawMessage });
+  }
+  expect(await queue()).toEqual([]);
+});
+
+test("what is cleaned up after a call that has ended is done in its caller's name, for a while, and may fail", async () => {
+  const ended = createHandlerContext({
+    ...{ service: Lock, method: Lock.method.lock, protocolName: "grpc", requestMethod: "POST" },
+    ...{ url: "http://node/", requestHeader: { token: "of ann" } },
+  });
+  ended.abort();
+  const seen: { context: HandlerContext; wasAborted: boolean }[] = [];
+  await cleanUp(ended, async (context) => {
+    await pause(1);
+    seen.push({ context, wasAborted: context.signal.aborted });
+    throw new Error("there is no leader");
+  });
+  expect(seen).toMatchObject([{ wasAborted: false, context: { signal: { aborted: true } } }]);
+  expect(seen[0]?.context.requestHeader.get("token")).toBe("of ann");
+  expect(seen[0]?.context.timeoutMs()).toBeLessThanOrEqual(5_000);
 });

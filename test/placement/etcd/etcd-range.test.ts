@@ -1,9 +1,10 @@
 // Ranges of many pages, and checksums of the whole store, while others write: all of an answer is of one revision. And ranges whose
 // bounds are longer than any key.
 
-import { create, type MessageInitShape } from "@bufbuild/protobuf";
+import { create, type MessageInitShape, toBinary } from "@bufbuild/protobuf";
 import { Code, createClient } from "@connectrpc/connect";
 import { expect, onTestFinished, test, vi } from "vitest";
+import { KeyValueSchema } from "../../../src/gen/etcd/kv_pb.js";
 import {
   Compare_CompareResult,
   Compare_CompareTarget,
@@ -16,6 +17,8 @@ import {
   RequestOpSchema,
   TxnRequestSchema,
 } from "../../../src/gen/etcd/rpc_pb.js";
+import { ServiceError } from "../../../src/services/connect-errors.js";
+import { crc32 } from "../../../src/storage/checksum.js";
 import { startMemoryNode } from "../memory-node.js";
 
 const bytes = (text: string) => Uint8Array.from(Buffer.from(text));
@@ -132,6 +135,68 @@ test("a checksum is of the revision that its answer names, whatever is written m
   expect((await maintenance.hashKV({})).hash).not.toBe(hash);
   const now = (await kv.range({ key: bytes("z") })).header?.revision;
   expect((await maintenance.hash({})).hash).toBe((await maintenance.hashKV({ revision: now ?? 0n })).hash);
+});
+
+test("a checksum is that of all entries in order, however many pages they are: nodes of all versions must agree", async () => {
+  const { transport, parts } = await startMemoryNode(onTestFinished);
+  const [kv, maintenance] = [createClient(KV, transport), createClient(Maintenance, transport)];
+  for (const key of ["\0", "a", "b", "b\0", "c", "a"]) await kv.put({ key: bytes(key), value: bytes(key) });
+  const { kvs } = await kv.range({ key: bytes("\0"), rangeEnd: bytes("\0") });
+  const hash = kvs.reduce((sum, entry) => crc32(toBinary(KeyValueSchema, entry), sum), 0);
+  const range = parts.machine.range.bind(parts.machine);
+  const pauses = vi.spyOn(parts.clock, "soon");
+  for (const limit of [1, 2, 5]) {
+    vi.spyOn(parts.machine, "range").mockImplementation((query) => range({ ...query, limit }));
+    pauses.mockClear();
+    expect(await maintenance.hash({}), `pages of ${limit}`).toMatchObject({ hash });
+    expect(pauses, "others have their turn").toHaveBeenCalledTimes(Math.ceil(kvs.length / limit));
+  }
+});
+
+test.each([
+  { reason: "compacted", revision: 0n, attempts: 5 },
+  { reason: "compacted", revision: 3n, attempts: 1 },
+  { reason: "shuttingDown", revision: 0n, attempts: 1 },
+] as const)(
+  "a range or checksum of revision $revision that ends with $reason is read $attempts times",
+  async ({ reason, revision, attempts }) => {
+    const { transport, parts } = await startMemoryNode(onTestFinished);
+    const [kv, maintenance] = [createClient(KV, transport), createClient(Maintenance, transport)];
+    await kv.put({ key: bytes("a") });
+    for (const read of [
+      () => kv.range({ key: bytes("a"), rangeEnd: bytes("b"), revision }),
+      () => maintenance.hashKV({ revision }),
+    ]) {
+      const pages = vi.spyOn(parts.machine, "range");
+      for (let page = 0; page < 10; page += 1) {
+        pages.mockImplementationOnce(() => {
+          throw new ServiceError(reason, "not now");
+        });
+      }
+      await expect(read()).rejects.toThrow("etcdserver: ");
+      expect(pages).toHaveBeenCalledTimes(attempts);
+      pages.mockRestore();
+    }
+  },
+);
+
+test("an earlier revision is read under the header of the newest, one below 1 is the newest, and the next is not there yet", async () => {
+  const kv = createClient(KV, (await startMemoryNode(onTestFinished)).transport);
+  const key = bytes("a");
+  for (const value of ["3", "4"]) await kv.put({ key, value: bytes(value) });
+  for (const [revision, modRevision] of [
+    [3n, 3n],
+    [4n, 4n],
+    [-1n, 4n],
+  ] as const) {
+    const answer = await kv.range({ key, rangeEnd: bytes("b"), revision });
+    expect(answer).toMatchObject({ header: { revision: 4n }, kvs: [{ modRevision }] });
+  }
+  const future = "etcdserver: mvcc: required revision is a future revision";
+  await expect(kv.range({ key, revision: 5n })).rejects.toMatchObject({
+    code: Code.OutOfRange,
+    rawMessage: future,
+  });
 });
 
 /** Around the longest key that can be written, the longest that LMDB takes, and its memory for one. */

@@ -236,6 +236,15 @@ test("what is too large for the log is refused as etcd does", async () => {
   });
 });
 
+test("what reads more than one answer holds is refused in the same words, whether or not it writes", async () => {
+  const kv = createClient(KV, (await startMemoryNode(onTestFinished)).transport);
+  await kv.put({ key: bytes("a"), value: new Uint8Array(1024 * 1024) });
+  const reads = Array.from({ length: 8 }, () => range("a"));
+  const refusal = (success: Operation[]) => kv.txn({ success }).then(() => "done", String);
+  expect(await refusal(reads)).toContain("[invalid_argument]");
+  expect(await refusal(reads)).toBe(await refusal([...reads, put("b", "")]));
+});
+
 test("a put keeps the value or the lease that it is told to keep", async () => {
   const { txn, apply, machine } = await openStore();
   const { leaseId: lease } = await apply(encodeGrantLease(0n, 60_000));

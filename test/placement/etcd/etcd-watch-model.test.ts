@@ -2,12 +2,11 @@
 // watch is told what concerns it, once and in order, and nothing is held for a client that has gone.
 
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
-import { Code, createClient, createHandlerContext } from "@connectrpc/connect";
+import { Code, createClient } from "@connectrpc/connect";
 import fc from "fast-check";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import {
   KV,
-  Watch,
   WatchCreateRequest_FilterType,
   type WatchRequest,
   WatchRequestSchema,
@@ -17,7 +16,8 @@ import { EtcdStore } from "../../../src/placement/etcd/etcd-store.js";
 import { etcdWatch } from "../../../src/placement/etcd/etcd-watch.js";
 import { Outbox } from "../../../src/placement/etcd/outbox.js";
 import { propertyRuns } from "../../support/property.js";
-import { type MemoryNode, NOTHING, soon, startMemoryNode, turnsUntil } from "../memory-node.js";
+import { type MemoryNode, NOTHING, startMemoryNode, turnsUntil } from "../memory-node.js";
+import { directContext, Stream } from "./watch-stream.js";
 
 const bytes = (text: string) => Uint8Array.from(Buffer.from(text));
 const text = (value: Uint8Array | undefined) => value && Buffer.from(value).toString();
@@ -113,44 +113,6 @@ class Store {
       .filter(({ revision, key }) => revision >= from && isMeant(key))
       .filter(({ value }) => !filters.includes(value === undefined ? NODELETE : NOPUT))
       .map(({ revision, key, value, previous }) => `${revision} ${key}=${value} ${prevKv ? previous : ""}`);
-  }
-}
-
-class Stream {
-  readonly #requests = new Outbox<WatchRequest>();
-  readonly #leaving = new AbortController();
-  readonly #responses: AsyncIterator<WatchResponse>;
-
-  constructor({ transport }: MemoryNode, headers: HeadersInit = {}) {
-    const options = { signal: this.#leaving.signal, headers };
-    const call = createClient(Watch, transport).watch(this.#requests, options);
-    this.#responses = call[Symbol.asyncIterator]();
-  }
-
-  ask(requestUnion: NonNullable<MessageInitShape<typeof WatchRequestSchema>["requestUnion"]>): void {
-    void this.#requests.push(create(WatchRequestSchema, { requestUnion }));
-  }
-
-  async next(): Promise<WatchResponse> {
-    const step = await soon(this.#responses.next());
-    if (step?.done !== false) throw new Error(step === undefined ? "no answer" : "the stream has ended");
-    return step.value;
-  }
-
-  /** All that is said up to the answer to a question for progress, which every watch has to be ready for. */
-  async settled(): Promise<readonly WatchResponse[]> {
-    this.ask({ case: "progressRequest", value: {} });
-    const said: WatchResponse[] = [];
-    for (;;) {
-      const response = await this.next();
-      if (response.watchId === -1n && !response.created) return said;
-      said.push(response);
-    }
-  }
-
-  async leave(): Promise<void> {
-    this.#leaving.abort();
-    await this.#responses.next().catch(() => undefined);
   }
 }
 
@@ -357,12 +319,6 @@ test("no watch gets the id of one that has ended, of which a slow client may not
   }
   await stream.leave();
 });
-
-/** Of a call of the service itself, without a connection in between. */
-function directContext() {
-  const call = { service: Watch, method: Watch.method.watch, protocolName: "grpc", url: "http://node/" };
-  return createHandlerContext({ ...call, requestMethod: "POST" });
-}
 
 const MAX_WATCHES = 10_000;
 

@@ -57,6 +57,35 @@ test("while many passwords wait, who has been in gets in, and others come later,
   expect(await passwords.isRight("late", other, "bob")).toBe(false);
 });
 
+test("a password that was right makes no other one right, nor itself for a hash that has replaced its own", async () => {
+  const passwords = new Passwords();
+  const [old, renewed] = [cheapHash("old"), cheapHash("new")];
+  const checks = [
+    ["old", old, true],
+    ["wrong", old, false],
+    ["wrong", old, false],
+    ["old", renewed, false],
+    ["old", old, true],
+  ] as const;
+  for (const [at, [password, kept, isRight]] of checks.entries()) {
+    expect(await passwords.isRight(password, kept, "ann"), `check ${at}`).toBe(isRight);
+  }
+});
+
+test("a check is shared only under one name, so that its time does not tell who has the same hash, or none", async () => {
+  const passwords = new Passwords();
+  const kept = cheapHash("right");
+  const waiting = Array.from({ length: 100 }, (_, at) =>
+    passwords.isRight("wrong", kept, `user ${at}`, "guesser"),
+  );
+  await expect(passwords.isRight("wrong", kept, "one more", "guesser")).rejects.toMatchObject({
+    code: "inboxFull",
+  });
+  // New passwords wait in the same turn.
+  await expect(passwords.hash("new", "guesser")).rejects.toMatchObject({ code: "inboxFull" });
+  await Promise.all(waiting);
+});
+
 test("users and roles may be as many as leave room for logins, and go when others are to come", async () => {
   const { transport } = await startMemoryNode(onTestFinished);
   const auth = createClient(Auth, transport);

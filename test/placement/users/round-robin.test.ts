@@ -89,3 +89,18 @@ test("callers take turns, and whoever has most there makes room for others", asy
     ]);
   }
 });
+
+test("one piece is done at a time, and a caller with many comes again behind all others", async () => {
+  const turns = new RoundRobin(10, tooMuch);
+  const steps: string[] = [];
+  const take = (name: string) =>
+    turns.take(name.slice(0, 1), async () => {
+      steps.push(name);
+      await settle();
+      steps.push("done");
+      return name;
+    });
+  const names = ["a1", "a2", "a3", "a4", "b1", "b2", "c1"];
+  expect(await Promise.all(names.map(take))).toEqual(names);
+  expect(steps).toEqual(["a1", "a2", "b1", "c1", "a3", "b2", "a4"].flatMap((name) => [name, "done"]));
+});

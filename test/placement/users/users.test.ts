@@ -5,6 +5,7 @@ import fc from "fast-check";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { Permission_Type } from "../../../src/gen/etcd/auth_pb.js";
 import {
+  Auth,
   AuthRoleListRequestSchema,
   DeleteRangeRequestSchema,
   KV,
@@ -76,6 +77,13 @@ describe("changes", () => {
       [addUser(""), P.userEmpty],
       [addUser("root"), P.userExists],
       [addUser("x".repeat(129)), P.nameTooLong],
+      [addUser("ü".repeat(64)), undefined],
+      [addUser("ü".repeat(65)), P.nameTooLong],
+      [addRole("x".repeat(129)), P.nameTooLong],
+      [grantRole("u", "root"), P.userNotFound],
+      [{ case: "userRevokeRole", value: { name: "u", role: "r" } }, P.userNotFound],
+      [{ case: "roleDelete", value: { role: "r" } }, P.roleNotFound],
+      [{ case: "roleRevokePermission", value: { role: "r", key: key("a") } }, P.roleNotFound],
       [{ case: "userDelete", value: { name: "root" } }, P.invalid],
       [{ case: "userRevokeRole", value: { name: "root", role: "root" } }, P.invalid],
       [{ case: "roleDelete", value: { role: "root" } }, P.invalid],
@@ -89,6 +97,8 @@ describe("changes", () => {
       [{ case: "userRevokeRole", value: { name: "u", role: "r" } }, P.roleNotGranted],
       [{ case: "roleGrantPermission", value: { name: "r" } }, P.permissionNotGiven],
       [permit("b", "a"), P.invalid],
+      [permit("a", "a"), P.invalid],
+      [permit("a", "\0\0"), P.invalid],
       [permit("", "a"), P.invalid],
       [permit("a", "", READ, "none"), P.roleNotFound],
       [{ case: "roleRevokePermission", value: { role: "r", key: key("a") } }, P.permissionNotGranted],
@@ -159,6 +169,44 @@ describe("changes", () => {
       }),
       propertyRuns(50),
     );
+  });
+
+  test("are counted and told once they are made, apart from those that are refused; a login is not counted", () => {
+    const auth = new KvAuth();
+    const told: unknown[] = [];
+    const stop = auth.onChange(() => told.push([auth.state.revision, auth.state.users.length]));
+    apply(auth, addUser("a"));
+    const earlier = auth.encoded;
+    apply(auth, addUser("a"), { case: "addLoginKey", value: {} }, addUser("b"));
+    auth.load(earlier);
+    expect(auth.encoded).toEqual(earlier);
+    stop();
+    apply(auth, addUser("c"));
+    expect(told).toEqual([
+      [1n, 1],
+      [1n, 1],
+      [2n, 2],
+      [1n, 1],
+    ]);
+  });
+
+  test("keep the permissions of a role in the order of their keys, and the newest password of a user", () => {
+    const auth = new KvAuth();
+    apply(auth, addRole("r"), permit("b", ""), permit("c", ""), permit("a", "z"), addUser("u"), addUser("v"));
+    apply(auth, { case: "userChangePassword", value: { name: "u", hashedPassword: "new" } });
+    expect(auth.state.roles[0]?.permissions.map((granted) => text(granted.key))).toEqual(["a", "b", "c"]);
+    expect(auth.state.users.map(({ passwordHash }) => passwordHash)).toEqual(["new", "x"]);
+  });
+
+  test("are not made by asking whether there is room for them", () => {
+    const auth = new KvAuth();
+    apply(auth, addUser("u"), addRole("r"));
+    const before = structuredClone(auth.state);
+    const password = { case: "userChangePassword", value: { name: "u" } } as const;
+    for (const asked of [addUser("v"), addUser("u"), password]) {
+      expect(auth.spaceProblem(create(AuthCommandSchema, { change: asked }).change)).toBeUndefined();
+    }
+    expect(auth.state).toEqual(before);
   });
 
   test("that would make it too large are refused", () => {
@@ -344,6 +392,62 @@ describe("a login", () => {
     expect(userAt(0)).toMatchObject({ name: "u", limits: undefined });
   });
 
+  test("opens nothing by the roles of others, and shows its user only itself and its own roles", () => {
+    const limits = login(addRole("other"), permit("a", "", READWRITE, "other")).userAt(0)?.limits;
+    const { userGet, roleGet, userDelete, roleDelete } = Auth.method;
+    const refusals = {
+      "its user": limits?.refusal(userGet, create(userGet.input, { name: "u" })),
+      "its role": limits?.refusal(roleGet, create(roleGet.input, { role: "r" })),
+      "another user": limits?.refusal(userGet, create(userGet.input, { name: "root" })),
+      "another role": limits?.refusal(roleGet, create(roleGet.input, { role: "other" })),
+      "to delete its user": limits?.refusal(userDelete, create(userDelete.input, { name: "u" })),
+      "to delete its role": limits?.refusal(roleDelete, create(roleDelete.input, { role: "r" })),
+      "another role's key": limits?.refusal(KV.method.range, create(RangeRequestSchema, { key: key("a") })),
+    };
+    const open = Object.entries(refusals).filter(([, refusal]) => refusal === undefined);
+    expect(open.map(([what]) => what)).toEqual(["its user", "its role"]);
+    expect(limits).toMatchObject({ prefixes: [], readOnly: true });
+  });
+
+  test("has limits of another text for every other permission, and of the same for the same", () => {
+    const permissions = [permit("a", "c"), permit("b", "c"), permit("a", "d"), permit("a", "c", READ)];
+    const textsOf = () => permissions.map((permission) => login(permission).userAt(0)?.limits?.text);
+    expect(new Set([...textsOf(), ...textsOf()]).size).toBe(permissions.length);
+  });
+
+  test("that has ended goes on for a call that it began, with the roles of now, until its user is another one", () => {
+    const { auth, token, users, userAt } = login();
+    const before = userAt(0);
+    expect(userAt(12)).toBeUndefined();
+    apply(auth, permit("a/", "a0"));
+    expect(users.find(token, before)).toMatchObject({ name: "u", limits: { prefixes: ["a/"] } });
+    apply(auth, { case: "userChangePassword", value: { name: "u" } });
+    expect(users.find(token, before)).toBeUndefined();
+  });
+
+  test("may be of a new user while this node lacks its key or that change, and it has not ended", () => {
+    const { auth, token, users, userAt } = login();
+    const user = auth.user("u") ?? expect.unreachable();
+    const signer = new LoginKey(1_000 * HOUR_MS);
+    const since = (revision: bigint) => signer.sign({ ...user, since: revision }, 1_000 * HOUR_MS);
+    const { revision } = auth.state;
+    const tokens = {
+      known: token,
+      "of the last change": since(revision),
+      "of the next change": since(revision + 1n),
+      "of another kind": token.replace(".", ""),
+      empty: ".",
+      unreadable: "_w.AA",
+    };
+    const mayBeNew = () =>
+      Object.entries(tokens).flatMap(([name, shown]) => (users.mayBeNewUser?.(shown) ? name : []));
+    expect(mayBeNew()).toEqual(["of the last change", "of the next change"]);
+    apply(auth, { case: "addLoginKey", value: signer.record });
+    expect(mayBeNew()).toEqual(["of the next change"]);
+    userAt(12);
+    expect(mayBeNew()).toEqual([]);
+  });
+
   test("of somebody who may only read makes no leases", () => {
     const limits = login(permit("a", "b", READ)).userAt(0)?.limits;
     expect(limits?.refusal(KV.method.put, create(LeaseGrantRequestSchema))).toContain("roles of user u");
@@ -422,7 +526,12 @@ describe("a login", () => {
       ".",
       "nonsense",
     ]) {
-      expect(users.find(wrong)).toBeUndefined();
+      // Neither the right one nor an earlier look at this one may vouch for it.
+      expect([token, wrong, wrong].map((shown) => users.find(shown)?.name)).toEqual([
+        "u",
+        undefined,
+        undefined,
+      ]);
     }
   });
 });

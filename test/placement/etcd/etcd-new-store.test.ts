@@ -1,0 +1,80 @@
+// A store in which nothing was ever written: etcd's clients never see its revision 0 or 1, nor the key that makes these.
+
+import { type Client, createClient, createRouterTransport, type Transport } from "@connectrpc/connect";
+import { expect, onTestFinished, test, vi } from "vitest";
+import { KV, type ResponseHeader } from "../../../src/gen/etcd/rpc_pb.js";
+import { KvService } from "../../../src/gen/service_pb.js";
+import { RaftNodeError } from "../../../src/node/errors.js";
+import { startMemoryNode } from "../memory-node.js";
+import { followerOf } from "./follower.js";
+import { Stream } from "./watch-stream.js";
+
+const key = Uint8Array.of(0x61);
+const rangeEnd = Uint8Array.of(0x62);
+
+type First = (kv: Client<typeof KV>) => Promise<{ readonly header?: ResponseHeader | undefined }>;
+
+/** Each with the number of keys that it writes. */
+const FIRST_CALLS: Readonly<Record<string, readonly [First, bigint]>> = {
+  "a read": [(kv) => kv.range({ key }), 0n],
+  "a read for which any state will do": [(kv) => kv.range({ key, rangeEnd, serializable: true }), 0n],
+  "a transaction that only reads": [(kv) => kv.txn({ compare: [{ key }] }), 0n],
+  "a deletion": [(kv) => kv.deleteRange({ key }), 0n],
+  "a put": [(kv) => kv.put({ key }), 1n],
+  "a put that wants an answer": [(kv) => kv.put({ key, prevKv: true }), 1n],
+};
+
+test.each(Object.entries(FIRST_CALLS))("%s finds it empty, at revision 2", async (_, [call, written]) => {
+  const { transport, parts } = await startMemoryNode(onTestFinished);
+  const { header } = await call(createClient(KV, transport));
+  expect({ revision: header?.revision, keys: parts.machine.recordCount }).toEqual({
+    revision: 2n + written,
+    keys: written,
+  });
+});
+
+test("a watch of all keys begins at revision 2, and is told of no key but those of clients", async () => {
+  const node = await startMemoryNode(onTestFinished);
+  const stream = new Stream(node);
+  stream.ask({ case: "createRequest", value: { rangeEnd: Uint8Array.of(0) } });
+  expect(await stream.next()).toMatchObject({ created: true, header: { revision: 2n } });
+  await createClient(KV, node.transport).put({ key });
+  expect(await stream.next()).toMatchObject({ events: [{ kv: { key, modRevision: 3n } }] });
+  await stream.leave();
+});
+
+test("a new leader that has not applied all yet does not take the store for new", async () => {
+  const { transport, parts } = await startMemoryNode(onTestFinished);
+  const readIndex = parts.node.readIndex.bind(parts.node);
+  vi.spyOn(parts.node, "readIndex").mockImplementationOnce(async (...given) => {
+    await createClient(KvService, transport).set({ key: "\0" });
+    return readIndex(...given);
+  });
+  await createClient(KV, transport).range({ key });
+  expect(parts.machine).toMatchObject({ revision: 1n, recordCount: 1n });
+});
+
+test("a node that follows has the leader begin it, by keys that its caller may read, and waits until it has applied that", async () => {
+  const { parts } = await startMemoryNode(onTestFinished);
+  const steps: unknown[] = [];
+  const leader: Transport = createRouterTransport((router) =>
+    router.service(KV, {
+      range: (request) => {
+        steps.push(request);
+        return {};
+      },
+    }),
+  );
+  vi.spyOn(parts.node, "readIndex").mockImplementation(async () => BigInt(steps.push("caught up")));
+  await createClient(KV, followerOf(leader, parts)).range({ key, rangeEnd, serializable: true });
+  expect(steps).toMatchObject([{ key, rangeEnd, countOnly: true }, "caught up"]);
+});
+
+test("where it cannot be begun, it is read as it is", async () => {
+  const { transport, parts } = await startMemoryNode(onTestFinished);
+  vi.spyOn(parts.node, "propose").mockRejectedValue(new RaftNodeError("noSpace", "the disk is full"));
+  expect(await createClient(KV, transport).range({ key })).toMatchObject({
+    header: { revision: 0n },
+    kvs: [],
+  });
+});

@@ -1,0 +1,165 @@
+// A stream of watches as a whole: when it ends, what is refused on it, and how its responses are cut.
+
+import { create } from "@bufbuild/protobuf";
+import { Code, ConnectError, createClient } from "@connectrpc/connect";
+import { describe, expect, onTestFinished, test, vi } from "vitest";
+import {
+  KV,
+  RangeRequestSchema,
+  type WatchRequest,
+  WatchRequestSchema,
+} from "../../../src/gen/etcd/rpc_pb.js";
+import { EtcdStore } from "../../../src/placement/etcd/etcd-store.js";
+import { etcdWatch, filterWatchRequest } from "../../../src/placement/etcd/etcd-watch.js";
+import { type MemoryNode, NOTHING, soon, startMemoryNode, turnsUntil } from "../memory-node.js";
+import { directContext, Stream } from "./watch-stream.js";
+
+const bytes = (text: string) => Uint8Array.from(Buffer.from(text));
+const key = bytes("a");
+const KIB = 1024;
+
+async function start(headers: HeadersInit = {}) {
+  const node = await startMemoryNode(onTestFinished);
+  const kv = createClient(KV, node.transport);
+  await kv.put({ key: bytes("other") });
+  const open = () => {
+    const stream = new Stream(node, headers);
+    onTestFinished(() => stream.leave());
+    return stream;
+  };
+  return { node, kv, open };
+}
+
+/** Lets a watch that begins in the past get to it. */
+async function catchUp(node: MemoryNode): Promise<void> {
+  await turnsUntil(() => node.held().timers > 0);
+  await node.clock.advance(100);
+}
+
+describe("a client that has nothing more to ask", () => {
+  test("still hears of changes", async () => {
+    const { kv, open } = await start();
+    const stream = open();
+    stream.ask({ case: "createRequest", value: { key } });
+    stream.endRequests();
+    await stream.next();
+    await kv.put({ key });
+    expect((await stream.next()).events).toHaveLength(1);
+  });
+
+  test("sees the stream end when its only watch is refused", async () => {
+    const stream = (await start()).open();
+    stream.ask({ case: "createRequest", value: { key: bytes("b"), rangeEnd: key } });
+    stream.endRequests();
+    expect(await stream.next()).toMatchObject({
+      canceled: true,
+      cancelReason: "mvcc: watcher range is empty",
+    });
+    await expect(stream.next()).rejects.toThrow("the stream has ended");
+  });
+
+  test("sees the stream end when its only watch is too late", async () => {
+    const { node, kv, open } = await start();
+    await kv.compact({ revision: 3n });
+    const stream = open();
+    stream.ask({ case: "createRequest", value: { key, startRevision: 2n } });
+    stream.endRequests();
+    await stream.next();
+    const next = stream.next();
+    await catchUp(node);
+    const cancelReason = "etcdserver: mvcc: required revision has been compacted";
+    expect(await next).toMatchObject({ canceled: true, compactRevision: 3n, cancelReason });
+    await expect(stream.next()).rejects.toThrow("the stream has ended");
+  });
+});
+
+describe("at the service itself", () => {
+  const creation = () =>
+    create(WatchRequestSchema, { requestUnion: { case: "createRequest", value: { key } } });
+  const responsesTo = ({ parts }: MemoryNode, requests: AsyncIterable<WatchRequest>) =>
+    etcdWatch(parts, new EtcdStore(parts)).watch(requests, directContext())[Symbol.asyncIterator]();
+
+  test("a watch that is not allowed is refused by itself, and the others go on", async () => {
+    const { node } = await start();
+    const denied = new ConnectError("etcdserver: permission denied", Code.PermissionDenied);
+    const forbidden = creation();
+    expect(filterWatchRequest(create(RangeRequestSchema), denied)).toBe(false);
+    expect(filterWatchRequest(forbidden, denied)).toBe(true);
+    expect(forbidden.requestUnion).toEqual({ case: undefined });
+    async function* requests() {
+      yield* [forbidden, create(WatchRequestSchema), creation()];
+    }
+    const responses = responsesTo(node, requests());
+    expect((await responses.next()).value).toMatchObject({
+      ...{ watchId: -1n, created: true, canceled: true },
+      cancelReason: "rpc error: code = PermissionDenied desc = etcdserver: permission denied",
+    });
+    expect((await responses.next()).value).toMatchObject({ watchId: 0n, created: true, canceled: false });
+    await responses.return?.();
+  });
+
+  test("requests that break off end the stream with their error, and all of its watches", async () => {
+    const { node } = await start();
+    async function* requests() {
+      yield creation();
+      throw new ConnectError("a request is damaged", Code.InvalidArgument);
+    }
+    const responses = responsesTo(node, requests());
+    await responses.next();
+    await expect(soon(responses.next())).rejects.toThrow("a request is damaged");
+    expect(await node.left()).toEqual(NOTHING);
+  });
+});
+
+test("a node that was removed ends its watches and begins none, and does not blame a missing leader", async () => {
+  const { node, open } = await start({ hasleader: "true" });
+  const notMember = { code: Code.Unavailable, rawMessage: expect.stringContaining("is not a member") };
+  const earlier = open();
+  earlier.ask({ case: "createRequest", value: { key } });
+  await earlier.next();
+  const ended = earlier.next().catch((error: unknown) => error);
+  await turnsUntil(() => node.held().watches > 0);
+  vi.spyOn(node.parts.node, "isMember", "get").mockReturnValue(false);
+  await node.clock.advance(10_000);
+  expect(await ended).toMatchObject(notMember);
+  vi.spyOn(node.parts.node, "leaderId", "get").mockReturnValue(undefined);
+  const later = open();
+  later.ask({ case: "createRequest", value: { key } });
+  await expect(later.next()).rejects.toMatchObject(notMember);
+});
+
+test("a response to a watch that is behind names no revision of which changes are still to come", async () => {
+  const { node, kv, open } = await start();
+  const value = new Uint8Array(1024 * KIB);
+  for (let puts = 0; puts < 3; puts += 1) await kv.put({ key, value });
+  const stream = open();
+  stream.ask({ case: "createRequest", value: { key, startRevision: 1n } });
+  await stream.next();
+  const settled = stream.settled();
+  await catchUp(node);
+  const told = await settled;
+  expect(told.length).toBeGreaterThan(1);
+  expect(told.map(({ header }) => header?.revision)).toEqual(
+    told.map(({ events }) => events.at(-1)?.kv?.modRevision),
+  );
+});
+
+test("a fragment has as many events as fit into a MiB, and at least one; other clients get a revision whole", async () => {
+  const { kv, open } = await start();
+  // Each event has its key of one byte twice.
+  const sizes = { a: 1024 * KIB, b: 512 * KIB - 2, c: 512 * KIB - 2, d: 0, e: 1 };
+  for (const [name, size] of Object.entries(sizes))
+    await kv.put({ key: bytes(name), value: new Uint8Array(size) });
+  const range = { key, rangeEnd: bytes("f") };
+  const stream = open();
+  for (const fragment of [true, false]) {
+    stream.ask({ case: "createRequest", value: { ...range, prevKv: true, fragment } });
+  }
+  await stream.settled();
+  await kv.deleteRange(range);
+  const told = (await stream.settled()).map(({ watchId, events, fragment }) => {
+    const keys = events.map((event) => Buffer.from(event.kv?.key ?? [])).join("");
+    return `${watchId}: ${keys}${fragment ? " and more" : ""}`;
+  });
+  expect(told.toSorted()).toEqual(["0: a and more", "0: bc and more", "0: de", "1: abcde"]);
+});

@@ -1,0 +1,61 @@
+// A client's end of a stream of etcd's Watch service, at a node in memory.
+
+import { create, type MessageInitShape } from "@bufbuild/protobuf";
+import { createClient, createHandlerContext } from "@connectrpc/connect";
+import {
+  Watch,
+  type WatchRequest,
+  WatchRequestSchema,
+  type WatchResponse,
+} from "../../../src/gen/etcd/rpc_pb.js";
+import { Outbox } from "../../../src/placement/etcd/outbox.js";
+import { type MemoryNode, soon } from "../memory-node.js";
+
+export class Stream {
+  readonly #requests = new Outbox<WatchRequest>();
+  readonly #leaving = new AbortController();
+  readonly #responses: AsyncIterator<WatchResponse>;
+
+  constructor({ transport }: MemoryNode, headers: HeadersInit = {}) {
+    const options = { signal: this.#leaving.signal, headers };
+    const call = createClient(Watch, transport).watch(this.#requests, options);
+    this.#responses = call[Symbol.asyncIterator]();
+  }
+
+  ask(requestUnion: NonNullable<MessageInitShape<typeof WatchRequestSchema>["requestUnion"]>): void {
+    void this.#requests.push(create(WatchRequestSchema, { requestUnion }));
+  }
+
+  /** The client has nothing more to ask. */
+  endRequests(): void {
+    this.#requests.end();
+  }
+
+  async next(): Promise<WatchResponse> {
+    const step = await soon(this.#responses.next());
+    if (step?.done !== false) throw new Error(step === undefined ? "no answer" : "the stream has ended");
+    return step.value;
+  }
+
+  /** All that is said up to the answer to a question for progress, which every watch has to be ready for. */
+  async settled(): Promise<readonly WatchResponse[]> {
+    this.ask({ case: "progressRequest", value: {} });
+    const said: WatchResponse[] = [];
+    for (;;) {
+      const response = await this.next();
+      if (response.watchId === -1n && !response.created) return said;
+      said.push(response);
+    }
+  }
+
+  async leave(): Promise<void> {
+    this.#leaving.abort();
+    await this.#responses.next().catch(() => undefined);
+  }
+}
+
+/** Of a call of the service itself, without a connection in between. */
+export function directContext() {
+  const call = { service: Watch, method: Watch.method.watch, protocolName: "grpc", url: "http://node/" };
+  return createHandlerContext({ ...call, requestMethod: "POST" });
+}
