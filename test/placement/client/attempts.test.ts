@@ -91,6 +91,28 @@ test("a write that was refused is not sent again with so little time left that n
   await expect(inTime(written)).rejects.toMatchObject({ reason: "sessionExpired", outcome: "notApplied" });
 });
 
+test("a write whose client was forgotten ends with its deadline, also while the store's revision is learned anew", async () => {
+  const { client } = start((router) =>
+    router.service(KvService, {
+      exists: () => ({ revision: 8n }),
+      set: async () => {
+        await pause(400);
+        throw toConnectError(new ServiceError("sessionExpired", "forgotten"), "write", NOBODY);
+      },
+      txn: silence,
+    }),
+  );
+  const begunMs = performance.now();
+  await expect(inTime(client.set("k", "v", { deadlineMs: 800 }))).rejects.toMatchObject({
+    outcome: "notApplied",
+  });
+  expect(performance.now() - begunMs).toBeLessThan(900);
+});
+
+test.each([-1, Number.NaN])("no client is made with a deadline of %s ms", (deadlineMs) => {
+  expect(() => start(() => {}, { deadlineMs })).toThrow(PlacementConfigInvalid);
+});
+
 test("while no node can be reached, each is asked once a round, and the rounds come less and less often", async () => {
   const endpoints = ["a:1", "b:1", "c:1"];
   const { client, network, dialled } = start(() => {}, { endpoints, random: () => 0.5 });

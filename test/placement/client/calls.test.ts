@@ -308,6 +308,8 @@ const LEVELS: readonly (readonly [ReadOptions | undefined, ReadConsistency, numb
   [{ consistency: "serializable", maxStalenessMs: 500 }, SERIALIZABLE, 500],
   // To the services, 0 would be any age.
   [{ consistency: "serializable", maxStalenessMs: 0 }, LINEARIZABLE, 0],
+  [{ consistency: "serializable", maxStalenessMs: -1 }, LINEARIZABLE, 0],
+  [{ consistency: "serializable", maxStalenessMs: Number.NaN }, LINEARIZABLE, 0],
 ];
 
 test("every kind of read asks for the level that its caller wants", async () => {

@@ -6,10 +6,18 @@ import { ErrorDetail_Outcome, ErrorDetailSchema } from "../../../src/gen/service
 import { failureOf, PlacementError } from "../../../src/placement/client/error.js";
 import { ERROR_TABLE, type ErrorReason, isKnownReason } from "../../../src/services/connect-errors.js";
 import { DeadlineBeforeSending, TransportError } from "../../../src/transport/transport-errors.js";
-import { endOf, inOrder, LOST, REFUSED, type Reply, says, scriptedClient } from "./scripted-nodes.js";
+import {
+  endOf,
+  inOrder,
+  LOST,
+  REFUSED,
+  type Reply,
+  says,
+  scriptedClient,
+  UNTRUSTED,
+} from "./scripted-nodes.js";
 
 const endpoints = ["a:1", "b:1", "c:1"];
-const UNTRUSTED = Object.assign(new Error("the certificate has expired"), { code: "CERT_HAS_EXPIRED" });
 
 /** `nowhere`: all nodes would say so. `elsewhere`: this one will always say so. `later`: it may pass. */
 const TRIED_AGAIN: Readonly<Record<ErrorReason, "nowhere" | "elsewhere" | "later">> = {

@@ -141,3 +141,34 @@ test("renews no lease of a client that it has disposed of, and revokes none", as
   expect(lease.signal.reason).toMatchObject({ reason: "leaseLost" });
   expect({ calls: sent.length, timers: vi.getTimerCount() }).toEqual({ calls: 1, timers: 0 });
 });
+
+test("has a lease ended by every client around the one that took it", async () => {
+  for (const closed of [0, 1, 2]) {
+    const { client } = scriptedClient(inOrder("KeepLease", { ttlMs: TTL_MS }));
+    const part = client.namespace("a/");
+    const inner = part.namespace("b/");
+    const lease = await inner.keepLease(1n);
+    await [client, part, inner][closed]?.close();
+    expect(lease.signal.aborted, `closed at depth ${closed}`).toBe(true);
+  }
+});
+
+test("is told that a lease of its choice exists, and renews none", async () => {
+  const { client } = scriptedClient(inOrder("GrantLease", { refused: true, leaseId: "3" }));
+  const error = await endOf(client.grantLease({ id: 3n, ttlMs: TTL_MS }));
+  expect(error).toMatchObject({
+    reason: "leaseExists",
+    outcome: "notApplied",
+    message: "lease 3 exists already",
+  });
+  expect(vi.getTimerCount()).toBe(0);
+});
+
+test("ends the renewal of a lease that was long in coming when it gives up", async () => {
+  const { client, nowMs } = grantedAfter(TTL_MS / 2, inOrder("KeepLease", "silence"));
+  const leaving = new AbortController();
+  setTimeout(() => leaving.abort(), 1_100);
+  const error = await endOf(client.grantLease({ ttlMs: TTL_MS, signal: leaving.signal }));
+  expect(error).toMatchObject({ reason: "aborted", outcome: "applied" });
+  expect(nowMs()).toBe(1_100);
+});

@@ -139,9 +139,10 @@ test.each([
   ["is lost soon when nobody answers", "unreachable", true],
   ["lives on when only the clock was set", undefined, false],
 ])("after a machine was suspended, a lease %s", async (_, reason, isLost) => {
-  const keep = async (id: bigint) => {
-    if (reason === undefined) return { id, ttlMs: TTL_MS, sent: readClocks() };
-    throw new PlacementError(reason, reason, "notApplied", undefined, undefined);
+  const keep = async (id: bigint, { deadlineMs }: { readonly deadlineMs: number }) => {
+    // A client sends nothing without time for it.
+    if (reason === undefined && deadlineMs > 0) return { id, ttlMs: TTL_MS, sent: readClocks() };
+    throw new PlacementError("not kept", reason ?? "invalidArgument", "notApplied", undefined, undefined);
   };
   const term = { id: 7n, ttlMs: TTL_MS, sent: readClocks() };
   const lease = new Lease(term, { keep, revoke: async () => {}, random: () => 0 });
@@ -153,4 +154,33 @@ test.each([
   if (!isLost) expect(lease.remainingMs).toBeGreaterThan(TTL_MS / 2);
   lease.abandon();
   expect(vi.getTimerCount()).toBe(0);
+});
+
+test("a clock that is set back gives a lease no more time", async () => {
+  const term = { id: 7n, ttlMs: TTL_MS, sent: readClocks() };
+  const lease = new Lease(term, { keep: async () => term, revoke: async () => {}, random: () => 0 });
+  await vi.advanceTimersByTimeAsync(1_000);
+  vi.setSystemTime(Date.now() - SUSPENDED_MS);
+  expect(lease.remainingMs).toBe(RELIABLE_MS - 1_000);
+  lease.abandon();
+});
+
+test("a lease keeps its process alive while a renewal is under way, and says why it was lost", async () => {
+  const gone = new PlacementError("there is no such lease", "leaseNotFound", "notApplied", "a:1", undefined);
+  const timers = vi.spyOn(globalThis, "setTimeout");
+  // It is due at once.
+  const term = { id: 7n, ttlMs: TTL_MS, sent: { ...readClocks(), dateMs: Date.now() - TTL_MS / 2 } };
+  const lease = new Lease(term, {
+    keep: () => Promise.reject(gone),
+    revoke: async () => {},
+    random: () => 0,
+  });
+  const kept = timers.mock.results.map(({ value }) => value.hasRef());
+  timers.mockRestore();
+  expect(kept).toEqual([true]);
+  await vi.advanceTimersByTimeAsync(0);
+  expect(lease.signal.reason).toMatchObject({
+    message: "lease 7 is lost: there is no such lease",
+    cause: gone,
+  });
 });

@@ -37,6 +37,10 @@ export type Script = (call: SentCall) => Reply | Reply[] | Promise<Reply>;
 
 /** The call never reached the node. */
 export const REFUSED = new ConnectError("connection refused", Code.Unavailable);
+/** Nor did this one. */
+export const UNTRUSTED = Object.assign(new Error("the certificate has expired"), {
+  code: "CERT_HAS_EXPIRED",
+});
 /** The call may have reached it. */
 export const LOST = new ConnectError("connection reset", Code.Unavailable);
 
@@ -71,7 +75,11 @@ export function scriptedClient(script: Script, options: Partial<PlacementClientO
       sent.push(whole);
       return script(whole);
     });
-  const dialer = { dial, neverSent: (error: unknown) => error === REFUSED, close: async () => {} };
+  const dialer = {
+    dial,
+    neverSent: (error: unknown) => error === REFUSED || error === UNTRUSTED,
+    close: async () => {},
+  };
   const client = new PlacementClient({ endpoints: "a:1", dialer, random: () => 0, ...options });
   onTestFinished(() => client.close());
   const callsOf = (method: string) => sent.filter((call) => call.method === method);

@@ -229,6 +229,21 @@ test("nothing is written before all members can read it, whichever call does", a
   expect(Object.fromEntries(asked)).toEqual(KNOWN_SINCE);
 });
 
+test("whatever a call has the node wait for ends with the call's deadline", async () => {
+  const { transport, parts } = await startNode();
+  const [proposed, confirmed] = [vi.spyOn(parts.node, "propose"), vi.spyOn(parts.node, "readIndex")];
+  for (const { method, ask } of STEPS) {
+    proposed.mockClear();
+    confirmed.mockClear();
+    await ask(transport);
+    // A key for logins is made for all who wait for it.
+    const proposals = method === auth.authenticate ? [] : proposed.mock.calls.map(([, options]) => options);
+    for (const options of [...proposals, ...confirmed.mock.calls.map(([options]) => options)]) {
+      expect(options?.deadlineMs, method.name).toBeGreaterThan(0);
+    }
+  }
+});
+
 /** Each is sent on to the leader as it is. */
 const WRITES: readonly DescMethod[] = [
   ...[KV.method.put, KV.method.txn, KV.method.deleteRange, KV.method.compact, Lock.method.unlock],

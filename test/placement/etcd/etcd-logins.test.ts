@@ -222,3 +222,19 @@ test("logins that were ended with the users stay so, when others are signed afte
     after: "root",
   });
 });
+
+test("a login that comes while a new key is on its way waits for it: its token is good at once", async () => {
+  const { parts, ports, letIn } = await startWithTwoPorts();
+  letIn();
+  const propose = parts.writer.propose.bind(parts.writer);
+  const users = storeUsers(parts.machine);
+  const login = async () => users.find((await ports[0].authenticate({ name: "root" })).token)?.name;
+  const logins: Promise<string | undefined>[] = [];
+  vi.spyOn(parts.writer, "propose").mockImplementationOnce(async (...given) => {
+    logins.push(login());
+    let turns = 0;
+    await turnsUntil(() => turns++ === 20);
+    return propose(...given);
+  });
+  expect([await login(), ...(await Promise.all(logins))]).toEqual(["root", "root"]);
+});

@@ -7,6 +7,7 @@ import { Lock } from "../../../src/gen/etcd/lock_pb.js";
 import { KV, Lease } from "../../../src/gen/etcd/rpc_pb.js";
 import { RaftNodeError } from "../../../src/node/errors.js";
 import { cleanUp } from "../../../src/placement/etcd/etcd-queue.js";
+import { EtcdStore } from "../../../src/placement/etcd/etcd-store.js";
 import { type MemoryNode, soon, startMemoryNode, turnsUntil } from "../memory-node.js";
 
 const bytes = (text: string) => Uint8Array.from(Buffer.from(text));
@@ -254,4 +255,55 @@ test("what is cleaned up after a call that has ended is done in its caller's nam
   expect(seen).toMatchObject([{ wasAborted: false, context: { signal: { aborted: true } } }]);
   expect(seen[0]?.context.requestHeader.get("token")).toBe("of ann");
   expect(seen[0]?.context.timeoutMs()).toBeLessThanOrEqual(5_000);
+});
+
+/** Does something right after the node has next read the queue, before it watches it. */
+function afterNextLook(meanwhile: () => Promise<unknown>): void {
+  const { range } = EtcdStore.prototype;
+  const look = vi.spyOn(EtcdStore.prototype, "range");
+  onTestFinished(() => look.mockRestore());
+  look.mockImplementationOnce(async function (this: EtcdStore, ...given) {
+    const answer = await range.apply(this, given);
+    await meanwhile();
+    return answer;
+  });
+}
+
+test.each([
+  ["is still kept", 0],
+  ["is forgotten", 20],
+])("a release right after a look at the queue is missed by nobody, when it %s", async (_, changes) => {
+  const { kv, lock, election, grant } = await start();
+  const leave = (key: string) => async () => {
+    await kv.deleteRange({ key: bytes(key) });
+    for (let change = 0; change < changes; change += 1) await kv.put({ key: bytes("other") });
+  };
+  for (const key of ["job/first", "job/second"]) await kv.put({ key: bytes(key) });
+  const leaving = new AbortController();
+  onTestFinished(() => leaving.abort());
+  afterNextLook(leave("job/first"));
+  const holders = election.observe({ name }, { signal: leaving.signal })[Symbol.asyncIterator]();
+  for (const key of ["job/first", "job/second"]) {
+    expect((await soon(holders.next()))?.value).toMatchObject({ kv: { key: bytes(key) } });
+  }
+  leaving.abort();
+  const lease = await grant();
+  afterNextLook(leave("job/second"));
+  expect(await soon(lock.lock({ name, lease }))).toBeDefined();
+});
+
+test.each(WAITS)("a lease that was lent for %s outlives a renewal that fails", async (_, wait) => {
+  const node = await start();
+  await node.kv.put({ key: bytes("job/first") });
+  const waiting = wait(node.transport, 0n);
+  await turnsUntil(() => node.held().watches > 0);
+  const keep = vi.spyOn(node.parts.writer.lessor, "keep");
+  keep.mockRejectedValueOnce(new RaftNodeError("inboxFull", "too many wait"));
+  await node.clock.advance(70_000);
+  expect(await node.queue()).toHaveLength(2);
+  // Without the last one, the client could not count on the whole time.
+  keep.mockRejectedValueOnce(new RaftNodeError("inboxFull", "too many wait"));
+  await node.kv.deleteRange({ key: bytes("job/first") });
+  await expect(soon(waiting)).rejects.toThrow("etcdserver: too many requests");
+  expect(await node.queue()).toEqual([]);
 });

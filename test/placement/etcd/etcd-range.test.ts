@@ -132,6 +132,10 @@ test("a checksum is of the revision that its answer names, whatever is written m
   const { kv, maintenance, whileWriting } = await start();
   const { hash, hashRevision } = await whileWriting(maintenance.hashKV({}));
   expect(await maintenance.hashKV({ revision: hashRevision })).toMatchObject({ hash, hashRevision });
+  const whole = await whileWriting(maintenance.hash({}));
+  expect(await maintenance.hashKV({ revision: whole.header?.revision ?? 0n })).toMatchObject({
+    hash: whole.hash,
+  });
   expect((await maintenance.hashKV({})).hash).not.toBe(hash);
   const now = (await kv.range({ key: bytes("z") })).header?.revision;
   expect((await maintenance.hash({})).hash).toBe((await maintenance.hashKV({ revision: now ?? 0n })).hash);
@@ -181,7 +185,8 @@ test.each([
 );
 
 test("an earlier revision is read under the header of the newest, one below 1 is the newest, and the next is not there yet", async () => {
-  const kv = createClient(KV, (await startMemoryNode(onTestFinished)).transport);
+  const { transport } = await startMemoryNode(onTestFinished);
+  const kv = createClient(KV, transport);
   const key = bytes("a");
   for (const value of ["3", "4"]) await kv.put({ key, value: bytes(value) });
   for (const [revision, modRevision] of [
@@ -191,6 +196,9 @@ test("an earlier revision is read under the header of the newest, one below 1 is
   ] as const) {
     const answer = await kv.range({ key, rangeEnd: bytes("b"), revision });
     expect(answer).toMatchObject({ header: { revision: 4n }, kvs: [{ modRevision }] });
+    expect(await createClient(Maintenance, transport).hashKV({ revision })).toMatchObject({
+      hashRevision: modRevision,
+    });
   }
   const future = "etcdserver: mvcc: required revision is a future revision";
   await expect(kv.range({ key, revision: 5n })).rejects.toMatchObject({

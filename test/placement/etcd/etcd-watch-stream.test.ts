@@ -40,9 +40,10 @@ describe("a client that has nothing more to ask", () => {
   test("still hears of changes", async () => {
     const { kv, open } = await start();
     const stream = open();
-    stream.ask({ case: "createRequest", value: { key } });
+    // A revision below 1 is none.
+    stream.ask({ case: "createRequest", value: { key, startRevision: -1n } });
     stream.endRequests();
-    await stream.next();
+    expect(await stream.next()).toMatchObject({ created: true, header: { revision: 3n } });
     await kv.put({ key });
     expect((await stream.next()).events).toHaveLength(1);
   });
@@ -74,8 +75,8 @@ describe("a client that has nothing more to ask", () => {
 });
 
 describe("at the service itself", () => {
-  const creation = () =>
-    create(WatchRequestSchema, { requestUnion: { case: "createRequest", value: { key } } });
+  const creation = (rangeEnd = new Uint8Array()) =>
+    create(WatchRequestSchema, { requestUnion: { case: "createRequest", value: { key, rangeEnd } } });
   const responsesTo = ({ parts }: MemoryNode, requests: AsyncIterable<WatchRequest>) =>
     etcdWatch(parts, new EtcdStore(parts)).watch(requests, directContext())[Symbol.asyncIterator]();
 
@@ -95,6 +96,40 @@ describe("at the service itself", () => {
       cancelReason: "rpc error: code = PermissionDenied desc = etcdserver: permission denied",
     });
     expect((await responses.next()).value).toMatchObject({ watchId: 0n, created: true, canceled: false });
+    await responses.return?.();
+  });
+
+  test.each(["begun", "refused", "forbidden"])(
+    "no further request is read until the client has heard that a watch is %s",
+    async (what) => {
+      const { node } = await start();
+      let read = 0;
+      async function* requests() {
+        for (; read < 10; read += 1) {
+          const request = creation(what === "refused" ? key : undefined);
+          if (what === "forbidden") filterWatchRequest(request, new ConnectError("no"));
+          yield request;
+        }
+      }
+      const responses = responsesTo(node, requests());
+      await responses.next();
+      await node.clock.settle();
+      expect(read).toBe(0);
+      await responses.return?.();
+    },
+  );
+
+  test("changes that wait for a slow client are read when it has time, all in one response", async () => {
+    const { node, kv } = await start();
+    async function* requests() {
+      yield creation();
+    }
+    const responses = responsesTo(node, requests());
+    await responses.next();
+    const first = responses.next();
+    for (let puts = 0; puts < 4; puts += 1) await kv.put({ key });
+    expect((await first).value?.events).toHaveLength(1);
+    expect((await responses.next()).value?.events).toHaveLength(3);
     await responses.return?.();
   });
 
@@ -126,6 +161,14 @@ test("a node that was removed ends its watches and begins none, and does not bla
   const later = open();
   later.ask({ case: "createRequest", value: { key } });
   await expect(later.next()).rejects.toMatchObject(notMember);
+});
+
+test("a node that has no leader for a moment begins watches for clients that do not ask for one", async () => {
+  const { node, open } = await start();
+  vi.spyOn(node.parts.node, "leaderId", "get").mockReturnValue(undefined);
+  const stream = open();
+  stream.ask({ case: "createRequest", value: { key } });
+  expect(await stream.next()).toMatchObject({ created: true, canceled: false });
 });
 
 test("a response to a watch that is behind names no revision of which changes are still to come", async () => {

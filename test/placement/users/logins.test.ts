@@ -83,7 +83,7 @@ test("a check is shared only under one name, so that its time does not tell who 
   });
   // New passwords wait in the same turn.
   await expect(passwords.hash("new", "guesser")).rejects.toMatchObject({ code: "inboxFull" });
-  await Promise.all(waiting);
+  expect(new Set(await Promise.all(waiting))).toEqual(new Set([false]));
 });
 
 test("users and roles may be as many as leave room for logins, and go when others are to come", async () => {

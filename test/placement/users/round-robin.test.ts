@@ -104,3 +104,11 @@ test("one piece is done at a time, and a caller with many comes again behind all
   expect(await Promise.all(names.map(take))).toEqual(names);
   expect(steps).toEqual(["a1", "a2", "b1", "c1", "a3", "b2", "a4"].flatMap((name) => [name, "done"]));
 });
+
+test("room is made by the caller with the most, wherever it stands, and not by one that would then have less", async () => {
+  const turns = new RoundRobin(6, tooMuch);
+  const refused: string[] = [];
+  const take = (name: string) => turns.take(name.slice(0, 1), settle).catch(() => refused.push(name));
+  await Promise.all(["x1", "a1", "b1", "b2", "b3", "c1", "d1", "a2"].map(take));
+  expect(refused).toEqual(["b3", "a2"]);
+});
