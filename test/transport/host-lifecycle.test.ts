@@ -97,6 +97,23 @@ describe("addresses", () => {
     expect(host.members).toEqual(new Map());
   });
 
+  it("that are none are in the log once in an interval, each by itself", () => {
+    const { clock, logger, group } = open({ limits: { logIntervalMs: 300 } });
+    const { transport } = group(7n);
+    transport.setMembers(
+      new Map([
+        [2n, "two"],
+        [3n, "three"],
+      ]),
+    );
+    const lines = [0, 299, 1].map((passesMs) => {
+      clock.jump(passesMs);
+      transport.send([heartbeat(1n, 2n), heartbeat(1n, 3n)]);
+      return logger.count("warn", "could not reach a peer");
+    });
+    expect(lines).toEqual([2, 2, 4]);
+  });
+
   it("of strangers are not forgotten for one that this process would have itself", async () => {
     const { address } = await startPatientPeer();
     const { host, group, two } = open({ limits: { maxLearnedAddresses: 1 } });
@@ -177,6 +194,38 @@ describe("a peer", () => {
       expect([told, host.liveness.isAlive(2n)]).toEqual([[true, false], false]);
     },
   );
+
+  it("lives on by every request that shows the same incarnation", async () => {
+    const { clock, host, two, told } = await watched();
+    for (let ticks = 0; ticks < 6; ticks += 1) {
+      host.observeIncarnation(2n, "first life");
+      await clock.advance(250);
+      await expectSoon(clock, two).toMatchObject({ sendRaftMessage: { inFlight: 0 } });
+    }
+    expect(told).toEqual([true]);
+  });
+
+  it("is known to have restarted whatever groups that it is no member of do meanwhile", async () => {
+    const { clock, host, group, told } = await watched();
+    group(8n).transport.setMembers(new Map());
+    host.observeIncarnation(2n, "second life");
+    await clock.advance(0);
+    expect(told).toEqual([true, false, true]);
+  });
+
+  it("leaves the heartbeats that it has missed in the sum, like all before it", async () => {
+    const { address } = await startPatientPeer();
+    const { host, group } = open({ limits: { maxQueuedHeartbeats: 1 } });
+    const { transport } = group(7n);
+    for (const ids of [
+      [2n, 3n],
+      [4n, 5n],
+    ]) {
+      transport.setMembers(new Map(ids.map((id) => [id, address])));
+      for (const id of ids) transport.send([heartbeat(1n, id), heartbeat(1n, id)]);
+    }
+    expect(host.metrics().lostHeartbeats).toBe(4);
+  });
 
   it("is lost without any time passing when its connection ends and it takes no other", async () => {
     const { clock, door, two } = await watched();
@@ -264,6 +313,35 @@ describe.each(["group", "process"] as const)("the end of a %s", (what) => {
     await clock.advance(GRACE_MS - 1);
     expect(two()).toMatchObject({ inFlight: 1, queued: 0 });
     await clock.advance(1);
+    expect(two()).toBeUndefined();
+  });
+});
+
+describe("a peer that a closing group waits for, and another one has named since,", () => {
+  async function named() {
+    const { address } = await startPatientPeer();
+    const opened = open();
+    const { transport } = opened.group(7n, address);
+    transport.send([append(1n, 2n, 1n)]);
+    void transport.close();
+    await opened.clock.advance(100);
+    return { ...opened, other: opened.group(8n, address).transport };
+  }
+
+  it("is kept for all the grace of that one, when it closes too", async () => {
+    const { clock, two, other } = await named();
+    void other.close();
+    await clock.advance(GRACE_MS - 1);
+    expect(two()).toMatchObject({ inFlight: 1 });
+    await clock.advance(1);
+    expect(two()).toBeUndefined();
+  });
+
+  it("is disconnected like any other when it leaves that one later", async () => {
+    const { clock, two, other } = await named();
+    await clock.advance(GRACE_MS);
+    expect(two()).toMatchObject({ inFlight: 1 });
+    other.setMembers(new Map());
     expect(two()).toBeUndefined();
   });
 });

@@ -128,6 +128,14 @@ describe("an envelope", () => {
     });
   });
 
+  it("is not read when it is larger than any that a peer sends", async () => {
+    const { client, groups } = open();
+    const message = encodeMessages(new Array<Message>(20).fill(append(1n, 2n, 1n, 950)));
+    expect(await answerOf(client.sendRaftMessage({ message }, { headers }))).toBe("ResourceExhausted");
+    await client.sendRaftMessage({ message: message.slice(0, 2) }, { headers });
+    expect(groups[0].inbox.batches).toEqual([2]);
+  });
+
   it("of group 0 alone fails where there is no such group", async () => {
     const { client } = open({ groups: { find: () => undefined } });
     expect(await answerOf(client.sendRaftMessage({ message: encodeMessages([BEAT]) }, { headers }))).toBe(

@@ -6,6 +6,7 @@ import { describe, expect, it, onTestFinished } from "vitest";
 import type { Http2Session } from "../../../src/transport/sessions/http2-session.js";
 import { SharedSession } from "../../../src/transport/sessions/shared-session.js";
 import { EarlierFailure, TransportError } from "../../../src/transport/transport-errors.js";
+import { freePorts } from "../../support/ports.js";
 import {
   SESSION_LIMITS as LIMITS,
   type OpenStream,
@@ -70,6 +71,13 @@ describe("a session that connects", () => {
     expect(again).toMatchObject({ failure: "refused", cause: first });
   });
 
+  it("keeps what its socket has failed of, by which callers tell whether waiting will help", async () => {
+    const [port = 0] = await freePorts(1);
+    expect(await failureOf(sessionInStillTime(port).session)).toMatchObject({
+      cause: { code: "ECONNREFUSED" },
+    });
+  });
+
   it.each(["time", "reset", "close"])("leaves no socket open when it is ended by: %s", async (way) => {
     const sockets: Socket[] = [];
     const { clock, session } = await dialling((socket) => sockets.push(socket.resume()));
@@ -130,6 +138,17 @@ describe("a session that is ready", () => {
       ({ here } = await request());
     }
   });
+
+  it.each(["cut", "close"] as const)(
+    "does not say that nothing was sent when its connection ends: %s",
+    async (way) => {
+      const { wire, clock, session } = await open();
+      await wire[way]();
+      await expectSoon(clock, () => session.state).toBe("backingOff");
+      // Which of the two is up to the kernel.
+      expect(await failureOf(session)).toMatchObject({ failure: expect.stringMatching(/^(reset|killed)$/) });
+    },
+  );
 
   it.each(["GOAWAY", "reset"])("is not affected by the connection that it has left after %s", async (way) => {
     const { server, clock, session, request, stream, losses } = await open();

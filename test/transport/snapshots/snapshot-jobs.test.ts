@@ -21,6 +21,8 @@ import { expectSoon, gate, stateOf } from "../support/waiting.js";
 type Install = ServiceImpl<typeof PlacementCenterService>["installSnapshot"];
 
 const BYTES = 1_000;
+/** A disk may give less than it is asked for. */
+const PIECE_BYTES = 300;
 const LARGE_BYTES = 2 * 1024 * 1024;
 const RESTARTED = new TransportError("killed", "the peer restarted");
 
@@ -68,7 +70,8 @@ async function open(install: Install, changes: Partial<TransportLimits> = {}) {
     await files.opening;
     return {
       sizeBytes: name === "short" ? BYTES + 1 : BYTES,
-      read: async (offset, maxBytes) => new Uint8Array(Math.min(maxBytes, BYTES - offset)).fill(7),
+      read: async (offset, maxBytes) =>
+        new Uint8Array(Math.min(maxBytes, PIECE_BYTES, BYTES - offset)).fill(7),
       close: () => files.close().finally(() => (files.open -= 1)),
     };
   };
@@ -95,7 +98,7 @@ async function open(install: Install, changes: Partial<TransportLimits> = {}) {
     );
   };
   const reported = (...expected: readonly string[]) => expectSoon(clock, () => reports).toEqual(expected);
-  return { clock, logger, sender, failures, metrics, files, groups, whole, send, reported };
+  return { clock, logger, sender, failures, metrics, files, groups, whole, send, reports, reported };
 }
 
 const snapshotTo = (to: NodeId, sizeBytes = BYTES, name = "s-1") => snapshotMessage(1n, to, name, sizeBytes);
@@ -112,6 +115,18 @@ describe("a snapshot", () => {
       install: failing(Code.Unimplemented),
       sent: { messages: 1, bytes: BYTES },
       wholes: 1,
+    },
+    {
+      way: "has a file with more behind it",
+      message: snapshotTo(2n, 400),
+      sent: { messages: 1, bytes: 400 },
+    },
+    { way: "has no body", message: snapshotTo(2n, 0), sent: { messages: 1, bytes: 0 } },
+    {
+      way: "has no body, and is refused",
+      install: failing(Code.NotFound),
+      message: snapshotTo(2n, 0),
+      failure: "rejected",
     },
     { way: "is refused", install: failing(Code.PermissionDenied), failure: "rejected" },
     { way: "finds its peer closing", install: failing(Code.Unavailable), failure: "closing" },
@@ -166,6 +181,21 @@ describe("a snapshot", () => {
     expect(failures.counts()).toEqual({ busy: 1 });
   });
 
+  it("waits for the bytes that it has sent, and no longer when it is given up", async () => {
+    const { clock, sender, metrics, send, reported } = await open(holding(0), {
+      maxSnapshotBytesPerSecond: PIECE_BYTES,
+    });
+    const sentBytes = () => metrics.view().bytes;
+    send(snapshotTo(2n));
+    await expectSoon(clock, sentBytes).toBe(PIECE_BYTES);
+    await clock.advance(1_000);
+    await expectSoon(clock, sentBytes).toBe(2 * PIECE_BYTES);
+    const { timerCount } = clock;
+    sender.cancel(2n, RESTARTED);
+    expect(clock.timerCount).toBe(timerCount - 1);
+    await reported("7 to 2: failed");
+  });
+
   it("may be sent again in the moment in which it is reported", async () => {
     const { send, reported } = await open(holding(0));
     send(snapshotTo(2n, BYTES, "gone"), { report: () => send(snapshotTo(2n)) });
@@ -186,8 +216,9 @@ describe("of snapshots that are under way or wait", () => {
   }
 
   it("those of one peer are given up for its reason, and no file is opened for them any more", async () => {
-    const { sender, failures, files, opening, reported } = await waiting();
+    const { sender, failures, files, opening, reports, reported } = await waiting();
     sender.cancel(2n, RESTARTED);
+    expect(reports, "its caller may be in the midst of a step").toEqual([]);
     await reported("8 to 2: failed");
     expect([2n, 3n, 4n].filter((id) => sender.isSending(id))).toEqual([2n, 3n]);
     opening.open();

@@ -236,14 +236,15 @@ it("a snapshot ends for its group when it is told to, as soon as its file is clo
 });
 
 it.each([
-  ["again", 5],
-  ["beyond a gap", 11],
-])("a chunk that comes %s is not written", async (_, offset) => {
+  { where: "again", offset: 5, bytes: 10, code: Code.InvalidArgument },
+  { where: "beyond a gap", offset: 11, bytes: 10, code: Code.InvalidArgument },
+  { where: "beyond the end", offset: 10, bytes: SIZES.small - 9, code: Code.ResourceExhausted },
+])("a chunk that comes $where is not written", async ({ offset, bytes, code }) => {
   const { snapshots, begin } = setUp();
   const sending = begin(1n, "a", "small");
   send(sending, 0, 10);
-  send(sending, offset, 20);
+  send(sending, offset, offset + bytes);
   sending.parts.close();
-  expect(await sending.outcome).toBe(Code.InvalidArgument);
+  expect(await sending.outcome).toBe(code);
   expect(snapshots.partial.get("small-a")).toHaveLength(10);
 });

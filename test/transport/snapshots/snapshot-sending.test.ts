@@ -117,6 +117,7 @@ test.each([
 test.each([
   [BYTES - 1, false],
   [BYTES, true],
+  [BYTES + 1, false],
 ])("a peer that says in the end that it has %i bytes of 1,000: delivered is %s", async (has, delivered) => {
   const listener = await listenHttp2({
     ...{ host: "127.0.0.1", port: 0, logger: new RecordingLogger(), shutdownGraceMs: 50 },

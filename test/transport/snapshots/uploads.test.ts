@@ -22,7 +22,7 @@ const GIVEN_UP = new Error("given up");
 const NOTHING = { sources: 0, streams: 0, listeners: 0 };
 
 interface Uploads {
-  /** Each as its own message. */
+  /** Each as its own message, in two parts. */
   send(messages: Iterable<Uint8Array>): Promise<Uint8Array>;
   giveUp(): void;
   /** A stream is open, and nothing was sent on it. */
@@ -55,7 +55,7 @@ async function open(): Promise<Uploads> {
   async function* parts(messages: Iterable<Uint8Array>) {
     sources += 1;
     try {
-      for (const message of messages) yield [message];
+      for (const message of messages) yield [Uint8Array.from(message.subarray(0, 1)), message.subarray(1)];
     } finally {
       sources -= 1;
     }
