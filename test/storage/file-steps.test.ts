@@ -2,7 +2,6 @@
 // acknowledged stays, the same again works, and nothing is left over.
 
 import { existsSync, readdirSync, statSync, writeFileSync } from "node:fs";
-import { type FileHandle, open } from "node:fs/promises";
 import { join } from "node:path";
 import { create, fromBinary } from "@bufbuild/protobuf";
 import { expect, onTestFinished, test, vi } from "vitest";
@@ -19,6 +18,7 @@ import { openFiles } from "../support/open-files.js";
 import {
   contents,
   entriesOf,
+  fileHandles,
   MEMBERS,
   numbered,
   openGroup,
@@ -221,9 +221,7 @@ test("a snapshot that the disk refuses fails by itself, also if whoever writes i
 
 test("a file system that writes and reads only a part of what it is asked for changes nothing", async () => {
   const MAX_BYTES = 99;
-  const handle = await open(import.meta.dirname);
-  await handle.close();
-  const handles: FileHandle = Object.getPrototypeOf(handle);
+  const handles = await fileHandles();
   const { read, write } = handles;
   onTestFinished(() => void Object.assign(handles, { read, write }));
   const partly = (real: object) =>

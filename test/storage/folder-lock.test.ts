@@ -170,6 +170,7 @@ test.each([
   });
   onTestFinished(() => connect.mockRestore());
   expect(await findHolder(dir)).toEqual(held ? { claim: "lock-7-0123456789ab", pid: 7 } : undefined);
+  expect(connect.mock.contexts).toMatchObject([{ destroyed: true }]);
 });
 
 test("a socket lets go of whoever connects, and outlives what the system cannot accept", async () => {
@@ -188,6 +189,7 @@ test("a socket lets go of whoever connects, and outlives what the system cannot 
   for (const server of servers) server.emit("error", new Error("too many open files"));
   expect(await findHolder(dir)).toMatchObject({ claim });
   await lock.release();
+  expect(servers).toMatchObject([{ listening: false }]);
 });
 
 test("is a file where the file system has no sockets", async () => {

@@ -132,7 +132,12 @@ const CASES: readonly Case[] = [
     code: "foreignCluster",
     says: 'belongs to cluster "test-cluster", this node to cluster "another"',
   },
-  { what: "the folder of another node", by: { nodeId: 2n }, code: "foreignNode", says: "point the node at" },
+  {
+    what: "the folder of another node",
+    by: { nodeId: 2n },
+    code: "foreignNode",
+    says: "belongs to node 1, this is node 2; point the node at",
+  },
 ];
 
 test("each is refused by name, and nothing is changed", async () => {

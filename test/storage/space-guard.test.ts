@@ -7,7 +7,13 @@ import { join } from "node:path";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { expect, onTestFinished, test, vi } from "vitest";
 import type { SpaceState } from "../../src/node/ports.js";
-import { freeBytesOf, freeSpaceIn, SpaceGuard, type SpaceLimits } from "../../src/storage/space-guard.js";
+import {
+  completeSpaceLimits,
+  freeBytesOf,
+  freeSpaceIn,
+  SpaceGuard,
+  type SpaceLimits,
+} from "../../src/storage/space-guard.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";
 import {
   entriesOf,
@@ -218,6 +224,13 @@ test.each([
   [{ minFreeBytes: 10, reserveBytes: 11 }, /reserveBytes \(11\) must not exceed minFreeBytes/],
 ])("limits that cannot be are refused: %j", (limits, message) => {
   expect(() => guarded(limits)).toThrow(message);
+});
+
+test("a limit that is given as undefined is the default", () => {
+  const limits: unknown = Reflect.apply(completeSpaceLimits, undefined, [
+    { quotaBytes: undefined, reserveBytes: 0 },
+  ]);
+  expect(limits).toEqual({ quotaBytes: 8192 * MIB, minFreeBytes: 256 * MIB, reserveBytes: 0 });
 });
 
 test("a log over its quota is full at once, still takes what it is told to, and is ok after it was cut", async () => {

@@ -1,11 +1,30 @@
 // Folders that are made and flushed: which of them, and what is said about it.
 
-import { fstatSync, mkdirSync, statSync } from "node:fs";
-import { type FileHandle, open } from "node:fs/promises";
+import { fstatSync, mkdirSync, readdirSync, statSync } from "node:fs";
+import type { FileHandle } from "node:fs/promises";
 import { join, relative } from "node:path";
+import { create } from "@bufbuild/protobuf";
 import { expect, onTestFinished, test, vi } from "vitest";
-import { makeFolder, makeFolderDurable, syncFolder } from "../../src/storage/storage-files.js";
-import { onPlatform, temporaryFolder } from "./support.js";
+import { SnapshotMetadataSchema } from "../../src/gen/eraftpb_pb.js";
+import { SnapshotFiles } from "../../src/storage/snapshots/snapshot-files.js";
+import {
+  makeFolder,
+  makeFolderDurable,
+  requireSpaceFor,
+  syncFolder,
+} from "../../src/storage/storage-files.js";
+import { beforeFileOperations } from "../support/failing-files.js";
+import { fileHandles, MEMBERS, onPlatform, openGroups, temporaryFolder } from "./support.js";
+
+/** Of what is flushed from now on, in order. */
+async function flushedInodes(): Promise<readonly number[]> {
+  const inodes: number[] = [];
+  const sync = vi.spyOn(await fileHandles(), "sync").mockImplementation(async function (this: FileHandle) {
+    inodes.push(fstatSync(this.fd).ino);
+  });
+  onTestFinished(() => sync.mockRestore());
+  return inodes;
+}
 
 test("whoever makes a folder learns of the first one that was missing", async () => {
   const dir = await temporaryFolder();
@@ -20,16 +39,43 @@ test.each([
 ])("where a is there already, $folder is durable once $flushed are flushed", async ({ folder, flushed }) => {
   const dir = await temporaryFolder();
   mkdirSync(join(dir, "a"));
-  const handle = await open(dir);
-  await handle.close();
-  const handles: FileHandle = Object.getPrototypeOf(handle);
-  const inodes: number[] = [];
-  const sync = vi.spyOn(handles, "sync").mockImplementation(async function (this: FileHandle) {
-    inodes.push(fstatSync(this.fd).ino);
-  });
-  onTestFinished(() => sync.mockRestore());
+  const inodes = await flushedInodes();
   await makeFolderDurable(`${relative(".", dir)}/${folder}`);
   expect(inodes).toEqual(flushed.map((name) => statSync(join(dir, name)).ino));
+});
+
+test.each<[string, (dir: string) => Promise<unknown>]>([
+  ["a log", (dir) => openGroups(dir)],
+  ["snapshots", (dir) => SnapshotFiles.open(dir)],
+  [
+    "the first snapshot",
+    async (dir) => {
+      const files = await SnapshotFiles.open(dir, { createFolderLater: true });
+      await files.create(create(SnapshotMetadataSchema), MEMBERS, async () => {});
+    },
+  ],
+])("the folder that is made for %s is durable", async (_, begin) => {
+  const parent = await temporaryFolder();
+  const inodes = await flushedInodes();
+  await begin(join(parent, "new"));
+  expect(inodes).toContain(statSync(parent).ino);
+});
+
+test("a new log is flushed itself, and then its name", async () => {
+  const dir = await temporaryFolder();
+  const inodes = await flushedInodes();
+  await openGroups(dir);
+  expect(inodes.slice(-2)).toEqual([join(dir, "raft.mdb"), dir].map((path) => statSync(path).ino));
+});
+
+test("room for a new file is only believed when what was written to try it is flushed", async () => {
+  const dir = await temporaryFolder();
+  const tried = beforeFileOperations(
+    () => requireSpaceFor(join(dir, "new")),
+    (name) => (name === "sync" ? Promise.reject(new Error("ENOSPC")) : undefined),
+  );
+  await expect(tried).rejects.toThrow("ENOSPC");
+  expect(readdirSync(dir)).toEqual([]);
 });
 
 test("on Windows, which cannot open folders, none is flushed", async () => {

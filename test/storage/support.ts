@@ -1,6 +1,6 @@
 // What the storage tests share: folders that vanish, a log in one of them, and short ways to write entries.
 
-import { mkdtemp, rm } from "node:fs/promises";
+import { type FileHandle, mkdtemp, open, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { setImmediate as nextTurn } from "node:timers/promises";
@@ -36,6 +36,13 @@ export const WITHOUT_TIMERS: Clock = { ...systemClock, after: () => () => {} };
 /** Keeps what it is told, at each level. */
 export function watchedLogger(): Readonly<Record<keyof Logger, Mock<Logger["info"]>>> {
   return { debug: vi.fn(), info: vi.fn(), warn: vi.fn(), error: vi.fn() };
+}
+
+/** What all open files have their methods from. */
+export async function fileHandles(): Promise<FileHandle> {
+  const handle = await open(import.meta.dirname);
+  await handle.close();
+  return Object.getPrototypeOf(handle);
 }
 
 /** Runs `call` as if this were another system. */

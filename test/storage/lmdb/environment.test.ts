@@ -2,7 +2,7 @@
 // and what costs a transaction.
 
 import { join } from "node:path";
-import { describe, expect, onTestFinished, test } from "vitest";
+import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { entrySize } from "../../../src/core/messages.js";
 import { LogEnvironment } from "../../../src/storage/lmdb/environment.js";
 import { LmdbFile } from "../../../src/storage/lmdb/lmdb-file.js";
@@ -82,6 +82,26 @@ test("nothing is written for changes that change nothing, and all of a batch in 
   expect(transaction()).toBe(before);
   await environment.write([changeOf({ entries: entriesOf(6, 6, 1) }), nothing]);
   expect(transaction()).toBe(before + 1n);
+});
+
+test("nothing of a batch is written when a part of it cannot be encoded", async () => {
+  const environment = LogEnvironment.open(join(await temporaryFolder(), "raft.mdb"));
+  onTestFinished(() => environment.close());
+  const changes = [0n, 7n].map((groupId) => changeOf({ groupId, entries: ENTRIES, extent: EXTENT }));
+  await expect(environment.write(changes)).rejects.toThrow("not prepared for other groups");
+  await environment.write([changeOf({ entries: entriesOf(9, 9, 1) })]);
+  expect(environment.readRecords(1n, 5n, Infinity).records).toEqual([]);
+});
+
+test("when lmdb does not tell its size, it is what it was last", async () => {
+  const environment = await filled();
+  const { groupStore } = environment;
+  if (groupStore === undefined) throw new Error("there are groups");
+  const before = environment.stats();
+  vi.spyOn(groupStore, "getStats").mockImplementation(() => {
+    throw new Error("MDB_PANIC");
+  });
+  expect(environment.stats()).toEqual(before);
 });
 
 test("once it is closed, it says of its size what it was then", async () => {

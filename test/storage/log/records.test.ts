@@ -32,7 +32,7 @@ test("an entry is read as it was written, with its hard state, also if its type 
   const fields = fc.record({
     index: u64,
     term: u64,
-    entryType: fc.constantFrom(0, 1, 2, 300, -1),
+    entryType: fc.constantFrom<number>(0, 1, 2, 300, -1),
     context: bytes,
     data: bytes,
     syncLog: fc.boolean(),

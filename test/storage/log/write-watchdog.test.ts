@@ -44,3 +44,32 @@ test("a timer that is a little late changes nothing", async () => {
   await clock.stall(LIMIT_MS + 500);
   expect(onStalled).toHaveBeenCalledOnce();
 });
+
+test("many writes share one timer, and none is left when the last one has ended or is not watched any more", async () => {
+  const clock = new ManualClock();
+  const watchdog = new WriteWatchdog(clock, LIMIT_MS, onStalled);
+  for (let write = 0; write < 3; write += 1) {
+    watchdog.begin();
+    watchdog.end();
+  }
+  expect(clock.timerCount).toBe(1);
+  await clock.advance(LIMIT_MS);
+  expect(clock.timerCount).toBe(0);
+  watchdog.begin();
+  watchdog.stop();
+  expect(clock.timerCount).toBe(0);
+  expect(onStalled).not.toHaveBeenCalled();
+});
+
+test.each([
+  { lateMs: LIMIT_MS / 4, calls: 1 },
+  { lateMs: LIMIT_MS / 4 + 1, calls: 0 },
+])(
+  "a timer that is later than a quarter of the limit was held up itself: $lateMs ms",
+  async ({ lateMs, calls }) => {
+    const clock = new ManualClock();
+    new WriteWatchdog(clock, LIMIT_MS, onStalled).begin();
+    await clock.stall(LIMIT_MS + lateMs);
+    expect(onStalled).toHaveBeenCalledTimes(calls);
+  },
+);

@@ -2,7 +2,7 @@
 // what that flush was about is lost, but is read from memory until the power goes, and the next flush succeeds.
 
 import { fstatSync, statSync } from "node:fs";
-import fileSystem, { type FileHandle, open } from "node:fs/promises";
+import fileSystem from "node:fs/promises";
 import { syncBuiltinESMExports } from "node:module";
 import { dirname, join } from "node:path";
 import { create, fromBinary } from "@bufbuild/protobuf";
@@ -10,7 +10,7 @@ import { expect, onTestFinished, test } from "vitest";
 import { SnapshotMetadataSchema } from "../../../src/gen/eraftpb_pb.js";
 import { SnapshotDescriptorSchema } from "../../../src/gen/records_pb.js";
 import { SnapshotFiles } from "../../../src/storage/snapshots/snapshot-files.js";
-import { entriesOf, MEMBERS, openLog, temporaryFolder, writeOf } from "../support.js";
+import { entriesOf, fileHandles, MEMBERS, openLog, temporaryFolder, writeOf } from "../support.js";
 
 const PAGE_BYTES = 4096;
 const PIECE_BYTES = 4 * 1024 ** 2;
@@ -91,9 +91,7 @@ async function forgetfulDisk(): Promise<ForgetfulDisk> {
   const missing = new Map<number, Map<number, "unflushed" | "lost">>();
   const pagesOf = (ino: number) => missing.get(ino) ?? new Map<number, "unflushed" | "lost">();
   let flushesBefore = Number.POSITIVE_INFINITY;
-  const handle = await open(import.meta.dirname);
-  await handle.close();
-  const handles: FileHandle = Object.getPrototypeOf(handle);
+  const handles = await fileHandles();
   const { write, sync, datasync } = handles;
   const { rename } = fileSystem;
   onTestFinished(() => {

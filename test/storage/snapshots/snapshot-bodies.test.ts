@@ -1,7 +1,6 @@
 // One body by itself: how it is read, what is refused while it is received or installed, and which of two is the later one.
 
 import { readdirSync, readFileSync, truncateSync, writeFileSync } from "node:fs";
-import { type FileHandle, open } from "node:fs/promises";
 import { join } from "node:path";
 import { create, toBinary } from "@bufbuild/protobuf";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
@@ -9,11 +8,11 @@ import { newConfState, newSnapshot } from "../../../src/core/messages.js";
 import { SnapshotMetadataSchema } from "../../../src/gen/eraftpb_pb.js";
 import { SnapshotDescriptorSchema } from "../../../src/gen/records_pb.js";
 import { crc32 } from "../../../src/storage/checksum.js";
-import { descriptorOf, encodeTrailer } from "../../../src/storage/snapshots/snapshot-file.js";
+import { descriptorOf, encodeTrailer, isSnapshotId } from "../../../src/storage/snapshots/snapshot-file.js";
 import { SnapshotFiles } from "../../../src/storage/snapshots/snapshot-files.js";
 import { beforeFileOperations } from "../../support/failing-files.js";
 import { openFiles } from "../../support/open-files.js";
-import { MEMBERS, temporaryFolder } from "../support.js";
+import { fileHandles, MEMBERS, temporaryFolder } from "../support.js";
 
 const BODY = Buffer.from("0123456789");
 
@@ -43,10 +42,7 @@ async function readerOf(body = BODY) {
 }
 
 async function watchReads() {
-  const handle = await open(import.meta.dirname);
-  await handle.close();
-  const handles: FileHandle = Object.getPrototypeOf(handle);
-  const read = vi.spyOn(handles, "read");
+  const read = vi.spyOn(await fileHandles(), "read");
   onTestFinished(() => read.mockRestore());
   return read;
 }
@@ -116,6 +112,26 @@ describe("a receiver", () => {
     await expect(again.write(BODY.length, Buffer.of(1))).rejects.toThrow(RangeError);
   });
 
+  test.each([
+    { bytes: Buffer.from("01234"), code: "incomplete" },
+    { bytes: Buffer.from("X123456789"), code: "checksum" },
+  ])(
+    "that finds its body wrong ($code) has ended, and keeps neither its file nor its room",
+    async ({ bytes, code }) => {
+      const dir = await temporaryFolder();
+      const options = { keepFreeBytes: 0, freeBytes: async () => 2 * BODY.length, isStateOnDisk: () => true };
+      const files = await SnapshotFiles.open(dir, options);
+      const receiver = await files.receive(descriptor);
+      await receiver.write(0, bytes);
+      await expect(receiver.finish()).rejects.toMatchObject({ code });
+      await expect(receiver.write(bytes.length, Buffer.alloc(0))).rejects.toMatchObject({
+        code: "superseded",
+      });
+      if (process.platform === "linux") expect(openFiles(dir)).toEqual([]);
+      await (await files.receive(described("other").descriptor)).suspend();
+    },
+  );
+
   test("takes its calls in turn, also from a caller that does not wait", async () => {
     const { dir, files } = await storeWith({});
     const receiver = await files.receive(descriptor);
@@ -159,6 +175,11 @@ describe("a receiver", () => {
     await Promise.all([whole.finish(), long.suspend()]);
     expect([whole.receivedBytes, readFileSync(join(dir, "long.part")).length]).toEqual([BODY.length, 0]);
   });
+});
+
+test("an id is a name on every system, and nothing that a program would take for an option", () => {
+  const ids = ["2-10-ab", "A_z", "7", "-a", "_a", "a\\b", "a:b", "a b", "a\n", "\na", "é"];
+  expect(ids.filter(isSnapshotId)).toEqual(["2-10-ab", "A_z", "7"]);
 });
 
 describe("an installation", () => {

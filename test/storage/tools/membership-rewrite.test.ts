@@ -3,10 +3,13 @@
 
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { create } from "@bufbuild/protobuf";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { newConfState, newHardState, newNormalEntry } from "../../../src/core/messages.js";
-import { EntryType } from "../../../src/gen/eraftpb_pb.js";
+import { EntryType, SnapshotMetadataSchema } from "../../../src/gen/eraftpb_pb.js";
+import type { MembershipRecord } from "../../../src/gen/records_pb.js";
 import { findHolder } from "../../../src/storage/folder-lock.js";
+import { SnapshotFiles } from "../../../src/storage/snapshots/snapshot-files.js";
 import { LogInspector } from "../../../src/storage/tools/inspect-log.js";
 import { MembershipRewrite, type RewriteTarget } from "../../../src/storage/tools/membership-rewrite.js";
 import { openFiles } from "../../support/open-files.js";
@@ -226,4 +229,31 @@ describe("nothing is changed", () => {
     onTestFinished(() => inspector.close());
     expect(inspector.records.membership?.confState?.voters).toEqual([1n, 2n, 3n]);
   });
+});
+
+test.each([
+  { after: "members were left out", members: SURVIVORS },
+  { after: "addresses were changed", members: new Map([1n, 2n, 3n].map((id) => [id, `new-${id}:4001`])) },
+  { after: "a mere restart", members: undefined },
+])("after $after, the log gives its core no snapshot with an outdated membership", async ({ members }) => {
+  const dir = await stoppedLog();
+  const snapshots = await SnapshotFiles.open(await temporaryFolder());
+  const snapshotOf = (membership: MembershipRecord) => {
+    const confState = membership.confState ?? newConfState();
+    const metadata = create(SnapshotMetadataSchema, { index: 15n, term: 3n, confState });
+    return snapshots.create(metadata, membership, (sink) => sink(Uint8Array.of(1)));
+  };
+  let current = await snapshotOf(MEMBERS);
+  if (members !== undefined) await rewriteTo(dir, { members });
+  const log = await openLog(dir, { snapshots });
+  if (members !== undefined) {
+    const wantedFor: bigint[] = [];
+    log.onSnapshotWanted = (_, to) => wantedFor.push(to);
+    expect(() => log.storage.snapshot(0n, 2n)).toThrow("snapshotTemporarilyUnavailable");
+    expect(wantedFor).toEqual([2n]);
+    current = await snapshotOf(log.membership);
+    // Of later changes the log tells.
+    await log.saveMembership({ ...log.membership, index: 16n });
+  }
+  expect(log.storage.snapshot(0n, 2n)).toEqual(current);
 });
