@@ -1,7 +1,7 @@
 // The durable log of one group: what the core reads (`storage`), and the writes that a node must not forget. The file they
 // go to is shared with the other groups of the process.
 
-import { fromBinary, toBinary } from "@bufbuild/protobuf";
+import { equals, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { InvariantViolation, StorageError } from "../core/errors.js";
 import type { InitialState, Storage } from "../core/log/storage.js";
 import {
@@ -19,7 +19,11 @@ import {
   type Snapshot,
   SnapshotSchema,
 } from "../gen/eraftpb_pb.js";
-import { type MembershipRecord, SnapshotDescriptorSchema } from "../gen/records_pb.js";
+import {
+  type MembershipRecord,
+  MembershipRecordSchema,
+  SnapshotDescriptorSchema,
+} from "../gen/records_pb.js";
 import type { DurableLog, LogWrite, SnapshotStore, SpaceWatch } from "../node/ports.js";
 import { toError } from "../util/thrown.js";
 import type { LogChange } from "./log/batch-plan.js";
@@ -57,6 +61,7 @@ export class GroupLog implements DurableLog {
   readonly #options: GroupLogOptions;
   readonly #onClosed: (left: LoadedLog | StorageFault) => void;
   readonly #view: LogView;
+  readonly #snapshotAtOpen: Snapshot | undefined;
   #hardState: HardState;
   #membership: MembershipRecord;
   #snapshot: Snapshot | undefined;
@@ -81,6 +86,8 @@ export class GroupLog implements DurableLog {
     this.#hardState = loaded.hardState;
     this.#membership = loaded.membership;
     this.#snapshot = loaded.snapshot;
+    // JavaScript callers that never ask for a snapshot may give no store.
+    this.#snapshotAtOpen = options.snapshots?.latest();
     this.#view = new LogView(
       loaded.extent.boundary,
       loaded.extent.last,
@@ -294,9 +301,17 @@ export class GroupLog implements DurableLog {
   #snapshotFor(requestIndex: LogIndex, to: NodeId): Snapshot {
     const latest = this.#options.snapshots.latest();
     const firstIndex = this.#view.boundary.index + 1n;
-    if (latest !== undefined && canRestorePeer(to, latest, { requestIndex, firstIndex })) return latest;
+    const fits = latest !== undefined && canRestorePeer(to, latest, { requestIndex, firstIndex });
+    if (fits && !this.#mayPredateRewrite(latest)) return latest;
     this.onSnapshotWanted(requestIndex, to);
     throw new StorageError("snapshotTemporarilyUnavailable");
+  }
+
+  /** The membership may have been rewritten while the log was closed. No entry says so: a peer would keep the snapshot's. */
+  #mayPredateRewrite(snapshot: Snapshot): boolean {
+    if (this.#snapshotAtOpen === undefined || !equals(SnapshotSchema, snapshot, this.#snapshotAtOpen))
+      return false;
+    return !equals(MembershipRecordSchema, membershipOf(snapshot, this.#membership), this.#membership);
   }
 
   #requireOpen(): void {
