@@ -21,6 +21,7 @@ import { keySpan, prefixSpan } from "../../../src/placement/kv/kv-key-range.js";
 import { KvStateMachine, type KvStateMachineOptions } from "../../../src/placement/kv/kv-state-machine.js";
 import { RecordingLogger } from "../../transport/support/doubles.js";
 import {
+  allowCommand,
   applyAll,
   deleteCommand,
   entriesAt,
@@ -298,6 +299,27 @@ describe("durability", () => {
     expect(machine.get("a")).toBeUndefined();
   });
 
+  test("what was compacted stays so in a store that is opened again", async () => {
+    const { dir, machine } = await openMachine();
+    const sets = [2n, 3n, 4n].map((index) => setCommand(index, "a", `${index}`));
+    await applyAll(machine, [allowCommand(1n), ...sets, { index: 5n, term: 1n, data: encodeCompact(2n) }]);
+    await machine.close();
+    const { machine: again } = await openMachine({ dir });
+    expect(entriesAt(again, 2n)).toEqual(["a=3 v2"]);
+    expect(() => entriesAt(again, 1n)).toThrow("was compacted");
+  });
+
+  test("neither changes that wait nor a write that is under way have a timer that keeps the process alive", async () => {
+    const { machine } = await openMachine();
+    const timers = () => process.getActiveResourcesInfo().filter((kind) => kind === "Timeout").length;
+    const before = timers();
+    void machine.apply([setCommand(1n, "a", "1")], 1n);
+    const waiting = timers();
+    const flushed = machine.flush();
+    expect({ waiting, writing: timers() }).toEqual({ waiting: before, writing: before });
+    await flushed;
+  });
+
   test("after close nothing is applied or read", async () => {
     const { machine } = await openMachine();
     await machine.close();
@@ -392,7 +414,10 @@ describe("a step that fails", () => {
       .spyOn(KvStore.prototype, "write")
       .mockRejectedValueOnce(new Error("the disk is broken"));
     onTestFinished(() => writing.mockRestore());
+    const closing = vi.spyOn(KvStore.prototype, "close");
+    onTestFinished(() => closing.mockRestore());
     await expect(machine.close()).rejects.toThrow("the disk is broken");
+    expect(closing, "LMDB may never finish closing").not.toHaveBeenCalled();
     expect(() => machine.get("b")).toThrow("the disk is broken");
   });
 

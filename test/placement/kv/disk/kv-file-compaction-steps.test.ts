@@ -153,6 +153,16 @@ test.each([
   expect(store()).toBe(first);
 });
 
+test("a copy that is stopped among large changes copies no further ones", async () => {
+  const { compaction, change, steps, hooks } = await start();
+  hooks.beforeStep = async () => {
+    if (steps.length === 1) await change(keysOf(3), MIB);
+    if (steps.length === 3) void compaction.stop();
+  };
+  expect(await compaction.run()).toBe(false);
+  expect(steps.map(({ keys }) => keys)).toEqual([0, 3, 1]);
+});
+
 test("a copy that fails leaves no file open, and is no failure for who stops it", async () => {
   const { dir, compaction, hooks } = await start();
   const open = openFiles(dir).length;
@@ -164,6 +174,10 @@ test("a copy that fails leaves no file open, and is no failure for who stops it"
   await expect(compaction.run()).rejects.toThrow("the disk is broken");
   await expect(stopped).resolves.toBeUndefined();
   expect(openFiles(dir)).toHaveLength(open);
+  const changes = new Map([["k", undefined]]);
+  const noted = vi.spyOn(changes, "keys");
+  compaction.written(changes, [], create(KvStoreStateSchema));
+  expect(noted, "changes are still noted for the copy").not.toHaveBeenCalled();
 });
 
 test("none begins while it is stopped, also if it was asked for before", async () => {

@@ -1,9 +1,9 @@
 // A store's file that is made small again and again: whatever it has beside its keys stays in it, and a failure is in nobody's way.
 
-import files, { readdirSync, statSync, writeFileSync } from "node:fs";
+import files, { existsSync, readdirSync, statSync, writeFileSync } from "node:fs";
 import fileSystem from "node:fs/promises";
 import { syncBuiltinESMExports } from "node:module";
-import { join } from "node:path";
+import { basename, join } from "node:path";
 import { setImmediate } from "node:timers/promises";
 import { create } from "@bufbuild/protobuf";
 import { expect, onTestFinished, test, vi } from "vitest";
@@ -159,6 +159,50 @@ test.each(Object.entries(REPLACEMENTS))(
     expect(machine.fileBytes).toBeLessThan(before / 2);
   },
 );
+
+test.each(["close", "clear"] as const)(
+  "who is to %s a store waits until a copy of its file is given up",
+  async (end) => {
+    const opened = await openMachine();
+    await makeRoom(opened);
+    const closing = vi.spyOn(KvStore.prototype, "close");
+    onTestFinished(() => closing.mockRestore());
+    let ended: Promise<void> | undefined;
+    whileCopying(async () => {
+      ended = opened.machine[end]();
+      await setImmediate();
+    });
+    await opened.machine.compactFile();
+    await ended;
+    const closed = closing.mock.contexts.map((store) => store instanceof KvStore && basename(store.path));
+    expect(closed.slice(0, 2)).toEqual([expect.stringMatching(/^compacted/), "state.mdb"]);
+  },
+);
+
+test("a store that is cleared gives its room back before it needs any: the disk may be full", async () => {
+  const { machine, dir } = await openMachine();
+  const { create: createStore } = KvStore;
+  const found: boolean[] = [];
+  const creating = vi.spyOn(KvStore, "create").mockImplementation((path) => {
+    found.push(existsSync(join(dir, "state.mdb")));
+    return createStore(path);
+  });
+  onTestFinished(() => creating.mockRestore());
+  await machine.clear();
+  expect(found).toEqual([false]);
+});
+
+test.skipIf(process.platform === "win32")("the folder of a new store is there for good", async () => {
+  const parent = temporaryFolder(onTestFinished);
+  const opening = vi.spyOn(fileSystem, "open");
+  onTestFinished(() => {
+    opening.mockRestore();
+    syncBuiltinESMExports();
+  });
+  syncBuiltinESMExports();
+  const { dir } = await openMachine(join(parent, "kv"));
+  expect(opening.mock.calls.map(([path]) => path)).toEqual(expect.arrayContaining([parent, dir]));
+});
 
 test("whoever reads the old file reads it to its end, also when others who did have left", async () => {
   const opened = await openMachine();

@@ -5,9 +5,11 @@ import { join } from "node:path";
 import { create } from "@bufbuild/protobuf";
 import { expect, onTestFinished, test } from "vitest";
 import { KvRecordSchema, KvStoreStateSchema } from "../../../../src/gen/records_pb.js";
+import { decodeRecord } from "../../../../src/placement/kv/disk/kv-record-codec.js";
 import { KvStore } from "../../../../src/placement/kv/disk/kv-store.js";
 import { keyText } from "../../../../src/placement/kv/kv-key.js";
-import { prefixSpan } from "../../../../src/placement/kv/kv-key-range.js";
+import { intervalSpan, prefixSpan } from "../../../../src/placement/kv/kv-key-range.js";
+import { openFiles } from "../../../support/open-files.js";
 import { temporaryFolder } from "../support.js";
 
 async function newStore(): Promise<KvStore> {
@@ -75,6 +77,12 @@ test("what changes on the disk while the file is open is not taken for what was 
   expect(() => store.readHistory()).toThrow(damage("\\u0000"));
 });
 
+test("a record that is too short for a checksum is damaged", () => {
+  expect(() => decodeRecord("file", Buffer.from("a"), Buffer.of(0, 0, 0))).toThrow(
+    'file, key "a": the record is not what was written',
+  );
+});
+
 test("a page of the file that is overwritten while a pin is read ends that, and is not left out", async () => {
   const store = await newStore();
   await store.write(recordsOf("a", "needle"), [], undefined, stateAt(1n));
@@ -97,6 +105,57 @@ test.each([
   expect(() => store.readHistory()).toThrow(problem);
 });
 
+test.each([
+  [0n, "1a 2a 2b 2c 2d 3a 3b 3c 3d 4a"],
+  [1n, "1a 2a 2b 2c 2d 3a 3b 3c 3d 4a"],
+  [2n, "3a 3b 3c 3d 4a"],
+  [3n, "4a"],
+])(
+  "of revisions that take several pages, each behind %i is kept, and none is told in part",
+  async (floor, kept) => {
+    const store = await newStore();
+    // Two to a page.
+    const previous = recordOf("x".repeat(9_000));
+    const revisions = ["a", "abcd", "abcd", "a"].map((keys, at) => ({
+      revision: BigInt(at + 1),
+      events: [...keys].map((key) => ({ key, record: undefined, previous })),
+      bytes: 0,
+    }));
+    const state = create(KvStoreStateSchema, { revision: 4n });
+    await store.write(new Map(), [], { floor: 0n, revisions }, state);
+    await store.write(new Map(), [], { floor, revisions: [] }, state);
+    await store.close();
+    const again = await KvStore.open(store.path);
+    onTestFinished(() => again.close());
+    expect(
+      again
+        .readHistory()
+        .map(({ revision, key }) => `${revision}${key}`)
+        .join(" "),
+    ).toBe(kept);
+    expect(again.readState()).toEqual(state);
+  },
+);
+
+test("the pages that a pin has kept are used again when it is released", async () => {
+  const store = await newStore();
+  for (let index = 1n; index <= 12n; index += 1n) {
+    await store.write(recordsOf("a", "x".repeat(100_000)), [], undefined, stateAt(index));
+    store.pin().release();
+  }
+  expect(store.usage().fileBytes).toBeLessThan(700_000);
+});
+
+test("everybody who closes the store waits for the write that is under way", async () => {
+  const store = await newStore();
+  const written = store.write(recordsOf("a", "1"), [], undefined, stateAt(1n));
+  const left = await Promise.all(
+    [store.close(), store.close()].map((closed) => closed.then(() => openFiles(store.path))),
+  );
+  expect(left).toEqual([[], []]);
+  await written;
+});
+
 test("records, leases and recent changes all count as room that is in use", async () => {
   const store = await newStore();
   const large = "x".repeat(100_000);
@@ -108,10 +167,13 @@ test("records, leases and recent changes all count as room that is in use", asyn
   expect(freeBytes).toBeLessThan(large.length);
 });
 
-test("a key that is too long to be stored is not there", async () => {
+test("a key that is too long to be stored is not there, and bounds a range as it would", async () => {
   const store = await newStore();
   const [longest, tooLong] = ["k".repeat(1_024), "k".repeat(3_000)];
   await store.write(new Map([[longest, recordOf("1")]]), [], undefined, stateAt(1n));
   expect([store.has(longest), store.read(longest)?.version]).toEqual([true, 1n]);
   expect([store.has(tooLong), store.read(tooLong)]).toEqual([false, undefined]);
+  const countIn = (start: string, end: string) =>
+    [...store.range(intervalSpan(Buffer.from(start), Buffer.from(end)))].length;
+  expect({ before: countIn("a", tooLong), behind: countIn(tooLong, "z") }).toEqual({ before: 1, behind: 0 });
 });

@@ -220,6 +220,18 @@ test("the disk is told once of each lease that has come or gone, and nothing sta
   expect([changes(), leases.count, leases.keyCount]).toEqual([[], 0, 0]);
 });
 
+test("a key that is no text goes with its lease after a restart, too", async () => {
+  const { machine, dir } = await openMachine();
+  const put = { case: "requestPut", value: { key: Buffer.of(0xff), lease: 1n } } as const;
+  const txn = encodeEtcdTxn(create(EtcdTxnRequestSchema, { success: [{ request: put }] }));
+  await applyNext(machine, encodeGrantLease(1n, TTL_MS), txn);
+  await machine.close();
+  const { machine: again } = await openMachine(dir);
+  expect(again.recordCount).toBe(1n);
+  await applyNext(again, encodeRevokeLease(1n));
+  expect(again.recordCount).toBe(0n);
+});
+
 test("an expiry that was found in another term than its entry's has no effect", async () => {
   const { machine } = await openMachine();
   await applyNext(machine, encodeGrantLease(1n, TTL_MS), set("a", 1n));
