@@ -181,6 +181,11 @@ describe("when its time is over, a call tells", () => {
   });
 });
 
+test("an attempt that had only the last moments of a call does not hide why those before it failed", async () => {
+  const { client } = scriptedClient(inOrder("Get", REFUSED, "silence"), { endpoints, deadlineMs: 499 });
+  expect(await endOf(client.get("k"))).toMatchObject({ reason: "unreachable", endpoint: "a:1" });
+});
+
 describe("a caller that gives up", () => {
   test.each([
     [REFUSED, { reason: "aborted", outcome: "notApplied" }],

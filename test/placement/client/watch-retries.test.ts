@@ -64,6 +64,16 @@ test("a node has two seconds to say something, however short the progress interv
   ]);
 });
 
+test("a node that falls silent in the middle of a revision is left, too", async () => {
+  const { way } = await follow(2, [MARK, { revision: "2", partial: true }, "silence"], MARK);
+  expect(way).toEqual(["a:1 at 0", "b:1 at 20000"]);
+});
+
+test("a watch whose client was closed ends without an error, whatever its node says last", async () => {
+  const { client } = scriptedClient(() => client.close().then(() => says("unauthenticated")));
+  expect(await endOf(client.watch({ key: "k" }).next())).toEqual({ done: true });
+});
+
 test("a watch learns of the members from its first answer, and goes on at those", async () => {
   const members = { membership: { members: [{ address: "new:1" }] } };
   const watches = inOrder("Watch", [MARK, "silence"], MARK);
@@ -92,8 +102,7 @@ describe("of many watches", () => {
     await vi.advanceTimersByTimeAsync(19_000);
     expect(callsOf("Watch")).toHaveLength(AT_ONCE);
     // One that waits for its turn, and then one that has it.
-    await watches.at(-1)?.return(undefined);
-    await watches[0]?.return(undefined);
+    for (const watch of [watches.at(-1), watches[0]]) await endOf(Promise.resolve(watch?.return(undefined)));
     await vi.advanceTimersByTimeAsync(2_000);
     expect(callsOf("Watch")[AT_ONCE]).toMatchObject({ atMs: 19_000, signal: { aborted: false } });
     await leave();

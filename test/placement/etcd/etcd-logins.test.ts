@@ -2,13 +2,7 @@
 
 import { connect } from "node:net";
 import { create, toBinary } from "@bufbuild/protobuf";
-import {
-  Code,
-  createClient,
-  createContextValues,
-  createHandlerContext,
-  createRouterTransport,
-} from "@connectrpc/connect";
+import { Code, createClient, createRouterTransport } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { Auth, KV } from "../../../src/gen/etcd/rpc_pb.js";
@@ -22,9 +16,9 @@ import { storeUsers } from "../../../src/placement/users/store-users.js";
 import { createToken, TokenTable } from "../../../src/services/access/access-tokens.js";
 import { errorDetail } from "../../../src/services/connect-errors.js";
 import { FORWARDED_HEADER } from "../../../src/services/leader/forwarding.js";
-import { connectionKey } from "../../../src/transport/calls/connection.js";
 import { TestCluster } from "../cluster.js";
-import { startMemoryNode, turnsUntil } from "../memory-node.js";
+import { soon, startMemoryNode, turnsUntil } from "../memory-node.js";
+import { directContext } from "./direct-call.js";
 
 const GUESSES = 16;
 
@@ -176,18 +170,8 @@ test("every password waits in the turn of its caller's address, also that of a u
   const hash = vi.spyOn(Passwords.prototype, "hash").mockResolvedValue("a hash");
   onTestFinished(() => hash.mockRestore());
   letIn();
-  const connection = { ...connectionKey.defaultValue, remoteAddress: "192.0.2.1" };
   const { userAdd, userChangePassword, authenticate } = Auth.method;
-  const context = createHandlerContext({
-    ...{
-      service: Auth,
-      method: authenticate,
-      protocolName: "grpc",
-      requestMethod: "POST",
-      url: "http://node/",
-    },
-    contextValues: createContextValues().set(connectionKey, connection),
-  });
+  const context = directContext(authenticate, "192.0.2.1");
   const service = etcdAuth(parts);
   await service.userAdd(create(userAdd.input, { name: "ann", password: "one" }), context);
   await service.userChangePassword(
@@ -237,4 +221,20 @@ test("a login that comes while a new key is on its way waits for it: its token i
     return propose(...given);
   });
   expect([await login(), ...(await Promise.all(logins))]).toEqual(["root", "root"]);
+});
+
+test("a thousand logins of one address wait for their turn, more are refused, and other addresses do not wait", async () => {
+  const { parts, isRight } = await startWithTwoPorts();
+  const { authenticate } = etcdAuth(parts);
+  const method = Auth.method.authenticate;
+  const [request, guesser] = [create(method.input, { name: "root" }), directContext(method, "192.0.2.1")];
+  for (let logins = 0; logins < 4 + 1_000; logins += 1) void authenticate(request, guesser);
+  await expect(soon(Promise.resolve(authenticate(request, guesser)))).rejects.toMatchObject({
+    code: Code.ResourceExhausted,
+    rawMessage: "etcdserver: too many requests",
+  });
+  isRight.mockResolvedValue(true);
+  expect(
+    await soon(Promise.resolve(authenticate(request, directContext(method, "192.0.2.2")))),
+  ).toBeDefined();
 });

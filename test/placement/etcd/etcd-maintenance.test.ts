@@ -1,12 +1,17 @@
 // What etcd's clients are told of a node and its disk.
 
+import { create } from "@bufbuild/protobuf";
 import { Code, createClient, createRouterTransport } from "@connectrpc/connect";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { AlarmType, KV, Maintenance } from "../../../src/gen/etcd/rpc_pb.js";
 import { RaftNodeError } from "../../../src/node/errors.js";
 import type { SpaceState } from "../../../src/node/ports.js";
+import { etcdMaintenance } from "../../../src/placement/etcd/etcd-maintenance.js";
 import { etcdRoutes } from "../../../src/placement/etcd/etcd-routes.js";
+import { EtcdStore } from "../../../src/placement/etcd/etcd-store.js";
+import { LeaderCalls } from "../../../src/services/leader/leader-calls.js";
 import { soon, startMemoryNode, turnsUntil } from "../memory-node.js";
+import { directContext } from "./direct-call.js";
 
 const NO_SPACE = { alarms: [{ memberID: 1n, alarm: AlarmType.NOSPACE }], errors: ["etcdserver: no space"] };
 const TOLD: Readonly<Record<SpaceState, object>> = {
@@ -113,4 +118,36 @@ test("leadership is not said to be moved when that has failed", async () => {
     "request timed out",
   );
   expect(transfer.mock.calls).toMatchObject([[1n, { deadlineMs: expect.any(Number) }]]);
+});
+
+test("a leader that cannot apply its log can still be told to give way", async () => {
+  const { parts, transport } = await startMemoryNode(onTestFinished);
+  const { node, clock } = parts;
+  const dialer = { dial: () => transport, neverSent: () => true };
+  const calls = new LeaderCalls({ node, dialer, clock, rulesRevision: () => 1n });
+  vi.spyOn(node, "readIndex").mockRejectedValue(new RaftNodeError("inboxFull", "too many wait"));
+  const maintenance = createClient(Maintenance, createRouterTransport(etcdRoutes({ ...parts, calls })));
+  await expect(maintenance.moveLeader({ targetID: 1n })).resolves.toBeDefined();
+});
+
+test("a backup that is cut off by a stop has no trailer, by which it would pass for whole", async () => {
+  const { parts, transport } = await startMemoryNode(onTestFinished);
+  await createClient(KV, transport).put({ key: Buffer.from("a") });
+  const { snapshot } = etcdMaintenance(parts, new EtcdStore(parts));
+  const method = Maintenance.method.snapshot;
+  const blobs = snapshot(create(method.input), directContext(method))[Symbol.asyncIterator]();
+  await blobs.next();
+  await parts.calls.drain(0);
+  await expect(blobs.next()).rejects.toThrow("etcdserver: server stopped");
+});
+
+test("each cluster has a number of its own, also beside another one in the same process", async () => {
+  const { parts, transport } = await startMemoryNode(onTestFinished);
+  const name = vi.spyOn(parts.node, "clusterId", "get");
+  const numbers: unknown[] = [];
+  for (const cluster of ["test", "other", "test"]) {
+    name.mockReturnValue(cluster);
+    numbers.push((await createClient(Maintenance, transport).status({})).header?.clusterId);
+  }
+  expect(numbers).toEqual([0x9f86d081884c7d65n, 0xd9298a10d1b07358n, 0x9f86d081884c7d65n]);
 });

@@ -1,6 +1,6 @@
 // Waiting for locks and elections on one node in memory: what it costs, and what calls of one client do to each other.
 
-import { Code, createClient, createHandlerContext, type HandlerContext } from "@connectrpc/connect";
+import { Code, createClient, type HandlerContext } from "@connectrpc/connect";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { Election } from "../../../src/gen/etcd/election_pb.js";
 import { Lock } from "../../../src/gen/etcd/lock_pb.js";
@@ -9,6 +9,7 @@ import { RaftNodeError } from "../../../src/node/errors.js";
 import { cleanUp } from "../../../src/placement/etcd/etcd-queue.js";
 import { EtcdStore } from "../../../src/placement/etcd/etcd-store.js";
 import { type MemoryNode, soon, startMemoryNode, turnsUntil } from "../memory-node.js";
+import { directContext } from "./direct-call.js";
 
 const bytes = (text: string) => Uint8Array.from(Buffer.from(text));
 const name = bytes("job");
@@ -241,11 +242,8 @@ test("what an election refuses has etcd's code and words, and changes nothing", 
 });
 
 test("what is cleaned up after a call that has ended is done in its caller's name, for a while, and may fail", async () => {
-  const ended = createHandlerContext({
-    ...{ service: Lock, method: Lock.method.lock, protocolName: "grpc", requestMethod: "POST" },
-    ...{ url: "http://node/", requestHeader: { token: "of ann" } },
-  });
-  ended.abort();
+  const ended = { ...directContext(Lock.method.lock), signal: AbortSignal.abort() };
+  ended.requestHeader.set("token", "of ann");
   const seen: { context: HandlerContext; wasAborted: boolean }[] = [];
   await cleanUp(ended, async (context) => {
     await pause(1);

@@ -1,7 +1,7 @@
 // Transactions by etcd's rules, on a real store without a cluster around it, and what a leader refuses before that.
 
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
-import { Code, createClient } from "@connectrpc/connect";
+import { Code, createClient, createRouterTransport } from "@connectrpc/connect";
 import { expect, onTestFinished, test, vi } from "vitest";
 import {
   type CompareSchema,
@@ -12,6 +12,7 @@ import {
   Compare_CompareTarget as The,
   TxnRequestSchema,
 } from "../../../src/gen/etcd/rpc_pb.js";
+import { etcdRoutes } from "../../../src/placement/etcd/etcd-routes.js";
 import {
   decodeResult,
   encodeEtcdTxn,
@@ -234,6 +235,25 @@ test("what is too large for the log is refused as etcd does", async () => {
     rawMessage: "etcdserver: request is too large",
     code: Code.InvalidArgument,
   });
+});
+
+test("a transaction may be as large as a command, to the byte", async () => {
+  const { parts } = await startMemoryNode(onTestFinished);
+  const txn = (value: string) => create(TxnRequestSchema, { success: [put("a", value)] });
+  const maxCommandBytes = encodeEtcdTxn(txn("1")).length;
+  const kv = createClient(KV, createRouterTransport(etcdRoutes({ ...parts, maxCommandBytes })));
+  expect(await kv.txn(txn("1"))).toMatchObject({ succeeded: true });
+  await expect(kv.txn(txn("12"))).rejects.toThrow("etcdserver: request is too large");
+});
+
+test("what is wrong by itself is refused before the log, also when it only reads", async () => {
+  const { transport, parts } = await startMemoryNode(onTestFinished);
+  const kv = createClient(KV, transport);
+  await kv.put({ key: bytes("a") });
+  const { lastIndex } = parts.node.status();
+  await expect(kv.txn({ success: Array(129).fill(range("a")) })).rejects.toThrow("too many operations");
+  await expect(kv.txn({ success: [put("a", "1"), put("a", "2")] })).rejects.toThrow("duplicate key");
+  expect(parts.node.status().lastIndex).toBe(lastIndex);
 });
 
 test("what reads more than one answer holds is refused in the same words, whether or not it writes", async () => {

@@ -7,6 +7,7 @@ import fc from "fast-check";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import {
   KV,
+  Watch,
   WatchCreateRequest_FilterType,
   type WatchRequest,
   WatchRequestSchema,
@@ -17,7 +18,8 @@ import { etcdWatch } from "../../../src/placement/etcd/etcd-watch.js";
 import { Outbox } from "../../../src/placement/etcd/outbox.js";
 import { propertyRuns } from "../../support/property.js";
 import { type MemoryNode, NOTHING, startMemoryNode, turnsUntil } from "../memory-node.js";
-import { directContext, Stream } from "./watch-stream.js";
+import { directContext } from "./direct-call.js";
+import { Stream } from "./watch-stream.js";
 
 const bytes = (text: string) => Uint8Array.from(Buffer.from(text));
 const text = (value: Uint8Array | undefined) => value && Buffer.from(value).toString();
@@ -328,7 +330,7 @@ test("thousands of watches share a stream: each hears of its own key, and one th
   await store.write("a", "1");
   const requests = new Outbox<WatchRequest>();
   const { watch } = etcdWatch(node.parts, new EtcdStore(node.parts));
-  const responses = watch(requests, directContext())[Symbol.asyncIterator]();
+  const responses = watch(requests, directContext(Watch.method.watch))[Symbol.asyncIterator]();
   const ask = async (
     requestUnion: NonNullable<MessageInitShape<typeof WatchRequestSchema>["requestUnion"]>,
   ) => {
@@ -393,7 +395,7 @@ test("watches that a client asked for, but never heard of before it went, are no
     }
   }
   const { watch } = etcdWatch(node.parts, new EtcdStore(node.parts));
-  const responses = watch(requests(), directContext())[Symbol.asyncIterator]();
+  const responses = watch(requests(), directContext(Watch.method.watch))[Symbol.asyncIterator]();
   expect((await responses.next()).value?.created).toBe(true);
   const event = responses.next();
   await new Store(node).write("a", "1");

@@ -6,13 +6,15 @@ import { describe, expect, onTestFinished, test, vi } from "vitest";
 import {
   KV,
   RangeRequestSchema,
+  Watch,
   type WatchRequest,
   WatchRequestSchema,
 } from "../../../src/gen/etcd/rpc_pb.js";
 import { EtcdStore } from "../../../src/placement/etcd/etcd-store.js";
 import { etcdWatch, filterWatchRequest } from "../../../src/placement/etcd/etcd-watch.js";
 import { type MemoryNode, NOTHING, soon, startMemoryNode, turnsUntil } from "../memory-node.js";
-import { directContext, Stream } from "./watch-stream.js";
+import { directContext } from "./direct-call.js";
+import { Stream } from "./watch-stream.js";
 
 const bytes = (text: string) => Uint8Array.from(Buffer.from(text));
 const key = bytes("a");
@@ -78,7 +80,9 @@ describe("at the service itself", () => {
   const creation = (rangeEnd = new Uint8Array()) =>
     create(WatchRequestSchema, { requestUnion: { case: "createRequest", value: { key, rangeEnd } } });
   const responsesTo = ({ parts }: MemoryNode, requests: AsyncIterable<WatchRequest>) =>
-    etcdWatch(parts, new EtcdStore(parts)).watch(requests, directContext())[Symbol.asyncIterator]();
+    etcdWatch(parts, new EtcdStore(parts))
+      .watch(requests, directContext(Watch.method.watch))
+      [Symbol.asyncIterator]();
 
   test("a watch that is not allowed is refused by itself, and the others go on", async () => {
     const { node } = await start();

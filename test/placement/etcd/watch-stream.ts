@@ -1,7 +1,7 @@
 // A client's end of a stream of etcd's Watch service, at a node in memory.
 
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
-import { createClient, createHandlerContext } from "@connectrpc/connect";
+import { createClient } from "@connectrpc/connect";
 import {
   Watch,
   type WatchRequest,
@@ -52,10 +52,4 @@ export class Stream {
     this.#leaving.abort();
     await this.#responses.next().catch(() => undefined);
   }
-}
-
-/** Of a call of the service itself, without a connection in between. */
-export function directContext() {
-  const call = { service: Watch, method: Watch.method.watch, protocolName: "grpc", url: "http://node/" };
-  return createHandlerContext({ ...call, requestMethod: "POST" });
 }

@@ -72,6 +72,19 @@ test("a password that was right makes no other one right, nor itself for a hash 
   }
 });
 
+test("no more than a thousand passwords that were right are remembered", async () => {
+  const passwords = new Passwords();
+  const check = (number: number) => passwords.isRight(`${number}`, cheapHash(`${number}`), "ann");
+  for (let number = 0; number <= 1_000; number += 1) await check(number);
+  // Only those that are remembered need no place in the queue.
+  const waiting = Array.from({ length: 100 }, (_, at) => check(2_000 + at));
+  expect(await Promise.allSettled([check(0), check(1_000)])).toMatchObject([
+    { status: "rejected" },
+    { value: true },
+  ]);
+  await Promise.all(waiting);
+});
+
 test("a check is shared only under one name, so that its time does not tell who has the same hash, or none", async () => {
   const passwords = new Passwords();
   const kept = cheapHash("right");

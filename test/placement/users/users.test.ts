@@ -19,7 +19,7 @@ import { AuthCommandSchema } from "../../../src/gen/records_pb.js";
 import { KvService } from "../../../src/gen/service_pb.js";
 import { encodeAuthChange } from "../../../src/placement/kv/commands/kv-command.js";
 import { bodyForNewStore } from "../../../src/placement/kv/disk/kv-snapshot-format.js";
-import { MAX_LOGIN_KEYS } from "../../../src/placement/kv/kv-limits.js";
+import { LOGIN_KEYS_BYTES, MAX_AUTH_BYTES, MAX_LOGIN_KEYS } from "../../../src/placement/kv/kv-limits.js";
 import { KvStateMachine } from "../../../src/placement/kv/kv-state-machine.js";
 import { AUTH_PROBLEMS, KvAuth } from "../../../src/placement/users/auth.js";
 import { LoginKey } from "../../../src/placement/users/logins.js";
@@ -47,7 +47,7 @@ const ENABLED: readonly NonNullable<Change>[] = [
   { case: "userGrantRole", value: { user: "root", role: "root" } },
   { case: "enable", value: {} },
 ];
-const permit = (from: string, end: string, permType = READWRITE, name = "r"): Change => ({
+const permit = (from: string, end: string, permType = READWRITE, name = "r"): NonNullable<Change> => ({
   case: "roleGrantPermission",
   value: { name, perm: { key: key(from), rangeEnd: key(end), permType } },
 });
@@ -218,6 +218,23 @@ describe("changes", () => {
     );
     expect(new Set(problems)).toEqual(new Set([undefined, AUTH_PROBLEMS.tooMuch]));
     expect(apply(auth, { case: "roleDelete", value: { role: "r" } })).toEqual([undefined]);
+  });
+
+  test("may fill the store to the byte, and a leader proposes them up to the room for logins", () => {
+    const grant = (bytes: number) => create(AuthCommandSchema, { change: permit("k".repeat(bytes), "") });
+    const withRole = () => {
+      const auth = new KvAuth();
+      apply(auth, addRole("r"));
+      return auth;
+    };
+    const sample = withRole();
+    sample.apply(grant(100_000));
+    const most = 100_000 + MAX_AUTH_BYTES - sample.encoded.length;
+    const outcomes = [undefined, AUTH_PROBLEMS.tooMuch];
+    expect([0, 1].map((more) => withRole().apply(grant(most + more)))).toEqual(outcomes);
+    expect(
+      [0, 1].map((more) => withRole().spaceProblem(grant(most - LOGIN_KEYS_BYTES + more).change)),
+    ).toEqual(outcomes);
   });
 
   test("are made only as long as all keys of logins fit beside them", () => {
