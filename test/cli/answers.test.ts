@@ -460,10 +460,11 @@ test("status has each figure of a node in its column, and who leads only where t
 });
 
 test("what each node is asked for is done by one after the other, and told of each in its columns", async () => {
+  let fileKept = true;
   const node = createRouterTransport(({ service }) => {
     service(RaftMetricsService, { metrics: () => METRICS });
     service(RaftAdminService, {
-      compact: () => ({ firstIndex: 41n, fileBytes: 43n, freeBytes: 42n, fileKept: true }),
+      compact: () => ({ firstIndex: 41n, fileBytes: 43n, freeBytes: 42n, fileKept }),
       takeSnapshot: () => ({ snapshot: { index: 52n, term: 51n, sizeBytes: 53n } }),
     });
   });
@@ -479,6 +480,8 @@ test("what each node is asked for is done by one after the other, and told of ea
   ]);
   const kept = expect.stringMatching(/^h:\d: the file of the log stays as it is/);
   expect(compacted.lines.slice(3)).toEqual(["", kept, kept]);
+  fileKept = false;
+  expect((await run("compact --file", node, ...both)).lines).toEqual(compacted.lines.slice(0, 3));
   const taken = await run("snapshot take", node, ...both);
   expect(taken.lines).toEqual([
     "endpoint  index  term  bytes",

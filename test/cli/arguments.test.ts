@@ -1,5 +1,6 @@
 // What people type: every value that is read, and every mistake named with what would have been right.
 
+import { resolve } from "node:path";
 import type { Command, Option } from "commander";
 import { describe, expect, test } from "vitest";
 import {
@@ -201,4 +202,14 @@ test("a command gives up after five seconds, unless it has whole stores to work 
     "compact --deadline-ms": 600_000,
     "snapshot take --deadline-ms": 600_000,
   });
+});
+
+test("a local cluster keeps its data in ./data, and the demonstration writes this project's own packages", () => {
+  const usual = new Map(
+    optionsTaking(/--(data|input) /).map(([name, option]) => [name, option.defaultValue]),
+  );
+  expect([usual.get("cluster --data"), usual.get("demo --input")]).toEqual([
+    "./data",
+    resolve("package-lock.json"),
+  ]);
 });

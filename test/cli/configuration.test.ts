@@ -1,7 +1,7 @@
 // Where the settings of a node come from: file, environment, flags, in that order; what is not known is named with the
 // nearest that is; --check-config shows the result with its origins; docs/configuration.md lists what the code knows.
 
-import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import fs, { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
@@ -10,6 +10,7 @@ import { gatherSettings, settingValue, withoutSettings } from "../../src/cli/con
 import { environmentName, SETTINGS } from "../../src/cli/config/settings.js";
 import { closestWord } from "../../src/cli/config/suggestion.js";
 import { type Ran, runInProcess } from "./recorded-output.js";
+import { replace, systemError } from "./surroundings.js";
 
 const COMPLETE = 'id = 1\ncluster-id = "c"\ndata = "d"\nmembers = "1=127.0.0.1:1"\n';
 const NO_FLAGS = new Map<string, string>();
@@ -96,16 +97,35 @@ describe("a setting", () => {
     }
   });
 
+  test("is read from the file of --config alone, whatever PLACEMENT_CONFIG names", () => {
+    const file = configFile("id = 7");
+    const given = gatherSettings(file, { PLACEMENT_CONFIG: configFile("id = 8\ntick-ms = 9") }, NO_FLAGS);
+    expect([...given]).toEqual([["id", { text: "7", origin: file }]]);
+  });
+
+  test("is read beside comments in any code page", () => {
+    const file = configFile("");
+    writeFileSync(file, "id = 7 # für den Keller", "latin1");
+    expect(settingValue(gatherSettings(file, {}, NO_FLAGS), SETTINGS.id)).toBe(7n);
+  });
+
   test("keeps an id of 64 bits to its last digit, also from a number in the file", () => {
     const given = gatherSettings(configFile("id = 9223372036854775807"), {}, NO_FLAGS);
     expect(settingValue(given, SETTINGS.id)).toBe(9_223_372_036_854_775_807n);
   });
 
   test("counts as not set when its variable is empty", () => {
-    const environment = { PLACEMENT_CONFIG: "", PLACEMENT_HTTP: "", PLACEMENT_TICK_MS: "" };
+    const environment = {
+      PLACEMENT_CONFIG: "",
+      PLACEMENT_HTTP: "",
+      PLACEMENT_TICK_MS: "",
+      PLACEMENT_LISTN: "",
+    };
     const given = gatherSettings(undefined, environment, NO_FLAGS);
     expect(settingValue(given, SETTINGS.http)).toBeUndefined();
     expect(settingValue(given, SETTINGS.tickMs)).toBe(100);
+    const withFile = gatherSettings(configFile("tick-ms = 50"), environment, NO_FLAGS);
+    expect(settingValue(withFile, SETTINGS.tickMs)).toBe(50);
   });
 });
 
@@ -113,7 +133,12 @@ test.each([
   ["periodic", "0", undefined],
   ["periodic", "2", { retentionMs: 7_200_000 }],
   ["periodic", "1h30m0.5s", { retentionMs: 5_400_500 }],
+  ["periodic", "1.5h", { retentionMs: 5_400_000 }],
+  ["periodic", "2s500ms", { retentionMs: 2_500 }],
+  ["periodic", "1000.1ms", { retentionMs: 1_001 }],
+  ["periodic", "0h", undefined],
   ["revision", "0", undefined],
+  ["revision", "999999999", { retentionRevisions: 999_999_999 }],
   ["revision", "1000", { retentionRevisions: 1_000 }],
 ] as const)("auto-compaction-mode %s with auto-compaction-retention %s is %o", (mode, text, expected) => {
   expect(readAutoCompaction(mode, parseRetention(text))).toEqual(expected);
@@ -126,6 +151,8 @@ describe("--check-config", () => {
     expect(first.lines).toContainEqual(expect.stringMatching(/^id = 1 +# --id$/));
     expect(first.lines).toContainEqual(expect.stringMatching(/^listen = "127.0.0.1:7001" +# default$/));
     expect(first.lines).toContainEqual(expect.stringMatching(/^# http +# none$/));
+    expect(first.lines).toContainEqual(expect.stringMatching(/^# tls-peer-names +# any name$/));
+    expect(first.lines).toContainEqual(expect.stringMatching(/^join = false +# default$/));
     const settings = (lines: readonly string[]): string[] => lines.map((line) => line.replace(/ +# .*$/, ""));
     const [largest, next] = [2n ** 63n - 1n, 2n ** 63n];
     const ids = await Promise.all(
@@ -137,6 +164,14 @@ describe("--check-config", () => {
       const again = await check(configFile(lines.join("\n")));
       expect(settings(again.lines)).toEqual(settings(lines));
     }
+  });
+
+  test("prints paths with quotes and backslashes so that they stay what they are", async () => {
+    const data = String.raw`C:\new "node" # 1`;
+    const { lines } = await check(configFile(COMPLETE), "--data", data);
+    expect(settingValue(gatherSettings(configFile(lines.join("\n")), {}, NO_FLAGS), SETTINGS.data)).toBe(
+      data,
+    );
   });
 
   test.each(["0", "007", "1_000", "1e3", "0x10", "1.50", "true", "inf", "2026-01-01"])(
@@ -158,11 +193,28 @@ describe("--check-config", () => {
     ],
     ["names without their authority", 'tls-cert = "no"\ntls-key = "no"\ntls-peer-names = "n"', 2, /--tls-ca/],
     ["tokens that are none", 'tokens = "package.json"', 1, /package.json/],
+    ["tokens that are a folder", 'tokens = "test"', 1, /^error: .*EISDIR/],
+    ["tokens on another machine", 'tokens = "no"', 0, /^warning: a node would not start here: .*ENOENT/],
+    [
+      "tokens that are none, beside certificates on another machine",
+      'tls-cert = "no"\ntls-key = "no"\ntokens = "package.json"',
+      1,
+      /error: .*package.json/,
+    ],
     ["certificates on another machine", 'tls-cert = "no"\ntls-key = "no"', 0, /warning: .* cannot be read/],
   ])("says what a node would say to %s", async (_, settings, expected, message) => {
     const { status, notes } = await check(configFile(`${COMPLETE}${settings}\n`));
     expect(status, notes).toBe(expected);
     expect(notes).toMatch(message);
+  });
+
+  test("only warns of a file that is for another user", async () => {
+    const file = configFile(`${COMPLETE}tokens = "of-another-user"`);
+    replace(fs.promises, "readFile", () => Promise.reject(systemError("EACCES")));
+    expect(await check(file)).toMatchObject({
+      status: 0,
+      notes: expect.stringMatching(/^warning: .*EACCES/),
+    });
   });
 
   test("takes a list of first members without this node once there is data", async () => {
@@ -191,6 +243,15 @@ test("a client's certificate that takes the place of the node's is told", async 
   expect((await check(configFile(COMPLETE))).notes).toMatch(/only tls-cert \(PLACEMENT_TLS_CERT\), tls-ca/);
 });
 
+test("so are its key and its authority, unless a flag says that they are meant", async () => {
+  withEnvironment({ PLACEMENT_TLS_KEY: "me.key", PLACEMENT_TLS_CA: "my.crt", PLACEMENT_ID: "1" });
+  const withTls = configFile(`${COMPLETE}tls-cert = "node.crt"\ntls-key = "node.key"\ntls-ca = "ca.crt"\n`);
+  const toldOf = async (...flags: readonly string[]) =>
+    (await check(withTls, ...flags)).notes.match(/(?<=^warning: )\S+(?= is .* and not what)/gm);
+  expect(await toldOf()).toEqual(["tls-key", "tls-ca"]);
+  expect(await toldOf("--tls-key", "other.key")).toEqual(["tls-ca"]);
+});
+
 test("a misspelt variable is told by commands that are no node", async () => {
   withEnvironment({
     PLACEMENT_ENDPOINT: "staging:1",
@@ -215,6 +276,18 @@ describe("a mistake is named with the place where it stands:", () => {
     ],
     ["a key like no other", `${COMPLETE}wonderful = 5`, /unknown key "wonderful": known are id, cluster-id/],
     ["a table", `${COMPLETE}[listen]\nport = 1`, /listen must be a text, a number, true or false$/],
+    ["members in a list", 'members = ["1=a:1"]', /members must be a text/],
+    ["members with a port for an address", 'members = { 1 = "a:1", 2 = 7002 }', /members must be a text/],
+    ["a date for members", "members = 2026-01-01", /members must be a text/],
+    ["a table of texts", 'listen = { 1 = "a:1" }', /listen must be a text/],
+    ["an empty text", `${COMPLETE}listen = ""`, /listen "" is invalid/],
+    ["a file of more than a MiB", `#${" ".repeat(1024 ** 2)}`, /is not a configuration file: it has 1048577/],
+    ["a file that is no text", "id = 1\n\0", /^error: \S*node.toml, line 2: it has a NUL character/],
+    ...["tls-cert", "tls-key", "tls-ca", "tls-peer-names"].map((key): [string, string, RegExp] => [
+      `${key} alone`,
+      `${COMPLETE}${key} = "x"`,
+      new RegExp(`TLS needs both tls-cert and tls-key.* only ${key} \\(\\S*node.toml\\)$`),
+    ]),
     ["a list", `${COMPLETE}listen = ["a:1"]`, /listen must be a text/],
     [
       "a malformed value",
@@ -222,13 +295,20 @@ describe("a mistake is named with the place where it stands:", () => {
       /node.toml: tick-ms "0" is invalid. It must be a whole number from 1 to 60000/,
     ],
     ["a fraction", `${COMPLETE}tick-ms = 1.5`, /tick-ms "1.5" is invalid/],
-    ["what is no TOML", "id = \n", /node.toml, line 1, column \d+: /],
+    ["what is no TOML", "\nid = ?\n", /node.toml, line 2, column 6: [^\n]+$/],
     [
       "members and join",
       `${COMPLETE}join = true`,
       /members \(.*node.toml\) cannot be used with join \(.*node.toml\)/,
     ],
     ["neither members nor join", 'id = 1\ncluster-id = "c"\ndata = "d"', /give --members .* or --join/],
+    [
+      "no members, and join turned off",
+      'id = 1\ncluster-id = "c"\ndata = "d"\njoin = false',
+      /give --members/,
+    ],
+    ["a missing cluster", 'id = 1\ndata = "d"\njoin = true', /^error: cluster-id is missing/],
+    ["a missing folder", 'id = 1\ncluster-id = "c"\njoin = true', /^error: data is missing/],
     [
       "a missing id",
       'cluster-id = "c"',
@@ -265,6 +345,21 @@ describe("a mistake is named with the place where it stands:", () => {
     expect(notes).toMatch(said);
   });
 
+  test("members and join, each from its place", async () => {
+    expect((await check(configFile(COMPLETE), "--join")).notes).toMatch(
+      /members \(\S*node.toml\) cannot be used with join \(--join\)/,
+    );
+  });
+
+  test.each(["PLACEMENT_ZONE", "PLACEMENT_PORTS", "PLACEMENT_SUPPORT", "PLACEMENT_PORT_HTTP"])(
+    "%s, which is like no variable that is known",
+    (name) => {
+      expect(() => gatherSettings(undefined, { [name]: "1" }, NO_FLAGS)).toThrow(
+        `unknown variable ${name} in the environment: known are PLACEMENT_ID, `,
+      );
+    },
+  );
+
   test("a file that is not there", async () => {
     expect((await check("no/such/file.toml")).notes).toMatch(/no\/such\/file.toml cannot be read/);
   });
@@ -277,7 +372,10 @@ describe("a mistake is named with the place where it stands:", () => {
 
   test("but not the variables of other commands, nor those of Kubernetes for services of that name", () => {
     const variables = {
-      PLACEMENT_ENDPOINTS: "a:1",
+      ...{ PLACEMENT_ENDPOINTS: "a:1", PLACEMENT_DEADLINE_MS: "1", PLACEMENTS: "many" },
+      ...{ PLACEMENT_CENTER_TOKEN: "t", PLACEMENT_TOKEN_FILE: "f", PLACEMENT_CENTER_SERVICE_PORT: "7001" },
+      ...{ PLACEMENT_PORT_1_TCP: "tcp://10.0.0.1:1", PLACEMENT_PORT_1_UDP_PROTO: "udp" },
+      ...{ PLACEMENT_PORT_1_SCTP_PORT: "1", PLACEMENT_SERVICE_PORT_HTTP_METRICS: "8001" },
       PLACEMENT_CENTER_SERVICE_HOST: "10.0.0.1",
       PLACEMENT_CENTER_SERVICE_PORT_GRPC: "7001",
       PLACEMENT_CENTER_PORT: "tcp://10.0.0.1:7001",
@@ -298,13 +396,23 @@ describe("a mistake is named with the place where it stands:", () => {
 
 test("processes whose flags say everything inherit no settings of a node", () => {
   const kept = { PATH: "/bin", PLACEMENT_ENDPOINTS: "a:1" };
-  expect(withoutSettings({ ...kept, PLACEMENT_ID: "3", PLACEMENT_CONFIG: "x.toml" })).toEqual(kept);
+  expect(
+    withoutSettings({ ...kept, PLACEMENT_ID: "3", PLACEMENT_TLS_CA: "ca", PLACEMENT_CONFIG: "x.toml" }),
+  ).toEqual(kept);
 });
 
 test.each([
   ["lisen", "listen"],
   ["cluster-Id", "cluster-id"],
   ["x", undefined],
+  // Letters that are missing or too many, at either end and in the middle.
+  ["ster-id", "cluster-id"],
+  ["list", "listen"],
+  ["xxxlisten", "listen"],
+  ["lisxxxten", "listen"],
+  ["xxxxlisten", undefined],
+  ["ter-id", undefined],
+  ["ix", "id"],
   ["completely-different", undefined],
   // Three letters of six, and three of ten, are still a typing error.
   ["lxxxen", "listen"],
@@ -313,4 +421,11 @@ test.each([
   ["xxxxter-id", undefined],
 ])("the known word nearest to %s is %s", (word, nearest) => {
   expect(closestWord(word, ["id", "listen", "cluster-id"])).toBe(nearest);
+});
+
+test("of several known words that are near, the nearest is suggested, and else the first", () => {
+  const known = ["tls-ca", "tls-cert", "tls-key"];
+  expect(["tls-cer", "tls-ce", "tls-ky"].map((word) => closestWord(word, known))).toEqual([
+    ...["tls-cert", "tls-ca", "tls-key"],
+  ]);
 });

@@ -1,58 +1,79 @@
 // A command that asks every node shows what those said that answered, and names the others.
 
-import { expect, onTestFinished, test } from "vitest";
-import { callEachEndpoint } from "../../src/cli/each-endpoint.js";
-import { CommandError, ExitStatus } from "../../src/cli/exit-status.js";
+import { createRouterTransport } from "@connectrpc/connect";
+import { afterEach, beforeEach, expect, test, vi } from "vitest";
+import { callEachEndpoint, type EndpointCall } from "../../src/cli/each-endpoint.js";
+import { ExitStatus } from "../../src/cli/exit-status.js";
 import { RaftMetricsService } from "../../src/gen/service_pb.js";
-import { SILENT } from "../../src/node/options.js";
-import { transportLimits } from "../../src/transport/limits.js";
-import { listenHttp2 } from "../../src/transport/listeners/http2-server.js";
-import { freePorts } from "../support/ports.js";
+import { PlacementError } from "../../src/placement/client/error.js";
+import { inTime, SIMULATED_TIMERS } from "../support/simulated-time.js";
+import { callInMemory } from "./called-nodes.js";
+import { recordProgress } from "./streams.js";
 
-async function ask(endpoints: readonly string[], json: boolean) {
+beforeEach(() => {
+  vi.useFakeTimers(SIMULATED_TIMERS);
+  const node = createRouterTransport(({ service }) => service(RaftMetricsService, { metrics: () => ({}) }));
+  callInMemory((endpoint) => (endpoint === "gone:1" ? undefined : node));
+});
+afterEach(() => {
+  vi.useRealTimers();
+  vi.restoreAllMocks();
+});
+
+const CALL: EndpointCall<{ readonly term: number }> = {
+  ask: async (_, endpoint) => {
+    if (endpoint === "bug:1") throw new TypeError("x is not a function");
+    if (endpoint === "full:1")
+      throw new PlacementError("no room", "noSpace", "notApplied", endpoint, undefined);
+    return { term: Number(endpoint.split(":")[1]) };
+  },
+  columns: ["its term"],
+  row: ({ term }) => [`${term}`],
+  note: ({ term }) => (term === 7 ? "that is late" : undefined),
+};
+
+async function ask(endpoints: readonly string[], json = false) {
   const lines: string[] = [];
   const output = { line: (text: string) => void lines.push(text), bytes: () => {}, note: () => {} };
   let status: number = ExitStatus.ok;
   const end = (ended: ExitStatus) => {
     status = ended;
   };
-  await callEachEndpoint({ endpoints, deadlineMs: 5_000, json }, output, end, {
-    ask: async (client, endpoint) => ({ term: (await client.metrics(endpoint)).term }),
-    columns: ["term"],
-    row: ({ term }) => [`${term}`],
-    note: ({ term }) => (term === 7n ? "that is late" : undefined),
-  });
+  await inTime(callEachEndpoint({ endpoints, deadlineMs: 400, json }, output, end, CALL));
   return { status, lines };
 }
 
-async function twoNodes(): Promise<readonly [string, string]> {
-  const [port = 0, closedPort = 0] = await freePorts(2);
-  const listener = await listenHttp2({
-    host: "127.0.0.1",
-    port,
-    routes: (router) => router.service(RaftMetricsService, { metrics: () => ({ id: 1n, term: 7n }) }),
-    limits: transportLimits(),
-    logger: SILENT,
-    shutdownGraceMs: 20,
+test("nodes that are gone or refuse hide nothing of the others, and end the command with 1", async () => {
+  const endpoints = ["h:6", "gone:1", "full:1", "h:7"];
+  const gone = expect.stringMatching(/ECONNREFUSED gone:1/);
+  expect(await ask(endpoints)).toEqual({
+    status: ExitStatus.failed,
+    lines: [
+      "endpoint  its term",
+      "h:6              6",
+      "gone:1      failed",
+      "full:1      failed",
+      "h:7              7",
+      ...["", gone, "no room", "h:7: that is late"],
+    ],
   });
-  onTestFinished(() => listener.close());
-  return [`127.0.0.1:${port}`, `127.0.0.1:${closedPort}`];
-}
-
-test("one node that is gone hides nothing of the other, and ends the command with 1", async () => {
-  const [alive, gone] = await twoNodes();
-  const { status, lines } = await ask([gone, alive], false);
-  expect(status).toBe(ExitStatus.failed);
-  expect(lines.find((line) => line.startsWith(alive))).toMatch(/ 7$/);
-  expect(lines.find((line) => line.startsWith(gone))).toMatch(/ failed/);
-  expect(lines).toContain(`${alive}: that is late`);
-  const asJson = await ask([alive, gone], true);
-  expect(asJson.status).toBe(ExitStatus.failed);
-  const json = asJson.lines.map((line) => JSON.parse(line));
-  expect(json).toMatchObject([{ endpoint: alive }, { endpoint: gone, problem: expect.any(String) }]);
+  const { status, lines } = await ask(endpoints, true);
+  expect([status, ...lines.map((line): unknown => JSON.parse(line))]).toEqual([
+    ExitStatus.failed,
+    { endpoint: "h:6", term: 6 },
+    { endpoint: "gone:1", problem: gone, reason: "unreachable" },
+    { endpoint: "full:1", problem: "no room", reason: "noSpace" },
+    { endpoint: "h:7", term: 7 },
+  ]);
 });
 
-test("when all are gone, the command fails as a whole", async () => {
-  const [, gone] = await twoNodes();
-  await expect(ask([gone], false)).rejects.toThrow(CommandError);
+test("when all fail, the command fails as a whole, as the first did", async () => {
+  await expect(ask(["gone:1", "full:1"])).rejects.toMatchObject({ exitStatus: ExitStatus.unavailable });
+  await expect(ask(["full:1", "gone:1"])).rejects.toMatchObject({ exitStatus: ExitStatus.failed });
+});
+
+test("what nobody foresaw is not taken for the failure of a node, and leaves nothing on a terminal", async () => {
+  const shown = recordProgress();
+  await expect(ask(["gone:1", "bug:1", "h:6"])).rejects.toThrow(TypeError);
+  expect(shown()).toEqual(["gone:1: 0 of 3 nodes are done", "bug:1: 1 of 3 nodes are done", ""]);
 });

@@ -1,16 +1,19 @@
 // The level that a running node is asked to log at: kept in its folder until it is taken back, or the node starts again.
 
-import { readdirSync, unwatchFile, watchFile } from "node:fs";
+import fs, { readdirSync, statSync, unwatchFile, watchFile, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { setImmediate as nextTurn } from "node:timers/promises";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { logLevelControl, watchLogLevel } from "../../src/cli/log-level.js";
 import { temporaryFolder } from "../placement/kv/support.js";
+import { replace } from "./surroundings.js";
 
 test("the last one that was asked for counts, and none of them outlives a start", async () => {
   const folder = temporaryFolder(onTestFinished);
   const { levels, current, change } = logLevelControl(folder);
   expect(await current()).toBe("configured");
-  for (const level of [...levels, "debug"]) {
+  expect(levels).toEqual(["debug", "info", "warn", "error", "configured"]);
+  for (const level of ["configured", ...levels, "debug"]) {
     await change(level);
     expect(await current()).toBe(level);
   }
@@ -40,4 +43,31 @@ test("a node is told each change, also that back to how it was configured", asyn
     await expect.poll(() => applied.mock.calls.length).toBe(at + 1);
   }
   expect(applied.mock.calls).toEqual([["debug"], ["info"], ["warn"]]);
+});
+
+test("a node never finds the file half written, and takes nothing from it that is no level", async () => {
+  const folder = temporaryFolder(onTestFinished);
+  const file = join(folder, "log-level");
+  const { current, change } = logLevelControl(folder);
+  writeFileSync(file, "loud\n");
+  expect(await current()).toBe("configured");
+  const before = statSync(file).ino;
+  await change("warn");
+  expect(statSync(file).ino, "the file is replaced as a whole").not.toBe(before);
+});
+
+test("the file is looked at once a second, keeps no process from ending, and tells no level twice", async () => {
+  const watch = vi.fn<(file: string, options: object, onChange: () => void) => void>();
+  replace(fs, "watchFile", watch);
+  const applied = vi.fn();
+  onTestFinished(await watchLogLevel(temporaryFolder(onTestFinished), "info", applied));
+  const [, options, onChange] = watch.mock.lastCall ?? [];
+  expect(options).toEqual({ interval: 1_000, persistent: false });
+  const texts = ["info", "debug", "debug"];
+  replace(fs.promises, "readFile", async () => texts.shift());
+  for (let looks = texts.length; looks > 0; looks -= 1) {
+    onChange?.();
+    await nextTurn();
+  }
+  expect(applied.mock.calls).toEqual([["debug"]]);
 });

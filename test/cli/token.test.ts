@@ -2,7 +2,9 @@
 // a real node that has tokens and certificates.
 
 import { execFileSync, spawn } from "node:child_process";
-import {
+import { createHash } from "node:crypto";
+import fs, {
+  chmodSync,
   existsSync,
   mkdirSync,
   mkdtempSync,
@@ -17,14 +19,16 @@ import { join } from "node:path";
 import { createClient, createRouterTransport } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
 import { afterAll, beforeAll, beforeEach, describe, expect, onTestFinished, test, vi } from "vitest";
-import { withClient } from "../../src/cli/client-session.js";
+import { withClient, withDialer } from "../../src/cli/client-session.js";
 import { Auth } from "../../src/gen/etcd/rpc_pb.js";
+import { RaftMetricsService } from "../../src/gen/service_pb.js";
 import { type PlacementCenter, startPlacementCenter } from "../../src/placement/server.js";
 import { createToken, parseTokens, tokenLines } from "../../src/services/access/access-tokens.js";
 import { freePorts, TestCluster } from "../placement/cluster.js";
 import { createAuthority } from "../transport/support/certificates.js";
 import { callInMemory } from "./called-nodes.js";
 import { runInProcess } from "./recorded-output.js";
+import { replace, systemError } from "./surroundings.js";
 
 let folder = "";
 beforeEach(() => {
@@ -32,6 +36,8 @@ beforeEach(() => {
   const made = folder;
   onTestFinished(() => rmSync(made, { recursive: true, force: true }));
 });
+
+const ENDED_LOGIN = `${"a-_".repeat(13)}.${"b-".repeat(42)}_c\n`;
 
 const at = (name: string): string => join(folder, name);
 const withRoles = (...roles: string[]) => ["token", "new", "--name", "shop", "--role", ...roles];
@@ -72,6 +78,34 @@ describe("token new", () => {
     expect(table.find(readFileSync(at("shop.token"), "utf8").trim())?.name).toBe("shop");
   });
 
+  test.each([[[]], [["--json"]]])("shows no token that it has written to a file: %j", async (options) => {
+    const { lines, notes } = await runInProcess(
+      ...withRoles("client"),
+      "--out",
+      at("shop.token"),
+      ...options,
+    );
+    const token = readFileSync(at("shop.token"), "utf8").trim();
+    const told = [...lines, notes].join("\n");
+    expect(told).not.toContain(token);
+    expect(told).toContain(at("shop.token"));
+    expect(lines.join("\n")).toContain(createHash("sha256").update(token).digest("hex"));
+  });
+
+  test("shows the token alone when its entry goes to a file, with each role once", async () => {
+    const roles = withRoles("client", "metrics", "client");
+    const { lines } = await runInProcess(...roles, "--append-to", at("tokens.toml"));
+    const table = parseTokens(readFileSync(at("tokens.toml"), "utf8"), "t");
+    expect(lines.map((token) => table.find(token)?.roles)).toEqual([["client", "metrics"]]);
+  });
+
+  test("adds to a file whose comments are in another code page, and whose last line has no end", async () => {
+    const older = `${tokenLines(createToken("older", ["admin"])).join("\n")}\n# für alle`;
+    writeFileSync(at("tokens.toml"), older, "latin1");
+    expect((await runInProcess(...withRoles("client"), "--append-to", at("tokens.toml"))).status).toBe(0);
+    expect(readFileSync(at("tokens.toml"), "latin1")).toContain(`${older}\n\n[`);
+  });
+
   test("adds one entry after the other", async () => {
     const names = ["first", "second", "third"];
     for (const name of names) {
@@ -80,12 +114,28 @@ describe("token new", () => {
     }
     const table = parseTokens(readFileSync(at("tokens.toml"), "utf8"), "t");
     expect(table.entries.map(({ name }) => name)).toEqual(names);
+    expect(
+      readFileSync(at("tokens.toml"), "utf8")
+        .split("\n\n")
+        .map((entry) => entry[0]),
+    ).toEqual(["[", "[", "["]);
   });
 
   test("leaves no token behind whose entry could not be written", async () => {
     const files = ["--out", at("shop.token"), "--append-to", at("missing/tokens.toml")];
     expect(await runInProcess(...withRoles("client"), ...files)).toMatchObject({ status: 1, lines: [] });
     expect(existsSync(at("shop.token"))).toBe(false);
+    expect(await runInProcess(...withRoles("client"), ...files.slice(2))).toMatchObject({
+      ...{ status: 1, lines: [], notes: expect.stringMatching(/tokens.toml cannot be used: ENOENT/) },
+    });
+  });
+
+  test("adds no entry whose token could not be written, and keeps the file that was in the way", async () => {
+    writeFileSync(at("shop.token"), "an older token");
+    const files = ["--out", at("shop.token"), "--append-to", at("tokens.toml")];
+    expect(await runInProcess(...withRoles("client"), ...files)).toMatchObject({ status: 1, lines: [] });
+    expect(readdirSync(folder)).toEqual(["shop.token"]);
+    expect(readFileSync(at("shop.token"), "utf8")).toBe("an older token");
   });
 
   test("does not write both into one file", async () => {
@@ -161,10 +211,10 @@ test("token login lets commands in as a user of the store", async () => {
   });
   expect(await login("password")).toMatchObject({ status: 0, lines: [] });
   expect(await runInProcess("put", "a", "1", ...reach)).toMatchObject({ status: 0 });
-  const ended = `${"a".repeat(40)}.${"b".repeat(86)}\n`;
-  writeFileSync(at("token"), ended);
+  writeFileSync(at("token"), ENDED_LOGIN);
+  chmodSync(at("token"), 0o644);
   expect(await login("password")).toMatchObject({ status: 0, lines: [] });
-  expect(readFileSync(at("token"), "utf8")).not.toBe(ended);
+  expect(readFileSync(at("token"), "utf8")).not.toBe(ENDED_LOGIN);
   expect(statSync(at("token")).mode & 0o777).toBe(0o600);
   expect(await runInProcess("get", "a", ...reach)).toMatchObject({ lines: ["1"] });
   const toPassword = ["--password-file", at("password"), "--out", at("password")];
@@ -181,10 +231,20 @@ test("token login asks nobody where the token could not be kept", async () => {
     vi.restoreAllMocks();
   });
   writeFileSync(at("password"), "secret\n");
-  for (const out of [at("missing/token"), folder]) {
-    const login = ["token", "login", "root", "--password-file", at("password"), "--out", out, "-e", "h:1"];
-    expect((await runInProcess(...login)).status, out).toBe(1);
+  const loginTo = (out: string) =>
+    runInProcess("token", "login", "root", "--password-file", at("password"), "--out", out, "-e", "h:1");
+  // Other secrets would be lost.
+  writeFileSync(at("access"), `${createToken("shop", ["client"]).token}\n`);
+  writeFileSync(at("before"), `keep this\n${ENDED_LOGIN}`);
+  writeFileSync(at("behind"), `${ENDED_LOGIN}keep this\n`);
+  for (const out of [at("missing/token"), folder, at("access"), at("before"), at("behind")]) {
+    expect((await loginTo(out)).status, out).toBe(1);
   }
+  // A folder that may only be read, which root does not have.
+  replace(fs, "accessSync", (_: string, mode: number) => {
+    if (mode === fs.constants.W_OK) throw systemError("EACCES");
+  });
+  expect((await loginTo(at("token"))).notes).toMatch(/token cannot be used: EACCES/);
   expect(asked).toEqual([]);
 });
 
@@ -201,6 +261,20 @@ test.each([
   writeFileSync(at("password"), text);
   await runInProcess("token", "login", "root", "--password-file", at("password"), "-e", "h:1");
   expect(asked.map(({ request }) => request)).toEqual([{ name: "root", password }]);
+});
+
+test("token login shows no token that it has written to a file, also as JSON", async () => {
+  const authenticate = () => ({ token: "secret-token" });
+  callInMemory(() => createRouterTransport(({ service }) => service(Auth, { authenticate })));
+  onTestFinished(() => void vi.restoreAllMocks());
+  writeFileSync(at("password"), "secret\n");
+  const files = ["--password-file", at("password"), "--out", at("token")];
+  expect(
+    await runInProcess("token", "login", "root", ...files, "-e", "h:1", "--deadline-ms", "600000", "--json"),
+  ).toEqual({
+    ...{ status: 0, lines: [JSON.stringify({ user: "root", out: at("token") })], notes: "" },
+  });
+  expect(readFileSync(at("token"), "utf8")).toBe("secret-token\n");
 });
 
 test("token login leaves no copy of a token that it could not put in its place", async () => {
@@ -305,6 +379,27 @@ describe("a command for a cluster with tokens and certificates", () => {
     });
   });
 
+  test("connects with the certificates that its files have by now", async () => {
+    const [endpoint = "", , caFile = ""] = reach.slice(1);
+    const options = { endpoints: [endpoint], deadlineMs: 20_000, tlsCa: at("ca"), tokenFile: fileOf(client) };
+    writeFileSync(options.tlsCa, createAuthority("an earlier authority").issue("node").ca);
+    const now = performance.now.bind(performance);
+    await withClient(options, async (store) => {
+      writeFileSync(options.tlsCa, readFileSync(caFile));
+      replace(performance, "now", () => now() + 1_000);
+      expect(await store.exists("nothing")).toBe(false);
+    });
+  });
+
+  test("shows both to a node that it calls by itself", async () => {
+    const [endpoint = "", , tlsCa = ""] = reach.slice(1);
+    const options = { endpoints: [endpoint], deadlineMs: 20_000, tlsCa, tokenFile: fileOf(admin) };
+    const { id } = await withDialer(options, (dialer) =>
+      createClient(RaftMetricsService, dialer.dial(endpoint)).metrics({}),
+    );
+    expect(id).toBe(1n);
+  });
+
   test.skipIf(process.platform === "win32")("reads a token once that comes from a pipe", async () => {
     const [endpoint = "", , tlsCa = ""] = reach.slice(1);
     const tokenFile = at("pipe");
@@ -352,6 +447,9 @@ describe("a command for a cluster with tokens and certificates", () => {
   );
 
   test("says that it was refused, and not that nobody is there", async () => {
+    expect(await runInProcess("status", ...reach)).toMatchObject({
+      ...{ status: 1, notes: expect.stringMatching(/--token-file/) },
+    });
     for (const command of [["status"], ["member", "replace", "1", "--with", "2=127.0.0.1:1"]]) {
       expect(await runInProcess(...command, ...reach, "--token-file", fileOf(client))).toMatchObject({
         status: 1,

@@ -36,6 +36,15 @@ test("all parts are counted together", async () => {
   expect(store.left).toBe(0);
 });
 
+test("it goes on for as long as the store says that there is more, however small a part is", async () => {
+  const store = new Store();
+  const deleteRange = (keys: unknown) => store.deleteRange(keys, { limit: 4_000 });
+  expect(await deleteInParts({ deleteRange }, { prefix: "k" })).toMatchObject({
+    deleted: KEYS,
+    revision: 7n,
+  });
+});
+
 test.each<Cut>(["request", "answer"])(
   "whichever %s is lost, status and words are true, and the same again deletes the others",
   async (at) => {

@@ -1,0 +1,140 @@
+// `placement-center bench` on a store of a few lines: what load it makes, what it tells, and what becomes of its keys.
+
+import { Code, ConnectError, createRouterTransport, type ServiceImpl } from "@connectrpc/connect";
+import { afterEach, beforeEach, expect, test, vi } from "vitest";
+import { ExitStatus } from "../../../src/cli/exit-status.js";
+import { KvService } from "../../../src/gen/service_pb.js";
+import { PlacementClient } from "../../../src/placement/client/client.js";
+import { PlacementError } from "../../../src/placement/client/error.js";
+import { inTime, SIMULATED_TIMERS } from "../../support/simulated-time.js";
+import { callInMemory } from "../called-nodes.js";
+import { runInProcess } from "../recorded-output.js";
+import { recordProgress } from "../streams.js";
+
+beforeEach(() => {
+  vi.useFakeTimers(SIMULATED_TIMERS);
+});
+afterEach(() => {
+  vi.useRealTimers();
+  vi.restoreAllMocks();
+});
+
+const DONE = { revision: 1n };
+const hangUp = () => void process.emit("SIGHUP", "SIGHUP");
+const refuse = (code = Code.PermissionDenied): never => {
+  throw new ConnectError("no", code);
+};
+
+/** @returns the keys that transactions have left */
+function storeWith(answers: Partial<ServiceImpl<typeof KvService>>): ReadonlySet<string> {
+  const keys = new Set<string>();
+  const node = createRouterTransport(({ service }) =>
+    service(KvService, {
+      exists: () => DONE,
+      set: () => DONE,
+      range: () => ({ ...DONE, entries: [...keys].map((key) => ({ key })) }),
+      txn: ({ success }) => {
+        for (const { operation } of success) {
+          if (operation.case === "set") keys.add(operation.value.key);
+          if (operation.case === "delete") keys.delete(operation.value.key);
+        }
+        return { ...DONE, succeeded: true };
+      },
+      ...answers,
+    }),
+  );
+  callInMemory(() => node);
+  return keys;
+}
+
+const bench = (options: string) =>
+  inTime(runInProcess(...`bench -e h:1 --keys 3 --reads 0 ${options}`.split(" ")));
+
+test("the load has as many operations at once as it was told, on keys that no other run has", async () => {
+  const written: { key: string; bytes: number; atOnce: number }[] = [];
+  let atOnce = 0;
+  storeWith({
+    set: async ({ key, value }) => {
+      atOnce += 1;
+      written.push({ key, bytes: value.length, atOnce });
+      await new Promise((resolve) => setTimeout(resolve, 40));
+      atOnce -= 1;
+      return DONE;
+    },
+  });
+  vi.spyOn(Math, "random").mockReturnValue(0.99);
+  for (const _ of ["first", "second"]) await bench("--in-flight 4 --operations 6 --value-bytes 5");
+  expect(Math.max(...written.map((each) => each.atOnce))).toBe(4);
+  expect(new Set(written.map(({ bytes }) => bytes))).toEqual(new Set([5]));
+  const lastKey = expect.stringMatching(/^placement-center-bench\/[0-9a-f]{16}\/0*2$/);
+  expect([...new Set(written.map(({ key }) => key))]).toEqual([lastKey, lastKey]);
+});
+
+test("a signal ends the load, whose result is told and whose keys are removed", async () => {
+  const keys = storeWith({
+    set: () => {
+      hangUp();
+      return DONE;
+    },
+  });
+  const { status, lines } = await bench("--in-flight 1 --operations 5 --json");
+  expect([status, JSON.parse(lines.join()), keys.size]).toMatchObject([0, { operations: [{ count: 1 }] }, 0]);
+});
+
+test("a second one leaves the keys where they are, and says how to remove them", async () => {
+  const keys = storeWith({
+    set: () => {
+      hangUp();
+      vi.advanceTimersByTime(1_000);
+      hangUp();
+      return DONE;
+    },
+  });
+  const { status, notes } = await bench("--in-flight 1");
+  const [, prefix = "none"] = /keys are left; .* delete --prefix (\S+) --in-parts$/.exec(notes) ?? [];
+  expect([status, [...keys].filter((key) => key.startsWith(prefix)).length]).toEqual([ExitStatus.failed, 3]);
+});
+
+test("keys that were written before others could not be are removed", async () => {
+  const keys = storeWith({});
+  const full = new PlacementError("the disk is full", "noSpace", "notApplied", "h:1", undefined);
+  vi.spyOn(PlacementClient.prototype, "txn").mockRejectedValueOnce(full);
+  const { status, notes } = await bench("--keys 150");
+  expect([status, notes, keys.size]).toEqual([ExitStatus.failed, "error: the disk is full", 0]);
+});
+
+test("who could write no key is not told to remove any", async () => {
+  storeWith({ txn: () => refuse(), range: () => refuse() });
+  expect(await bench("--operations 1")).toMatchObject({
+    status: ExitStatus.failed,
+    notes: expect.not.stringContaining("keys are left"),
+  });
+});
+
+test("failures of one kind of operation are counted together, and each reason by itself", async () => {
+  const codes = [Code.PermissionDenied, Code.InvalidArgument, Code.PermissionDenied];
+  storeWith({ set: () => refuse(codes.shift()) });
+  const { lines } = await bench("--in-flight 1 --operations 3");
+  expect(lines[1]).toMatch(/^set +0 .* 3$/);
+  expect(lines.slice(-2)).toEqual(
+    [/^set: 2 failed: permission/, /^set: 1 failed: invalid/].map((line) => expect.stringMatching(line)),
+  );
+});
+
+test("JSON has each latency under its name, and a terminal is shown how far it has come", async () => {
+  let writes = 0;
+  storeWith({
+    set: () => {
+      writes += 1;
+      vi.advanceTimersByTime(writes * 20);
+      return DONE;
+    },
+  });
+  const shown = recordProgress();
+  const { lines } = await bench("--in-flight 1 --operations 100 --seconds 900 --json");
+  const { operations }: { operations: Record<string, number>[] } = JSON.parse(lines.join());
+  const latencies = ["p50Ms", "p90Ms", "p99Ms", "maxMs"].map((name) => operations[0]?.[name] ?? 0);
+  expect(latencies.map((ms) => Math.floor(ms / 20 + 0.2))).toEqual([50, 90, 99, 100]);
+  expect([shown()[0], shown().at(-1)]).toEqual(["3 of 3 keys written", ""]);
+  expect(shown()).toContain("1 of 900 s, 10 operations");
+});

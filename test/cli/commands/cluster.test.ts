@@ -1,0 +1,143 @@
+// `placement-center cluster` with stand-ins for its processes: what it prints for people and for scripts, and what it leaves on disk.
+
+import { existsSync, readFileSync } from "node:fs";
+import { createServer } from "node:net";
+import { join, relative } from "node:path";
+import { createRouterTransport } from "@connectrpc/connect";
+import { afterEach, beforeAll, expect, onTestFinished, test, vi } from "vitest";
+import { ExitStatus } from "../../../src/cli/exit-status.js";
+import { runProgram } from "../../../src/cli/program.js";
+import { RaftMetricsService, Role } from "../../../src/gen/service_pb.js";
+import { temporaryFolder } from "../../placement/kv/support.js";
+import { freePorts } from "../../support/ports.js";
+import { inTime } from "../../support/simulated-time.js";
+import { callInMemory } from "../called-nodes.js";
+import { runInProcess } from "../recorded-output.js";
+import { standInForNodes } from "../stand-ins.js";
+import { recordStream } from "../streams.js";
+import { simulateTime } from "../surroundings.js";
+
+let port = 0;
+let httpPort = 0;
+
+beforeAll(async () => {
+  [port = 0, , , httpPort = 0] = await freePorts(6);
+});
+afterEach(() => {
+  vi.restoreAllMocks();
+});
+
+const newFolder = () => join(temporaryFolder(onTestFinished), "data");
+const clusterIn = (folder: string) => [
+  ...["cluster", "--data", folder, "--port", `${port}`, "--http-port", `${httpPort}`],
+];
+
+/** Node 1 leads from the second look on; node 2 dies at the third, and a signal comes at the fourth. */
+async function live(folder: string, ...options: readonly string[]) {
+  simulateTime();
+  const nodes = standInForNodes();
+  let looks = 0;
+  callInMemory((endpoint) => {
+    const id = nodes.find(({ listen }) => listen === endpoint)?.id ?? 0;
+    const metrics = () => {
+      if (id === 1) looks += 1;
+      if (looks === 3) nodes[1]?.end("SIGSEGV");
+      if (looks === 4) process.emit("SIGHUP", "SIGHUP");
+      return { id: BigInt(id), role: id === 1 && looks > 1 ? Role.LEADER : Role.FOLLOWER };
+    };
+    return createRouterTransport(({ service }) => service(RaftMetricsService, { metrics }));
+  });
+  const line = (text: string) => void process.stdout.write(`${text}\n`);
+  const status = await inTime(
+    runProgram([...clusterIn(folder), ...options], { line, bytes() {}, note: line }),
+  );
+  expect(status).toBe(ExitStatus.ok);
+  return nodes;
+}
+
+test("a script is told once that the cluster is ready, when one node leads, and which node has died", async () => {
+  const written = recordStream("stdout");
+  const folder = newFolder();
+  const nodes = await live(relative(".", folder), "--json");
+  const events = written.map((text): { event: string } => JSON.parse(text));
+  const roles = (...all: string[]) => ({
+    event: "nodes",
+    nodes: all.map((role, at) => ({ id: at + 1, role })),
+  });
+  expect(events.slice(0, 3)).toMatchObject([
+    ...[
+      roles("follower", "follower", "follower"),
+      roles("leader", "follower", "follower"),
+      { event: "ready" },
+    ],
+  ]);
+  expect(events.slice(3).filter(({ event }) => event !== "nodes")).toEqual([
+    {
+      event: "died",
+      id: 2,
+      how: expect.stringContaining("SIGSEGV"),
+      logFile: join(folder, "logs/node-2.jsonl"),
+    },
+    ...[{ event: "stopping" }, { event: "stopped" }],
+  ]);
+  expect(JSON.parse(readFileSync(join(folder, "cluster.json"), "utf8"))).toMatchObject({
+    clusterId: nodes[0]?.after("--cluster-id"),
+    nodes: [0, 1, 2].map((at) => ({ listen: `127.0.0.1:${port + at}`, http: `127.0.0.1:${httpPort + at}` })),
+  });
+});
+
+test("a person is told what to try, how to bring a node back, and where the data is, as that was typed", async () => {
+  const written = recordStream("stdout");
+  const folder = relative(".", newFolder());
+  const [first] = await live(folder);
+  const lines = written.join("").split("\n");
+  expect(lines.filter((line) => /^\S|start it again|its log/.test(line))).toEqual([
+    `placement center: cluster ${first?.after("--cluster-id")}, data in ${folder}`,
+    expect.stringMatching(/^node 1 follower .* \| node 3 follower/),
+    expect.stringMatching(/^node 1 leader /),
+    `Look at it in a browser: http://127.0.0.1:${httpPort}/`,
+    "Try it from another terminal:",
+    "Ctrl-C stops the cluster and keeps its data.",
+    expect.stringMatching(/^node 2 .*SIGSEGV.* unexpectedly\.$/),
+    expect.stringMatching(/^ {2}its log: .*node-2\.jsonl$/),
+    expect.stringContaining(` --data ${join(folder, "node-2")} `),
+    "stopping all nodes ...",
+    `All nodes have stopped. The data is in ${folder}: start again to go on.`,
+  ]);
+});
+
+test.each([
+  [0, "node  role                 term      commit     applied\n"],
+  [11, "node  role\n"],
+])("a terminal that says it has %i columns gets a table that fits", async (columns, heading) => {
+  const written = recordStream("stdout", { isTTY: true, columns });
+  await live(newFolder());
+  expect(written.join("")).toContain(heading);
+});
+
+test("a signal while the nodes start stops them in order", async () => {
+  standInForNodes({
+    started: (node) => {
+      process.emit("SIGHUP", "SIGHUP");
+      node.say({ kind: "listening" });
+    },
+  });
+  callInMemory(() => undefined);
+  expect(await runInProcess(...clusterIn(newFolder()), "--json")).toEqual({
+    ...{ status: ExitStatus.ok, notes: "" },
+    lines: ['{"event":"stopping"}', '{"event":"stopped"}'],
+  });
+});
+
+test("where a port is in use, no node is started and no folder is made", async () => {
+  const nodes = standInForNodes({ started: (node) => node.end(1) });
+  const other = createServer();
+  await new Promise<void>((resolve) => other.listen(httpPort + 2, "127.0.0.1", resolve));
+  onTestFinished(() => new Promise<void>((resolve) => other.close(() => resolve())));
+  const folder = newFolder();
+  expect(await runInProcess(...clusterIn(folder), "--json")).toMatchObject({
+    status: ExitStatus.failed,
+    notes: expect.stringContaining(`Port ${httpPort + 2} is in use`),
+  });
+  expect({ nodes, hasFolder: existsSync(folder) }).toEqual({ nodes: [], hasFolder: false });
+});

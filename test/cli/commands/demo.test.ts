@@ -1,0 +1,51 @@
+// `placement-center demo` for people: what it prints around its story, and what ends it early.
+
+import { writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { expect, onTestFinished, test, vi } from "vitest";
+import { ExitStatus } from "../../../src/cli/exit-status.js";
+import { temporaryFolder } from "../../placement/kv/support.js";
+import { inTime } from "../../support/simulated-time.js";
+import { SharedStore, type Troubles } from "../demo/shared-store.js";
+import { runInProcess } from "../recorded-output.js";
+
+const CONTENT = "\nNothing that was acknowledged was lost.";
+
+/** @param happened is told of each start and each change of members */
+async function demo(troubles: Troubles, happened = () => {}) {
+  new SharedStore(1, happened, troubles);
+  const file = join(temporaryFolder(onTestFinished), "package-lock.json");
+  const packages = Array.from({ length: 12 }, (_, at) => [`r${at}`, { version: "1" }]);
+  writeFileSync(file, JSON.stringify({ packages: Object.fromEntries(packages) }));
+  const listeners = process.listenerCount("SIGHUP");
+  const ran = await inTime(runInProcess("demo", "--input", file));
+  expect(process.listenerCount("SIGHUP")).toBe(listeners);
+  return ran;
+}
+
+test("the story is followed by its figures, and by the word that nothing was lost", async () => {
+  const { status, lines, notes } = await demo({});
+  expect([status, notes]).toEqual([ExitStatus.ok, ""]);
+  expect([lines[0], ...lines.slice(-2)]).toEqual([
+    expect.stringContaining("starting 3 nodes"),
+    expect.stringMatching(/^\nrecords: 12\nacknowledged: 12\nlost: 0\n/),
+    CONTENT,
+  ]);
+});
+
+test("that word is not said when something was", async () => {
+  const { status, lines } = await demo({ loss: (_, key) => (key === "r0" ? "" : undefined) });
+  expect([status, lines.at(-1)]).toEqual([ExitStatus.failed, expect.stringContaining("\nlost: 1\n")]);
+});
+
+test("a signal ends it", async () => {
+  const { status, notes } = await demo({}, () => void process.emit("SIGHUP", "SIGHUP"));
+  expect([status, notes]).toEqual([ExitStatus.failed, expect.stringContaining("stopped")]);
+});
+
+test("it takes two minutes at most", async () => {
+  const timeout = vi.spyOn(AbortSignal, "timeout").mockReturnValueOnce(AbortSignal.abort());
+  const { status, notes } = await demo({});
+  expect([status, notes]).toEqual([ExitStatus.failed, expect.stringContaining("stopped")]);
+  expect(timeout).toHaveBeenCalledWith(120_000);
+});

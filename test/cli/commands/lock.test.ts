@@ -1,0 +1,189 @@
+// `placement-center lock` with stand-ins for the store and the command: how long it waits, and what it does in which order.
+
+import childProcess, { ChildProcess, type SpawnOptions } from "node:child_process";
+import tty from "node:tty";
+import { createRouterTransport } from "@connectrpc/connect";
+import { afterEach, beforeEach, expect, test, vi } from "vitest";
+import { ExitStatus } from "../../../src/cli/exit-status.js";
+import { KvService } from "../../../src/gen/service_pb.js";
+import { PlacementClient } from "../../../src/placement/client/client.js";
+import { PlacementError } from "../../../src/placement/client/error.js";
+import { inTime, SIMULATED_TIMERS } from "../../support/simulated-time.js";
+import { callInMemory } from "../called-nodes.js";
+import { runInProcess } from "../recorded-output.js";
+import { replace, systemError } from "../surroundings.js";
+
+beforeEach(() => {
+  vi.useFakeTimers(SIMULATED_TIMERS);
+  replace(AbortSignal, "timeout", (ms: number) => {
+    const late = new AbortController();
+    setTimeout(() => late.abort(), ms);
+    return late.signal;
+  });
+});
+afterEach(() => {
+  vi.useRealTimers();
+  vi.restoreAllMocks();
+});
+
+const pause = (ms: number) => new Promise((resolve) => setTimeout(resolve, ms));
+
+interface Entry {
+  readonly key: string;
+  readonly leaseId: bigint;
+}
+
+/** A store whose other keys stay as they are, and a command that ends with 9. */
+function surround(others: readonly Entry[] = [], onWait = () => {}, grantMs = 0) {
+  const steps: string[] = [];
+  const started: SpawnOptions[] = [];
+  let own: Entry[] = [];
+  const node = createRouterTransport(({ service }) =>
+    service(KvService, {
+      exists: () => ({ revision: 1n }),
+      grantLease: () => pause(grantMs).then(() => ({ leaseId: 5n, revision: 1n })),
+      set: ({ key }) => {
+        own = [{ key, leaseId: 5n }];
+        return { revision: 8n, modRevision: 8n };
+      },
+      range: ({ range }) => {
+        const prefix = range?.range.case === "prefix" ? range.range.value : "";
+        const entries = [...others, ...own].filter(({ key }) => key.startsWith(prefix));
+        return {
+          revision: 8n,
+          entries: entries.map((entry, at) => ({ ...entry, createRevision: BigInt(at) })),
+        };
+      },
+      watch: async function* (_, { signal }) {
+        onWait();
+        yield { revision: 8n };
+        await new Promise((resolve) => signal.addEventListener("abort", resolve));
+      },
+      revokeLease: async () => {
+        await pause(20);
+        own = [];
+        steps.push("released");
+        return { revoked: true, revision: 9n };
+      },
+    }),
+  );
+  callInMemory(() => node);
+  replace(childProcess, "spawn", (file: string, args: readonly string[], options: SpawnOptions) => {
+    const child = new ChildProcess();
+    started.push(options);
+    steps.push(`started ${[file, ...args].join(" ")}`);
+    void pause(60).then(() => {
+      steps.push("ended");
+      child.emit("exit", 9, null);
+    });
+    return child;
+  });
+  return { steps, started };
+}
+
+const lock = (...options: readonly string[]) =>
+  inTime(runInProcess("lock", "jobs", "-e", "h:1", ...options, "--", "work", "--json", "-V"));
+
+/** Above the ids that systems give out. */
+const NO_PROCESS = 2 ** 30;
+const HOLDER = { key: "jobs/the\nfirst", leaseId: 4n };
+const WAITING = 'jobs: waiting until the holder of "jobs/the\\nfirst" releases the lock';
+
+test("the command gets its own options, and the lock is released when it has ended, before anything else does", async () => {
+  const { steps } = surround();
+  expect(await lock()).toEqual({ status: 9, lines: [], notes: "jobs: locked at revision 8" });
+  expect(steps).toEqual(["started work --json -V", "ended", "released"]);
+});
+
+test.each([
+  ["linux", undefined, true],
+  ["linux", 0, false],
+  ["linux", 1, false],
+  ["linux", 2, false],
+  ["win32", undefined, false],
+])("on %s, with a terminal at %s, it has a session of its own: %s", async (platform, terminal, detached) => {
+  const { started } = surround();
+  replace(tty, "isatty", (descriptor: number) => descriptor === terminal);
+  replace(process, "platform", platform);
+  await lock();
+  expect(started).toMatchObject([{ detached }]);
+});
+
+test("--wait-ms is how long a lock is waited for, and the place in its queue is given up then", async () => {
+  const { steps } = surround([HOLDER]);
+  expect(await lock("--wait-ms", "600")).toEqual({
+    ...{ status: ExitStatus.refused, lines: [] },
+    notes: `${WAITING}\njobs: not locked: another client holds it`,
+  });
+  expect(performance.now()).toSatisfy((ms: number) => ms >= 600 && ms < 900);
+  expect(steps).toEqual(["released"]);
+});
+
+test("--wait-ms 0 takes a lock that is free, however slowly the cluster answers", async () => {
+  surround([], () => {}, 200);
+  expect((await lock("--wait-ms", "0")).status).toBe(9);
+});
+
+test("the holder of a lock whose name begins alike is not blamed for a slow cluster", async () => {
+  surround([{ key: "jobs-2/first", leaseId: 4n }], () => {}, 200);
+  expect(await lock("--wait-ms", "100")).toMatchObject({ status: ExitStatus.unavailable });
+});
+
+test.each([[[]], [["--wait-ms", "60000"]]])("a signal ends the waiting, and is told: %j", async (options) => {
+  const { steps } = surround([HOLDER], () => void process.emit("SIGHUP", "SIGHUP"));
+  expect(await lock(...options)).toEqual({
+    ...{ status: 128 + 1, lines: [] },
+    notes: `${WAITING}\njobs: not locked: given up`,
+  });
+  expect(steps).toEqual(["released"]);
+  expect(performance.now()).toBeLessThan(1_000);
+});
+
+test("whose key is deleted from the queue queues up again", async () => {
+  const { steps } = surround();
+  const lost = new PlacementError("its key was deleted", "lockLost", "notApplied", undefined, undefined);
+  vi.spyOn(PlacementClient.prototype, "lock").mockRejectedValueOnce(lost).mockRejectedValueOnce(lost);
+  expect((await lock()).status).toBe(9);
+  expect(steps).toHaveLength(3);
+});
+
+test.each([
+  ["--wait-ms 0", "0", () => {}, ExitStatus.refused],
+  ["a signal", "60000", () => void process.emit("SIGHUP", "SIGHUP"), 128 + 1],
+])(
+  "who gives up for %s asks no further whether the lock is still held",
+  async (_, waitMs, onWait, status) => {
+    surround([HOLDER], onWait);
+    const entries = vi.spyOn(PlacementClient.prototype, "entries");
+    expect((await lock("--wait-ms", waitMs)).status).toBe(status);
+    expect(entries).not.toHaveBeenCalled();
+  },
+);
+
+test("where nobody answers, --wait-ms is overstepped by a second at most, whatever --deadline-ms says", async () => {
+  callInMemory(() => undefined);
+  const { status, notes } = await lock("--wait-ms", "100", "--deadline-ms", "9000");
+  expect([status, notes]).toEqual([ExitStatus.unavailable, expect.stringContaining("ECONNREFUSED")]);
+  expect(performance.now()).toBeLessThan(1_300);
+});
+
+test("--wait-ms does not end a command that runs: a first signal asks it to end, and a second one kills it", async () => {
+  surround();
+  const child = Object.assign(new ChildProcess(), { pid: NO_PROCESS });
+  const sent: string[] = [];
+  replace(tty, "isatty", () => true);
+  replace(process, "kill", (_: number, signal: string) => {
+    sent.push(`${signal} after ${Math.floor(performance.now() / 1_000)} s`);
+    if (signal === "SIGKILL") child.emit("exit", null, signal);
+    else throw systemError("EPERM");
+  });
+  replace(childProcess, "spawn", () => {
+    for (const ms of [1_000, 2_000]) setTimeout(() => process.emit("SIGHUP", "SIGHUP"), ms);
+    return child;
+  });
+  expect(await lock("--wait-ms", "500")).toEqual({
+    ...{ status: 128 + 9, lines: [] },
+    notes: expect.stringMatching(/^jobs: locked .*\nwork cannot be signalled to end: EPERM/),
+  });
+  expect(sent).toEqual(["SIGTERM after 1 s", "SIGKILL after 2 s"]);
+});

@@ -1,0 +1,50 @@
+// What the commands of `placement-center log` share: a log is closed however they end, and its faults have a reason for scripts.
+
+import { join } from "node:path";
+import { afterEach, expect, test, vi } from "vitest";
+import { ExitStatus } from "../../../src/cli/exit-status.js";
+import { runProgram } from "../../../src/cli/program.js";
+import { LogInspector } from "../../../src/storage/tools/inspect-log.js";
+import { entriesOf, MEMBERS, openLog, temporaryFolder, writeOf } from "../../storage/support.js";
+import { runInProcess } from "../recorded-output.js";
+import { recordProgress } from "../streams.js";
+
+afterEach(() => {
+  vi.restoreAllMocks();
+});
+
+async function folderWithLog(lastIndex: number): Promise<string> {
+  const folder = await temporaryFolder();
+  const log = await openLog(join(folder, "log"), { bootstrap: MEMBERS });
+  await log.append(writeOf(entriesOf(2, lastIndex, 1), 2, 1));
+  await log.close();
+  return folder;
+}
+
+test.each(["dump", "verify", "stats"])("%s closes the log, also when it cannot print", async (command) => {
+  const args = ["log", command, await folderWithLog(3)];
+  const close = vi.spyOn(LogInspector.prototype, "close");
+  const line = () => {
+    throw new Error("no screen");
+  };
+  expect((await runInProcess(...args)).status).toBe(ExitStatus.ok);
+  expect(await runProgram(args, { line, bytes: () => {}, note: () => {} })).toBe(ExitStatus.failed);
+  expect(close.mock.settledResults.map(({ type }) => type)).toEqual(["fulfilled", "fulfilled"]);
+});
+
+test("what keeps a log from being read is told by its sentence and its code", async () => {
+  const folder = await temporaryFolder();
+  const fault: unknown = await LogInspector.open(folder).catch((error: unknown) => error);
+  const { status, notes } = await runInProcess("log", "verify", folder, "--json");
+  const { error }: { error: { reason: string; message: string } } = JSON.parse(notes);
+  expect(status).toBe(ExitStatus.failed);
+  expect(fault).toMatchObject({ code: error.reason, message: error.message });
+});
+
+test("a terminal is shown how much of a long log was read, until the result is there", async () => {
+  const folder = await folderWithLog(5_001);
+  const shown = recordProgress();
+  const { lines } = await runInProcess("log", "verify", folder, "--json");
+  expect([shown()[0], shown().at(-1)]).toEqual([expect.stringMatching(/^\d+ entries read$/), ""]);
+  expect(JSON.parse(lines.join())).toMatchObject({ sound: true, entries: 5_000 });
+});

@@ -1,0 +1,128 @@
+// Commands of operators that take their time: what they show meanwhile, and what they say in the end.
+
+import { mkdirSync } from "node:fs";
+import { join } from "node:path";
+import { createRouterTransport } from "@connectrpc/connect";
+import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
+import { ExitStatus } from "../../../src/cli/exit-status.js";
+import { runProgram } from "../../../src/cli/program.js";
+import { RaftAdminService, RaftHostService, RaftMetricsService, Role } from "../../../src/gen/service_pb.js";
+import { PlacementClient } from "../../../src/placement/client/client.js";
+import { PlacementError } from "../../../src/placement/client/error.js";
+import { temporaryFolder } from "../../placement/kv/support.js";
+import { inTime } from "../../support/simulated-time.js";
+import { callInMemory } from "../called-nodes.js";
+import { runInProcess } from "../recorded-output.js";
+import { recordProgress } from "../streams.js";
+import { simulateTime } from "../surroundings.js";
+
+beforeEach(simulateTime);
+afterEach(() => {
+  vi.restoreAllMocks();
+});
+
+const run = (line: string) => inTime(runInProcess(...line.split(" "), "-e", "h:1"));
+
+test("leader balance has each figure of a node in its column, and behind them what went wrong", async () => {
+  const processes = [
+    { id: 7n, address: "h:1", metrics: { id: 7n }, groups: { running: 2 } },
+    { id: 8n, address: "h:2", problem: "it did not answer" },
+  ];
+  callInMemory(() =>
+    createRouterTransport(({ service }) =>
+      service(RaftHostService, {
+        processes: () => ({ id: 7n, processes }),
+        groups: () => ({ groups: [{ id: 1n }] }),
+        balanceLeaders: () => ({ moved: 21, waiting: 3 }),
+      }),
+    ),
+  );
+  expect(await run("leader balance")).toEqual({
+    ...{ status: ExitStatus.failed, notes: "" },
+    lines: [
+      "endpoint  id  transferred  not ready",
+      "h:1        7           21          3",
+      "h:2        8            0          0  it did not answer",
+    ],
+  });
+});
+
+test("doctor shows whom it asks, then only what it waits for, and says that in the end if it has waited", async () => {
+  const shown = recordProgress();
+  callInMemory(() => {
+    if (shown().filter((text) => text.startsWith("waiting")).length === 3) vi.advanceTimersByTime(3_600_000);
+    return undefined;
+  });
+  expect(await run("doctor --deadline-ms 20")).toMatchObject({ status: ExitStatus.failed, notes: "" });
+  expect(shown()).toEqual(["asking h:1", ""]);
+  const { status, notes } = await run("doctor --deadline-ms 200 --wait-ms 3600000");
+  expect([status, notes]).toEqual([1, expect.stringMatching(/^after 3600000 ms still waiting .*: h:1: /)]);
+  const [first, ...later] = shown().slice(2);
+  expect([first, ...new Set(later)]).toEqual(["asking h:1", expect.stringMatching(/^waiting: h:1: /), ""]);
+});
+
+test("doctor examines all groups, or the one that is named on each of its members", async () => {
+  const processes = [{ id: 1n, address: "h:1", metrics: { id: 1n }, groups: { running: 2 } }];
+  const ofHost = createRouterTransport(({ service }) =>
+    service(RaftHostService, {
+      processes: () => ({ id: 1n, processes }),
+      groups: () => ({ groups: [{ id: 7n }] }),
+    }),
+  );
+  const asked = callInMemory(() => ofHost);
+  await run("doctor");
+  expect(asked.findLast(({ method }) => method === "Groups")?.request).toEqual({ allProcesses: true });
+  const from = asked.length;
+  await run("doctor --group 7");
+  const looks = asked.slice(from).filter(({ method }) => method === "Metrics");
+  expect(new Set(looks.map(({ group }) => group))).toEqual(new Set(["7"]));
+});
+
+test("doctor shows what it reads in a folder, of which no group is named, not even 0", async () => {
+  const folder = temporaryFolder(onTestFinished);
+  const shown = recordProgress();
+  expect(await runInProcess("doctor", folder, "--group", "0", "-e", "h:1")).toMatchObject({
+    status: ExitStatus.usage,
+    lines: [],
+  });
+  mkdirSync(join(folder, "log"));
+  await runInProcess("doctor", folder, "-e", "h:1");
+  expect([shown()[0], shown().at(-1)]).toEqual(["reading the log", ""]);
+});
+
+/** Its new member has caught up when it is asked for the third time. */
+function leaderOfLaggingLearner(): void {
+  const membership = { members: [1n, 3n].map((id) => ({ id, address: `h:${id}` })) };
+  const changed = () => ({ membership });
+  const node = createRouterTransport(({ service }) => {
+    service(RaftMetricsService, { metrics: () => ({ id: 1n, role: Role.LEADER, membership }) });
+    service(RaftAdminService, { addLearner: changed, promoteLearner: changed, removeNode: changed });
+  });
+  callInMemory((endpoint) => (endpoint === "h:1" ? node : undefined));
+  const lags = new PlacementError("it lags", "membershipRefused", "notApplied", "h:1", undefined);
+  vi.spyOn(PlacementClient.prototype, "promote").mockRejectedValueOnce(lags).mockRejectedValueOnce(lags);
+}
+
+test("member replace shows what it waits for, and takes that away before it tells the next step", async () => {
+  leaderOfLaggingLearner();
+  const shown = recordProgress();
+  const note = (text: string) => void process.stderr.write(text);
+  const args = "member replace 3 --with 4=h:4 -e h:3,h:1 --deadline-ms 200".split(" ");
+  expect(await inTime(runProgram(args, { line: () => {}, bytes: () => {}, note }))).toBe(ExitStatus.ok);
+  expect(shown()).toEqual([
+    "node 4 is added as a learner at h:4",
+    ...["waiting: it lags", "waiting: it lags", ""],
+    "node 4 has caught up and is a voter",
+    expect.stringMatching(/^node 3 is removed/),
+  ]);
+});
+
+test("member replace waits no longer than --wait-ms, and leaves nothing of that on the screen", async () => {
+  leaderOfLaggingLearner();
+  const shown = recordProgress();
+  expect(await run("member replace 3 --with 4=h:4 --wait-ms 0")).toMatchObject({
+    status: ExitStatus.failed,
+    notes: expect.stringContaining("did not catch up within 0 ms"),
+  });
+  expect(shown()).toEqual(["waiting: it lags", ""]);
+});

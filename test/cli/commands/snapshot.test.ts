@@ -1,0 +1,118 @@
+// What `placement-center snapshot` says of backups: no two figures are alike, and nothing stays open or on the screen.
+
+import { readFileSync } from "node:fs";
+import { join } from "node:path";
+import { createRouterTransport } from "@connectrpc/connect";
+import { afterEach, expect, onTestFinished, test, vi } from "vitest";
+import { BackupFile } from "../../../src/cli/backup/backup-file.js";
+import { ExitStatus } from "../../../src/cli/exit-status.js";
+import { KvService, RaftAdminService, RaftMetricsService } from "../../../src/gen/service_pb.js";
+import { KvStateMachine } from "../../../src/placement/kv/kv-state-machine.js";
+import { StorageFault } from "../../../src/storage/storage-fault.js";
+import { applyAll, setCommand, snapshotBytes, temporaryFolder } from "../../placement/kv/support.js";
+import { openFiles } from "../../support/open-files.js";
+import { newBackup } from "../backup/backup-files.js";
+import { callInMemory } from "../called-nodes.js";
+import { runInProcess } from "../recorded-output.js";
+import { recordProgress } from "../streams.js";
+
+afterEach(() => {
+  vi.restoreAllMocks();
+});
+
+const NODE = ["--id", "7", "--cluster-id", "new", "--members", "7=h:7"];
+
+/** Of two keys, at revision 3. */
+async function twoKeys(): Promise<Buffer> {
+  const machine = await KvStateMachine.open({ dir: temporaryFolder(onTestFinished) });
+  await applyAll(machine, [setCommand(8n, "a", "1"), setCommand(9n, "b", "1"), setCommand(10n, "a", "2")]);
+  return snapshotBytes(machine).finally(() => machine.close());
+}
+
+test("each step from saving to restoring tells what the backup holds, and shows how far it has come", async () => {
+  const data = await twoKeys();
+  const { folder, file } = await newBackup({}, data);
+  const backup = await BackupFile.open(file);
+  await backup.close();
+  const downloadSnapshot = async function* () {
+    yield { part: { case: "snapshot", value: backup.info } } as const;
+    yield { part: { case: "chunk", value: { data: data.subarray(0, 9) } } } as const;
+    yield { part: { case: "chunk", value: { offset: 9n, data: data.subarray(9) } } } as const;
+  };
+  const asked = callInMemory(() =>
+    createRouterTransport(({ service }) => {
+      service(KvService, { range: () => ({ revision: 3n }) });
+      service(RaftAdminService, { downloadSnapshot });
+      service(RaftMetricsService, { leader: () => ({ leaderId: 2n, leaderAddress: "h:2" }) });
+    }),
+  );
+  const told = async (...args: readonly string[]) => {
+    const shown = recordProgress();
+    const { status, lines, notes } = await runInProcess("snapshot", ...args);
+    expect([status, notes, shown().at(-1) ?? ""]).toEqual([ExitStatus.ok, "", ""]);
+    return { shown: shown()[0], lines };
+  };
+  const [saved, node] = [join(folder, "saved"), join(folder, "node")];
+  const checked = expect.stringMatching(new RegExp(`^\\d+ of ${data.length} bytes checked$`));
+  expect(await told("save", saved, "-e", "h:1", "--deadline-ms", "600000")).toEqual({
+    shown: `9 of ${data.length} bytes received`,
+    lines: [`${saved}: 2 keys as of revision 3, ${data.length} bytes, from h:2`],
+  });
+  expect(asked.find(({ method }) => method === "Range")?.timeoutMs).toBeGreaterThan(60_000);
+  const again = await told("save", saved, "-e", "h:1", "--deadline-ms", "600000", "--overwrite", "--json");
+  const contents = { keys: "2", revision: "3", sessions: "0" };
+  expect(JSON.parse(again.lines.join())).toMatchObject({ file: saved, endpoint: "h:2", ...contents });
+  expect((await told("status", saved)).lines.slice(1, 3)).toEqual([
+    "as of     entry 10 of term 3, revision 3",
+    "holds     2 keys, the last writes of 0 clients",
+  ]);
+  expect(await told("verify", saved)).toEqual({ shown: checked, lines: ["valid: 2 keys as of revision 3"] });
+  expect(await told("restore", saved, "--data", node, ...NODE)).toEqual({
+    shown: checked,
+    lines: [
+      `${node}: node 7 of cluster new, 2 keys as of revision 3`,
+      expect.stringMatching(/^next: restore the other members/),
+      expect.stringContaining("give --restored-before 1 then"),
+    ],
+  });
+  const { lines } = await told("restore", saved, "--data", `${node}-2`, ...NODE, "--json");
+  expect(JSON.parse(lines.join())).toMatchObject({ data: `${node}-2`, nodeId: "7", ...contents });
+});
+
+test("status shows all eight digits of a checksum, and says so where a file names no cluster", async () => {
+  const { file } = await newBackup();
+  // Status reads no more than the first piece.
+  const body = Buffer.concat([readFileSync(file)], 2 * 1024 ** 2);
+  const { file: other } = await newBackup({ clusterId: "", checksum: 0xabc }, body);
+  const { lines } = await runInProcess("snapshot", "status", other);
+  expect([lines[0], lines[3]]).toEqual([
+    expect.stringMatching(/^cluster +not said/),
+    expect.stringMatching(/CRC-32 00000abc$/),
+  ]);
+});
+
+test.runIf(process.platform === "linux")(
+  "status leaves no file open, also one that it cannot read",
+  async () => {
+    for (const [body, expected] of [
+      [undefined, ExitStatus.ok],
+      [Buffer.alloc(60, 0xff), ExitStatus.failed],
+    ] as const) {
+      const { folder, file } = await newBackup({}, body);
+      const { status } = await runInProcess("snapshot", "status", file);
+      expect([status, openFiles(folder)]).toEqual([expected, []]);
+    }
+  },
+);
+
+test("a fault of the disk is told by its sentence and its code", async () => {
+  const { folder, file } = await newBackup();
+  const fault = new StorageFault("noSpace", { file: "kv", problem: "it is full", remedy: "make room" });
+  vi.spyOn(KvStateMachine, "open").mockRejectedValue(fault);
+  const restore = ["snapshot", "restore", file, "--data", join(folder, "node"), ...NODE, "--json"];
+  const { status, notes } = await runInProcess(...restore);
+  expect([status, JSON.parse(notes)]).toEqual([
+    ExitStatus.failed,
+    { error: { reason: "noSpace", message: fault.message } },
+  ]);
+});

@@ -1,0 +1,95 @@
+// Values of `put` and `get` are bytes: they come from an argument, a file or standard input, and go out as they are.
+
+import { writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { Readable } from "node:stream";
+import { createRouterTransport } from "@connectrpc/connect";
+import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
+import { ExitStatus } from "../../../src/cli/exit-status.js";
+import { runProgram } from "../../../src/cli/program.js";
+import { KvService } from "../../../src/gen/service_pb.js";
+import { MAX_VALUE_BYTES } from "../../../src/placement/kv/kv-limits.js";
+import { temporaryFolder } from "../../placement/kv/support.js";
+import { callInMemory } from "../called-nodes.js";
+import { runInProcess } from "../recorded-output.js";
+import { replace } from "../surroundings.js";
+
+const TO_NODE = ["-e", "h:1", "--deadline-ms", "600000"];
+const NO_TEXT = Buffer.of(0xff, 0, 0xc3, 0x0a);
+
+let stored: Buffer | undefined;
+
+beforeEach(() => {
+  stored = undefined;
+  const node = createRouterTransport(({ service }) =>
+    service(KvService, {
+      exists: () => ({ revision: 1n }),
+      get: () => ({ found: true, value: stored ?? NO_TEXT }),
+      set: ({ value }) => {
+        stored = Buffer.from(value);
+        return { revision: 1n };
+      },
+    }),
+  );
+  callInMemory(() => node);
+});
+afterEach(() => {
+  vi.restoreAllMocks();
+});
+
+const put = (...args: readonly string[]) => runInProcess("put", "k", ...TO_NODE, ...args);
+
+function fileWith(value: Uint8Array): string {
+  const file = join(temporaryFolder(onTestFinished), "value");
+  writeFileSync(file, value);
+  return file;
+}
+
+test.each(["", " größe 😀\n"])("the argument %j is written as UTF-8", async (text) => {
+  await put(text);
+  expect(stored).toEqual(Buffer.from(text));
+});
+
+test.each([NO_TEXT, Buffer.alloc(0)])("a file is written byte for byte: %j", async (value) => {
+  await put("-f", fileWith(value));
+  expect(stored).toEqual(value);
+});
+
+test("standard input is written to its end, in however many pieces it comes", async () => {
+  replace(process, "stdin", Readable.from([NO_TEXT.subarray(0, 3), NO_TEXT.subarray(3)]));
+  await put("-");
+  expect(stored).toEqual(NO_TEXT);
+});
+
+test("standard input with more than a node takes is not cut off at the limit", async () => {
+  replace(process, "stdin", Readable.from([Buffer.alloc(MAX_VALUE_BYTES), Buffer.alloc(1)]));
+  expect(await put("-")).toMatchObject({
+    status: ExitStatus.failed,
+    notes: expect.stringContaining("standard input has more than 8,388,608 bytes"),
+  });
+  expect(stored).toBeUndefined();
+});
+
+test("nothing is written where there are two values, or the file cannot be read", async () => {
+  const file = fileWith(NO_TEXT);
+  for (const [args, message] of [
+    [["v", "--file", file], "either as an argument or with --file"],
+    [["", "--file", file], "either as an argument or with --file"],
+    [["--file", `${file}.missing`], "the file of --file cannot be read: ENOENT"],
+  ] as const) {
+    expect(await put(...args)).toEqual({
+      ...{ status: ExitStatus.usage, lines: [] },
+      notes: expect.stringContaining(message),
+    });
+  }
+  expect(stored).toBeUndefined();
+});
+
+test.each([NO_TEXT, Buffer.alloc(0)])("get writes the bytes of a value and no others: %j", async (value) => {
+  stored = value;
+  const written: unknown[] = [];
+  const tell = (text: string) => void written.push(text);
+  const bytes = (got: Uint8Array) => void written.push(Buffer.from(got));
+  const status = await runProgram(["get", "k", ...TO_NODE], { line: tell, note: tell, bytes });
+  expect({ status, written }).toEqual({ status: ExitStatus.ok, written: [value] });
+});

@@ -1,0 +1,72 @@
+// `placement-center watch`: what it says beside the changes, and how it ends.
+
+import { once } from "node:events";
+import { createRouterTransport } from "@connectrpc/connect";
+import { afterEach, beforeEach, expect, test, vi } from "vitest";
+import { ExitStatus } from "../../../src/cli/exit-status.js";
+import { KvService, WatchEvent_Kind } from "../../../src/gen/service_pb.js";
+import { ServiceError, toConnectError } from "../../../src/services/connect-errors.js";
+import { inTime, SIMULATED_TIMERS } from "../../support/simulated-time.js";
+import { callInMemory } from "../called-nodes.js";
+import { runInProcess } from "../recorded-output.js";
+
+beforeEach(() => {
+  vi.useFakeTimers(SIMULATED_TIMERS);
+});
+afterEach(() => {
+  vi.useRealTimers();
+  vi.restoreAllMocks();
+});
+
+const watch = (...options: readonly string[]) => inTime(runInProcess("watch", "-e", "h:1", ...options));
+
+/** One answer for each number, with so many changes, from revision 1 on. A signal comes when all are printed. */
+function nodeThatTells(changes: readonly number[], range = () => ({})): void {
+  const node = createRouterTransport(({ service }) =>
+    service(KvService, {
+      range,
+      watch: async function* (_, { signal }) {
+        for (const [at, length] of changes.entries()) {
+          const entry = { key: "k", modRevision: BigInt(at + 1) };
+          const events = Array.from({ length }, () => ({ kind: WatchEvent_Kind.DELETE, entry }));
+          yield { revision: entry.modRevision, events };
+        }
+        await new Promise((resolve) => setTimeout(resolve, 100));
+        const ended = once(signal, "abort");
+        process.emit("SIGHUP", "SIGHUP");
+        await ended;
+      },
+    }),
+  );
+  callInMemory(() => node);
+}
+
+test.each([
+  [[0, 0, 1, 0], "watching since revision 1"],
+  [[1, 0], ""],
+])("of answers with %j changes, only the first tells where it begins", async (changes, notes) => {
+  nodeThatTells(changes);
+  const lines = [`${changes.indexOf(1) + 1}\tdelete\tk`];
+  expect(await watch()).toEqual({ status: ExitStatus.ok, lines, notes });
+});
+
+test("a signal before --count changes were seen is told by the status", async () => {
+  nodeThatTells([1]);
+  expect(await watch("--count", "2")).toEqual({ status: 128 + 1, lines: ["1\tdelete\tk"], notes: "" });
+});
+
+test("a signal while nobody answers ends it without a warning", async () => {
+  callInMemory(() => void process.emit("SIGHUP", "SIGHUP"));
+  expect(await watch("--count", "1")).toEqual({ status: 128 + 1, lines: [], notes: "" });
+});
+
+test("a cluster that refuses the keys is not waited for", async () => {
+  nodeThatTells([1], () => {
+    const nobody = { leaderId: undefined, leaderAddress: undefined };
+    throw toConnectError(new ServiceError("permissionDenied", "you may not"), "read", nobody);
+  });
+  expect(await watch()).toEqual({
+    ...{ status: ExitStatus.failed, lines: [] },
+    notes: expect.stringMatching(/^error: .*you may not$/),
+  });
+});

@@ -1,0 +1,145 @@
+// The standard streams of the command's process: what reaches them, and what it means when they are slow, full or closed.
+
+import fs from "node:fs";
+import { Socket } from "node:net";
+import { describe, expect, onTestFinished, test, vi } from "vitest";
+import { ExitStatus } from "../../src/cli/exit-status.js";
+import { OutputClosed, ProcessOutput } from "../../src/cli/output.js";
+import { soon } from "../placement/memory-node.js";
+import { recordStream } from "./streams.js";
+import { replace, systemError } from "./surroundings.js";
+
+/** A pipe or a terminal, which takes what is written while somebody reads. */
+class Pipe extends Socket {
+  readonly #received: Buffer[] = [];
+  isRead = true;
+  /** Ends the write that waits for the reader. */
+  finishWrite: (error?: Error) => void = () => {};
+
+  constructor(readonly isTTY = false) {
+    super();
+    replace(process, "stdout", this);
+    recordStream("stderr");
+  }
+
+  get received(): Buffer {
+    return Buffer.concat(this.#received);
+  }
+
+  override _write(chunk: Buffer | string, _: BufferEncoding, done: (error?: Error) => void): void {
+    this.#received.push(Buffer.from(chunk));
+    if (this.isRead) done();
+    else this.finishWrite = done;
+  }
+}
+
+describe("into a pipe", () => {
+  test.each([
+    ["a program", false, ""],
+    ["a terminal", true, "\n"],
+  ])("to %s go lines and values byte for byte, and notes beside them", async (_, isTTY, end) => {
+    const pipe = new Pipe(isTTY);
+    const notes = recordStream("stderr");
+    const output = new ProcessOutput();
+    output.line("größe");
+    output.note("by the way");
+    output.bytes(Uint8Array.of(0xff, 0));
+    await output.drained();
+    expect(pipe.received).toEqual(Buffer.from([...Buffer.from("größe\n"), 0xff, 0, ...Buffer.from(end)]));
+    expect(notes).toEqual(["by the way\n"]);
+  });
+
+  test.each([
+    ["goes on", undefined, "room"],
+    ["goes away", systemError("EPIPE"), new OutputClosed()],
+  ])("a command waits for a slow reader until that %s", async (_, error, expected) => {
+    const pipe = new Pipe();
+    const output = new ProcessOutput();
+    pipe.isRead = false;
+    output.bytes(new Uint8Array(pipe.writableHighWaterMark));
+    const drained = output.drained().then(
+      () => "room",
+      (thrown: unknown) => thrown,
+    );
+    expect(await soon(drained)).toBeUndefined();
+    pipe.finishWrite(error);
+    expect(await drained).toEqual(expected);
+  });
+
+  test("the last line is not taken for written before its failure could be told, and the first failure counts", async () => {
+    const pipe = new Pipe();
+    const output = new ProcessOutput();
+    output.line("last");
+    setImmediate(() => {
+      for (const code of ["EIO", "EPIPE"]) pipe.emit("error", systemError(code));
+    });
+    await expect(output.drained()).rejects.toMatchObject({ exitStatus: ExitStatus.failed, reason: "EIO" });
+  });
+
+  test("results go on when nobody reads the notes any more", async () => {
+    const pipe = new Pipe();
+    const output = new ProcessOutput();
+    process.stderr.emit("error", systemError("EPIPE"));
+    output.line("result");
+    await output.drained();
+    expect(String(pipe.received)).toBe("result\n");
+  });
+});
+
+describe("into a file", () => {
+  /** Takes three bytes at a time, as long as there is room for them. */
+  function standardOutputFile(room: number) {
+    const disk = { text: "", room };
+    recordStream("stdout");
+    recordStream("stderr");
+    replace(fs, "writeSync", (descriptor: number, bytes: Buffer, from = 0) => {
+      if (descriptor !== 1) throw systemError("EBADF");
+      if (disk.text.length >= disk.room) throw systemError("ENOSPC");
+      const part = String(bytes).slice(from, from + 3);
+      disk.text += part;
+      return part.length;
+    });
+    return disk;
+  }
+
+  test("all is written, however little the disk takes at once", async () => {
+    const disk = standardOutputFile(100);
+    const output = new ProcessOutput();
+    output.line("first line");
+    output.bytes(Buffer.from("a value"));
+    await output.drained();
+    expect(disk.text).toBe("first line\na value");
+  });
+
+  test("a full disk fails the command, and nothing follows what is missing", async () => {
+    const disk = standardOutputFile(6);
+    const output = new ProcessOutput();
+    output.line("first line");
+    disk.room = 100;
+    output.line("second line");
+    await expect(output.drained()).rejects.toMatchObject({
+      ...{ exitStatus: ExitStatus.failed, reason: "ENOSPC" },
+      message: expect.stringMatching(/^standard output cannot be written: ENOSPC/),
+    });
+    expect(disk.text).toBe("first ");
+  });
+});
+
+test("the process ends with the status of its command, to which its own empty variables are not set", async () => {
+  const { argv, exitCode } = process;
+  onTestFinished(() => {
+    Object.assign(process, { argv, exitCode });
+    vi.unstubAllEnvs();
+  });
+  const variables = { PLACEMENT_TLS_CA: "", NO_COLOR: "", PLACEMENT_TLS_KEY: "key", OF_ANOTHER_PROGRAM: "" };
+  for (const [name, value] of Object.entries(variables)) vi.stubEnv(name, value);
+  recordStream("stdout");
+  const notes = recordStream("stderr");
+  process.argv = ["node", "placement-center", "completion", "tcsh"];
+  await import("../../src/cli/main.js");
+  expect([process.exitCode, notes]).toEqual([ExitStatus.usage, [expect.stringMatching(/^error: .*'tcsh'/)]]);
+  expect(Object.keys(variables).filter((name) => name in process.env)).toEqual([
+    "PLACEMENT_TLS_KEY",
+    "OF_ANOTHER_PROGRAM",
+  ]);
+});
