@@ -13,6 +13,7 @@ import {
 } from "../support/node-harness.js";
 import { MemoryLog, MemorySnapshots } from "../support/node-log.js";
 import { bytesOf, NotebookMachine } from "../support/node-machine.js";
+import { answerOf, settledGroup } from "./support.js";
 
 const BROKEN = new Error("it is broken");
 
@@ -43,9 +44,35 @@ test("a membership that cannot be saved ends the node, and does not come into fo
   await group.stop();
 });
 
+test.each([
+  ["an error", BROKEN],
+  ["a text", BROKEN.message],
+])("a log that throws %s at once ends the node, with an error that says so", async (_, thrown) => {
+  const group = await Group.led([1n]);
+  const { node, log } = group.at(1n);
+  log.append = () => {
+    throw thrown;
+  };
+  await group.settled(node.propose(bytesOf("x")), 0);
+  expect(node.status().state).toBe("failed");
+  expect((await node.fatal).message).toBe(BROKEN.message);
+  await group.stop();
+});
+
+test("a transport that throws at an acknowledgement, which leaves between two turns, ends the node", async () => {
+  const { group, leader, follower } = await settledGroup();
+  const connect = group.network.connect(follower.snapshots, (event) => {
+    if (event.startsWith("send MsgAppendResponse")) throw BROKEN;
+  });
+  const { node } = await group.restart(group.crash(follower.id), { transport: connect });
+  await answerOf(group, leader.node.propose(bytesOf("x")));
+  expect(node.failure?.message).toContain(BROKEN.message);
+  await group.stop();
+});
+
 test("a state machine that hangs is named, and does not keep a node from stopping", async () => {
   const group = await Group.led([1n]);
-  const { node, log, machine } = group.at(1n);
+  const { node, log, machine, warnings } = group.at(1n);
   machine.gate = new Promise(() => {});
   const write = codeOf(node.propose(bytesOf("x")));
   await group.clock.settle();
@@ -60,6 +87,7 @@ test("a state machine that hangs is named, and does not keep a node from stoppin
   expect(await stopped).toMatchObject({
     errors: [{ message: "the calls under way did not close within 200 ms" }],
   });
+  expect(warnings.at(-1)).toMatch(/^the calls under way did not close/);
 });
 
 test("a node whose transport cannot be made leaves the log to its caller", async () => {

@@ -35,7 +35,10 @@ test("a full leader refuses commands, and takes those that make room", async () 
   await group.settled(answer);
   expect(textOf((await answer).result)).toMatch(/^less@/);
   leader.log.space.found("exhausted");
-  expect(await codeOf(leader.node.propose(bytesOf("less"), { essential: true }))).toBe("noSpace");
+  expect(await errorOf(leader.node.propose(bytesOf("less"), { essential: true }))).toMatchObject({
+    code: "noSpace",
+    message: expect.stringContaining("even deletes are refused"),
+  });
   await group.stop();
 });
 

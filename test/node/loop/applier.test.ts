@@ -196,6 +196,14 @@ describe("a snapshot", () => {
     expect(steps).toEqual([]);
   });
 
+  test("is not restored when the core has accepted a newer one", async () => {
+    const { applier, clock, steps, node } = applierOf();
+    vi.spyOn(node, "snap").mockReturnValue(snapshotAt(10n));
+    applier.restore(snapshotAt(9n), Promise.resolve());
+    await clock.settle();
+    expect(steps).toEqual([]);
+  });
+
   test("whose body a newer one removes while it is opened gives way to that one", async () => {
     const [remove, removed] = gateOf();
     const { applier, clock, steps, body } = applierOf(undefined, {

@@ -84,6 +84,7 @@ test("the term that a node would know after a crash is the one on its disk", asy
   follower.log.held = true;
   await group.settled(leader.node.transferLeadership(other.id));
   expect([follower.node.term, follower.node.durableTerm]).toEqual([term + 1n, term]);
+  expect(follower.node.status().term).toBe(term + 1n);
   follower.log.held = false;
   follower.log.release();
   await group.clock.settle();
@@ -281,6 +282,26 @@ test("the log is told to sync votes and entries, and not a commit index", async 
       [0, false],
     ],
   ]);
+  await group.stop();
+});
+
+test("the log is told which entries are read to be applied, so that it need not keep them in memory", async () => {
+  const group = await Group.led([1n]);
+  const { node, log } = group.at(1n);
+  const entries = vi.spyOn(log.storage, "entries");
+  const before = node.metrics.counters.readys;
+  await group.propose(1n, "x");
+  expect(entries.mock.calls.map(([low, high, , { purpose }]) => [low, high, purpose])).toEqual([
+    [3n, 4n, "ready"],
+  ]);
+  expect(node.metrics.counters.readys - before, "one to write it, one to apply it").toBe(2);
+  await group.stop();
+});
+
+test("a follower's wish for a snapshot leaves without waiting for a tick", async () => {
+  const { group, follower } = await ledGroup();
+  await answerOf(group, follower.node.requestSnapshot());
+  expect(count(follower.events, /^send MsgAppendResponse/)).toBe(1);
   await group.stop();
 });
 

@@ -79,3 +79,27 @@ test.each([
   const stalledMs = (given.stalledTicks - 1) * TICK_MS;
   expect((await stalls.next()).value).toEqual({ stalledMs, skippedTicks: given.skippedTicks });
 });
+
+test("others have their turn between two large messages", async () => {
+  const group = await Group.led([1n]);
+  const large = newMessage(MessageType.MsgHeartbeatResponse, 1n, {
+    from: 2n,
+    context: new Uint8Array(200_000),
+  });
+  group.network.inboxOf(1n).step([large, large]);
+  const waiting = new Promise((resolve) =>
+    group.clock.soon(() => resolve(group.node(1n).status().inboxMessages)),
+  );
+  await group.clock.settle();
+  expect(await waiting).toBe(1);
+  await group.stop();
+});
+
+test("a node that starts again applies what is committed without waiting for a tick", async () => {
+  const group = await Group.led([1n]);
+  group.at(1n).machine.lazy = true;
+  await group.propose(1n, "x");
+  const { machine } = await group.restart(group.crash(1n));
+  expect(machine.commands).toEqual(["x"]);
+  await group.stop();
+});

@@ -53,18 +53,26 @@ test("a change that comes while leadership is transferred may be sent again", as
   await group.stop();
 });
 
-test("a caller can give up while a new leader finds out what was begun before it", async () => {
+test("while a new leader finds out what was begun before it, callers can give up, and nonsense is refused", async () => {
   const { group, leader, follower } = await settledGroup();
   const release = holdMachine(follower);
   await answerOf(group, leader.node.transferLeadership(follower.id));
   const caller = new AbortController();
   const options = { signal: caller.signal };
   const { node } = follower;
-  const calls = [node.removeNode(leader.id, options), node.addLearner(4n, addressOf(4n), options)];
+  const calls = [
+    node.removeNode(leader.id, options),
+    node.addLearner(4n, addressOf(4n), options),
+    node.removeNode(9n),
+  ];
   const codes = Promise.all(calls.map(codeOf));
   await group.clock.settle();
   caller.abort();
-  expect(await Promise.race([codes, group.clock.settle()])).toEqual(["aborted", "aborted"]);
+  expect(await Promise.race([codes, group.clock.settle()])).toEqual([
+    "aborted",
+    "aborted",
+    "membershipRefused",
+  ]);
   release();
   await group.stop();
 });

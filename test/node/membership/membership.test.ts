@@ -259,6 +259,7 @@ test("a change is refused when another one is applied between its check and its 
   await group.settled(Promise.all([removed, moved]));
   expect(node.membership.learners, "the removed node does not come back").toEqual([]);
   expect(await errorOf(moved)).toMatchObject({ code: "membershipRefused", mayBeApplied: false });
+  expect(node.metrics.counters.membershipRefusals).toBe(1);
   await group.stop();
 });
 

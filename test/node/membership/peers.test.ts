@@ -6,6 +6,7 @@ import {
   fromRecord,
   isLearner,
   isMember,
+  isSameAddress,
   isVoter,
   memberIds,
   membershipOf,
@@ -51,6 +52,16 @@ test("a node was removed by any membership without it but the one that a group b
     membershipOf(newConfState({ voters: [1n], learners: [2n] }), index, new Map());
   expect([0n, 1n, 2n].filter((index) => wasRemoved(at(index), 3n))).toEqual([2n]);
   expect(wasRemoved(at(2n), 2n)).toBe(false);
+});
+
+test.each([
+  ["Host:007001", "host:7001", true],
+  ["[fe80::01:2]:07001", "[FE80::01:2]:7001", true],
+  ["host:70010", "host:7001", false],
+  ["host-01:7001", "host-1:7001", false],
+  ["host:7001", undefined, false],
+])("%s and %s are one place: %s", (one, other, isSame) => {
+  expect([isSameAddress(one, other), isSameAddress(other, one)]).toEqual([isSame, isSame]);
 });
 
 const named = (ids: readonly bigint[], index: bigint) =>

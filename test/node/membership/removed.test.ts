@@ -45,12 +45,15 @@ test("a command that was not proposed yet when its node's removal is applied nev
   await group.stop();
 });
 
-test("a node that follows a leader stays a member, whatever another one says", async () => {
+test("a node that follows a leader stays a member, whatever another one says, until it loses that leader", async () => {
   const { group, follower } = await settledGroup();
   const read = follower.node.readIndex();
   group.network.inboxOf(follower.id).reportRemoved?.();
   expect(follower.node.isMember).toBe(true);
   await answerOf(group, read);
+  group.network.isolate(follower.id);
+  await group.clock.advance(2 * ELECTION_MS);
+  expect(follower.node.isMember).toBe(false);
   await group.stop();
 });
 
@@ -59,7 +62,10 @@ test("a node that waits for a group, or has stopped, is not removed by what it i
   const [blank, stopped] = [await group.add(3n), group.at(1n)];
   const inboxes = [blank, stopped].map(({ id }) => group.network.inboxOf(id));
   await answerOf(group, stopped.node.stop());
-  for (const inbox of inboxes) inbox.reportRemoved?.();
+  for (const inbox of inboxes) {
+    inbox.reportRemoved?.();
+    expect(inbox.hasRemoved?.(2n), "nor does it say so of others").toBe(false);
+  }
   expect([blank.warnings, stopped.warnings]).toEqual([[], []]);
   await answerOf(group, blank.node.initialize([{ id: 3n, address: addressOf(3n) }]));
   await group.stop();

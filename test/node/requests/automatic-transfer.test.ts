@@ -1,7 +1,9 @@
 // When a leader gives up leading by itself, and to whom. Real nodes on ports in memory.
 
+import { toBinary } from "@bufbuild/protobuf";
 import { expect, test } from "vitest";
-import { MessageType } from "../../../src/gen/eraftpb_pb.js";
+import { ConfChangeTransition, ConfChangeV2Schema, MessageType } from "../../../src/gen/eraftpb_pb.js";
+import { change } from "../../support/conf-changes.js";
 import { ELECTION_MS, Group, type Station, TICK_MS } from "../../support/node-harness.js";
 import { bytesOf } from "../../support/node-machine.js";
 import { answerOf, holdDisk, holdMachine, settledGroup } from "../support.js";
@@ -77,5 +79,19 @@ test.each([
   release();
   await answerOf(group, written);
   expect(tries(leader)).toBe(0);
+  await group.stop();
+});
+
+test("a leader whose disk hangs goes on leading where the new voters could elect nobody without it", async () => {
+  const { group, leader } = await settledGroup();
+  await longLed(group);
+  const joint = change("v8 v9", ConfChangeTransition.Explicit);
+  await answerOf(group, leader.node.proposeConfChange(toBinary(ConfChangeV2Schema, joint)));
+  const release = holdDisk(leader);
+  const written = leader.node.propose(bytesOf("x"));
+  await group.clock.advance(2 * ELECTION_MS);
+  expect(tries(leader)).toBe(0);
+  release();
+  await answerOf(group, written);
   await group.stop();
 });

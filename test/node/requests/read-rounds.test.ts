@@ -89,6 +89,18 @@ test("no round is asked for a read that was given up", () => {
   expect(rounds()).toHaveLength(1);
 });
 
+test("a read that is given up before its index is applied does not count as served", () => {
+  const { context, reads, state, read, turn, confirm } = readsOf();
+  const caller = new AbortController();
+  read({ signal: caller.signal });
+  turn();
+  confirm(6n);
+  caller.abort();
+  state.applied = 6n;
+  reads.applied();
+  expect(context.metrics.counters).toMatchObject({ readsServed: 0, readsFailed: 1 });
+});
+
 test("two nodes never ask the same, even if chance has given both the same", () => {
   const [one, other] = [1n, 2n].map((id) => {
     const { read, turn, rounds } = readsOf(id);

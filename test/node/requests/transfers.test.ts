@@ -211,12 +211,14 @@ test.each<readonly [string, (group: Group, id: bigint) => unknown, number]>([
     const { id } = first(group.stations.filter((station) => station !== leader));
     lose(group, id);
     await group.clock.advance(forMs);
-    const named = errorOf(leader.node.transferLeadership(id, { deadlineMs: 60_000 }));
+    const ask = () => errorOf(leader.node.transferLeadership(id, { deadlineMs: 60_000 }));
+    const named = Promise.all([ask(), ask()]);
     const stopped = leader.node.stop();
     await group.clock.advance(ELECTION_MS / 2);
     expect(group.leader()).toBeDefined();
     expect(group.leader()).not.toBe(leader);
-    expect((await named).code).toBe("proposalDropped");
+    for (const error of await named)
+      expect(error).toMatchObject({ code: "proposalDropped", reason: "transferInProgress" });
     await stopped;
     await group.stop();
   },

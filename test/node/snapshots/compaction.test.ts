@@ -77,6 +77,17 @@ test("the log of a state machine without a disk is compacted too", async () => {
   await group.stop();
 });
 
+test("a state machine that says that it is in memory needs no option for that", async () => {
+  const group = await Group.of([1n]);
+  const crashed = group.crash(1n);
+  Object.assign(crashed.machine, { inMemory: true, lazy: true, afterCrash: () => crashed.machine });
+  const only = await group.restart(crashed, ON_DEMAND);
+  await group.elect();
+  await proposeMany(group, 10);
+  expect(firstIndexOf(only)).toBeGreaterThan(5n);
+  await group.stop();
+});
+
 test("making snapshots takes a tenth of the time at most", async () => {
   const group = await Group.led([1n], ALWAYS);
   const only = group.at(1n);
@@ -202,10 +213,12 @@ test("that the files of the state cannot be written anew is an error only where 
   await group.settled(compacted);
   expect(await compacted).toMatchObject({ fileKept: false });
   expect(warnings).toEqual(["the files of the state machine could not be compacted"]);
-  log.space.found("full");
-  const refused = expect(node.compact({ file: true })).rejects.toThrow("no room for a copy");
-  await group.clock.settle();
-  await refused;
+  for (const state of ["full", "exhausted"] as const) {
+    log.space.found(state);
+    const refused = expect(node.compact({ file: true })).rejects.toThrow("no room for a copy");
+    await group.clock.settle();
+    await refused;
+  }
   await group.stop();
 });
 

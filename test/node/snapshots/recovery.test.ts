@@ -61,15 +61,26 @@ test("a state that is ahead of the log, but not as far as the newest snapshot, i
   expect(disk.log.storage.firstIndex()).toBe(51n);
 });
 
-test("a lost state is restored, and the membership stays as it was changed after the snapshot", async () => {
+test.each([
+  { how: "changed after the snapshot", index: 60n },
+  { how: "rewritten by hand, at the same index", index: 1n },
+])("a lost state is restored, and the membership stays as it was $how", async ({ index }) => {
   const disk = await diskWithSnapshot();
   const { log, snapshot } = disk;
   void log.append({ snapshot, entries: [], hardState: newHardState(3n, 0n, 50n), mustSync: true });
-  void log.saveMembership({ ...bootstrapMembership([1n, 2n]), index: 60n });
+  void log.saveMembership({ ...bootstrapMembership([1n, 2n]), index });
   const stateMachine = new NotebookMachine();
-  expect(await recovered(disk, stateMachine)).toMatchObject({ index: 60n, voters: [1n, 2n] });
-  expect(log.membership.index).toBe(60n);
+  expect(await recovered(disk, stateMachine)).toMatchObject({ index, voters: [1n, 2n] });
+  expect(log.membership.index).toBe(index);
   expect(stateMachine.commands).toEqual(["new"]);
+});
+
+test("a node of a new group does not start before its state has moved to where the log begins", async () => {
+  const stateMachine = new NotebookMachine();
+  stateMachine.gate = setImmediate();
+  const log = MemoryLog.bootstrap(new ManualClock(), bootstrapMembership(IDS));
+  await recover({ log, snapshots: new MemorySnapshots("s"), stateMachine, logger: SILENT });
+  expect([stateMachine.appliedIndex, stateMachine.restoredAt]).toEqual([1n, []]);
 });
 
 test("a state that ends before the log begins is gone before the snapshot takes its place", async () => {

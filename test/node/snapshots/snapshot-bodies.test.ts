@@ -3,6 +3,7 @@
 
 import { readdirSync, readFileSync, rmSync, truncateSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { setImmediate } from "node:timers/promises";
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { expect, test } from "vitest";
 import { newConfState, newMessage, newSnapshot } from "../../../src/core/messages.js";
@@ -156,6 +157,22 @@ test("and that of one which came beside the one that is installed, even for the 
     releaseUnlessAccepted(message, named("accepted", 9n), store);
   }
   expect(released).toEqual(["other"]);
+});
+
+test("an empty body is complete on the disk before it is installed", async () => {
+  const snapshot = await make(await SnapshotFiles.open(await temporaryFolder()), 66n, Buffer.alloc(0));
+  const files = await SnapshotFiles.open(await temporaryFolder());
+  await installBody(snapshot, files);
+  expect(files.latest()).toEqual(snapshot);
+});
+
+test("a restore has ended when a slow state machine has moved on, and the body is closed", async () => {
+  const steps: string[] = [];
+  const machine = new NotebookMachine(undefined, (step) => steps.push(step));
+  machine.gate = setImmediate().then(() => setImmediate());
+  const close = () => setImmediate().then(() => void steps.push("closed"));
+  await restoreFrom(named("", 1n), { sizeBytes: 0, read: async () => new Uint8Array(), close }, machine);
+  expect(steps).toEqual(["applied 1", "closed"]);
 });
 
 test("a position is an index and a term, and only what begins a group has no body at index 1", () => {

@@ -7,14 +7,13 @@ import { newHardState, newNormalEntry } from "../../../src/core/messages.js";
 import type { ProgressStatus } from "../../../src/core/status.js";
 import { fromRecord } from "../../../src/node/membership/membership.js";
 import { NodeMetrics } from "../../../src/node/metrics.js";
-import { SILENT } from "../../../src/node/options.js";
 import { type CompactionOptions, Snapshotting } from "../../../src/node/snapshots/snapshotting.js";
 import { ManualClock } from "../../support/node-clock.js";
 import { bootstrapMembership } from "../../support/node-harness.js";
 import { MemoryLog, MemorySnapshots } from "../../support/node-log.js";
 import { NotebookMachine } from "../../support/node-machine.js";
 import { progressOf } from "../../support/progress.js";
-import { gateOf, holdDisk } from "../support.js";
+import { gateOf, holdDisk, loggerInto } from "../support.js";
 
 const LAST_INDEX = 200;
 const PEER = 2n;
@@ -32,8 +31,9 @@ function sceneOf(compaction: Partial<CompactionOptions> = {}, snapshots = new Me
   const machine = new NotebookMachine();
   const group = { membership: fromRecord(log.membership), peers: [] as ProgressStatus[] };
   const fail = vi.fn();
+  const lines: unknown[] = [];
   const snapshotting = new Snapshotting(
-    { clock, metrics, fail, logger: SILENT },
+    { clock, metrics, fail, logger: loggerInto(lines) },
     {
       ...{ log, snapshots, stateMachine: machine, applied: 1n },
       applier: { between: (run) => void run() },
@@ -62,7 +62,7 @@ function sceneOf(compaction: Partial<CompactionOptions> = {}, snapshots = new Me
     }
   };
   const { counters } = metrics;
-  return { snapshotting, clock, counters, fail, log, snapshots, machine, group, applyTo, offered };
+  return { snapshotting, clock, counters, fail, lines, log, snapshots, machine, group, applyTo, offered };
 }
 
 /** Snapshots are not finished until the returned function is called. */
@@ -227,6 +227,41 @@ describe("the log", () => {
     expect(await applyTo(50n)).toBe(given.firstIndex);
   });
 
+  test("is kept for a peer up to the limit of the new name, where the old one is given too", async () => {
+    const { group, applyTo } = sceneOf({ maxRetainedEntries: 10, maxHeldEntries: 99 });
+    group.peers = [progressOf({ id: PEER, state: "Snapshot", pendingSnapshot: 10n })];
+    expect(await applyTo(40n)).toBe(31n);
+  });
+
+  test("that is shorter than its usual tail loses half of what it has when space is short", async () => {
+    const { snapshotting, log, applyTo } = sceneOf({ afterEntries: 1_000, keepEntries: 100 });
+    await applyTo(11n);
+    snapshotting.spaceChecked("full");
+    expect(log.storage.firstIndex()).toBe(7n);
+  });
+
+  test("that began behind what was applied when space ran short is never cut beyond what is applied", async () => {
+    const { snapshotting, log, applyTo } = sceneOf();
+    void log.compact(50n);
+    snapshotting.spaceChecked("full");
+    expect(await applyTo(60n)).toBe(61n);
+  });
+
+  test("is not cut beyond what the core knows to be applied, although the state is further", async () => {
+    const { snapshotting, log, machine } = sceneOf();
+    await machine.apply([], 90n);
+    snapshotting.progressed(30n);
+    expect(log.storage.firstIndex()).toBe(27n);
+  });
+
+  test("whose outdated snapshots cannot be removed ends the node", async () => {
+    const { snapshots, fail, applyTo } = sceneOf();
+    const error = new Error("the disk is gone");
+    snapshots.removeBefore = () => Promise.reject(error);
+    await applyTo(30n);
+    expect(fail).toHaveBeenCalledExactlyOnceWith(error);
+  });
+
   test("is kept for peers again when there is room", async () => {
     const { snapshotting, group, applyTo } = sceneOf();
     snapshotting.spaceChecked("full", { isLogLarge: true, isLogNearLimit: true });
@@ -269,4 +304,12 @@ test("after a halt no snapshot is made, and the log is not compacted", async () 
   await expect(snapshotting.compact(undefined)).rejects.toThrow("the node stopped");
   expect(pin).not.toHaveBeenCalled();
   expect(counters.compactions).toBe(0);
+});
+
+test("a snapshot for a peer that a halt gives up is no failure", async () => {
+  const { snapshotting, counters, lines, snapshots, machine, applyTo, offered } = sceneOf();
+  await applyTo(5n);
+  await Promise.all([offered(), snapshotting.halt()]);
+  expect([snapshots.latest(), machine.pinned.size]).toEqual([undefined, 0]);
+  expect([counters.snapshotFailures, lines]).toEqual([0, []]);
 });
