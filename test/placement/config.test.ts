@@ -369,8 +369,14 @@ test("every option reaches the part of the node that it is for", async () => {
   const reloading = vi.spyOn(NodeAccess.prototype, "reload").mockResolvedValue(true);
   onTestFinished(() => reloading.mockRestore());
   expect([await center.reloadTls(), await center.reloadAccess()]).toEqual([false, true]);
+  expect(center.fatal).toBe(center.node.fatal);
   expect(logger.lines.length).toBeGreaterThan(0);
   expect((await createClient(RaftAdminService, transportTo(at)).logLevel({})).level).toBe("warn");
+  const tooLarge = createClient(KvService, transportTo(at)).set({
+    key: "k",
+    value: new Uint8Array(3_000_001),
+  });
+  await expect(tooLarge).rejects.toThrow("the limit is 3,000,000");
   // The other member is not there: who forwards would wait for a leader.
   expect((await refusalOf(createClient(KvService, transportTo(at)).set({ key: "k" }))).reason).toBe(
     "notLeader",

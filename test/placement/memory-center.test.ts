@@ -41,3 +41,11 @@ test("what is too large for a node's log is refused as a whole", async () => {
   await expect(client.txn({ success })).rejects.toMatchObject({ reason: "tooLarge", outcome: "notApplied" });
   expect(await client.get("a")).toBeUndefined();
 });
+
+test("the id of a lease that has ended is not given again", async () => {
+  await using center = new MemoryPlacementCenter();
+  const client = center.client();
+  const first = await client.grantLease({ ttlMs: 60_000 });
+  await client.revokeLease(first.id);
+  expect((await client.grantLease({ ttlMs: 60_000 })).id).toBeGreaterThan(first.id);
+});

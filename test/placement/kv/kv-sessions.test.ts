@@ -24,7 +24,7 @@ import { MAX_SESSION_IDLE_ENTRIES } from "../../../src/placement/kv/kv-limits.js
 import { KvSessions, writeIdProblem } from "../../../src/placement/kv/kv-sessions.js";
 import { KvStateMachine } from "../../../src/placement/kv/kv-state-machine.js";
 import { propertyRuns } from "../../support/property.js";
-import { inChunks, snapshotBytes, temporaryFolder, textOf } from "./support.js";
+import { inChunks, memoryStore, snapshotBytes, temporaryFolder, textOf } from "./support.js";
 
 async function openMachine(dir = temporaryFolder(onTestFinished)) {
   const machine = await KvStateMachine.open({ dir, flushDelayMs: 3_600_000 });
@@ -351,6 +351,13 @@ test("all sessions that are idle for too long go at once, and the revision up to
   for (const client of [1, 2, 3]) sessions.record(writeId(client, 1n), BigInt(client), 5n, new Uint8Array());
   sessions.expire(13n);
   expect([sessions.count, sessions.forgottenRevision]).toEqual([1, 7n]);
+});
+
+test("every command of the log has idle sessions forgotten, also one that makes no sense", () => {
+  const { state, apply } = memoryStore();
+  apply(set("k", "1", writeId(1, 1n)));
+  state.apply([{ index: 2n + BigInt(MAX_SESSION_IDLE_ENTRIES), term: 1n, data: Uint8Array.of(0xff) }]);
+  expect([state.sessions.count, state.sessions.forgottenRevision]).toEqual([0, 1n]);
 });
 
 test("the client that has just written is remembered, however much that takes", () => {

@@ -168,6 +168,17 @@ describe("commands", () => {
     ]);
   });
 
+  test("what was written lately is read and written again without the disk", async () => {
+    const { machine } = await openMachine();
+    await applyAll(machine, [setCommand(1n, "a", "1")]);
+    await machine.flush();
+    const reading = vi.spyOn(KvStore.prototype, "read");
+    onTestFinished(() => reading.mockRestore());
+    expect(textOf(machine, "a")).toBe("1");
+    await applyAll(machine, [setCommand(2n, "a", "2")]);
+    expect(reading).not.toHaveBeenCalled();
+  });
+
   test("the records of a span are those on the disk and those in memory", async () => {
     const { machine } = await openMachine();
     await applyAll(

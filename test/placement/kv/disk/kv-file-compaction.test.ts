@@ -1,6 +1,6 @@
 // A store's file that is made small again and again: whatever it has beside its keys stays in it, and a failure is in nobody's way.
 
-import files, { existsSync, readdirSync, statSync, writeFileSync } from "node:fs";
+import files, { readdirSync, statSync, writeFileSync } from "node:fs";
 import fileSystem from "node:fs/promises";
 import { syncBuiltinESMExports } from "node:module";
 import { basename, join } from "node:path";
@@ -180,16 +180,16 @@ test.each(["close", "clear"] as const)(
 );
 
 test("a store that is cleared gives its room back before it needs any: the disk may be full", async () => {
-  const { machine, dir } = await openMachine();
+  const { machine } = await openMachine();
   const { create: createStore } = KvStore;
-  const found: boolean[] = [];
+  const sizes: number[] = [];
   const creating = vi.spyOn(KvStore, "create").mockImplementation((path) => {
-    found.push(existsSync(join(dir, "state.mdb")));
+    sizes.push(machine.fileBytes);
     return createStore(path);
   });
   onTestFinished(() => creating.mockRestore());
   await machine.clear();
-  expect(found).toEqual([false]);
+  expect(sizes).toEqual([0]);
 });
 
 test.skipIf(process.platform === "win32")("the folder of a new store is there for good", async () => {

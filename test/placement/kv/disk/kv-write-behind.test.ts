@@ -185,6 +185,15 @@ test("a write that fails is the last one, and everybody who waits for a later on
   expect([writes.durableIndex, begun(), vi.getTimerCount()]).toEqual([0n, ["a"], 0]);
 });
 
+test("a snapshot that is given up before anybody writes it troubles nobody, and pins nothing", async () => {
+  const { writes, store, failures, set, endWrite } = await start();
+  const pinning = vi.spyOn(store, "pin");
+  await set("a");
+  writes.snapshot().release();
+  await endWrite();
+  expect([pinning.mock.calls, failures]).toEqual([[], []]);
+});
+
 test("a snapshot for which the file cannot be opened fails alone", async () => {
   const { writes, store, failures, set, endWrite } = await start();
   vi.spyOn(store, "pin").mockImplementation(() => {

@@ -166,7 +166,17 @@ test("there are so many leases at a time, and another one when one has ended", (
     "",
   ]);
   expect(run(encodeGrantLease(0n, TTL_MS)).overLimit).toMatch(/there are 10,000 leases/);
+  expect(run(encodeGrantLease(1n, TTL_MS))).toMatchObject({ refused: true, leaseId: 1n, overLimit: "" });
   expect(state.leases.count).toBe(MAX_LEASES);
+});
+
+test("the id of a lease is its entry's index, beyond a billion for each restore of the store", () => {
+  const { state, run } = storeWithLeases([]);
+  const ids = [[], [5n], [5n, 9n]].map((restoredRevisions) => {
+    state.restoredRevisions = restoredRevisions;
+    return run(encodeGrantLease(0n, TTL_MS)).leaseId;
+  });
+  expect(ids).toEqual([1n, 1_000_000_002n, 2_000_000_003n]);
 });
 
 test.each(Object.entries({ txnOf, etcdTxnOf }))(
