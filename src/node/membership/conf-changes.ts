@@ -10,7 +10,7 @@ import type { ConfChangeOutcome } from "../loop/applier.js";
 import type { NodeContext } from "../node-context.js";
 import type { Call, CallOptions } from "../requests/calls.js";
 import { EntryCalls } from "../requests/entry-calls.js";
-import { proposalDropped, tooManyWaiting } from "../requests/request-errors.js";
+import { droppedBy, tooManyWaiting } from "../requests/request-errors.js";
 import { isJoint, type Membership } from "./membership.js";
 
 /** Changes that wait at most; one is carried out at a time anyway. */
@@ -107,7 +107,7 @@ export class ConfChanges {
     try {
       const outcome = node.proposeConfChange(NO_CONTEXT, pending.change);
       if (!outcome.accepted) {
-        pending.call.reject(proposalDropped(outcome.reason, this.context.leaderId));
+        pending.call.reject(droppedBy(node, outcome.reason));
       } else if (outcome.appended === undefined) {
         pending.call.reject(new RaftNodeError("outcomeUnknown", "the change was forwarded"));
       } else {

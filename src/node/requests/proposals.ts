@@ -10,7 +10,7 @@ import { RaftNodeError } from "../errors.js";
 import type { NodeContext } from "../node-context.js";
 import type { Call, CallHooks, CallOptions, Calls } from "./calls.js";
 import { EntryCalls } from "./entry-calls.js";
-import { noSpace, notLeader, proposalDropped, tooManyWaiting } from "./request-errors.js";
+import { droppedBy, noSpace, notLeader, tooManyWaiting } from "./request-errors.js";
 
 const NO_CONTEXT = new Uint8Array(0);
 
@@ -159,7 +159,7 @@ export class Proposals {
     const outcome = node.proposeBatch(batch);
     this.context.metrics.count("proposalBatches");
     if (!outcome.accepted) {
-      for (const { call } of batch) call.reject(proposalDropped(outcome.reason, this.context.leaderId));
+      for (const { call } of batch) call.reject(droppedBy(node, outcome.reason));
       return;
     }
     const last = outcome.appended;

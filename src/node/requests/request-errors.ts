@@ -1,7 +1,9 @@
 // From what the core answered to what a caller of RaftNode meets.
 
 import { assertNever } from "../../core/errors.js";
-import type { DropReason, NodeId } from "../../core/types.js";
+import { leaderOf } from "../../core/raft/state.js";
+import type { RawNode } from "../../core/raw-node.js";
+import { type DropReason, NO_NODE, type NodeId } from "../../core/types.js";
 import { RaftNodeError } from "../errors.js";
 
 export function notLeader(leaderId: NodeId | undefined): RaftNodeError {
@@ -77,6 +79,12 @@ export function proposalDropped(reason: DropReason, leaderId: NodeId | undefined
     default:
       return assertNever(reason);
   }
+}
+
+/** Of a proposal in the node's turn. The core may have been deposed in this very turn, which the runtime learns only at its end. */
+export function droppedBy({ raft }: RawNode, reason: DropReason): RaftNodeError {
+  const leaderId = leaderOf(raft);
+  return proposalDropped(reason, leaderId === NO_NODE ? undefined : leaderId);
 }
 
 /** The entry was appended here, and then another leader's entry was committed in its place. */

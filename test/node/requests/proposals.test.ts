@@ -54,16 +54,20 @@ test("a command that is larger than a batch goes alone, and those around it keep
   await group.stop();
 });
 
-test("all that waits for the turn in which a leader is deposed is refused for certain", async () => {
+test.each([
+  { by: "the next leader", msgType: MessageType.MsgHeartbeat, isKnown: true },
+  { by: "a member's later term", msgType: MessageType.MsgAppendResponse, isKnown: false },
+])("what waits for the turn in which $by deposes a leader is not sent back to that one", async (given) => {
   const { group, leader, follower } = await settledGroup();
   const { id, node } = leader;
   const calls = [node.propose(bytesOf("a")), node.propose(bytesOf("b")), node.addLearner(4n, addressOf(4n))];
   const errors = Promise.all(calls.map(errorOf));
-  const heartbeat = newMessage(MessageType.MsgHeartbeat, id, { from: follower.id, term: node.term + 1n });
-  group.network.inboxOf(id).step([heartbeat]);
+  const message = newMessage(given.msgType, id, { from: follower.id, term: node.term + 1n });
+  group.network.inboxOf(id).step([message]);
   await group.settled(errors, 0);
   expect(node.status().pendingProposals).toBe(0);
-  expect(await errors).toMatchObject(calls.map(() => ({ code: "notLeader", mayBeApplied: false })));
+  const leaderHint = given.isKnown ? follower.id : undefined;
+  expect(await errors).toMatchObject(calls.map(() => ({ code: "notLeader", leaderHint })));
   await group.stop();
 });
 
