@@ -2,10 +2,15 @@
 // whatever is refused changes nothing and is no obstacle afterwards.
 
 import { readdirSync, readFileSync } from "node:fs";
-import { join } from "node:path";
+import os from "node:os";
+import { join, relative } from "node:path";
 import { PassThrough } from "node:stream";
-import { expect, onTestFinished, test } from "vitest";
+import { expect, test } from "vitest";
+import { recover as recoverNode } from "../../src/cli/recover/recover.js";
+import { newHardState, newNormalEntry } from "../../src/core/messages.js";
+import { EntryType } from "../../src/gen/eraftpb_pb.js";
 import { FolderLock } from "../../src/storage/folder-lock.js";
+import { StorageFault } from "../../src/storage/storage-fault.js";
 import { MembershipRewrite } from "../../src/storage/tools/membership-rewrite.js";
 import {
   entriesOf,
@@ -18,6 +23,8 @@ import {
 } from "../storage/support.js";
 import { beforeFileOperations } from "../support/failing-files.js";
 import { runInProcess } from "./recorded-output.js";
+import { recordStream } from "./streams.js";
+import { replace, systemError } from "./surroundings.js";
 
 const CLUSTER = "test-cluster";
 
@@ -43,6 +50,17 @@ async function stateOf(folder: string, groupId = 0n) {
 function audits(folder: string): string[] {
   return readdirSync(folder).filter((name) => name.startsWith("recovery-"));
 }
+
+function auditsIn(folder: string): unknown[] {
+  return audits(folder).map((name) => JSON.parse(readFileSync(join(folder, name), "utf8")));
+}
+
+const aloneIn = (folder: string) => ({
+  folder,
+  members: undefined,
+  address: undefined,
+  newClusterId: undefined,
+});
 
 const BEFORE = {
   ...{ clusterId: CLUSTER, term: 3n, vote: 0n, commit: 6n, lastIndex: 9n, voters: [1n, 2n, 3n] },
@@ -83,9 +101,11 @@ test.each<[string, readonly string[], typeof BEFORE]>([
     const [id, address] = text.split(" at ");
     return { id, address, role: "voter" };
   });
+  expect(name, "a name that every file system takes").toMatch(/^recovery-[\w-]+\.json$/);
   const auditFile = join(folder, name);
   expect(said).toEqual({ nodeId: "1", clusterId: after.clusterId, term: "4", members, auditFile });
   expect(JSON.parse(readFileSync(auditFile, "utf8"))).toMatchObject({
+    ...{ format: 1, host: os.hostname(), startedAt: expect.stringMatching(/^\d{4}-.*Z$/) },
     ...{ state: "done", confirmation: "flag", nodeId: "1", group: "0" },
     before: {
       clusterId: CLUSTER,
@@ -95,9 +115,9 @@ test.each<[string, readonly string[], typeof BEFORE]>([
     after: {
       clusterId: after.clusterId,
       hardState: { term: "4", vote: "0", commit: "6" },
-      membership: { members },
+      membership: { index: members.length === 1 ? "9" : "1", members },
     },
-    log: { lastIndex: "9", commit: "6", membershipEntries: [] },
+    log: { boundary: "1", lastIndex: "9", commit: "6", membershipEntries: [] },
   });
 });
 
@@ -114,7 +134,9 @@ test("what is refused changes nothing, and keeps nobody from doing it right", as
   );
   expect(await refused(folder, ...confirmed, "--members", "2=b:1")).toMatch(/^1: .*lack node 1 itself/);
   expect(await refused(join(folder, "none"), ...confirmed)).toMatch(/^1: .*no such folder/);
-  expect(await refused(join(folder, "log"), ...confirmed)).toMatch(/^1: .*name the data folder/);
+  for (const log of [join(folder, "log"), `${relative(process.cwd(), folder)}/log/`]) {
+    expect(await refused(log, ...confirmed)).toMatch(/^1: .*is the folder of a log: name the data folder/);
+  }
   const running = await openLog(join(folder, "log"));
   expect(await refused(folder, ...confirmed)).toMatch(/^1: .*in use/);
   await running.close();
@@ -148,41 +170,108 @@ test("it is written down for good what is done, before that and after it", async
   expect(steps.join(" ")).toMatch(/writeFile sync sync\b.*\bwriteFile sync sync$/);
 });
 
+test("any node goes on at its own address, and its vote and the changes of members in its log are written down", async () => {
+  const folder = await temporaryFolder();
+  const log = await openLog(join(folder, "log"), { bootstrap: MEMBERS, nodeId: 2n });
+  const change = { ...newNormalEntry(3n, 2n), entryType: EntryType.EntryConfChangeV2 };
+  await log.append({ ...writeOf([change]), hardState: newHardState(3n, 3n, 1n) });
+  await log.close();
+  await recoverNode(aloneIn(folder), async () => "flag");
+  expect((await stateOf(folder)).members).toEqual(["2 at node-2:4001"]);
+  expect(auditsIn(folder)).toMatchObject([
+    { nodeId: "2", before: { hardState: { vote: "3" } }, log: { membershipEntries: ["2"] } },
+  ]);
+});
+
+test("nothing is changed where it cannot be written down before", async () => {
+  const folder = await stoppedNode();
+  const recovered = beforeFileOperations(
+    () => recoverNode(aloneIn(folder), async () => "flag"),
+    (step) => (step === "writeFile" ? Promise.reject(systemError("ENOSPC")) : undefined),
+  );
+  await expect(recovered).rejects.toThrow("ENOSPC");
+  expect(await stateOf(folder)).toEqual(BEFORE);
+});
+
+test("a change that has failed is not written down as done, and leaves the folder free", async () => {
+  const folder = await stoppedNode();
+  const fault = new StorageFault("writeFailed", { file: "raft.mdb", problem: "torn", remedy: "try again" });
+  replace(MembershipRewrite.prototype, "apply", () => Promise.reject(fault));
+  await expect(recoverNode(aloneIn(folder), async () => "flag")).rejects.toMatchObject({
+    ...{ name: "CommandError", exitStatus: 1, reason: "writeFailed", message: fault.message },
+  });
+  expect(auditsIn(folder)).toMatchObject([{ state: "begun" }]);
+  await (await FolderLock.acquire(folder)).release();
+  expect(await stateOf(folder)).toEqual(BEFORE);
+});
+
+test("no node can be started while the operator is asked", async () => {
+  const folder = await stoppedNode();
+  let starting: unknown;
+  await recoverNode(aloneIn(folder), async () => {
+    starting = await FolderLock.acquire(folder).catch((error: unknown) => error);
+    return "typed";
+  });
+  expect(starting).toMatchObject({ code: "locked" });
+});
+
+test.each([
+  ["by name", () => ({ username: "ann" }), "ann"],
+  [
+    "by number where there is no name, as in a container",
+    () => {
+      throw systemError("ENOENT");
+    },
+    "1234",
+  ],
+])("who has done it is written down %s", async (_, userInfo, user) => {
+  const folder = await stoppedNode();
+  replace(os, "userInfo", userInfo);
+  replace(process, "getuid", () => 1234);
+  await recoverNode(aloneIn(folder), async () => "flag");
+  expect(auditsIn(folder)).toMatchObject([{ user }]);
+});
+
 test("a disk that is full after the change does not hide that it was made, nor what was written down", async () => {
   const folder = await stoppedNode();
   let writes = 0;
   const { status, notes } = await beforeFileOperations(
-    () => runInProcess("recover", folder, "--confirm", CLUSTER),
+    () => runInProcess("recover", folder, "--confirm", CLUSTER, "--json"),
     (step) => (step === "writeFile" && ++writes === 2 ? Promise.reject(new Error("ENOSPC")) : undefined),
   );
   expect(await stateOf(folder)).toEqual(ALONE);
-  expect([status, notes]).toEqual([1, expect.stringMatching(/node 1 is recovered.*ENOSPC/)]);
-  const written = audits(folder).map((name) => readFileSync(join(folder, name), "utf8"));
-  expect(written).toEqual([expect.stringContaining('"state":"begun"')]);
+  const error = { reason: "auditUnwritable", message: expect.stringMatching(/node 1 is recovered.*ENOSPC/) };
+  expect([status, JSON.parse(notes)]).toMatchObject([1, { error }]);
+  expect(auditsIn(folder)).toMatchObject([{ state: "begun" }]);
 });
 
-/** Of this process, until the test is over. */
-function replaceStream(name: "stdin" | "stderr", stream: PassThrough): void {
-  const real = Object.getOwnPropertyDescriptor(process, name);
-  if (real === undefined) throw new Error(`this process has no ${name}`);
-  Object.defineProperty(process, name, { configurable: true, get: () => stream });
-  onTestFinished(() => void Object.defineProperty(process, name, real));
+/** Standard input, which has these keys to give. */
+function keyboardWith(typed: string, isTTY = true): PassThrough {
+  const keyboard = Object.assign(new PassThrough(), { isTTY, setRawMode: () => {} });
+  replace(process, "stdin", keyboard);
+  recordStream("stderr", { isTTY });
+  keyboard.write(typed);
+  return keyboard;
 }
 
 test.each([
   ["yes", "yes\n", 0],
   ["yes, loudly", " YES \n", 0],
   ["something else", "y\n", 1],
-  ["nothing, as at Ctrl-D", "", 1],
+  ["a yes that goes on", "yes, but\n", 1],
+  ["only Enter", "\n", 1],
+  ["Ctrl-C", "yes\u0003", 1],
+  ["Ctrl-D", "\u0004", 1],
+  ["nothing, as where the terminal is closed", "", 1],
 ])("at a keyboard it is asked first, and told %s", async (_, typed, expected) => {
   const folder = await stoppedNode();
-  const keyboard = Object.assign(new PassThrough(), { isTTY: true });
-  replaceStream("stdin", keyboard);
-  replaceStream("stderr", new PassThrough());
-  keyboard.end(typed);
+  const keyboard = keyboardWith(typed);
+  if (typed === "") keyboard.end();
   const { status, notes } = await runInProcess("recover", folder);
   expect(status, notes).toBe(expected);
-  expect(notes).toContain("node 1 of cluster test-cluster, log up to 9, commit 6, term 3");
+  expect(keyboard.isPaused(), "the keyboard keeps the process no longer").toBe(true);
+  expect(notes).toMatch(/^node 1 of cluster test-cluster, log up to 9, commit 6, term 3$/m);
+  expect(notes).toMatch(/^What only the members had that are left out is lost/m);
   expect(notes).toMatch(
     /^members now: {2}1 at node-1:4001 \(voter\), 2 at .*\nmembers then: 1 at node-1:4001 \(voter\)$/m,
   );
@@ -191,6 +280,40 @@ test.each([
     expect(JSON.parse(readFileSync(join(folder, name), "utf8"))).toMatchObject({ confirmation: "typed" });
   }
   expect([audits(folder).length, await stateOf(folder)]).toEqual(expected === 0 ? [1, ALONE] : [0, BEFORE]);
+});
+
+test("who is asked is told of which group it is, under which name it goes on, and that nothing is lost", async () => {
+  const folder = await temporaryFolder();
+  const logs = await openGroups(join(folder, "log"));
+  for (const groupId of [0n, 7n]) await openGroup(logs, groupId);
+  await logs.close();
+  const told = async (...options: readonly string[]) => {
+    keyboardWith("no\n");
+    const { notes } = await runInProcess("recover", folder, "--members", "1=a:1,2=b:1,3=c:1", ...options);
+    return notes.split("\n");
+  };
+  expect((await told("--group", "7"))[0]).toMatch(/^group 7 of node 1 of cluster test-cluster, /);
+  expect(await told("--new-cluster-id", "reborn")).toEqual([
+    expect.stringMatching(/^node 1 of cluster test-cluster, /),
+    expect.stringMatching(/^members now: {2}1 at node-1:4001 /),
+    "members then: 1 at a:1 (voter), 2 at b:1 (voter), 3 at c:1 (voter), as cluster reborn",
+    expect.stringMatching(/^Nothing is lost/),
+    "error: nothing was changed",
+  ]);
+});
+
+test("a yes does not count from a pipe, nor for a script, nor in place of the right --confirm", async () => {
+  const folder = await stoppedNode();
+  for (const [isTTY, ...options] of [
+    [false],
+    [true, "--json"],
+    [true, "--confirm", ""],
+    [true, "--confirm", "reborn", "--new-cluster-id", "reborn"],
+  ] as const) {
+    keyboardWith("yes\n", isTTY);
+    expect((await runInProcess("recover", folder, ...options)).status, options.join(" ")).toBe(2);
+  }
+  expect(await stateOf(folder)).toEqual(BEFORE);
 });
 
 test.each([
@@ -206,14 +329,19 @@ test.each([
     ["--members", "1=a:1,3=c:1", "--new-cluster-id", "reborn"],
     /same --members and --new-cluster-id on node 3, then set cluster-id to reborn, then start all of them/,
   ],
+  ["with as many others as it had", ["--members", "1=a:1,2=b:1,4=d:1"], /then add new nodes/],
   [
     "with all, at new addresses",
     ["--members", "1=a:1,2=b:1,3=c:1"],
     /on node 2 and node 3, then start all of them$/,
   ],
 ])("what comes next is said to a node that goes on %s", async (_, options, next) => {
-  const { lines } = await runInProcess("recover", await stoppedNode(), "--confirm", CLUSTER, ...options);
-  expect(lines.at(-1)).toMatch(next);
+  const folder = await stoppedNode();
+  const { lines } = await runInProcess("recover", folder, "--confirm", CLUSTER, ...options);
+  expect(lines).toEqual([
+    `node 1 is recovered; what was done is in ${join(folder, ...audits(folder))}`,
+    expect.stringMatching(next),
+  ]);
 });
 
 test("a node that never had members has nothing to recover", async () => {
@@ -246,5 +374,6 @@ test("of several groups, the one that is named gets other members", async () => 
   const { status, notes } = await runInProcess("recover", folder, "--group", "7", "--confirm", CLUSTER);
   expect(status, notes).toBe(0);
   expect(await stateOf(folder, 7n)).toEqual(ALONE);
+  expect(auditsIn(folder)).toMatchObject([{ group: "7", nodeId: "1" }]);
   for (const groupId of [0n, 8n]) expect(await stateOf(folder, groupId)).toEqual(BEFORE);
 });
