@@ -74,6 +74,18 @@ describe("the keys of a load", () => {
     },
   );
 
+  test("are not removed twice because a transaction is slower than the others", async () => {
+    const store = standInForStore();
+    store.keys = new Set(keysUpTo(101));
+    const txn = store.client.txn;
+    vi.spyOn(store.client, "txn").mockImplementationOnce(async (request) => {
+      await delay(systemClock, 10 * CALL_MS);
+      return txn(request);
+    });
+    await ended(removeLoadKeys(store.client, "k/", never, () => {}));
+    expect(store.txnSizes).toEqual([1, 100]);
+  });
+
   test.each([
     ["all of them", false, [800, 950]],
     ["as far as it came when it was stopped", true, [800]],

@@ -60,7 +60,7 @@ class Group implements MembershipClient {
     return create(MetricsResponseSchema, {
       ...{ id, leaderId: this.leaderId, term: 1n, role: id === this.leaderId ? Role.LEADER : Role.FOLLOWER },
       // A follower has not heard of the newest change yet.
-      membership: { members: [...(id === this.leaderId ? this.members : this.#before)] },
+      membership: { members: [...(id === this.leaderId ? this.members : this.#before)], index: 1n },
     });
   }
 
@@ -174,7 +174,7 @@ async function replace(group: Group, address: string, more: { newId?: bigint; wa
     ),
     vi.runAllTimersAsync(),
   ]);
-  expect(answer.members).toMatchObject(group.members);
+  expect(answer).toMatchObject({ members: group.members, index: 1n, joint: false });
   return said;
 }
 

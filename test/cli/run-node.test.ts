@@ -25,7 +25,7 @@ let whileStarting = (): void => {};
 let tellDropped = (_: number): void => {};
 let startFailure: Error | undefined;
 let fail = (_: Error): void => {};
-let finishStop = (): void => {};
+let finishStop = (_?: Error): void => {};
 
 async function startPlacementCenter(config: PlacementConfig) {
   startedWith = config;
@@ -42,8 +42,8 @@ async function startPlacementCenter(config: PlacementConfig) {
     reloadAccess: async () => said.push("tokens"),
     stop: () => {
       said.push("stop");
-      return new Promise<void>((resolve) => {
-        finishStop = resolve;
+      return new Promise<void>((resolve, reject) => {
+        finishStop = (error) => (error === undefined ? resolve() : reject(error));
       });
     },
   };
@@ -128,8 +128,10 @@ describe("one that another process watches over", () => {
     replace(process, "connected", true);
     replace(process, "disconnect", () => void reports.push("disconnects"));
     // That of this process has to keep it.
-    if (process.channel) replace(process.channel, "unref", () => {});
-    return { reports, send: emitterOf("message"), disconnect: emitterOf("disconnect") };
+    const channel = { unref: vi.fn() };
+    if (process.channel) replace(process.channel, "unref", channel.unref);
+    else replace(process, "channel", channel);
+    return { reports, channel, send: emitterOf("message"), disconnect: emitterOf("disconnect") };
   }
 
   type Supervisor = ReturnType<typeof supervise>;
@@ -141,8 +143,10 @@ describe("one that another process watches over", () => {
 
   test.each(ENDS)("leaves what a terminal sends to that, and ends %s", async (_, end) => {
     const supervisor = supervise();
+    replace(process.stderr, "isTTY", true);
     const { stopsCleanly } = await start();
     expect(supervisor.reports).toEqual([{ kind: "listening" }]);
+    expect(supervisor.channel.unref, "the channel alone keeps no process").toHaveBeenCalled();
     for (const message of [null, "stop", { kind: "other" }]) supervisor.send(message);
     for (const signal of ["SIGINT", "SIGINT", "SIGHUP"] as const) {
       process.emit(signal, signal);
@@ -256,6 +260,8 @@ test("one that has failed for good says so at once, whatever hangs in it", async
   expect(error).toBeInstanceOf(CommandError);
   expect(error).toMatchObject({ exitStatus: ExitStatus.failed, message: expect.stringContaining("no disk") });
   expect([said.slice(-2), leaves()]).toEqual([["the node has failed for good", "stop"], NOTHING]);
+  // Nobody waits for it any more: this must not end the process as an unhandled rejection.
+  finishStop(new Error("it cannot be closed either"));
 });
 
 test("one that cannot start says why, and leaves nothing", async () => {

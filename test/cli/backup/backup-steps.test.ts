@@ -221,6 +221,39 @@ describe("a backup that is saved", () => {
     expect(statSync(file).mode & 0o777).toBe(0o600);
   });
 
+  test("keeps its lock until what it has written is cleared away, and leaves that of another alone", async () => {
+    const { served, file } = await setUp();
+    const partial = `${file}.partial`;
+    const { release } = FolderLock.prototype;
+    let wasCleared: boolean | undefined;
+    replace(FolderLock.prototype, "release", function (this: FolderLock) {
+      wasCleared ??= !existsSync(partial);
+      return release.call(this);
+    });
+    const save = (store: Store) => saveBackup(clientOf(served, store).client, saveRequest(file), quiet);
+    await expect(save({ parts: () => [] })).rejects.toThrow("sent no snapshot");
+    expect(wasCleared).toBe(true);
+
+    mkdirSync(`${partial}.lock`);
+    const other = await FolderLock.acquire(`${partial}.lock`);
+    for (const attempt of ["first", "second"]) {
+      await expect(save({}), attempt).rejects.toMatchObject({ reason: "locked" });
+    }
+    await other.release();
+  });
+
+  test("leaves no lock behind where what it has written cannot be cleared away", async () => {
+    const { served, target, file } = await setUp();
+    const { rm } = fileSystem;
+    replace(fileSystem, "rm", async (...args: Parameters<typeof rm>) => {
+      if (args[0] === `${file}.partial` && existsSync(args[0])) throw systemError("EIO");
+      return rm(...args);
+    });
+    const saved = saveBackup(clientOf(served, { parts: () => [] }).client, saveRequest(file), quiet);
+    await expect(saved).rejects.toThrow();
+    expect(readdirSync(target)).toEqual(["backup.partial"]);
+  });
+
   test("does not blame another command where its lock cannot be written", async () => {
     const { served, target, file } = await setUp();
     replace(FolderLock, "acquire", () => Promise.reject(systemError("ENOSPC")));
@@ -472,6 +505,15 @@ describe("a node that is restored", () => {
       expect(readdirSync(path).toSorted(), path).toEqual(["kv", "log", "snapshots"]);
   });
 
+  test("is as open to its group as the empty folder was", async () => {
+    const { folder, file } = await newBackup();
+    const data = join(folder, "node");
+    mkdirSync(data, { mode: 0o750 });
+    const { mode } = statSync(data);
+    await restoreBackup(restoreRequest(file, data), quiet);
+    expect(statSync(data).mode).toBe(mode);
+  });
+
   test("is closed to those to whom the empty folder was closed, and open to its owner", async () => {
     const { folder, file } = await newBackup();
     const data = join(folder, "node");
@@ -492,6 +534,7 @@ describe("a node that is restored", () => {
     const flushed = flushedFolders();
     await restoreBackup(restoreRequest(file, data), quiet);
     expect(flushed).toEqual(expect.arrayContaining([data, dirname(data), dirname(dirname(data))]));
+    expect(statSync(data).mode, "it is as open as any new folder").toBe(statSync(dirname(data)).mode);
   });
 
   test("does not take the place of a folder that has got something meanwhile", async () => {

@@ -13,6 +13,7 @@ import {
   truncateSync,
   writeFileSync,
 } from "node:fs";
+import { type FileHandle, open } from "node:fs/promises";
 import { join } from "node:path";
 import { create, type MessageInitShape, toBinary } from "@bufbuild/protobuf";
 import { createRouterTransport } from "@connectrpc/connect";
@@ -34,6 +35,7 @@ import { SnapshotFiles } from "../../../src/storage/snapshots/snapshot-files.js"
 import { openFiles } from "../../support/open-files.js";
 import { callInMemory } from "../called-nodes.js";
 import { runInProcess } from "../recorded-output.js";
+import { replace, systemError } from "../surroundings.js";
 import { INDEX, KEYS, newBackup, restoreRequest, TERM } from "./backup-files.js";
 
 const quiet = () => {};
@@ -129,6 +131,37 @@ test("a long body comes in pieces that may be kept, and the last of them only if
   truncateSync(file, READ_BYTES + 5);
   await expect(read()).rejects.toThrow(`it ends at byte ${READ_BYTES + 5}`);
 });
+
+test("a backup on a disk that fails is not called damaged, whichever read that is", async () => {
+  const { folder, file } = await newBackup();
+  await restoreBackup(restoreRequest(file, join(folder, "node")), quiet);
+  const snapshots = join(folder, "node", "snapshots");
+  const handle = await open(file);
+  const handles: FileHandle = Object.getPrototypeOf(handle);
+  await handle.close();
+  const { read } = handles;
+  const failure = systemError("EIO");
+  let readsLeft = 0;
+  replace(handles, "read", function (this: FileHandle, ...args: unknown[]): unknown {
+    return readsLeft-- === 0 ? Promise.reject(failure) : Reflect.apply(read, this, args);
+  });
+  for (const path of [file, join(snapshots, ...readdirSync(snapshots))]) {
+    for (let nth = 0; ; nth += 1) {
+      readsLeft = nth;
+      const outcome = await verifyBackup(path).catch((error: unknown) => error);
+      if (readsLeft >= 0) break;
+      expect(outcome, `read ${nth} of ${path}`).toBe(failure);
+    }
+  }
+});
+
+test.each([100n, 1_000n])(
+  "a body that does not have the %d bytes that it is said to is noticed unread",
+  async (sizeBytes) => {
+    const { file } = await newBackup({ sizeBytes }, Buffer.alloc(500));
+    await expect(BackupFile.open(file)).rejects.toThrow(`its body has 500 bytes, not ${sizeBytes}`);
+  },
+);
 
 test("a file that has a description and no body is damaged", async () => {
   const { file } = await newBackup({}, Buffer.alloc(0));

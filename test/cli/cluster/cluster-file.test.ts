@@ -29,7 +29,7 @@ beforeEach(() => {
 afterEach(() => rmSync(parent, { recursive: true }));
 
 test("a first start makes three nodes with an id of their own, a second finds the same", () => {
-  const folder = join(parent, "data");
+  const folder = join(parent, "not", "there", "yet");
   const first = openClusterFile(folder, DEFAULT_PORTS);
   expect(first.nodes.map(({ listen, http }) => [listen, http])).toEqual([
     ["127.0.0.1:7001", "127.0.0.1:8001"],
@@ -38,6 +38,10 @@ test("a first start makes three nodes with an id of their own, a second finds th
   ]);
   expect(openClusterFile(folder, DEFAULT_PORTS)).toEqual(first);
   expect(openClusterFile(join(parent, "other"), DEFAULT_PORTS).clusterId).not.toBe(first.clusterId);
+});
+
+test("an empty folder is as good as none", () => {
+  expect(openClusterFile(parent, DEFAULT_PORTS).nodes).toHaveLength(3);
 });
 
 test("other ports are kept, and named when they no longer fit", () => {

@@ -50,6 +50,16 @@ test("each node has its own addresses, folder and log, and all begin with the sa
   expect(readdirSync(join(folder, "logs"))).toEqual(NODES.map(({ id }) => `node-${id}.jsonl`));
 });
 
+test("where the last one cannot start, the others have ended when that is told", async () => {
+  const ended: number[] = [];
+  const started: Behaviour["started"] = (node) => {
+    node.child.once("exit", () => ended.push(node.id));
+    node.say(node.id < 3 ? { kind: "listening" } : { kind: "failed", message: "no room", exitStatus: 1 });
+  };
+  await expect(start({ started })).rejects.toThrow("node 3 could not start: no room");
+  expect(ended).toEqual([1, 2, 3]);
+});
+
 test("a node is shown as it answers, also when it was started again by hand; if it does not, as its process is", async () => {
   const { cluster, nodes, answering, asked } = await start();
   const running = (id: number) => ({ kind: "running", id, role: "follower", ...FIGURES });

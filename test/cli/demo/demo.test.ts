@@ -107,15 +107,17 @@ test.each<[string, NonNullable<Troubles["loss"]>, number]>([
   expect((await run({ loss })).outcome).toMatchObject({ acknowledged: RECORDS, lost });
 });
 
-test("a change that is refused is tried again, and one whose answer is lost is not made twice", async () => {
-  const refused = new Set<string>();
+test("a change that is refused or undone is tried again, and one whose answer is lost is not made twice", async () => {
+  const attempts: string[] = [];
+  const attemptsAt = (change: string) => attempts.filter((attempt) => attempt === change).length;
+  const isChecked = (change: string) => /^(transfer|remove)/.test(change);
   const { outcome, story } = await run({
     before: (change) => {
-      if (refused.has(change)) return;
-      refused.add(change);
-      throw refusal();
+      attempts.push(change);
+      if (attemptsAt(change) === 1) throw refusal();
     },
-    losesAnswer: (change) => /^(transfer|remove)/.test(change),
+    isUndone: (change) => isChecked(change) && attemptsAt(change) === 2,
+    losesAnswer: isChecked,
   });
   expect(outcome).toMatchObject({ lost: 0 });
   expect(changesIn(story)).toEqual(CHANGES);

@@ -1,5 +1,7 @@
 // Stand-ins for the nodes of the demonstration, in simulated time. They share one log, which each of them applies a little later.
 
+import { existsSync } from "node:fs";
+import { dirname } from "node:path";
 import { Code, ConnectError, createRouterTransport, type Transport } from "@connectrpc/connect";
 import { onTestFinished, vi } from "vitest";
 import {
@@ -24,6 +26,8 @@ export interface Troubles {
   readonly loss?: (node: number, key: string) => string | undefined;
   /** Runs ahead of each change but writes, and may refuse it by throwing. */
   readonly before?: (change: string, nodes: readonly StandIn[]) => void | Promise<void>;
+  /** A change of which it is true is answered, and has no effect: another leader has undone it. */
+  readonly isUndone?: (change: string) => boolean;
   /** A change of which it is true takes effect, and the answer is an error. */
   readonly losesAnswer?: (change: string) => boolean;
 }
@@ -50,6 +54,9 @@ export class SharedStore {
       started: (node) => {
         this.#startedAtMs.set(node, performance.now());
         happened(`node ${node.id} ${node.args.includes("--join") ? "joins" : "starts"}`);
+        node.child.once("exit", () => {
+          if (!existsSync(dirname(node.after("--data")))) happened(`node ${node.id} has outlived its folder`);
+        });
         node.say({ kind: "listening" });
       },
       stopped: (node) => {
@@ -110,6 +117,7 @@ export class SharedStore {
 
   async #change(change: string, apply: () => void = () => {}) {
     await this.troubles.before?.(change, this.nodes);
+    if (this.troubles.isUndone?.(change) === true) return { membership: this.#membership() };
     this.happened(change);
     apply();
     this.#log.push({ atMs: performance.now() });
@@ -141,7 +149,12 @@ export class SharedStore {
           // Node 3 led long ago, and believes that it still does as soon as another one does.
           const isDeposed = node.id === 3 && !leads && this.#leader() !== undefined;
           return {
-            ...{ id: BigInt(node.id), applied, commit: applied, membership: this.#membership() },
+            ...{
+              id: BigInt(node.id),
+              applied,
+              commit: BigInt(this.#log.length),
+              membership: this.#membership(),
+            },
             ...{ term: isDeposed ? 1n : this.#term, role: leads || isDeposed ? Role.LEADER : Role.FOLLOWER },
           };
         },

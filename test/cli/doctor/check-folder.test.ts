@@ -1,6 +1,7 @@
 // What `doctor` says of data folders whose parts do not fit together: a node would not start with them, or not for long.
 
 import {
+  constants,
   cpSync,
   mkdirSync,
   readdirSync,
@@ -133,6 +134,16 @@ const FOLDERS: Readonly<
     },
     [`problem state: the state ends at 4, but the log begins after ${INDEX} and no snapshot lies between`],
   ],
+  "whose state is further than where the log begins, and is all that is left of that": [
+    async (data) => {
+      const log = await openLog(join(data, "log"), { clusterId: "new" });
+      await log.append(writeOf(entriesOf(11, 12, 3), 12, 3));
+      await log.close();
+      await replaceState(data, 12n);
+      removeSnapshots(data);
+    },
+    [],
+  ],
   "whose state is gone, which the newest of several snapshots has": [
     async (data) => {
       rmSync(join(data, "kv"), { recursive: true });
@@ -179,7 +190,7 @@ test("all that is read of a stopped node is told, and nothing is left open or lo
   await addSnapshot(data, 6n, "a.snap");
   const before = readdirSync(data);
   const steps: string[] = [];
-  expect(await allSaidOf(relative(process.cwd(), data), (what) => steps.push(what))).toEqual([
+  expect(await allSaidOf(data, (what) => steps.push(what))).toEqual([
     "ok lock: no process uses it",
     "ok identity: node 1 of cluster new, format version 1",
     "ok checksums: log: 4 entries up to 14, term 7, commit 12; all pages and checksums are correct",
@@ -218,7 +229,7 @@ test("a log that cannot be opened hides nothing else, and what is wrong is told 
   await addSnapshot(data, 6n, "a.snap");
   const snapshot = join(data, "snapshots", "a.snap");
   damage(snapshot, "the body");
-  expect((await checkFolder(data, quiet)).slice(2)).toMatchObject([
+  expect((await checkFolder(relative(process.cwd(), data), quiet)).slice(2)).toMatchObject([
     {
       severity: "problem",
       check: "log",
@@ -296,7 +307,9 @@ test("of a file, or of a folder that may not be entered, nothing else is said", 
   writeFileSync(join(data, "log"), "");
   expect(await allSaidOf(join(data, "log"))).toEqual(["problem folder: it is not a folder"]);
   // Missing permissions do not stop root.
-  replace(fileSystem, "access", () => Promise.reject(systemError("EACCES")));
+  replace(fileSystem, "access", async (_: string, mode: number) => {
+    if ((mode & constants.X_OK) !== 0) throw systemError("EACCES");
+  });
   expect(await allSaidOf(data)).toEqual([
     expect.stringMatching(/^problem folder: it cannot be read: EACCES/),
   ]);

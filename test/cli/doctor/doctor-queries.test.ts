@@ -188,12 +188,26 @@ test("a page is read as a whole, or not at all", async () => {
   await expect(getPage(address, "/silent", { ...options, timeoutMs: 20 })).rejects.toThrow("aborted");
 });
 
+test("a page that does not end is not read on, and no connection is kept for later", async () => {
+  const closed: Promise<unknown>[] = [];
+  const address = await serve(({ url, socket, headers }, response) => {
+    closed.push(new Promise((resolve) => socket.once("close", resolve)));
+    if (url === "/endless") response.write("more and more");
+    else response.end(headers.connection);
+  });
+  const options = { tls: undefined, authorization: undefined, timeoutMs: 600_000, maxBytes: 10 };
+  expect(await getPage(address, "/", options)).toMatchObject({ text: "close" });
+  await expect(getPage(address, "/endless", options)).rejects.toThrow("exceeds");
+  await Promise.all(closed);
+});
+
 test("checks counters by what was added between two scrapes, and reports why a page was refused", async () => {
   const name = "raftnode_disk_wal_fsync_duration_seconds";
   const pageWith = (fast: number, slow: number) =>
     `${name}_bucket{le="0.008"} ${fast}\n${name}_bucket{le="+Inf"} ${fast + slow}\n${name}_count ${fast + slow}\n`;
   const answers: (readonly [status: number, text: string])[] = [];
   const askedAtMs: number[] = [];
+  const timeout = vi.spyOn(AbortSignal, "timeout").mockReturnValue(new AbortController().signal);
   const address = await serve((_, response) => {
     askedAtMs.push(performance.now());
     const [status, text] = answers.shift() ?? [500, ""];
@@ -206,10 +220,12 @@ test("checks counters by what was added between two scrapes, and reports why a p
     expect(answers).toEqual([]);
     return findings.map(({ severity, says, advice = "" }) => `${severity}: ${says} (${advice})`);
   };
-  const [before, after] = [pageWith(1_000, 0), pageWith(1_000, 3)];
+  // A process with many groups has a long page.
+  const [before, after] = [pageWith(1_000, 0), `# ${"x".repeat(1024 * 1024)}\n${pageWith(1_000, 3)}`];
   expect(await findingsIn([200, before], [200, after])).toEqual([
     expect.stringMatching(/^warning: .* above the largest/),
   ]);
+  expect(timeout.mock.calls).toEqual([[2_000], [2_000]]);
   const [firstMs = 0, secondMs = 0] = askedAtMs;
   expect(secondMs - firstMs).toBeGreaterThanOrEqual(2_000);
   expect(await findingsIn([200, before], [503, ""])).toEqual([

@@ -263,6 +263,22 @@ describe("what is put together of several processes", () => {
     }
   });
 
+  test("is listed by the process that reaches the most, not by one that knows of more and is cut off", async () => {
+    const away = [1n, 2n, 5n].map((id) => ({ id, address: `h:${id}`, problem: "it is away" }));
+    const asked = hosts({
+      "h:1": {},
+      "h:3": { processes: () => ({ id: 3n, processes: [...away, processOf(3n)] }) },
+    });
+    const host = await queryHost(optionsFor("h:3", "h:1"), "all");
+    expect(questionsOf(asked)).not.toContain("h:3 Groups");
+    expect(host?.processes.map(({ id, problem }) => `${id} ${problem}`.trim())).toEqual([
+      "1",
+      "2",
+      "3",
+      "5 it is away",
+    ]);
+  });
+
   test("of one group is read from a single page", async () => {
     const asked = hosts({ "h:1": {} });
     expect((await queryHost(optionsFor("h:1"), { id: 2n }))?.groups).toMatchObject([{ id: 2n }]);

@@ -377,7 +377,7 @@ describe("of many groups, status shows", () => {
       failed: 16,
       removed: 17,
     };
-    const metrics = { clusterId: "c", version: "1.0.0" };
+    const metrics = { clusterId: "c", version: "1.0.0", outOfSpace: true };
     const process = create(ProcessReportSchema, { id: 1n, address: "h:1", metrics, groups: sums });
     const given = { processes: [process], groups: [] };
     const [names = [], cells = []] = hostTable(given).map((line) => line.trim().split(/ {2,}/));
@@ -386,7 +386,7 @@ describe("of many groups, status shows", () => {
       ...{ opening: "15", failed: "16", removed: "17", version: "1.0.0" },
     });
     expect(hostJson(given).map((line): unknown => JSON.parse(line))).toEqual([
-      { endpoint: "h:1", id: "1", ...metrics, outOfSpace: false, groups: sums },
+      { endpoint: "h:1", id: "1", ...metrics, groups: sums },
     ]);
   });
 

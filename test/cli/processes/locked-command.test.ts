@@ -148,6 +148,13 @@ test("one Ctrl-C that arrives twice, as through npm, is no second request", () =
   expect(signals.second.aborted).toBe(true);
 });
 
+test("a signal that is ignored is still listened for: else it would end the process", () => {
+  const before = process.listenerCount("SIGINT");
+  const signals = listenForStop(["SIGINT"]);
+  onTestFinished(() => signals.release());
+  expect(process.listenerCount("SIGINT")).toBe(before + 1);
+});
+
 test("the first signal is the one that is told, ignored ones do nothing, and released ones are not heard", () => {
   const [deaf, signals] = [listenForStop(["SIGHUP"]), listenForStop()];
   onTestFinished(() => {

@@ -42,9 +42,10 @@ function start({ ownSession = true, hasTable = true } = {}) {
   });
   return {
     ...{ spawn, system, sent, notes, lost, first, second },
-    exit: (exitCode: number, ...leftBehind: readonly string[]) => {
+    exit: (how: number | NodeJS.Signals, ...leftBehind: readonly string[]) => {
+      const [exitCode, signalCode] = typeof how === "number" ? [how, null] : [null, how];
       system.processes = [STRANGER, ...leftBehind];
-      Object.assign(child, { exitCode }).emit("exit", exitCode, null);
+      Object.assign(child, { exitCode, signalCode }).emit("exit", exitCode, signalCode);
     },
     /** Undefined: it is still waited for. */
     statusAfter: async (ms: number) => {
@@ -126,12 +127,18 @@ describe.each([
   });
 });
 
-test("without a session of its own, its number is not signalled once it has ended: another process may have it", async () => {
-  const command = start({ ownSession: false });
-  command.exit(0, IN_ITS_GROUP);
-  command.first.abort();
-  expect([await command.statusAfter(0), command.sent]).toEqual([0, []]);
-});
+test.each([
+  [0, 0],
+  ["SIGKILL", 128 + 9],
+] as const)(
+  "without a session of its own, its number may be another's once it has ended with %s",
+  async (how, status) => {
+    const command = start({ ownSession: false });
+    command.exit(how, IN_ITS_GROUP);
+    command.first.abort();
+    expect([await command.statusAfter(0), command.sent]).toEqual([status, []]);
+  },
+);
 
 test("each group of its session is signalled once, and no other", () => {
   const command = start();

@@ -1,7 +1,16 @@
 // A node as a process of its own: where its log goes, and what is known of one that ends at once. Started from src/, where there is no
 // program to run, it does.
 
-import { closeSync, mkdirSync, openSync, readFileSync, readSync, truncateSync, writeFileSync } from "node:fs";
+import {
+  closeSync,
+  existsSync,
+  mkdirSync,
+  openSync,
+  readFileSync,
+  readSync,
+  truncateSync,
+  writeFileSync,
+} from "node:fs";
 import { dirname, join } from "node:path";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { NodeProcess } from "../../../src/cli/processes/node-process.js";
@@ -148,6 +157,27 @@ describe("with a stand-in for the process", () => {
     Object.assign(standIn.child, { connected: false });
     expect(await node.stop(60_000)).toBe(true);
     expect(node).toMatchObject({ exit: { code: 0, signal: null }, diedUnexpectedly: false });
+  });
+
+  test("one that does not stop in time is gone when that is told", async () => {
+    const { node } = start({ stopped: () => {} });
+    expect([await node.stop(1), node.exit]).toEqual([false, { code: null, signal: "SIGKILL" }]);
+  });
+
+  test("nobody has to wait for it to listen, also if it never does", async () => {
+    const { node } = start({ started: (standIn) => standIn.end(1) });
+    await node.exited;
+    expect(node.diedUnexpectedly).toBe(true);
+  });
+
+  test.each([
+    [16 * 1024 * 1024, false],
+    [16 * 1024 * 1024 + 1, true],
+  ])("a log of %d bytes is put aside: %s", async (bytes, isPutAside) => {
+    const { node } = start();
+    truncateSync(node.logFile, bytes);
+    await NodeProcess.start({ name: "node 1", args: [], logFile: node.logFile }).kill();
+    expect(existsSync(`${node.logFile}.old`)).toBe(isPutAside);
   });
 
   test("one that is killed is gone afterwards, as was expected", async () => {
