@@ -116,6 +116,8 @@ function serveUniversal(
         { path: handler.requestPath, error: describeError(error) },
         "a response could not be written",
       );
+      // Its client would wait for it.
+      response.destroy();
     });
 }
 

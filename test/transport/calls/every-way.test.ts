@@ -9,9 +9,10 @@ import { KvService } from "../../../src/gen/service_pb.js";
 import type { Admission } from "../../../src/transport/calls/call-guard.js";
 import { connectionKey } from "../../../src/transport/calls/connection.js";
 import { EXCHANGE_PATH } from "../../../src/transport/exchange/exchange-codec.js";
-import { WAYS } from "../support/ways.js";
+import { timeoutHeaders, WAYS } from "../support/ways.js";
 import { CALLER, type NearNodeOptions, nearNode, settle, wordsOf } from "./near-node.js";
 
+const DAY_MS = 24 * 3_600_000;
 const UNARY = WAYS.filter(([, { isStream }]) => !isStream);
 
 /** A node that answers each call when `work` is done. */
@@ -57,6 +58,13 @@ describe.each(WAYS)("by %s", (_, way) => {
     expect(given).toEqual([
       { headers: ["mine", "a, b"], from: CALLER.remoteAddress, timeoutMs: undefined, requestMethod: "POST" },
     ]);
+  });
+
+  test("a handler is given a deadline that is weeks away, as long as a timer holds it", async () => {
+    const timeoutMs = 24 * DAY_MS;
+    const { open, begun } = nodeThat(answers);
+    await open(way, timeoutHeaders(way, timeoutMs)).finish(way.body(timeoutMs));
+    expect(begun.map((context) => Math.round((context.timeoutMs() ?? 0) / DAY_MS))).toEqual([24]);
   });
 
   test.each<[string, () => Admission | undefined, boolean]>([
@@ -132,12 +140,16 @@ describe.each(UNARY)("a single request by %s", (_, way) => {
   });
 });
 
-test.each(WAYS.filter(([, { http, path }]) => http === "2" && path.includes("KvService")))(
+test.each(WAYS.filter(([, { path }]) => path.includes("KvService")))(
   "an answer by %s that cannot be written is given up, and the log says why",
   async (_, way) => {
-    const { open, logger } = nodeThat(({ responseHeader }) => responseHeader.set("keep-alive", "1"));
-    const { ends } = await open(way).finish(way.body(0));
-    expect(ends).toEqual([{ reset: constants.NGHTTP2_INTERNAL_ERROR }]);
+    // Headers of the web can hold what each version of HTTP cannot.
+    const value = way.http === "2" ? "1" : "\x7f";
+    const { open, logger } = nodeThat(({ responseHeader }) => responseHeader.set("keep-alive", value));
+    const { finish, heard } = open(way);
+    void finish(way.body(0));
+    await settle();
+    expect(heard.ends).toEqual([{ reset: constants.NGHTTP2_INTERNAL_ERROR }]);
     const fields = { path: way.path, error: expect.stringContaining("keep-alive") };
     expect(logger.lines).toEqual([{ level: "warn", fields, message: "a response could not be written" }]);
   },

@@ -7,11 +7,18 @@ import { expect, onTestFinished, test, vi } from "vitest";
 import { KvService } from "../../../src/gen/service_pb.js";
 import { CallContext } from "../../../src/transport/calls/call-context.js";
 import { connectionOf } from "../../../src/transport/calls/connection.js";
-import { EXCHANGE_PATH } from "../../../src/transport/exchange/exchange-codec.js";
 import { http1OnSharedPort } from "../../../src/transport/listeners/http1-server.js";
 import { listenHttp2 } from "../../../src/transport/listeners/http2-server.js";
 import { RecordingLogger } from "../support/doubles.js";
-import { GATEWAY, type OpenCall, openOnHttp1, openOnHttp2, WAYS, type Way } from "../support/ways.js";
+import {
+  GATEWAY,
+  type OpenCall,
+  openOnHttp1,
+  openOnHttp2,
+  timeoutHeaders,
+  WAYS,
+  type Way,
+} from "../support/ways.js";
 
 /** More than timers hold. */
 const MONTH_MS = 30 * 24 * 3_600_000;
@@ -54,12 +61,6 @@ async function waitingNode() {
     return opened;
   };
   return { signals, call, close: () => listener.close() };
-}
-
-function timeoutHeaders({ path, type }: Way, timeoutMs: number): Record<string, string> {
-  if (timeoutMs === 0 || path === EXCHANGE_PATH) return {};
-  if (!type.includes("grpc") && !path.startsWith("/json/")) return { "connect-timeout-ms": `${timeoutMs}` };
-  return { "grpc-timeout": timeoutMs < 1_000 ? `${timeoutMs}m` : `${timeoutMs / 1_000}S` };
 }
 
 /** Everything that its caller is told: headers, body and trailers. */

@@ -73,6 +73,13 @@ export const WAYS: readonly (readonly [name: string, way: Way])[] = [
   ...Object.entries(ANYWHERE).map(([name, way]) => [`${name} on HTTP/1.1`, { ...way, http: "1.1" }] as const),
 ];
 
+/** How a call says its deadline, where its body does not. @param timeoutMs 0: none */
+export function timeoutHeaders({ path, type }: Way, timeoutMs: number): Record<string, string> {
+  if (timeoutMs === 0 || path === EXCHANGE_PATH) return {};
+  if (!type.includes("grpc") && !path.startsWith("/json/")) return { "connect-timeout-ms": `${timeoutMs}` };
+  return { "grpc-timeout": timeoutMs < 1_000 ? `${timeoutMs}m` : `${timeoutMs / 1_000}S` };
+}
+
 /** A request that has begun. */
 export interface OpenCall {
   readonly request: Writable;
