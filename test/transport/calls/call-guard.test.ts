@@ -118,22 +118,32 @@ test("a stream that ends, or that its client leaves, is not watched over any mor
   expect(left.seen).toEqual({ listeners: 0, hasReturned: true, asked: 1 });
 });
 
-test("what a caller may not send is not served, nor what comes after it", async () => {
-  const sent = [1, 2, 3, 4].map((id) => create(ExchangeRequestSchema, { cancelled: [id] }));
-  const served: unknown[] = [];
-  const call = guardInterceptor(() => ({
-    authorizeRequest: (message) => {
-      if (message === sent[2]) throw REVOKED;
-    },
-    onWithdrawn: () => () => undefined,
-  }))(async (request) => {
-    if (!request.stream) return expect.unreachable("the request is a stream");
-    for await (const message of request.message) served.push(message);
-    return expect.unreachable("all of it was served");
-  });
-  async function* messages() {
-    yield* sent;
-  }
-  await expect(call(requestOf(messages()))).rejects.toBe(REVOKED);
-  expect(served).toEqual(sent.slice(0, 2));
-});
+test.each(["a caller may not send", "comes when the permission is withdrawn"])(
+  "what %s is not served, nor what comes after it",
+  async (why) => {
+    const sent = [1, 2, 3, 4].map((id) => create(ExchangeRequestSchema, { cancelled: [id] }));
+    const isRefused = why === "a caller may not send";
+    const served: unknown[] = [];
+    let withdraw: (error: ConnectError) => void = () => undefined;
+    const call = guardInterceptor(() => ({
+      authorizeRequest: (message) => {
+        if (isRefused && message === sent[2]) throw REVOKED;
+      },
+      onWithdrawn: (listener) => {
+        withdraw = listener;
+        return () => undefined;
+      },
+    }))(async (request) => {
+      if (!request.stream) return expect.unreachable("the request is a stream");
+      for await (const message of request.message) served.push(message);
+      return expect.unreachable("all of it was served");
+    });
+    async function* messages() {
+      yield* sent.slice(0, 2);
+      if (!isRefused) withdraw(REVOKED);
+      yield* sent.slice(2);
+    }
+    await expect(call(requestOf(messages()))).rejects.toBe(REVOKED);
+    expect(served).toEqual(sent.slice(0, 2));
+  },
+);

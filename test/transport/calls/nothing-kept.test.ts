@@ -23,6 +23,7 @@ import { kept } from "../../support/garbage.js";
 import { append, heartbeat, RecordingLogger } from "../support/doubles.js";
 import { startTestHost, type TestHost } from "../support/hosts.js";
 import { GATEWAY } from "../support/ways.js";
+import { nearNode } from "./near-node.js";
 
 const GET = "/raftnode.v1.KvService/Get";
 const HEADERS = { ":method": "POST", ":path": EXCHANGE_PATH, ":scheme": "http", ":authority": "h" };
@@ -202,6 +203,18 @@ test("a request that HTTP/1.1 cannot say leaves no connection behind", async () 
   };
   expect(await kept(new Map([["its connection", open("/a b")]]))).toEqual([]);
   expect(bridge).toBeInstanceOf(Function);
+});
+
+test("a request that waits for its rest does not keep what was read together with its beginning", async () => {
+  const { open } = nearNode({
+    routes: (router) => router.rpc(KvService.method.get, ({ key }) => ({ value: Buffer.from(key) })),
+  });
+  const { stream, finish } = open({ path: GET, type: "application/proto" });
+  const read = Buffer.alloc(64 * 1_024, "\n\x02a");
+  stream.take(read.subarray(0, 3));
+  // Who had kept it would see this.
+  read.fill(0);
+  expect((await finish("b")).body).toContain("ab");
 });
 
 const hosts: TestHost[] = [];

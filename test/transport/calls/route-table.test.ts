@@ -105,6 +105,14 @@ test("routes can be chained and listed, and the last one for a path counts", asy
   expect(paths).toEqual(KvService.methods.map(({ name }) => `/raftnode.v1.KvService/${name}`));
 });
 
+test("an answer by Connect says how long it is", async () => {
+  const { open } = nearNode({ routes: (router) => router.rpc(get, () => ({ found: true })) });
+  const { headers, body } = await open(BINARY).finish();
+  expect(headers).toEqual([
+    { ":status": "200", "content-type": BINARY.type, "content-length": `${body.length}` },
+  ]);
+});
+
 test("a table makes what serves a path once, and a unary method only of what is one", () => {
   const table = new RouteTable(
     (router) => router.service(KvService, {}, { readMaxBytes: 1, writeMaxBytes: 1 }),

@@ -32,8 +32,9 @@ function callOf(id: number, key: string, more: Partial<OutgoingCall> = {}): Outg
 /** To a node whose handler does what a key says. @param room for answers */
 function open(headers: RequestHeaders = {}, room?: number) {
   const begun: HandlerContext[] = [];
+  const shutdown = new AbortController();
   const node = nearNode({
-    maxBytes: MAX_BYTES,
+    ...{ maxBytes: MAX_BYTES, shutdownSignal: shutdown.signal },
     routes: (router) =>
       router.rpc(KvService.method.get, async ({ key }, context) => {
         begun.push(context);
@@ -45,7 +46,7 @@ function open(headers: RequestHeaders = {}, room?: number) {
   const call = node.open({ path: EXCHANGE_PATH, type: TYPE }, headers, room);
   const frames = () => [...new FrameReader(MAX_BYTES).push(Buffer.from(call.heard.body, "latin1"))];
   return {
-    ...{ ...call, begun, held: node.held },
+    ...{ ...call, begun, shutdown, held: node.held },
     send: (calls: readonly OutgoingCall[], cancelled: readonly number[] = []): Promise<void> => {
       call.stream.take(Buffer.concat(encodeRequest(calls, cancelled)));
       return settle();
@@ -77,6 +78,14 @@ test("a call has its own deadline and headers, over those of its stream, and no 
     ["shared", "own", "own", { hasOwn: true, timeoutMs: 500 }],
     ["shared", "shared", null, { hasOwn: false, timeoutMs: undefined }],
   ]);
+});
+
+test("a call is for the group of its stream, unless it names another", async () => {
+  const { send, heard, begun } = open({ "raft-group": "7" });
+  const own = (headers: Record<string, string>) => ({ headers });
+  await send([callOf(1, ""), callOf(2, "", own({ "x-a": "1" })), callOf(3, "", own({ "raft-group": "0" }))]);
+  expect(heard.body.match(/group 7 is not open/g)).toHaveLength(2);
+  expect(begun.map(({ protocolName }) => protocolName)).toEqual(["connect"]);
 });
 
 test("whoever listens for the end of a call hears of it once, and not of the end of another", async () => {
@@ -141,15 +150,49 @@ test.each([
   expect([messages(), vi.getTimerCount()]).toEqual([expected, 0]);
 });
 
-test("a client that reads nothing can send no more than one message that waits, until it reads", async () => {
-  const { heard, begun, send, widen, messages } = open({}, 0);
+test("an answer that is ready when its client has sent all leaves before the end", async () => {
+  const { stream, messages } = open();
+  stream.take(Buffer.concat(encodeRequest([callOf(1, "")], [])));
+  // After its handler, and within the same turn.
+  for (let ticks = 0; ticks < 2; ticks += 1) await new Promise((resolve) => process.nextTick(resolve));
+  expect(messages()).toEqual([]);
+  stream.requestEnded();
+  await settle();
+  expect(messages()).toEqual([[1], { end: undefined }]);
+});
+
+test("calls that wait for a slow client when the node closes are answered before the end", async () => {
+  const { send, shutdown, widen, messages } = open({}, 0);
   for (const id of [1, 2]) await send([callOf(id, "")]);
-  const { releasedBytes } = heard;
-  await send([callOf(3, "")]);
-  expect([begun.length, heard.releasedBytes]).toEqual([1, releasedBytes]);
+  shutdown.abort();
   widen(1_000);
   await settle();
-  expect(messages().flat()).toEqual([1, 2, 3]);
+  expect(messages()).toEqual([[1], [2], { end: undefined }]);
+});
+
+test("what has waited behind nonsense for a slow client is not begun", async () => {
+  const { stream, begun, send, widen, messages } = open({}, 0);
+  await send([callOf(1, "")]);
+  const messageOf = (id: number) => encodeRequest([callOf(id, "")], []);
+  stream.take(Buffer.concat([...messageOf(2), Buffer.from([0, 0, 0, 0, 2, 0xff, 0xff]), ...messageOf(3)]));
+  widen(1_000);
+  await settle();
+  expect([begun.length, messages()]).toEqual([2, [[1], [2], { end: Code.InvalidArgument }]]);
+});
+
+test("a client that reads nothing can send no more than one message that waits, until it reads", async () => {
+  const { heard, begun, send, widen, messages } = open({}, 0);
+  await send([callOf(1, ""), callOf(2, "waits", { timeoutMs: 100 })]);
+  await send([callOf(3, "")]);
+  const { releasedBytes } = heard;
+  await send([callOf(4, "")]);
+  // Another answer makes no room either.
+  vi.advanceTimersByTime(100);
+  await settle();
+  expect([begun.length, heard.releasedBytes]).toEqual([2, releasedBytes]);
+  widen(1_000);
+  await settle();
+  expect(messages().flat()).toEqual([1, 2, 3, 4]);
 });
 
 test.each([

@@ -263,6 +263,17 @@ describe("a peer that refuses the stream", () => {
     expect(pathsOf(scene.peer)).toEqual([EXCHANGE_PATH, "a", "b", "c"]);
   });
 
+  test("gets calls in their order, however many have come and gone before", async () => {
+    const scene = open();
+    const [gone, paths] = [new AbortController(), [..."abcdefgh"]];
+    for (let nth = 0; nth < 12; nth += 1) scene.call("gone", { signal: gone.signal });
+    gone.abort();
+    for (const path of paths) scene.call(path);
+    await scene.clock.settle();
+    await refuse(scene);
+    expect(pathsOf(scene.peer)).toEqual([EXCHANGE_PATH, ...paths]);
+  });
+
   test("gets calls in order also behind one that fails, and none whose caller has gone meanwhile", async () => {
     const scene = open({ inOrder: true });
     const caller = new AbortController();

@@ -184,6 +184,15 @@ test("places that were added go when few calls are under way", async () => {
   expect(begun.writes).toBe(2 * PLACES + 1);
 });
 
+test("however long calls are stuck, no more are under way than twice as many as a node lets wait", async () => {
+  const { exchange, begun, ask, hangDisk, pass } = open();
+  hangDisk();
+  ask(set, 2 * MAX_WRITES + 1);
+  for (let times = 0; times < 8; times += 1) await pass(100);
+  expect(begun.writes).toBe(2 * MAX_WRITES);
+  exchange.abandon();
+});
+
 test("more calls are under way only while their requests take little memory", async () => {
   const { answered, begun, ask, hangDisk, freeDisk, pass } = open();
   hangDisk();
