@@ -121,6 +121,31 @@ describe("the way of a call", () => {
     expect(await wayOf(busy, busy, busy, {})).toEqual(["a:1 at 0", "b:1 at 0", "c:1 at 0", "a:1 at 700"]);
   });
 
+  test("waits twice as long after each round, up to half a second, also where less is advised", async () => {
+    const { client, callsOf } = scriptedClient(inOrder("Get", says("noLeader", { retryAfterMs: 1 })));
+    await endOf(client.get("k", { deadlineMs: 1_000 }));
+    expect(callsOf("Get").map(({ atMs }) => atMs)).toEqual([0, 10, 30, 70, 150, 310, 560, 810]);
+  });
+
+  test("is another one for each client, so that those of a failed node do not all go to the same next", async () => {
+    const script = inOrder("Get", REFUSED, REFUSED, REFUSED, {});
+    const { client, callsOf } = scriptedClient(script, { endpoints, random: () => 0.8 });
+    await endOf(client.get("k"));
+    const way = callsOf("Get").map(({ endpoint, atMs }) => `${endpoint} at ${atMs}`);
+    expect(way).toEqual(["c:1 at 0", "b:1 at 0", "a:1 at 0", "c:1 at 18"]);
+  });
+
+  test("leads at once to members that were learned, too", async () => {
+    const members = { membership: { members: [{ address: "new:1" }] } };
+    const reads = inOrder("Get", REFUSED, {}, REFUSED, {});
+    const { client, callsOf } = scriptedClient((call) => (call.method === "Members" ? members : reads(call)));
+    for (const key of ["first", "second"]) await endOf(client.get(key));
+    expect(callsOf("Get").slice(2)).toMatchObject([
+      { endpoint: "a:1", atMs: 10 },
+      { endpoint: "new:1", atMs: 10 },
+    ]);
+  });
+
   test("goes on while one node of a round may get better, and ends with a round in which none can", async () => {
     const stranger = says("notMember");
     expect(await wayOf(REFUSED, stranger)).toEqual([
@@ -220,6 +245,12 @@ describe("a caller that gives up", () => {
       expect(callsOf("Set")).toHaveLength(1);
     },
   );
+});
+
+test("a write that may not be repeated ends with its last failure, and not with what a node said before", async () => {
+  const { client } = scriptedClient(inOrder("Set", says("noLeader"), "silence"), { endpoints });
+  const error = await endOf(client.set("k", "v", { retryUnknown: false }));
+  expect(error).toMatchObject({ reason: "deadlineExceeded", outcome: "unknown", endpoint: "b:1" });
 });
 
 test("a write is called applied as soon as a node says so, whatever was unknown before", async () => {

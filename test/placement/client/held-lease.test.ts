@@ -172,3 +172,18 @@ test("ends the renewal of a lease that was long in coming when it gives up", asy
   expect(error).toMatchObject({ reason: "aborted", outcome: "applied" });
   expect(nowMs()).toBe(1_100);
 });
+
+test.each([
+  [0, 600],
+  [0.5, 700],
+])(
+  "renews a lease that came in time no sooner than it is due, which differs by chance: by %d at %d ms",
+  async (random, atMs) => {
+    const { client, callsOf } = scriptedClient(inOrder("KeepLease", { ttlMs: 2_400 }), {
+      random: () => random,
+    });
+    await client.grantLease({ ttlMs: 2_400 });
+    await vi.advanceTimersByTimeAsync(800);
+    expect(callsOf("KeepLease")).toMatchObject([{ atMs: expect.closeTo(atMs, -1) }]);
+  },
+);

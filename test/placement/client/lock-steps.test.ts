@@ -68,7 +68,9 @@ describe.each(["lock", "campaign"] as const)("a %s under a lease of the caller's
 
   test("is freed once a second until that succeeds", async () => {
     const failure = says("unauthenticated");
-    const { lock, lease, callsOf } = await holding(inOrder("Delete", failure, failure, failure, {}));
+    const { lock, lease, callsOf } = await holding(
+      inOrder("Delete", failure, says("txnAnswerLost"), failure, {}),
+    );
     await expect(lock.release()).rejects.toMatchObject({ reason: "unauthenticated" });
     await vi.advanceTimersByTimeAsync(10_000);
     const request = { key: lock.key };

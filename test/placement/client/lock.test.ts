@@ -246,10 +246,14 @@ test("a release between the look at the queue and the watch is not missed, by th
   expect((await inTime(leaders.next())).value?.key).toBe(held.key);
   network.befall = (method) => (method === "Watch" ? "refused" : undefined);
   const next = await queueUp(client);
+  // It comes in one update with this change.
+  await inTime(client.set(held.key, "last words", { leaseId: held.lease.id }));
   await inTime(held.release());
   network.befall = () => undefined;
-  const { key } = await inTime(next.lock);
-  expect((await inTime(leaders.next())).value?.key).toBe(key);
+  await vi.advanceTimersByTimeAsync(1_000);
+  const lock = await soon(next.lock);
+  expect(lock?.key).toMatch(`job/${lock?.lease.id.toString(16)}-`);
+  expect((await soon(leaders.next()))?.value?.key).toBe(lock?.key);
   await leaders.return(undefined);
 });
 

@@ -366,6 +366,12 @@ describe("the store's revision, which each write names,", () => {
     },
   );
 
+  test("takes half of the client's deadline at most, where the write has none", async () => {
+    const { client, callsOf } = scriptedClient(inOrder("Exists", "silence"), { deadlineMs: 400 });
+    await endOf(client.set("k", "v"));
+    expect(callsOf("Set")).toMatchObject([{ atMs: 200 }]);
+  });
+
   test("is not waited for by a caller that has given up", async () => {
     const { client, sent, nowMs } = scriptedClient(inOrder("Exists", "silence"));
     const leaving = new AbortController();

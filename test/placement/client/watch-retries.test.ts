@@ -74,6 +74,31 @@ test("a watch whose client was closed ends without an error, whatever its node s
   expect(await endOf(client.watch({ key: "k" }).next())).toEqual({ done: true });
 });
 
+test("a watch that goes on asks for the same as before, from the next revision, after a wait of its own", async () => {
+  const script = inOrder("Watch", [{ revision: "7" }, LOST], { revision: "7" });
+  const { client, callsOf } = scriptedClient(script, { random: () => 0.8 });
+  const options = { previousValues: true, progressIntervalMs: 400 };
+  const updates = client.watch({ key: "k" }, { ...options, fromRevision: 3n });
+  await endOf(updates.next().then(() => updates.next()));
+  await updates.return(undefined);
+  const { atMs, request } = callsOf("Watch")[1] ?? expect.unreachable();
+  expect({ atMs, request }).toEqual({
+    atMs: 18,
+    request: { range: { key: "k" }, ...options, fromRevision: "8" },
+  });
+});
+
+test("a watch that is answered again and again does not ask for the members each time", async () => {
+  const { client, callsOf } = scriptedClient(inOrder("Watch", [MARK, MARK, MARK]));
+  const updates = client.watch({ key: "k" });
+  for (let marks = 0; marks < 3; marks += 1) {
+    await updates.next();
+    await vi.advanceTimersByTimeAsync(10_000);
+  }
+  await updates.return(undefined);
+  expect(callsOf("Members")).toHaveLength(1);
+});
+
 test("a watch learns of the members from its first answer, and goes on at those", async () => {
   const members = { membership: { members: [{ address: "new:1" }] } };
   const watches = inOrder("Watch", [MARK, "silence"], MARK);

@@ -31,3 +31,11 @@ test("a write names the oldest one that is still under way, and the newest revis
   };
   fc.assert(fc.property(steps, run), propertyRuns(200));
 });
+
+test("all writes of a client have its id, and no other client has the same", () => {
+  const [one, other] = [new WriteIds(), new WriteIds()];
+  const [first, second, foreign] = [one, one, other].map((ids) => ids.begin().writeId.clientId);
+  expect(first).toHaveLength(16);
+  expect(second).toEqual(first);
+  expect(foreign).not.toEqual(first);
+});

@@ -350,6 +350,7 @@ test("what only makes room is taken while space is short, and so is whatever use
     [call(put, { key: a }), false],
     [call(put, { key: a, prevKv: true }), false],
     [call(txn, { success: [removal], failure: [writing] }), false],
+    [call(txn, { success: [{ request: { case: "requestTxn", value: { success: [writing] } } }] }), false],
     [call(put, { key: a }), false],
     [call(deleteRange, { key: a }), true],
     [call(txn, { success: [removal] }), true],

@@ -7,7 +7,7 @@ import { ErrorDetail_Outcome } from "../../../src/gen/service_pb.js";
 import { RaftNodeError } from "../../../src/node/errors.js";
 import { etcdError } from "../../../src/placement/etcd/etcd-errors.js";
 import { TOO_MANY_KEYS } from "../../../src/placement/kv/commands/kv-delete-range.js";
-import { MAX_DELETED_BYTES } from "../../../src/placement/kv/kv-limits.js";
+import { MAX_DELETED_BYTES, MAX_DELETED_KEYS } from "../../../src/placement/kv/kv-limits.js";
 import { errorDetail } from "../../../src/services/connect-errors.js";
 import { startMemoryNode } from "../memory-node.js";
 
@@ -87,13 +87,14 @@ test("each part ends right behind its last key, so that keys which begin alike a
   for (const key of [bytes("a"), ...inside, bytes("d")]) await kv.put({ key });
   const before = machine.revision;
   const range = machine.range.bind(machine);
-  vi.spyOn(machine, "range").mockImplementation((query) => range({ ...query, limit: 1 }));
+  const pages = vi.spyOn(machine, "range").mockImplementation((query) => range({ ...query, limit: 1 }));
   vi.spyOn(node, "propose").mockRejectedValueOnce(new RaftNodeError("tooLarge", TOO_MANY_KEYS));
   expect(await kv.deleteRange({ key: bytes("b"), rangeEnd: bytes("d") })).toMatchObject({
     deleted: 5n,
     header: { revision: before + 5n },
   });
   expect(machine.recordCount).toBe(2n);
+  expect(pages.mock.lastCall?.[0].limit, "a part leaves room for new keys").toBeLessThan(MAX_DELETED_KEYS);
 });
 
 test("a deletion that fails for another reason than its size is not tried again in parts", async () => {

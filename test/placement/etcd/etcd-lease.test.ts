@@ -4,6 +4,7 @@ import { Code, createClient } from "@connectrpc/connect";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { Lock } from "../../../src/gen/etcd/lock_pb.js";
 import { KV, Lease } from "../../../src/gen/etcd/rpc_pb.js";
+import { KvService } from "../../../src/gen/service_pb.js";
 import { RaftNodeError } from "../../../src/node/errors.js";
 import { startMemoryNode } from "../memory-node.js";
 
@@ -31,6 +32,7 @@ async function start() {
     keepAlive,
     clock,
     parts,
+    own: createClient(KvService, transport),
   };
 }
 
@@ -102,4 +104,11 @@ test("the keys of a lease are told to who asks for them, in order and whatever t
   const told = await lease.leaseTimeToLive({ ID, keys: true });
   expect(told.keys.map((key) => Uint8Array.from(key))).toEqual(keys);
   expect((await lease.leaseTimeToLive({ ID })).keys).toEqual([]);
+});
+
+test("a lease of the store's own API may last a part of a second more, of which etcd's clients are not told", async () => {
+  const { lease, keepAlive, own } = await start();
+  const { leaseId: ID } = await own.grantLease({ ttlMs: 2_900 });
+  expect(await keepAlive(ID)).toEqual([2n]);
+  expect(await lease.leaseTimeToLive({ ID })).toMatchObject({ grantedTTL: 2n });
 });

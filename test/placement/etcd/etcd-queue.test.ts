@@ -204,6 +204,7 @@ test.each(WAITS)(
       .mockRejectedValue(new RaftNodeError("inboxFull", "too many wait"));
     for (const lease of [0n, ID]) {
       await expect(wait(node.transport, lease)).rejects.toThrow("etcdserver: too many requests");
+      expect(node.parts.machine.recordCount, "it has left the queue by then").toBe(1n);
     }
     reads.mockRestore();
     expect((await node.leases.leaseLeases({})).leases).toMatchObject([{ ID }]);
@@ -221,6 +222,16 @@ test("a place keeps its lease whatever is said, and its value when it is asked f
   expect((await election.leader({ name })).kv).toMatchObject({ lease, value: bytes("two") });
   await election.campaign({ name, lease });
   expect((await election.leader({ name })).kv).toMatchObject({ lease, value: bytes("") });
+});
+
+test("a leader is told the lease that was lent to it, and who unlocks frees no place whose key begins alike", async () => {
+  const { lock, election, kv, queue } = await start();
+  const { leader = expect.unreachable() } = await election.campaign({ name });
+  expect((await election.leader({ name })).kv?.lease).toBe(leader.lease);
+  await election.resign({ leader });
+  for (const key of ["job/1", "job/10"]) await kv.put({ key: bytes(key) });
+  await lock.unlock({ key: bytes("job/1") });
+  expect(await queue()).toEqual(["job/10"]);
 });
 
 test("what an election refuses has etcd's code and words, and changes nothing", async () => {
@@ -273,6 +284,7 @@ test.each([
 ])("a release right after a look at the queue is missed by nobody, when it %s", async (_, changes) => {
   const { kv, lock, election, grant } = await start();
   const leave = (key: string) => async () => {
+    await kv.put({ key: bytes(key), value: bytes("last words") });
     await kv.deleteRange({ key: bytes(key) });
     for (let change = 0; change < changes; change += 1) await kv.put({ key: bytes("other") });
   };

@@ -12,6 +12,7 @@ import {
 } from "../../../src/gen/etcd/rpc_pb.js";
 import { EtcdStore } from "../../../src/placement/etcd/etcd-store.js";
 import { etcdWatch, filterWatchRequest } from "../../../src/placement/etcd/etcd-watch.js";
+import { Outbox } from "../../../src/placement/etcd/outbox.js";
 import { type MemoryNode, NOTHING, soon, startMemoryNode, turnsUntil } from "../memory-node.js";
 import { directContext } from "./direct-call.js";
 import { Stream } from "./watch-stream.js";
@@ -123,17 +124,19 @@ describe("at the service itself", () => {
     },
   );
 
-  test("changes that wait for a slow client are read when it has time, all in one response", async () => {
+  test("changes that wait for a slow client are read when it has time, in one response and before any progress", async () => {
     const { node, kv } = await start();
-    async function* requests() {
-      yield creation();
-    }
-    const responses = responsesTo(node, requests());
+    const requests = new Outbox<WatchRequest>();
+    void requests.push(creation());
+    const responses = responsesTo(node, requests);
     await responses.next();
     const first = responses.next();
     for (let puts = 0; puts < 4; puts += 1) await kv.put({ key });
+    await requests.push(create(WatchRequestSchema, { requestUnion: { case: "progressRequest", value: {} } }));
+    await node.clock.settle();
     expect((await first).value?.events).toHaveLength(1);
     expect((await responses.next()).value?.events).toHaveLength(3);
+    expect((await responses.next()).value).toMatchObject({ watchId: -1n, header: { revision: 7n } });
     await responses.return?.();
   });
 
@@ -168,11 +171,13 @@ test("a node that was removed ends its watches and begins none, and does not bla
 });
 
 test("a node that has no leader for a moment begins watches for clients that do not ask for one", async () => {
-  const { node, open } = await start();
+  const { node, open } = await start({ hasleader: "false" });
   vi.spyOn(node.parts.node, "leaderId", "get").mockReturnValue(undefined);
   const stream = open();
   stream.ask({ case: "createRequest", value: { key } });
   expect(await stream.next()).toMatchObject({ created: true, canceled: false });
+  await node.clock.advance(5_000);
+  expect(await stream.settled()).toEqual([]);
 });
 
 test("a response to a watch that is behind names no revision of which changes are still to come", async () => {

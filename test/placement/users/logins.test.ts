@@ -1,4 +1,4 @@
-// Logging in where others do the same, where the store is full of users, and where there were many logins before.
+// Logging in where the store is full of users, and where there were many logins before.
 
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import { createClient } from "@connectrpc/connect";
@@ -10,7 +10,6 @@ import { AUTH_PROBLEMS, KvAuth } from "../../../src/placement/users/auth.js";
 import { Logins } from "../../../src/placement/users/logins.js";
 import { Passwords } from "../../../src/placement/users/passwords.js";
 import { startMemoryNode } from "../memory-node.js";
-import { cheapHash } from "./cheap-hash.js";
 
 test("of the keys for logins the newest are kept, and none that has ended", () => {
   const auth = new KvAuth();
@@ -25,78 +24,6 @@ test("of the keys for logins the newest are kept, and none that has ended", () =
   expect(kept()).toEqual(numbers.slice(3));
   add({ publicKey: Buffer.of(100), beginsAtMs: 10n, endsAtMs: 20n });
   expect(kept()).toEqual([...numbers.slice(5), 100]);
-});
-
-test("each password is checked for whom it is shown, also when several are at the same time", async () => {
-  const passwords = new Passwords();
-  const [one, other] = [cheapHash("one"), cheapHash("other")];
-  for (let time = 0; time < 2; time += 1) {
-    const asked = [
-      passwords.isRight("one", one, "ann"),
-      // She has changed it meanwhile.
-      passwords.isRight("one", other, "ann"),
-      passwords.isRight("other", other, "ann"),
-      passwords.isRight("other", one, "bob"),
-    ];
-    expect(await Promise.all(asked)).toEqual([true, false, true, false]);
-  }
-});
-
-test("while many passwords wait, who has been in gets in, and others come later, also where there is no such user", async () => {
-  const passwords = new Passwords();
-  const [right, other] = [cheapHash("right"), cheapHash("other")];
-  expect(await passwords.isRight("right", right, "ann")).toBe(true);
-  const waiting = Array.from({ length: 100 }, (_, at) => passwords.isRight(`${at}`, other, "bob"));
-  const outcomes = await Promise.allSettled([
-    passwords.isRight("right", right, "ann"),
-    passwords.isRight("late", other, "bob"),
-    passwords.isRight("late", undefined, "nobody"),
-  ]);
-  expect(outcomes.map(({ status }) => status)).toEqual(["fulfilled", "rejected", "rejected"]);
-  await Promise.all(waiting);
-  expect(await passwords.isRight("late", other, "bob")).toBe(false);
-});
-
-test("a password that was right makes no other one right, nor itself for a hash that has replaced its own", async () => {
-  const passwords = new Passwords();
-  const [old, renewed] = [cheapHash("old"), cheapHash("new")];
-  const checks = [
-    ["old", old, true],
-    ["wrong", old, false],
-    ["wrong", old, false],
-    ["old", renewed, false],
-    ["old", old, true],
-  ] as const;
-  for (const [at, [password, kept, isRight]] of checks.entries()) {
-    expect(await passwords.isRight(password, kept, "ann"), `check ${at}`).toBe(isRight);
-  }
-});
-
-test("no more than a thousand passwords that were right are remembered", async () => {
-  const passwords = new Passwords();
-  const check = (number: number) => passwords.isRight(`${number}`, cheapHash(`${number}`), "ann");
-  for (let number = 0; number <= 1_000; number += 1) await check(number);
-  // Only those that are remembered need no place in the queue.
-  const waiting = Array.from({ length: 100 }, (_, at) => check(2_000 + at));
-  expect(await Promise.allSettled([check(0), check(1_000)])).toMatchObject([
-    { status: "rejected" },
-    { value: true },
-  ]);
-  await Promise.all(waiting);
-});
-
-test("a check is shared only under one name, so that its time does not tell who has the same hash, or none", async () => {
-  const passwords = new Passwords();
-  const kept = cheapHash("right");
-  const waiting = Array.from({ length: 100 }, (_, at) =>
-    passwords.isRight("wrong", kept, `user ${at}`, "guesser"),
-  );
-  await expect(passwords.isRight("wrong", kept, "one more", "guesser")).rejects.toMatchObject({
-    code: "inboxFull",
-  });
-  // New passwords wait in the same turn.
-  await expect(passwords.hash("new", "guesser")).rejects.toMatchObject({ code: "inboxFull" });
-  expect(new Set(await Promise.all(waiting))).toEqual(new Set([false]));
 });
 
 test("users and roles may be as many as leave room for logins, and go when others are to come", async () => {

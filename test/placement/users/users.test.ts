@@ -1,8 +1,8 @@
-// Users without a server: etcd's rules for changes, what roles open, when logins end, and what is kept of passwords.
+// Users without a server: etcd's rules for changes, what roles open, and when logins end.
 
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import fc from "fast-check";
-import { describe, expect, onTestFinished, test } from "vitest";
+import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { Permission_Type } from "../../../src/gen/etcd/auth_pb.js";
 import {
   Auth,
@@ -23,7 +23,6 @@ import { LOGIN_KEYS_BYTES, MAX_AUTH_BYTES, MAX_LOGIN_KEYS } from "../../../src/p
 import { KvStateMachine } from "../../../src/placement/kv/kv-state-machine.js";
 import { AUTH_PROBLEMS, KvAuth } from "../../../src/placement/users/auth.js";
 import { LoginKey } from "../../../src/placement/users/logins.js";
-import { Passwords } from "../../../src/placement/users/passwords.js";
 import { storeUsers } from "../../../src/placement/users/store-users.js";
 import { propertyRuns } from "../../support/property.js";
 import { authChange } from "../kv/random-commands.js";
@@ -198,6 +197,14 @@ describe("changes", () => {
     expect(auth.state.users.map(({ passwordHash }) => passwordHash)).toEqual(["new", "x"]);
   });
 
+  test("keep names in the order of their code units, which is the same on every machine", () => {
+    const auth = new KvAuth();
+    const names = ["B", "a", "z", "ä"];
+    for (const name of names.toReversed()) apply(auth, addUser(name), addRole(name), grantRole("ä", name));
+    const lists = [auth.state.users, auth.state.roles].map((list) => list.map(({ name }) => name));
+    expect([...lists, auth.user("ä")?.roles]).toEqual([names, names, names]);
+  });
+
   test("are not made by asking whether there is room for them", () => {
     const auth = new KvAuth();
     apply(auth, addUser("u"), addRole("r"));
@@ -227,13 +234,16 @@ describe("changes", () => {
       apply(auth, addRole("r"));
       return auth;
     };
+    // The keys that are there take their own room.
+    const withLogin = withRole();
+    apply(withLogin, { case: "addLoginKey", value: new LoginKey(0).record });
     const sample = withRole();
     sample.apply(grant(100_000));
     const most = 100_000 + MAX_AUTH_BYTES - sample.encoded.length;
     const outcomes = [undefined, AUTH_PROBLEMS.tooMuch];
     expect([0, 1].map((more) => withRole().apply(grant(most + more)))).toEqual(outcomes);
     expect(
-      [0, 1].map((more) => withRole().spaceProblem(grant(most - LOGIN_KEYS_BYTES + more).change)),
+      [0, 1].map((more) => withLogin.spaceProblem(grant(most - LOGIN_KEYS_BYTES + more).change)),
     ).toEqual(outcomes);
   });
 
@@ -404,7 +414,7 @@ describe("a login", () => {
     apply(auth, permit("c", "d", WRITE));
     expect(userAt(0)?.limits?.text).not.toBe(before?.text);
     expect(userAt(0)?.limits?.prefixes).toEqual(["a/"]);
-    expect(login(permit("a", "", READ)).userAt(0)?.limits?.readOnly).toBe(true);
+    expect(login(permit("a", "", READ)).userAt(0)?.limits).toMatchObject({ prefixes: ["a"], readOnly: true });
     apply(auth, grantRole("u", "root"));
     expect(userAt(0)).toMatchObject({ name: "u", limits: undefined });
   });
@@ -424,6 +434,25 @@ describe("a login", () => {
     const open = Object.entries(refusals).filter(([, refusal]) => refusal === undefined);
     expect(open.map(([what]) => what)).toEqual(["its user", "its role"]);
     expect(limits).toMatchObject({ prefixes: [], readOnly: true });
+  });
+
+  test("opens a transaction only if all of its steps are open", () => {
+    const limits = login(permit("a", "")).userAt(0)?.limits;
+    const { txn } = KV.method;
+    const refusal = (...keys: readonly string[]) =>
+      limits?.refusal(txn, create(txn.input, { compare: keys.map((name) => ({ key: key(name) })) }));
+    expect(refusal("a", "a")).toBeUndefined();
+    expect(refusal("a", "b", "a")).toContain("roles of user u");
+  });
+
+  test("is looked at again after changes by whoever listens, until that ends", () => {
+    const { auth, users } = login();
+    const listener = vi.fn();
+    const stop = users.onChange(listener);
+    apply(auth, addUser("v"));
+    stop();
+    apply(auth, addUser("w"));
+    expect(listener).toHaveBeenCalledTimes(1);
   });
 
   test("has limits of another text for every other permission, and of the same for the same", () => {
@@ -551,50 +580,4 @@ describe("a login", () => {
       ]);
     }
   });
-});
-
-test("a password is right again and again, and what is kept of it is different each time", async () => {
-  const passwords = new Passwords();
-  const [one, other] = await Promise.all([passwords.hash("secret"), passwords.hash("secret")]);
-  expect(one).not.toBe(other);
-  expect(one).toMatch(/^scrypt\$16384\$8\$5\$/);
-  const asked = [one, one, other].map((kept) => passwords.isRight("secret", kept, "ann"));
-  expect(await Promise.all(asked)).toEqual([true, true, true]);
-  const wrong = [
-    passwords.isRight("Secret", one, "ann"),
-    passwords.isRight("", "", "ann"),
-    passwords.isRight("", undefined, "ann"),
-  ];
-  expect(await Promise.all(wrong)).toEqual([false, false, false]);
-});
-
-test("a hundred passwords wait to be checked, more are refused, and then there is room again", async () => {
-  const passwords = new Passwords();
-  // As cheap as scrypt gets.
-  const kept = `scrypt$2$1$1$c2FsdA$${Buffer.alloc(32).toString("base64url")}`;
-  for (let time = 0; time < 2; time += 1) {
-    const waiting = Array.from({ length: 100 }, (_, at) => passwords.isRight(`${at}`, kept, "ann"));
-    await expect(passwords.isRight("x", kept, "ann")).rejects.toThrow(/retry later/);
-    // One that waits already takes no more room, however many clients send it.
-    waiting.push(...Array.from({ length: 1_000 }, () => passwords.isRight("7", kept, "ann")));
-    expect(new Set(await Promise.all(waiting))).toEqual(new Set([false]));
-  }
-});
-
-test("whoever guesses passwords keeps nobody else from logging in", async () => {
-  const passwords = new Passwords();
-  const kept = `scrypt$2$1$1$c2FsdA$${Buffer.alloc(32).toString("base64url")}`;
-  const ended: string[] = [];
-  const check = (password: string, caller: string) =>
-    passwords.isRight(password, kept, "ann", caller).then(
-      () => ended.push(caller),
-      () => ended.push(`${caller} refused`),
-    );
-  const guesses = Array.from({ length: 150 }, (_, at) => check(`${at}`, "guesser"));
-  await Promise.all([check("a", "ann"), check("b", "bob")]);
-  const done = ended.filter((caller) => !caller.endsWith("refused"));
-  expect(done.indexOf("ann")).toBeLessThan(4);
-  expect(done.indexOf("bob")).toBeLessThan(5);
-  await Promise.all(guesses);
-  expect(ended.filter((caller) => caller === "guesser")).toHaveLength(98);
 });

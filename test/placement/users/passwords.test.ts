@@ -1,0 +1,123 @@
+// What is kept of passwords, which are right, and who waits for whom while they are checked.
+
+import { expect, test } from "vitest";
+import { Passwords } from "../../../src/placement/users/passwords.js";
+import { cheapHash } from "./cheap-hash.js";
+
+test("a password is right again and again, and what is kept of it is different each time", async () => {
+  const passwords = new Passwords();
+  const [one, other] = await Promise.all([passwords.hash("secret"), passwords.hash("secret")]);
+  expect(one).not.toBe(other);
+  expect(one).toMatch(/^scrypt\$16384\$8\$5\$/);
+  const asked = [one, one, other].map((kept) => passwords.isRight("secret", kept, "ann"));
+  expect(await Promise.all(asked)).toEqual([true, true, true]);
+  const wrong = [
+    passwords.isRight("Secret", one, "ann"),
+    passwords.isRight("", "", "ann"),
+    passwords.isRight("", undefined, "ann"),
+  ];
+  expect(await Promise.all(wrong)).toEqual([false, false, false]);
+});
+
+test("a hundred passwords wait to be checked, more are refused, and then there is room again", async () => {
+  const passwords = new Passwords();
+  // As cheap as scrypt gets.
+  const kept = `scrypt$2$1$1$c2FsdA$${Buffer.alloc(32).toString("base64url")}`;
+  for (let time = 0; time < 2; time += 1) {
+    const waiting = Array.from({ length: 100 }, (_, at) => passwords.isRight(`${at}`, kept, "ann"));
+    await expect(passwords.isRight("x", kept, "ann")).rejects.toThrow(/retry later/);
+    // One that waits already takes no more room, however many clients send it.
+    waiting.push(...Array.from({ length: 1_000 }, () => passwords.isRight("7", kept, "ann")));
+    expect(new Set(await Promise.all(waiting))).toEqual(new Set([false]));
+  }
+});
+
+test("whoever guesses passwords keeps nobody else from logging in", async () => {
+  const passwords = new Passwords();
+  const kept = `scrypt$2$1$1$c2FsdA$${Buffer.alloc(32).toString("base64url")}`;
+  const ended: string[] = [];
+  const check = (password: string, caller: string) =>
+    passwords.isRight(password, kept, "ann", caller).then(
+      () => ended.push(caller),
+      () => ended.push(`${caller} refused`),
+    );
+  const guesses = Array.from({ length: 150 }, (_, at) => check(`${at}`, "guesser"));
+  await Promise.all([check("a", "ann"), check("b", "bob")]);
+  const done = ended.filter((caller) => !caller.endsWith("refused"));
+  expect(done.indexOf("ann")).toBeLessThan(4);
+  expect(done.indexOf("bob")).toBeLessThan(5);
+  await Promise.all(guesses);
+  expect(ended.filter((caller) => caller === "guesser")).toHaveLength(98);
+});
+
+test("each password is checked for whom it is shown, also when several are at the same time", async () => {
+  const passwords = new Passwords();
+  const [one, other] = [cheapHash("one"), cheapHash("other")];
+  for (let time = 0; time < 2; time += 1) {
+    const asked = [
+      passwords.isRight("one", one, "ann"),
+      // She has changed it meanwhile.
+      passwords.isRight("one", other, "ann"),
+      passwords.isRight("other", other, "ann"),
+      passwords.isRight("other", one, "bob"),
+    ];
+    expect(await Promise.all(asked)).toEqual([true, false, true, false]);
+  }
+});
+
+test("while many passwords wait, who has been in gets in, and others come later, also where there is no such user", async () => {
+  const passwords = new Passwords();
+  const [right, other] = [cheapHash("right"), cheapHash("other")];
+  expect(await passwords.isRight("right", right, "ann")).toBe(true);
+  const waiting = Array.from({ length: 100 }, (_, at) => passwords.isRight(`${at}`, other, "bob"));
+  const outcomes = await Promise.allSettled([
+    passwords.isRight("right", right, "ann"),
+    passwords.isRight("late", other, "bob"),
+    passwords.isRight("late", undefined, "nobody"),
+  ]);
+  expect(outcomes.map(({ status }) => status)).toEqual(["fulfilled", "rejected", "rejected"]);
+  await Promise.all(waiting);
+  expect(await passwords.isRight("late", other, "bob")).toBe(false);
+});
+
+test("a password that was right makes no other one right, nor itself for a hash that has replaced its own", async () => {
+  const passwords = new Passwords();
+  const [old, renewed] = [cheapHash("old"), cheapHash("new")];
+  const checks = [
+    ["old", old, true],
+    ["wrong", old, false],
+    ["wrong", old, false],
+    ["old", renewed, false],
+    ["old", old, true],
+  ] as const;
+  for (const [at, [password, kept, isRight]] of checks.entries()) {
+    expect(await passwords.isRight(password, kept, "ann"), `check ${at}`).toBe(isRight);
+  }
+});
+
+test("no more than a thousand passwords that were right are remembered", async () => {
+  const passwords = new Passwords();
+  const check = (number: number) => passwords.isRight(`${number}`, cheapHash(`${number}`), "ann");
+  for (let number = 0; number <= 1_000; number += 1) await check(number);
+  // Only those that are remembered need no place in the queue.
+  const waiting = Array.from({ length: 100 }, (_, at) => check(2_000 + at));
+  expect(await Promise.allSettled([check(0), check(1_000)])).toMatchObject([
+    { status: "rejected" },
+    { value: true },
+  ]);
+  await Promise.all(waiting);
+});
+
+test("a check is shared only under one name, so that its time does not tell who has the same hash, or none", async () => {
+  const passwords = new Passwords();
+  const kept = cheapHash("right");
+  const waiting = Array.from({ length: 100 }, (_, at) =>
+    passwords.isRight("wrong", kept, `user ${at}`, "guesser"),
+  );
+  await expect(passwords.isRight("wrong", kept, "one more", "guesser")).rejects.toMatchObject({
+    code: "inboxFull",
+  });
+  // New passwords wait in the same turn.
+  await expect(passwords.hash("new", "guesser")).rejects.toMatchObject({ code: "inboxFull" });
+  expect(new Set(await Promise.all(waiting))).toEqual(new Set([false]));
+});
