@@ -84,6 +84,20 @@ test("nothing is written for changes that change nothing, and all of a batch in 
   expect(transaction()).toBe(before + 1n);
 });
 
+test("dead entries of other groups go so many at a time, also with a batch that has nothing else", async () => {
+  const environment = await filled();
+  const entries = entriesOf(6, 8, 1, 400_000);
+  await environment.write([changeOf({ groupId: 7n, entries, extent: { ...EXTENT, last: 8n } })]);
+  const extent = { boundary: { index: 8n, term: 1n }, last: 8n };
+  await environment.write([changeOf({ groupId: 7n, extent, hasNewState: true })]);
+  const left: (number | undefined)[] = [];
+  while (environment.isCollecting && left.length < 5) {
+    await environment.write([], 3);
+    left.push(environment.groupStore?.readItems(FIRST_ENTRY, 100, Infinity).length);
+  }
+  expect(left).toEqual([5, 2, 0]);
+});
+
 test("nothing of a batch is written when a part of it cannot be encoded", async () => {
   const environment = LogEnvironment.open(join(await temporaryFolder(), "raft.mdb"));
   onTestFinished(() => environment.close());

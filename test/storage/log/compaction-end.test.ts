@@ -78,7 +78,7 @@ test.each<[string, bigint[], bigint, (log: GroupLog) => Promise<unknown>, number
   ["fewer entries in the place of more", [0n], 0n, append(15, 2, 2), 1],
   ["a compaction", [0n], 0n, (log) => log.compact(10n), 1],
   ["a snapshot within the log", [0n], 0n, install(15n), 1],
-  ["a snapshot behind the log", [0n], 0n, install(50n), 1],
+  ["a snapshot behind the log", [0n], 0n, install(2n ** 40n), 1],
   ["the first other group", [0n], 7n, append(2, 20), 2],
   ["a few entries of another group", [7n], 7n, append(21, 1_024), 1],
   ["more entries of another group than writes wait for", [7n], 7n, append(21, 1_025), 2],

@@ -151,3 +151,11 @@ test("one that is removed while the folder is closed is gone at the next start, 
     await again.close();
   }
 });
+
+test("a folder that is closed does not wait until the entries of a removed group are deleted", async () => {
+  const space = { quotaBytes: 1, minFreeBytes: 0, reserveBytes: 0 };
+  const logs = await openGroups(await temporaryFolder(), { space });
+  await (await openGroup(logs, 5n)).append(writeOf(entriesOf(2, 30, 1)));
+  await Promise.all([logs.removeGroup(5n), logs.close()]);
+  expect(logs.stats().garbageKeys).toBe(29);
+});

@@ -52,7 +52,7 @@ async function rewriteOf(last: number, ofOther = 0) {
     const entries = places(rewritten.environment.readEntries(0n, 1n, extent.last + 1n, Infinity));
     return { entries, garbage: rewritten.garbage.filter(({ from, to }) => from <= to) };
   };
-  return { rewrite, write, run, waiting };
+  return { environment, rewrite, write, run, waiting };
 }
 
 /** Notes how many entries of group 0 each write to the copy has, and runs `after` behind it. */
@@ -105,6 +105,13 @@ test("writes are made to wait for the rest when a few entries are appended as fa
   );
   expect(await run()).toMatchObject({ garbage: [] });
   expect(slices.length).toBeLessThan(5);
+});
+
+test("an entry that is missing is not waited for because there was a batch before", async () => {
+  const { environment, write, run } = await rewriteOf(300);
+  await environment.write([changeOf({ removals: [15n] })]);
+  await write(entriesOf(301, 301, 1));
+  await expect(run()).rejects.toMatchObject({ code: "gap", key: "/raft/entry/15" });
 });
 
 test("one that is given up copies no further entries of other groups", async () => {

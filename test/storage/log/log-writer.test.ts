@@ -141,6 +141,17 @@ describe("writing", () => {
     expect(commit?.records.size).toBe(2);
   });
 
+  test("entries that come without a hard state go with the one that was written last", async () => {
+    const disk = new Disk();
+    const hardState = newHardState(2n, 3n, 0n);
+    for (const change of [{ hardState }, { entries: entriesOf(1, 1, 2) }]) {
+      void disk.log.enqueue(change);
+      await disk.settle();
+      disk.finish();
+    }
+    expect(disk.commits).toMatchObject([{ hardState }, { hardState }]);
+  });
+
   test("entries that wait to be replaced do not count as durable", async () => {
     const disk = new Disk();
     void disk.log.enqueue({ entries: entriesOf(1, 9, 1) });
