@@ -1,10 +1,11 @@
 // Range, transactions and conditional writes as clients meet them: three real nodes, real LMDB, real HTTP/2, asked
 // through any of them.
 
-import { expect, onTestFinished, test } from "vitest";
+import { expect, onTestFinished, test, vi } from "vitest";
 import { PlacementClient } from "../../src/placement/client/client.js";
 import { PlacementError } from "../../src/placement/client/error.js";
 import type { KeyedEntry } from "../../src/placement/client/kv.js";
+import { CommandFormatMonitor } from "../../src/services/command-formats.js";
 import { TestCluster } from "./cluster.js";
 
 function clientOf(endpoints: readonly string[]): PlacementClient {
@@ -231,4 +232,13 @@ test("a prefix is deleted at one revision through any node, and every deleted ke
   });
   const bad = await failureOf(writer.deleteRange({ start: "b", end: "a" }));
   expect(bad.reason).toBe("invalidArgument");
+});
+
+test("a range is deleted when the leader has found out that all members can, where the store does not say so yet", async () => {
+  const cluster = await TestCluster.start(onTestFinished, 1);
+  vi.spyOn(cluster.node(1n).store.commandFormats, "allowed", "get").mockReturnValue(1);
+  const asking = vi.spyOn(CommandFormatMonitor.prototype, "require").mockResolvedValue();
+  onTestFinished(() => asking.mockRestore());
+  expect(await clientOf(cluster.endpoints).deleteRange({ prefix: "" })).toMatchObject({ deleted: 0 });
+  expect(asking).toHaveBeenCalledWith(2);
 });

@@ -1,7 +1,7 @@
 // What a transaction may delete, read and write is counted over all of it: in this project's API and in etcd's, with those within it.
 
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
-import { expect, test } from "vitest";
+import { expect, test, vi } from "vitest";
 import {
   TxnRequestSchema as EtcdTxnRequestSchema,
   type PutRequestSchema,
@@ -104,6 +104,20 @@ test("all that a transaction of etcd's reads counts together, whether or not it 
     const answer = state.readTxn(etcdTxn(...operations));
     expect(typeof answer === "string" ? answer : "").toEqual(problem);
   }
+});
+
+test("a deletion that is too much reads no further than it takes to know that", () => {
+  const { state, run } = storeOf([], 0, 0);
+  const record = create(KvRecordSchema, { value: Buffer.alloc(8 * MIB) });
+  let read = 0;
+  vi.spyOn(state, "records").mockImplementation(function* () {
+    while (read < 100) {
+      read += 1;
+      yield { key: `k${read}`, record };
+    }
+  });
+  expect(run(encodeEtcdTxn(etcdTxn(remove("k", "l")))).rejected).toMatch(/^more keys are in the range/);
+  expect(read).toBe(9);
 });
 
 test("a range in a transaction has a thousand entries at most", () => {

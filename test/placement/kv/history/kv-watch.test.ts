@@ -198,6 +198,8 @@ test("responses are cut between revisions, by number and by bytes", async () => 
   for (let number = 0; number < 3; number += 1) append(history, "k", 600_000);
   expect(await nextOf(watch)).toEqual([2_502n, 2]);
   expect(await nextOf(watch)).toEqual([2_503n, 1]);
+  for (const key of ["k", "other", "other", "k"]) append(history, key, key === "k" ? 1 : 600_000);
+  expect(await nextOf(watch)).toEqual([2_507n, 2]);
 });
 
 test("a watch that has much to look through lets others have their turn, and finds what lies behind it without waiting", async () => {
@@ -356,11 +358,11 @@ test("a watch ends when its signal fires, when the store is closed, or when it i
 test("a node is cut off when it has no leader at two marks in a row, not when it had an election at each", () => {
   const node: { leaderId: bigint | undefined } = { leaderId: 1n };
   const look = detectIsolation(node);
-  const seen = [1n, undefined, 2n, undefined, 1n, undefined, undefined].map((leaderId) => {
+  const seen = [undefined, 1n, undefined, 2n, undefined, 1n, undefined, undefined].map((leaderId) => {
     node.leaderId = leaderId;
     return look() !== undefined;
   });
-  expect(seen).toEqual([false, false, false, false, false, false, true]);
+  expect(seen).toEqual([false, false, false, false, false, false, false, true]);
 });
 
 test("a watch holds one timer and one listener, however many changes it has told, and nothing once it has ended", async () => {

@@ -97,6 +97,15 @@ test("a watch's response comes in parts that fit, and whoever goes on behind one
   );
 });
 
+test("a value that is larger than a response has one of its own, and nothing is said to be left out of it", () => {
+  const events = [1n, 2n].map((revision) => create(WatchEventSchema, { entry: entryOf(5 * MIB, revision) }));
+  const parts = [...splitResponse(create(WatchResponseSchema, { revision: 2n, events }))];
+  expect(parts.map((part) => [part.revision, ...part.events.map((event) => event.previousOmitted)])).toEqual([
+    [1n, false],
+    [2n, false],
+  ]);
+});
+
 test("many small changes fit, too", () => {
   const event = create(WatchEventSchema, { entry: entryOf(0), previous: entryOf(0) });
   const events = Array.from({ length: 50_000 }, () => event);
