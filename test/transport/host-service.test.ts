@@ -20,7 +20,7 @@ import { type GroupRoutesOptions, groupRoutes } from "../../src/transport/group-
 import { type HostServiceOptions, hostRoutes } from "../../src/transport/host-service.js";
 import { maxRequestBytes, transportLimits } from "../../src/transport/limits.js";
 import type { GroupTask } from "../../src/transport/peers/open-groups.js";
-import { raftRoutes } from "../../src/transport/raft-service.js";
+import { type RaftServiceOptions, raftRoutes } from "../../src/transport/raft-service.js";
 import { ReceivedMetrics } from "../../src/transport/transport-metrics.js";
 import { encodeMessages } from "../../src/transport/wire/envelope.js";
 import { append, heartbeat, NONE, RecordingLogger, snapshotMessage } from "./support/doubles.js";
@@ -61,6 +61,18 @@ function open(options: Partial<HostServiceOptions> = {}) {
     }),
   );
   return { client, groups, logger, opened, counted: () => received.view().received[0] };
+}
+
+/** Node 2 with one group. */
+function openAlone(options: Partial<RaftServiceOptions> = {}) {
+  const inbox = new RecordingInbox(2n);
+  const parts = {
+    inbox,
+    snapshots: new MemorySnapshots(),
+    logger: new RecordingLogger(),
+    clock: new ManualClock(),
+  };
+  return { client: clientOf(raftRoutes({ ...NODE, ...parts, incarnation: "i", ...options })), inbox };
 }
 
 describe("an envelope", () => {
@@ -144,14 +156,7 @@ describe("an envelope", () => {
   });
 
   it("of another group is none of a process that has only one", async () => {
-    const inbox = new RecordingInbox(2n);
-    const parts = {
-      inbox,
-      snapshots: new MemorySnapshots(),
-      logger: new RecordingLogger(),
-      clock: new ManualClock(),
-    };
-    const client = clientOf(raftRoutes({ ...NODE, ...parts, incarnation: "i" }));
+    const { client, inbox } = openAlone();
     const groups = [{ groupId: 7n, message: encodeMessages([BEAT]) }];
     const { rejected } = await client.sendRaftMessage({ groups }, { headers });
     expect([rejected, inbox.stepped]).toMatchObject([[{ groupId: 7n, error: { code: Code.NotFound } }], []]);
@@ -167,6 +172,14 @@ describe("a sender", () => {
     });
     await client.sendRaftMessage({}, { headers: { ...headers, "raft-address": "http://one:1" } });
     expect(heard).toEqual([[1n, ""]]);
+  });
+
+  it("that was removed is told so, and not verified as if it were still to be known", async () => {
+    const { client, groups } = open({ verifyPeer: () => "it has another data folder" });
+    Object.assign(groups[0].inbox, { admitted: () => false, hasRemoved: () => true });
+    await expect(client.sendRaftMessage({ message: encodeMessages([BEAT]) }, { headers })).rejects.toThrow(
+      "node 1 was removed",
+    );
   });
 
   it.each([
@@ -273,6 +286,11 @@ describe("a call to one group", () => {
 
   it("with a command is not served where nobody takes it", async () => {
     expect(await answerOf(clientWith({}).sendRaftCommand({}, { headers }))).toBe("Unimplemented");
+  });
+
+  it("with a command is verified under the old name of the option, too", async () => {
+    const { client } = openAlone({ objection: () => "it has another data folder" });
+    expect(await answerOf(client.sendRaftCommand({}, { headers }))).toBe("PermissionDenied");
   });
 
   it("with a membership change hands it on as it is, and its end when the caller goes", async () => {

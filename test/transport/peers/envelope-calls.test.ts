@@ -78,7 +78,7 @@ function open(...answers: readonly Answer[]) {
     const bytes = batches.reduce((sum, batch) => sum + batch.bytes, 0);
     return (await calls.deliver(exchange, { batches, bytes, deferrable: false })).map(({ id }) => id);
   };
-  return { calls, exchange, contact, told, failures, deliver, groupOf };
+  return { logger: log.logger, calls, exchange, contact, told, failures, deliver, groupOf };
 }
 
 const TAKEN = new Uint8Array();
@@ -128,6 +128,15 @@ const OUTCOMES: readonly Outcome[] = [
     ...{ lost: [7n], failure: "rejected" },
   },
   { peer: "lets nobody in", answers: [NO_MEMBER], lost: [0n, 7n], failure: "rejected", contact: "rejected" },
+  {
+    peer: "is no member itself",
+    answers: [
+      new ConnectError("no", Code.FailedPrecondition, undefined, [
+        { desc: ErrorDetailSchema, value: { reason: "notMember" } },
+      ]),
+    ],
+    ...{ lost: [0n, 7n], failure: "rejected", contact: "rejected" },
+  },
   {
     peer: "cannot be reached",
     answers: [new TransportError("refused", "nobody listens")],
@@ -199,6 +208,10 @@ test("who sends a message by itself hears what became of it", async () => {
   await calls.sendAlone(exchange, groupOf(0n), heartbeat(1n, 2n));
   await expect(calls.sendAlone(exchange, groupOf(0n), heartbeat(1n, 2n))).rejects.toBe(FULL);
   expect(told).toEqual({ unreachable: [], removed: [] });
+  expect(
+    exchange.calls.filter(({ deferrable }) => deferrable),
+    "its answer is waited for",
+  ).toEqual([]);
 });
 
 test("a message by itself fails when its group alone is rejected, which the answer of a good call says", async () => {
@@ -248,4 +261,12 @@ test.each([
   for (const index of [1n, 2n]) await deliver([0n, append(1n, 2n, index, 100_000)]);
   const [first, second] = exchange.calls.map(({ body }) => body.buffer);
   expect(first === second).toBe(isSame);
+});
+
+test("a peer is reachable again with the first envelope after one that has failed, in whole or in part", async () => {
+  const { logger, deliver } = open(rejecting(groupRejection(7n, FULL)), TAKEN);
+  for (const levels of [["warn"], ["warn", "info"]]) {
+    await deliver([7n, heartbeat(1n, 2n)]);
+    expect(logger.lines.map(({ level }) => level)).toEqual(levels);
+  }
 });

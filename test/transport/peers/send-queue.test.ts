@@ -56,6 +56,9 @@ function push(queue: SendQueue, ...indexes: number[]): void {
   queue.flush();
 }
 
+/** A whole envelope, which waits for no answer. */
+const pushFull = (queue: SendQueue) => push(queue, ...new Array<number>(10).fill(0));
+
 const indexesOf = (sent: readonly Sent[]) => sent.map(({ indexes }) => indexes);
 
 describe("a queue", () => {
@@ -150,7 +153,7 @@ describe("a queue", () => {
   it("takes an envelope for full with its last byte, and then has no timer for it", async () => {
     const { queue, clock, sent } = await busyQueueOf();
     push(queue, 0);
-    push(queue, 1, 2, 3, 4, 5, 6, 7, 8, 9);
+    for (let index = 1; index <= 9; index += 1) push(queue, index);
     expect([sent.length, clock.timerCount]).toEqual([1, 1]);
     push(queue, 10);
     expect([sent.length, clock.timerCount]).toEqual([2, 0]);
@@ -158,11 +161,40 @@ describe("a queue", () => {
 
   it("wants an answer at once when its envelope follows closely on the one before", () => {
     const { queue, clock, sent } = queueOf({ maxEnvelopesInFlight: 20 });
-    for (const afterMs of [0, 0.5, 0.25]) {
+    for (const afterMs of [0, 0.5, 0.25, 0.25]) {
       clock.jump(afterMs);
-      push(queue, 1);
+      pushFull(queue);
     }
-    expect(sent.map(({ deferrable }) => deferrable)).toEqual([true, true, false]);
+    expect(sent.map(({ deferrable }) => deferrable)).toEqual([true, true, false, false]);
+  });
+
+  it("lets eight answers take their time beside those that it waits for", () => {
+    const { queue, clock, sent } = queueOf({ maxEnvelopesInFlight: 20 });
+    for (const afterMs of [0, 0, 0, ...new Array<number>(8).fill(1)]) {
+      clock.jump(afterMs);
+      pushFull(queue);
+    }
+    expect(sent.filter(({ deferrable }) => deferrable)).toHaveLength(8);
+  });
+
+  it("sends what has waited for room with the first answer, whatever else it waits for", async () => {
+    const { queue, clock, sent } = await busyQueueOf();
+    for (const _ of [1, 2, 3]) pushFull(queue);
+    push(queue, 1);
+    await clock.advance(2);
+    sent[0]?.answer();
+    await clock.settle();
+    expect(indexesOf(sent).slice(3)).toEqual([[1]]);
+  });
+
+  it("waits no longer than a moment, also after what it has last waited with was removed", async () => {
+    const { queue, clock, sent } = await busyQueueOf();
+    for (const index of [1, 2]) push(queue, index);
+    queue.remove(GROUP, () => true);
+    await clock.advance(2);
+    push(queue, 3);
+    await clock.advance(2);
+    expect(indexesOf(sent)).toEqual([[1], [3]]);
   });
 
   it("wants the answer to a heartbeat at once, whatever shares its envelope", () => {

@@ -19,7 +19,8 @@ test("only what brings a new member in opens a group", () => {
   const opening: string[] = [];
   const groups = new UnknownGroups((id, from) => void opening.push(`${MessageType[Number(id)]} of ${from}`));
   const types = Object.values(MessageType).filter((type) => typeof type === "number");
-  for (const type of types) groups.reject(BigInt(type), [message(MessageType.MsgAppend), message(type)], 3n);
+  const other = message(MessageType.MsgAppend);
+  for (const type of types) groups.reject(BigInt(type), [other, message(type), other], 3n);
   expect(opening.sort()).toEqual(["MsgHeartbeat of 3", "MsgRequestPreVote of 3", "MsgRequestVote of 3"]);
   // Whoever has entries was here before.
   groups.reject(100n, [message(MessageType.MsgHeartbeat, 1n)], 3n);

@@ -150,6 +150,15 @@ describe("a session that is ready", () => {
     },
   );
 
+  it("backs off with the error that has ended its connection, although the peer has answered on it", async () => {
+    const { clock, session, stream } = await open();
+    const cause = Object.assign(new Error("Protocol error"), { code: "ERR_HTTP2_SESSION_ERROR" });
+    session.notifyResponseByteRead(stream.here);
+    stream.here.session?.destroy(cause);
+    await expectSoon(clock, () => session.state).toBe("backingOff");
+    expect(await failureOf(session)).toMatchObject({ failure: "killed", cause: { cause } });
+  });
+
   it.each(["GOAWAY", "reset"])("is not affected by the connection that it has left after %s", async (way) => {
     const { server, clock, session, request, stream, losses } = await open();
     expect(session.isCurrent(stream.here)).toBe(true);
@@ -173,23 +182,27 @@ describe("a session that is ready", () => {
 });
 
 describe("a session that closes", () => {
-  it("ends with the last call on any of its connections, and is not opened again by anything", async () => {
-    const { server, clock, session, request, stream } = await open();
-    server.sessions[0]?.goaway();
-    await expectSoon(clock, () => session.state).toBe("idle");
-    const next = await request();
-    const closing = session.close();
-    session.reset(RESTARTED);
-    session.endBackoff();
-    await clock.advance(LIMITS.closeGraceMs - 1);
-    const closed = once(stream.here.session ?? stream.here, "close");
-    await end(stream);
-    await closed;
-    expect(await stateOf(closing)).toBe("under way");
-    await end(next);
-    await closing;
-    expect([session.state, clock.timerCount]).toEqual(["closed", 0]);
-  });
+  it.each(["earlier", "present"])(
+    "ends with the last call, on its %s connection, and is not opened again by anything",
+    async (which) => {
+      const { server, clock, session, request, stream } = await open();
+      server.sessions[0]?.goaway();
+      await expectSoon(clock, () => session.state).toBe("idle");
+      const next = await request();
+      const closing = session.close();
+      session.reset(RESTARTED);
+      session.endBackoff();
+      await clock.advance(LIMITS.closeGraceMs - 1);
+      const [first, last] = which === "present" ? [stream, next] : [next, stream];
+      const closed = once(first.here.session ?? first.here, "close");
+      await end(first);
+      await closed;
+      expect(await stateOf(closing)).toBe("under way");
+      await end(last);
+      await closing;
+      expect([session.state, clock.timerCount]).toEqual(["closed", 0]);
+    },
+  );
 });
 
 it("a shared session is given up for all its users, and waited for when it closes", async () => {

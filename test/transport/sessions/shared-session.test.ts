@@ -8,6 +8,10 @@ import { Http2Session } from "../../../src/transport/sessions/http2-session.js";
 import { SharedSession } from "../../../src/transport/sessions/shared-session.js";
 import { propertyRuns } from "../../support/property.js";
 
+/** It never dials. */
+const sessionWith = (clock: ManualClock) =>
+  new Http2Session({ authority: "http://127.0.0.1:1", clock, random: () => 0, limits: transportLimits() });
+
 const step = fc.constantFrom("acquire", "acquire", "release", "release", "wait", "wait long", "close");
 
 test("a shared session lives as long as its users, and a second", async () => {
@@ -15,9 +19,7 @@ test("a shared session lives as long as its users, and a second", async () => {
     const clock = new ManualClock();
     const opened: Http2Session[] = [];
     const shared = new SharedSession(clock, () => {
-      const session = new Http2Session({
-        ...{ authority: "http://127.0.0.1:1", clock, random: () => 0, limits: transportLimits() },
-      });
+      const session = sessionWith(clock);
       opened.push(session);
       return session;
     });
@@ -54,4 +56,15 @@ test("a shared session lives as long as its users, and a second", async () => {
     expect(clock.timerCount).toBe(0);
   });
   await fc.assert(property, propertyRuns(60));
+});
+
+test("whoever comes while the session is closing gets another one, and keeps it", async () => {
+  const clock = new ManualClock();
+  const shared = new SharedSession(clock, () => sessionWith(clock));
+  const first = shared.acquire();
+  const closing = shared.close();
+  const second = shared.acquire();
+  await closing;
+  expect([first.state, second.state]).toEqual(["closed", "idle"]);
+  expect(shared.acquire()).toBe(second);
 });

@@ -61,7 +61,13 @@ async function open(install: Install, changes: Partial<TransportLimits> = {}) {
   });
   const [metrics, reports, whole] = [new RpcMetrics(clock), [] as string[], [] as Message[]];
   /** Every file has 1,000 bytes, and is opened and closed when these say so. */
-  const files = { open: 0, opened: 0, opening: Promise.resolve(), close: () => Promise.resolve() };
+  const files = {
+    open: 0,
+    opened: 0,
+    readInto: new Set<Uint8Array | undefined>(),
+    opening: Promise.resolve(),
+    close: () => Promise.resolve(),
+  };
   const snapshots = new MemorySnapshots();
   snapshots.openRead = async (name) => {
     if (name === "gone") throw new Error("there is no such file");
@@ -70,8 +76,10 @@ async function open(install: Install, changes: Partial<TransportLimits> = {}) {
     await files.opening;
     return {
       sizeBytes: name === "short" ? BYTES + 1 : BYTES,
-      read: async (offset, maxBytes) =>
-        new Uint8Array(Math.min(maxBytes, PIECE_BYTES, BYTES - offset)).fill(7),
+      read: async (offset, maxBytes, memory) => {
+        files.readInto.add(memory);
+        return new Uint8Array(Math.min(maxBytes, PIECE_BYTES, BYTES - offset)).fill(7);
+      },
       close: () => files.close().finally(() => (files.open -= 1)),
     };
   };
@@ -194,6 +202,21 @@ describe("a snapshot", () => {
     sender.cancel(2n, RESTARTED);
     expect(clock.timerCount).toBe(timerCount - 1);
     await reported("7 to 2: failed");
+  });
+
+  it("is read into one piece of memory, and reported when its file is closed", async () => {
+    const { clock, files, send, reports, reported } = await open(holding(0));
+    const [asked, closing] = [gate(), gate()];
+    files.close = () => {
+      asked.open();
+      return closing.opened;
+    };
+    send(snapshotTo(2n));
+    await asked.opened;
+    await clock.settle();
+    expect([reports, [...files.readInto]]).toEqual([[], [expect.any(Uint8Array)]]);
+    closing.open();
+    await reported("7 to 2: delivered");
   });
 
   it("may be sent again in the moment in which it is reported", async () => {

@@ -60,7 +60,7 @@ function setUp() {
   const incoming = new IncomingSnapshots({
     ...{ id: 2n, clusterId: "c", clock, logger: new RecordingLogger() },
     ...{ groups: { find: (id) => groups.get(id) }, unknownGroups: new UnknownGroups(undefined) },
-    limits: transportLimits({ maxSnapshotReceives: PLACES, snapshotStallMs: STALL_MS }),
+    limits: transportLimits({ maxSnapshotReceives: PLACES, maxSnapshotSends: 1, snapshotStallMs: STALL_MS }),
   });
   const counted = new ReceivedRpc();
   /** @param first what comes at once; silence: not even which snapshot it is */

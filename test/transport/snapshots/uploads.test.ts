@@ -1,7 +1,7 @@
 // However an upload ends, whoever began it hears why, and nothing of it stays open.
 
 import { getEventListeners, once } from "node:events";
-import { createServer, type ServerHttp2Stream } from "node:http2";
+import { createServer, type IncomingHttpHeaders, type ServerHttp2Stream } from "node:http2";
 import type { AddressInfo } from "node:net";
 import { Code } from "@connectrpc/connect";
 import { endStreamFlag } from "@connectrpc/connect/protocol-connect";
@@ -28,17 +28,17 @@ interface Uploads {
   /** A stream is open, and nothing was sent on it. */
   onOpened: () => void;
   /** The peer has the headers. It reads when this does. */
-  onStream: (stream: ServerHttp2Stream) => void;
+  onStream: (stream: ServerHttp2Stream, headers: IncomingHttpHeaders) => void;
   /** What is still open or listened to. */
   left(): typeof NOTHING;
 }
 
 async function open(): Promise<Uploads> {
   const streams: ServerHttp2Stream[] = [];
-  const server = createServer().on("stream", (stream) => {
+  const server = createServer().on("stream", (stream, headers) => {
     streams.push(stream);
     stream.on("error", () => undefined);
-    uploads.onStream(stream);
+    uploads.onStream(stream, headers);
   });
   await once(server.listen(0, "127.0.0.1"), "listening");
   const session = new Http2Session({
@@ -201,6 +201,20 @@ test("an error that comes instead of a stream has its own code and words", async
     stream.end('{"code":"not_found","message":"no such group"}');
   };
   await expect(uploads.send([])).rejects.toMatchObject({ code: Code.NotFound, rawMessage: "no such group" });
+});
+
+test("it is a call of the Connect protocol, as servers of any make expect one", async () => {
+  const uploads = await open();
+  let said: IncomingHttpHeaders = {};
+  uploads.onStream = (stream, headers) => {
+    said = headers;
+    answer(stream, "done", "{}");
+  };
+  await uploads.send([]);
+  expect(said).toMatchObject({
+    ...{ ":method": "POST", ":path": "/a.Service/Upload" },
+    ...{ "content-type": "application/connect+proto", "connect-protocol-version": "1" },
+  });
 });
 
 test("one that was given up before it begins opens no stream", async () => {

@@ -190,6 +190,8 @@ describe("encoding", () => {
     });
     const { length } = toBinary(MessageSchema, message);
     expect(messageBytesBound(message)).toBeGreaterThanOrEqual(length);
+    // Queues and envelopes are full by it.
+    expect(messageBytesBound(message)).toBeLessThan(1.05 * length + 150);
   });
 
   it.each([1, 100])("has room for what stands between messages, %i of each group", (count) => {

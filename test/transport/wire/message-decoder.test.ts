@@ -144,3 +144,8 @@ it.each([
 ])("reads %s as protobuf-es does, or leaves it to it", (_, hex) => {
   expectSameReading(Buffer.from(hex.replaceAll(" ", ""), "hex"));
 });
+
+it("gives small entries one copy together: one for each would cost more than reading them", () => {
+  const [encoded = new Uint8Array()] = encodeMessages([append(1n, 2n, 5n, 100, 50)]);
+  expect(new Set(readPlainMessage(encoded)?.entries.map(({ data }) => data.buffer)).size).toBe(1);
+});

@@ -64,11 +64,11 @@ test("bytes are a copy, a view is none", () => {
 
 test("small parts that are kept share a copy, and none of them keeps more than a chunk alive", () => {
   const PART_BYTES = ARENA_CHUNK_BYTES / 4;
-  const reader = new PlainReader(new Uint8Array(8 * PART_BYTES));
+  const reader = new PlainReader(new Uint8Array(7 * PART_BYTES));
   const copies = new Set<ArrayBufferLike>();
-  for (let end = PART_BYTES; end <= 8 * PART_BYTES; end += PART_BYTES) {
+  for (let end = PART_BYTES; end <= 7 * PART_BYTES; end += PART_BYTES) {
     reader.keep(end);
     copies.add(reader.bytes(end).buffer);
   }
-  expect([...copies].map(({ byteLength }) => byteLength)).toEqual([ARENA_CHUNK_BYTES, ARENA_CHUNK_BYTES]);
+  expect([...copies].map(({ byteLength }) => byteLength)).toEqual([4 * PART_BYTES, 3 * PART_BYTES]);
 });
