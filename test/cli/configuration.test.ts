@@ -429,3 +429,11 @@ test("of several known words that are near, the nearest is suggested, and else t
     ...["tls-cert", "tls-ca", "tls-key"],
   ]);
 });
+
+test("half of a known word may be missing", () => {
+  expect(["ten", "lis", "en"].map((word) => closestWord(word, ["listen"]))).toEqual([
+    "listen",
+    "listen",
+    undefined,
+  ]);
+});

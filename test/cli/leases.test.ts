@@ -56,7 +56,7 @@ test("a lease that is not there is told by status 3, and one that is lost by 7",
   await command("put k v --lease 5");
   expect(await runUntilLost(/^lease 5: kept for 2000 ms$/, "lease", "keep", "5", ...TO_NODE)).toMatchObject({
     status: ExitStatus.lost,
-    notes: [expect.anything(), expect.stringContaining("lease 5")],
+    notes: [expect.anything(), expect.stringMatching(/^lease 5 is lost: \w/)],
   });
   expect((await command("get k")).status).toBe(ExitStatus.notFound);
 });

@@ -245,13 +245,12 @@ test("a disk that is full after the change does not hide that it was made, nor w
   expect(auditsIn(folder)).toMatchObject([{ state: "begun" }]);
 });
 
-/** Standard input, which has these keys to give. */
-function keyboardWith(typed: string, isTTY = true): PassThrough {
+/** Standard input, which has these keys to give, and what standard error shows. */
+function keyboardWith(typed: string, isTTY = true) {
   const keyboard = Object.assign(new PassThrough(), { isTTY, setRawMode: () => {} });
   replace(process, "stdin", keyboard);
-  recordStream("stderr", { isTTY });
   keyboard.write(typed);
-  return keyboard;
+  return { keyboard, screen: recordStream("stderr", { isTTY }) };
 }
 
 test.each([
@@ -265,10 +264,11 @@ test.each([
   ["nothing, as where the terminal is closed", "", 1],
 ])("at a keyboard it is asked first, and told %s", async (_, typed, expected) => {
   const folder = await stoppedNode();
-  const keyboard = keyboardWith(typed);
+  const { keyboard, screen } = keyboardWith(typed);
   if (typed === "") keyboard.end();
   const { status, notes } = await runInProcess("recover", folder);
   expect(status, notes).toBe(expected);
+  expect(screen.join("")).toContain("Type yes to go on: ");
   expect(keyboard.isPaused(), "the keyboard keeps the process no longer").toBe(true);
   expect(notes).toMatch(/^node 1 of cluster test-cluster, log up to 9, commit 6, term 3$/m);
   expect(notes).toMatch(/^What only the members had that are left out is lost/m);

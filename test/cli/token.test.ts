@@ -237,9 +237,11 @@ test("token login asks nobody where the token could not be kept", async () => {
   writeFileSync(at("access"), `${createToken("shop", ["client"]).token}\n`);
   writeFileSync(at("before"), `keep this\n${ENDED_LOGIN}`);
   writeFileSync(at("behind"), `${ENDED_LOGIN}keep this\n`);
-  for (const out of [at("missing/token"), folder, at("access"), at("before"), at("behind")]) {
+  for (const out of [at("missing/token"), at("access"), at("before"), at("behind")]) {
     expect((await loginTo(out)).status, out).toBe(1);
   }
+  // Nothing but a file is read: a pipe would never end.
+  expect((await loginTo(folder)).notes).toMatch(/exists, and holds no token/);
   // A folder that may only be read, which root does not have.
   replace(fs, "accessSync", (_: string, mode: number) => {
     if (mode === fs.constants.W_OK) throw systemError("EACCES");

@@ -63,9 +63,9 @@ test("the load has as many operations at once as it was told, on keys that no ot
     },
   });
   vi.spyOn(Math, "random").mockReturnValue(0.99);
-  for (const _ of ["first", "second"]) await bench("--in-flight 4 --operations 6 --value-bytes 5");
+  for (const bytes of [5, 0]) await bench(`--in-flight 4 --operations 6 --value-bytes ${bytes}`);
   expect(Math.max(...written.map((each) => each.atOnce))).toBe(4);
-  expect(new Set(written.map(({ bytes }) => bytes))).toEqual(new Set([5]));
+  expect(new Set(written.map(({ bytes }) => bytes))).toEqual(new Set([5, 0]));
   const lastKey = expect.stringMatching(/^placement-center-bench\/[0-9a-f]{16}\/0*2$/);
   expect([...new Set(written.map(({ key }) => key))]).toEqual([lastKey, lastKey]);
 });

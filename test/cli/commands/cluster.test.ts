@@ -7,6 +7,7 @@ import { createRouterTransport } from "@connectrpc/connect";
 import { afterEach, beforeAll, expect, onTestFinished, test, vi } from "vitest";
 import { ExitStatus } from "../../../src/cli/exit-status.js";
 import { runProgram } from "../../../src/cli/program.js";
+import { ConnectDialer } from "../../../src/embed/peer-dialer.js";
 import { RaftMetricsService, Role } from "../../../src/gen/service_pb.js";
 import { temporaryFolder } from "../../placement/kv/support.js";
 import { freePorts } from "../../support/ports.js";
@@ -127,6 +128,32 @@ test("a signal while the nodes start stops them in order", async () => {
     ...{ status: ExitStatus.ok, notes: "" },
     lines: ['{"event":"stopping"}', '{"event":"stopped"}'],
   });
+});
+
+test("nodes that the same signal has ended first are no failure", async () => {
+  simulateTime();
+  const nodes = standInForNodes();
+  callInMemory(() => {
+    for (const node of nodes) node.end(0);
+    process.emit("SIGHUP", "SIGHUP");
+    return undefined;
+  });
+  const { status, lines } = await inTime(runInProcess(...clusterIn(newFolder()), "--json"));
+  expect([status, lines.at(-1)]).toEqual([ExitStatus.ok, '{"event":"stopped"}']);
+});
+
+test("when all nodes have died, it says where their logs are, and keeps no connection open", async () => {
+  simulateTime();
+  const nodes = standInForNodes();
+  const close = vi.spyOn(ConnectDialer.prototype, "close");
+  callInMemory(() => {
+    for (const node of nodes) node.end(1);
+    return undefined;
+  });
+  const folder = newFolder();
+  const { notes } = await inTime(runInProcess(...clusterIn(folder), "--json"));
+  expect(JSON.parse(notes)).toMatchObject({ error: { message: expect.stringContaining(`${folder}/logs`) } });
+  expect(close).toHaveBeenCalledOnce();
 });
 
 test("where a port is in use, no node is started and no folder is made", async () => {

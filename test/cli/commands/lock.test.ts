@@ -110,7 +110,7 @@ test.each([
 });
 
 test("--wait-ms is how long a lock is waited for, and the place in its queue is given up then", async () => {
-  const { steps } = surround([HOLDER]);
+  const { steps } = surround([{ key: "jobs/a-note", leaseId: 0n }, HOLDER]);
   expect(await lock("--wait-ms", "600")).toEqual({
     ...{ status: ExitStatus.refused, lines: [] },
     notes: `${WAITING}\njobs: not locked: another client holds it`,
@@ -137,6 +137,17 @@ test.each([[[]], [["--wait-ms", "60000"]]])("a signal ends the waiting, and is t
   });
   expect(steps).toEqual(["released"]);
   expect(performance.now()).toBeLessThan(1_000);
+});
+
+test("a lock that was lost is told by 7, also where the command has ended with 0", async () => {
+  surround();
+  replace(childProcess, "spawn", () => {
+    const child = new ChildProcess();
+    // The store does not renew leases.
+    void pause(1_000).then(() => child.emit("exit", 0, null));
+    return child;
+  });
+  expect((await lock("--ttl-ms", "1000")).status).toBe(ExitStatus.lost);
 });
 
 test("whose key is deleted from the queue queues up again", async () => {

@@ -1,6 +1,7 @@
 // What the commands of `placement-center log` share: a log is closed however they end, and its faults have a reason for scripts.
 
 import { join } from "node:path";
+import { setImmediate as nextTurn } from "node:timers/promises";
 import { afterEach, expect, test, vi } from "vitest";
 import { ExitStatus } from "../../../src/cli/exit-status.js";
 import { runProgram } from "../../../src/cli/program.js";
@@ -23,7 +24,10 @@ async function folderWithLog(lastIndex: number): Promise<string> {
 
 test.each(["dump", "verify", "stats"])("%s closes the log, also when it cannot print", async (command) => {
   const args = ["log", command, await folderWithLog(3)];
-  const close = vi.spyOn(LogInspector.prototype, "close");
+  const { close: closeAtOnce } = LogInspector.prototype;
+  const close = vi.spyOn(LogInspector.prototype, "close").mockImplementation(function (this: LogInspector) {
+    return nextTurn().then(() => closeAtOnce.call(this));
+  });
   const line = () => {
     throw new Error("no screen");
   };

@@ -6,6 +6,7 @@ import { createRouterTransport } from "@connectrpc/connect";
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
 import { ExitStatus } from "../../../src/cli/exit-status.js";
 import { runProgram } from "../../../src/cli/program.js";
+import type { Finding } from "../../../src/diagnosis/finding.js";
 import { RaftAdminService, RaftHostService, RaftMetricsService, Role } from "../../../src/gen/service_pb.js";
 import { PlacementClient } from "../../../src/placement/client/client.js";
 import { PlacementError } from "../../../src/placement/client/error.js";
@@ -59,6 +60,20 @@ test("doctor shows whom it asks, then only what it waits for, and says that in t
   expect([status, notes]).toEqual([1, expect.stringMatching(/^after 3600000 ms still waiting .*: h:1: /)]);
   const [first, ...later] = shown().slice(2);
   expect([first, ...new Set(later)]).toEqual(["asking h:1", expect.stringMatching(/^waiting: h:1: /), ""]);
+});
+
+test("what is healthy is not among what doctor has waited for", async () => {
+  const node = createRouterTransport(({ service }) =>
+    service(RaftMetricsService, { metrics: () => ({ id: 1n }) }),
+  );
+  callInMemory((endpoint) => (endpoint === "h:1" ? node : undefined));
+  const args = "doctor -e h:1,gone:1 --deadline-ms 100 --wait-ms 1 --json".split(" ");
+  const { lines, notes } = await inTime(runInProcess(...args));
+  const { findings }: { findings: Finding[] } = JSON.parse(lines.join());
+  const severities = findings.filter(({ says }) => notes.includes(says)).map(({ severity }) => severity);
+  expect(findings).toContainEqual(expect.objectContaining({ severity: "ok" }));
+  expect(severities).toContain("problem");
+  expect(severities).not.toContain("ok");
 });
 
 test("doctor examines all groups, or the one that is named on each of its members", async () => {
