@@ -92,6 +92,7 @@ describe("an identity", () => {
     { clusterId: "x".repeat(257), nodeId: 1n },
     { clusterId: "é".repeat(129), nodeId: 1n },
     { clusterId: "c", nodeId: 0n },
+    { clusterId: "c", nodeId: -1n },
     { clusterId: "c", nodeId: 2n ** 64n },
   ])("that cannot be is refused: $clusterId, $nodeId", async (identity) => {
     await expect(openLog(await temporaryFolder(), identity)).rejects.toThrow(RangeError);

@@ -227,8 +227,8 @@ test("a few lost pages behind the end of the file are no fault, more of them are
 test("others have their turn while a large file is checked", async () => {
   const dir = await temporaryFolder();
   const log = await openLog(dir, { bootstrap: MEMBERS });
-  // Each has a page of its own, and few of the others lead there.
-  await log.append(writeOf(entriesOf(2, 1_000, 1, 3_000)));
+  // Each has pages of its own, and few of the others lead there.
+  await log.append(writeOf(entriesOf(2, 250, 1, 15_000)));
   await log.close();
   let turns = 0;
   let next: NodeJS.Immediate | undefined;

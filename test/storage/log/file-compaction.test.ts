@@ -445,8 +445,9 @@ test("what a crash left of an unfinished one is removed", async () => {
   await (await holedLog(dir)).close();
   await writeFile(join(dir, "raft-new-7.mdb"), "half a file");
   await writeFile(join(dir, "raft-new-7.mdb-lock"), "");
+  await writeFile(join(dir, "raft-copy.mdb"), "an operator's");
   expect(contents(await openLog(dir))).toEqual(numbered(601, 1001, 1));
-  expect((await readdir(dir)).filter((name) => name.startsWith("raft-new"))).toEqual([]);
+  expect((await readdir(dir)).filter((name) => name.startsWith("raft-"))).toEqual(["raft-copy.mdb"]);
 });
 
 describe("a batch beside the look for room", () => {

@@ -11,6 +11,7 @@ import type { LogWrite } from "../../../src/node/ports.js";
 import type { GroupLog } from "../../../src/storage/group-log.js";
 import type { GroupLogsOptions } from "../../../src/storage/group-logs.js";
 import { ENTRY_HEADER_BYTES } from "../../../src/storage/log/records/record-codec.js";
+import { errorCodeOf } from "../../support/entries.js";
 import {
   contents,
   entriesOf,
@@ -81,6 +82,12 @@ describe("a snapshot", () => {
       confState: VOTERS,
       hardState: newHardState(1n, 0n, 50n),
     });
+  });
+
+  test("that has replaced the log is not handed out without its body", async () => {
+    const { log } = await filled();
+    await log.append(install(40n));
+    expect(errorCodeOf(() => log.storage.snapshot(0n, 2n))).toBe("snapshotTemporarilyUnavailable");
   });
 
   test("from before the log is refused; that is logged, and is why the group is not opened again", async () => {

@@ -9,6 +9,9 @@ import { newConfState, newHardState, newNormalEntry } from "../../../src/core/me
 import { EntryType, SnapshotMetadataSchema } from "../../../src/gen/eraftpb_pb.js";
 import type { MembershipRecord } from "../../../src/gen/records_pb.js";
 import { findHolder } from "../../../src/storage/folder-lock.js";
+import { findDatabase } from "../../../src/storage/lmdb/lenient-tree.js";
+import { LmdbFile } from "../../../src/storage/lmdb/lmdb-file.js";
+import { GROUPS_DATABASE } from "../../../src/storage/log/records/group-keys.js";
 import { SnapshotFiles } from "../../../src/storage/snapshots/snapshot-files.js";
 import { LogInspector } from "../../../src/storage/tools/inspect-log.js";
 import { MembershipRewrite, type RewriteTarget } from "../../../src/storage/tools/membership-rewrite.js";
@@ -93,6 +96,14 @@ describe("alone", () => {
     });
     // A change of the old membership that the log still holds counts as done.
     expect(log.membership).toMatchObject({ index: 20n, addresses: [{ id: 1n, address: "new-1:4001" }] });
+  });
+
+  test("a file with one group stays one that earlier versions read", async () => {
+    const dir = await stoppedLog();
+    await rewriteTo(dir, { members: ALONE });
+    const file = LmdbFile.open(join(dir, "raft.mdb"));
+    onTestFinished(() => file.close());
+    expect(findDatabase(file, GROUPS_DATABASE)).toBeUndefined();
   });
 
   test("under another cluster id, the folder is that cluster's from then on", async () => {

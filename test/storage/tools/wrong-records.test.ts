@@ -12,6 +12,7 @@ import { groupEntryKey, groupRecordKey } from "../../../src/storage/log/records/
 import {
   entryKey,
   GROUP_RECORD_KEYS,
+  GROUPS_MARK,
   type GroupRecordKey,
   RECORD_KEYS,
   type RecordKey,
@@ -22,7 +23,7 @@ import { StorageFault } from "../../../src/storage/storage-fault.js";
 import { findLogFile, LogInspector } from "../../../src/storage/tools/inspect-log.js";
 import { verifyLog } from "../../../src/storage/tools/verify-log.js";
 import { DrawnFile, described, HEADER, NODE, node, PAGE_BYTES } from "../lmdb/drawn-file.js";
-import { putRaw, recordOf } from "../stored-records.js";
+import { putRaw, recordOf, recordsIn } from "../stored-records.js";
 import {
   contents,
   entriesOf,
@@ -316,6 +317,8 @@ describe("a node", () => {
     await expect.poll(() => logs.stats().batches, { interval: 1 }).toBe(1);
     await logs.close();
     expect(await verifyLog(await inspect(file))).toMatchObject({ problems: [], entries: 5, leftovers: 0 });
+    const keys = recordsIn(file).map(({ key }) => key);
+    expect(keys, "tells earlier versions of other groups").toContainEqual(entryKey(GROUPS_MARK));
   });
 });
 
@@ -385,6 +388,17 @@ describe("a tool", () => {
     );
     expect(shown.join(" ")).toBe(standings);
   });
+
+  test.each([
+    { lost: "record", edit: entryOfSeven(7n, JUNK), lastIndex: 9n, hardState: HARD_STATE },
+    { lost: "key", edit: ofGroups(Buffer.from("other"), JUNK), lastIndex: undefined, hardState: undefined },
+  ])(
+    "knows where a group ends unless a key is lost: an entry without its $lost",
+    async ({ edit, lastIndex, hardState }) => {
+      const { records } = await inspect(await fileWith(edit), 7n);
+      expect(records).toMatchObject({ firstIndex: 5n, lastIndex, hardState });
+    },
+  );
 
   test("tells a group that was removed from one that never was there, also where others may be lost", async () => {
     const [whole, unclear] = [await fileWith(), await fileWith(ofGroups(Buffer.from("h"), JUNK))];
