@@ -5,6 +5,7 @@ import { endStreamFlag } from "@connectrpc/connect/protocol-connect";
 import { describe, expect, test, vi } from "vitest";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { SingleCalls } from "../../../src/transport/calls/single-calls.js";
+import { CallStream } from "../../../src/transport/exchange/call-stream.js";
 import { ExchangeBySize } from "../../../src/transport/exchange/exchange-by-size.js";
 import {
   ExchangeClient,
@@ -16,9 +17,10 @@ import {
   MAX_SHARED_BYTES,
   readRequest,
 } from "../../../src/transport/exchange/exchange-codec.js";
-import type { UnaryCall } from "../../../src/transport/exchange/pending-call.js";
+import { PendingCall, type UnaryCall } from "../../../src/transport/exchange/pending-call.js";
 import { NGHTTP2_CANCEL } from "../../../src/transport/sessions/stream-response.js";
-import { FrameReader } from "../../../src/transport/wire/message-frames.js";
+import { DeadlineBeforeSending } from "../../../src/transport/transport-errors.js";
+import { FrameReader, writeFramePrefix } from "../../../src/transport/wire/message-frames.js";
 import { HeldPeer, type HeldStream } from "../support/held-peer.js";
 
 const TYPE = "application/connect+proto";
@@ -116,6 +118,16 @@ describe("what is sent", () => {
     expect(messagesOn(peer.stream).at(-1)).toMatchObject([{ timeoutMs: 700 }, { timeoutMs: 0 }]);
   });
 
+  test("has whole milliseconds, and nothing of a call that has no time at all", async () => {
+    const { peer, clock, outcomes, call, sent } = open({ atOnce: true });
+    peer.dial = () => new Promise((resolve) => clock.after(0.4, resolve));
+    call("a", { deadlineMs: 100 });
+    call("b", { deadlineMs: 0 });
+    await clock.advance(1);
+    expect([sent(), outcomes]).toEqual([[["a"]], { b: expect.any(DeadlineBeforeSending) }]);
+    expect(messagesOn(peer.stream)).toMatchObject([[{ timeoutMs: 100 }]]);
+  });
+
   test("says that a caller has gone, but not that a deadline has passed or after the answer", async () => {
     const { peer, clock, call, send, sent } = open();
     const caller = new AbortController();
@@ -190,6 +202,20 @@ describe("a stream", () => {
     expect(peer.stream.destroyed).toBe(false);
     caller.abort();
     expect(peer.stream.rstCode).toBe(NGHTTP2_CANCEL);
+  });
+
+  test.each([
+    [0, {}],
+    [1, { a: { failure: "rejected" } }],
+  ])("brings messages as large as one answer and all that shares it: %i more", async (more, expected) => {
+    const { peer, clock, outcomes, send } = open({ maxResponseBytes: 500_000 });
+    await send("a");
+    peer.stream.emit("response", { ":status": 200, "content-type": `${TYPE}; a=b` });
+    const beginning = Buffer.alloc(6);
+    writeFramePrefix(beginning, 500_000 + MAX_SHARED_BYTES + more);
+    peer.stream.push(beginning);
+    await clock.settle();
+    expect([outcomes, peer.streams.map(({ destroyed }) => destroyed)]).toMatchObject([expected, [more > 0]]);
   });
 
   test("tells its session of all that comes, so that it need not ask whether the peer lives", async () => {
@@ -296,6 +322,18 @@ describe("a peer that refuses the stream", () => {
     expect(pathsOf(scene.peer)).toEqual([EXCHANGE_PATH, "a", EXCHANGE_PATH]);
   });
 
+  test("does not take the stream along that has come since", async () => {
+    const { peer, clock, client, send } = open();
+    await send("a");
+    const refused = peer.stream;
+    client.close();
+    await send("b");
+    refused.emit("response", { ":status": 503 });
+    await clock.settle();
+    await send("c");
+    expect(pathsOf(peer)).toEqual([EXCHANGE_PATH, EXCHANGE_PATH]);
+  });
+
   test("is not asked by another client of the same session", async () => {
     const source = new HeldPeer();
     const singleCalls = new SingleCalls({ source, clock: new ManualClock(), maxResponseBytes: 1_000 });
@@ -313,4 +351,23 @@ test("the streams for small and for large requests are closed together", async (
     small: true,
     large: true,
   });
+});
+
+test("what came before and behind a message that is too large is told apart where ids begin anew", async () => {
+  const [source, clock] = [new HeldPeer(), new ManualClock()];
+  const stream = await source.request("POST", EXCHANGE_PATH, {});
+  const events = { onRoom: () => undefined, onRefused: () => undefined };
+  const callStream = new CallStream(stream, { source, clock, maxResponseBytes: 1_000 }, undefined, events);
+  const send = (id: number, bytes: number) =>
+    new Promise((resolve) => {
+      const call = { path: "a", headers: {}, body: new Uint8Array(bytes), deadlineMs: undefined };
+      callStream.send([new PendingCall(id, call, clock, resolve, resolve)]);
+    });
+  const outcomes = Promise.all([send(2 ** 32 - 1, 1), send(0, 100), send(1, 1)]);
+  source.stream.push(endOf('{"error":{"code":"resource_exhausted"}}'));
+  expect(await outcomes).toMatchObject([
+    { failure: "killed" },
+    { code: Code.ResourceExhausted },
+    { failure: "closing" },
+  ]);
 });

@@ -127,6 +127,14 @@ describe("messages of an exchange", () => {
     }
   });
 
+  it("have room for many parts that are nothing but long numbers", () => {
+    const most = 2 ** 32 - 1;
+    const part = { id: most, path: "", headers: {}, body: new Uint8Array(200), timeoutMs: most };
+    const parts = Array.from({ length: 100 }, () => ({ ...part, deferrable: true, failed: false }));
+    expect([...readRequest(unframed(Buffer.concat(encodeRequest(parts, []))))]).toHaveLength(100);
+    expect([...readResponse(unframed(encodeResponse(parts)))]).toHaveLength(100);
+  });
+
   it("do not copy a large body that travels alone", () => {
     const alone = { id: 1, path: "/", headers: {}, body: new Uint8Array(MAX_SHARED_BYTES + 1), timeoutMs: 0 };
     const [head, tail] = encodeRequest([alone], []);

@@ -272,10 +272,14 @@ describe("a connection that does", () => {
     expect(Number(seconds)).toBeGreaterThan(60);
   });
 
-  it("may wait for it as long as its limit says", async () => {
-    const { address } = await start({ http: "1.1 beside 2", isSecure: false }, { idleConnectionMs: 123_000 });
+  it.each([
+    [123_000, 123],
+    // A second less than timers hold: Node adds one.
+    [Number.POSITIVE_INFINITY, 2_147_482],
+  ])("may wait for it as long as its limit says: %d ms", async (idleConnectionMs, seconds) => {
+    const { address } = await start({ http: "1.1 beside 2", isSecure: false }, { idleConnectionMs });
     const { headers } = await fetch(`http://127.0.0.1:${address.port}/`);
-    expect(headers.get("keep-alive")).toBe("timeout=123");
+    expect(headers.get("keep-alive")).toBe(`timeout=${seconds}`);
   });
 
   it("makes room when it has nothing to do and others are refused, those that came first before others", async () => {

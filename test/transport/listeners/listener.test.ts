@@ -14,7 +14,7 @@ import { kept } from "../../support/garbage.js";
 import { createAuthority } from "../support/certificates.js";
 import { RecordingLogger } from "../support/doubles.js";
 import { listenForPages } from "../support/listeners.js";
-import { openOnHttp1 } from "../support/ways.js";
+import { openOnHttp1, openOnHttp2 } from "../support/ways.js";
 
 const OPTIONS = {
   ...{ host: "127.0.0.1", port: 0, routes: () => undefined },
@@ -31,6 +31,17 @@ test("calls may be as large as a message with its envelope, and any number of th
 });
 
 describe("a listener that closes", () => {
+  /** Whose side for HTTP/1.1 is closed when the test says so. */
+  async function besideSlowHttp1() {
+    const done = new AbortController();
+    const close = async () => void (await once(done.signal, "abort"));
+    const http1 = { accept: vi.fn(), closeIdleConnections: vi.fn(), close };
+    return {
+      listener: await listenHttp2({ ...OPTIONS, shutdownGraceMs: 600_000, http1 }),
+      closeHttp1: () => done.abort(),
+    };
+  }
+
   test.each([
     [500, 500],
     [Number.POSITIVE_INFINITY, MAX_31_BITS],
@@ -52,19 +63,39 @@ describe("a listener that closes", () => {
     },
   );
 
+  test.each(["1.1", "2", "1.1 beside 2"] as const)(
+    "cuts a request of HTTP/%s after its own grace",
+    async (http) => {
+      const listener = await listenForPages(http, undefined, { closeGraceMs: 600_000 });
+      const { port } = listener.address;
+      const session =
+        http === "2" ? connectHttp2(`http://127.0.0.1:${port}`).on("error", () => undefined) : undefined;
+      if (session !== undefined) await once(session, "remoteSettings");
+      const way = { path: "/unanswered", type: "text/plain" };
+      const call = session === undefined ? openOnHttp1(port, way) : openOnHttp2(session, way);
+      await call.arrival();
+      await Promise.all([listener.close(), call.closed]);
+    },
+  );
+
+  test("tells its clients on HTTP/2 at once, however long those on HTTP/1.1 take", async () => {
+    const { listener, closeHttp1 } = await besideSlowHttp1();
+    const session = connectHttp2(`http://127.0.0.1:${listener.address.port}`);
+    await once(session, "remoteSettings");
+    const closed = listener.close();
+    await once(session, "goaway");
+    closeHttp1();
+    await closed;
+  });
+
   test("is closed when its side for HTTP/1.1 is, too", async () => {
     const order: string[] = [];
-    const http1Closed = new AbortController();
-    const close = async () => void (await once(http1Closed.signal, "abort"));
-    const listener = await listenHttp2({
-      ...OPTIONS,
-      http1: { accept: vi.fn(), closeIdleConnections: vi.fn(), close },
-    });
+    const { listener, closeHttp1 } = await besideSlowHttp1();
     const closed = listener.close().then(() => order.push("both"));
     // It has no connection to wait for.
     await new Promise((resolve) => setImmediate(resolve));
     order.push("HTTP/1.1");
-    http1Closed.abort();
+    closeHttp1();
     await closed;
     expect(order).toEqual(["HTTP/1.1", "both"]);
   });
@@ -94,6 +125,17 @@ test("a listener keeps nothing of connections that are over", async () => {
     await Promise.all([ask(), closed]);
   }
   expect(await kept(sockets)).toEqual([]);
+});
+
+test("a client that breaks the rules of HTTP/2 is in the log only for who debugs", async () => {
+  const listener = await listenForPages("2");
+  onTestFinished(() => listener.close());
+  const socket = connect(listener.address.port, "127.0.0.1").on("error", () => undefined);
+  await new Promise((resolve) => socket.end("hello").resume().once("close", resolve));
+  expect(listener.logger.lines[0]).toEqual({
+    ...{ level: "debug", message: "an HTTP/2 connection failed" },
+    fields: { error: "the client sent no HTTP/2 connection preface" },
+  });
 });
 
 describe("over TLS", () => {

@@ -60,7 +60,7 @@ describe("answers that nobody reads", () => {
         for (const waiting of looks) {
           open = waiting.map((writableLength) => ({ writableLength }));
           givenUp = [];
-          vi.advanceTimersByTime(1_000);
+          vi.advanceTimersByTime(500);
           const left = [...waiting].sort((a, b) => a - b);
           const expected: number[] = [];
           while (left.reduce((sum, bytes) => sum + bytes, 0) > maxBytes) expected.push(left.pop() ?? 0);
