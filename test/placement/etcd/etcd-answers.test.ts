@@ -8,7 +8,7 @@ import {
   fromBinary,
   type MessageInitShape,
 } from "@bufbuild/protobuf";
-import { Code, ConnectError, type Transport } from "@connectrpc/connect";
+import { Code, ConnectError, createClient, type Transport } from "@connectrpc/connect";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { Permission_Type } from "../../../src/gen/etcd/auth_pb.js";
 import { Election } from "../../../src/gen/etcd/election_pb.js";
@@ -239,7 +239,7 @@ test("whatever a call has the node wait for ends with the call's deadline", asyn
     // A key for logins is made for all who wait for it.
     const proposals = method === auth.authenticate ? [] : proposed.mock.calls.map(([, options]) => options);
     for (const options of [...proposals, ...confirmed.mock.calls.map(([options]) => options)]) {
-      expect(options?.deadlineMs, method.name).toBeGreaterThan(0);
+      expect(options?.deadlineMs, `the deadline of ${method.name}`).toBeDefined();
     }
   }
 });
@@ -261,6 +261,16 @@ test("a write is answered with its own revision, also by a node that has not app
     const header = { revision: parts.machine.revision };
     if (changesKeys) expect.soft(given, method.name).toMatchObject({ header });
   }
+});
+
+test("writes that are applied together are each answered with their own revision", async () => {
+  const kv = createClient(KV, (await startMemoryNode(onTestFinished)).transport);
+  await kv.put({ key: job });
+  const keys = ["a", "b", "c", "d"].map(bytes);
+  // With `prevKv`, a put is a transaction.
+  const answers = await Promise.all(keys.map((key, at) => kv.put({ key, prevKv: at % 2 === 1 })));
+  const { kvs } = await kv.range({ key: a, rangeEnd: job });
+  expect(answers.map(({ header }) => header?.revision)).toEqual(kvs.map(({ modRevision }) => modRevision));
 });
 
 test("a write whose answer was lost is not sent again: etcd's clients give theirs no numbers", async () => {

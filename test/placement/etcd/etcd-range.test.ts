@@ -132,10 +132,6 @@ test("a checksum is of the revision that its answer names, whatever is written m
   const { kv, maintenance, whileWriting } = await start();
   const { hash, hashRevision } = await whileWriting(maintenance.hashKV({}));
   expect(await maintenance.hashKV({ revision: hashRevision })).toMatchObject({ hash, hashRevision });
-  const whole = await whileWriting(maintenance.hash({}));
-  expect(await maintenance.hashKV({ revision: whole.header?.revision ?? 0n })).toMatchObject({
-    hash: whole.hash,
-  });
   expect((await maintenance.hashKV({})).hash).not.toBe(hash);
   const now = (await kv.range({ key: bytes("z") })).header?.revision;
   expect((await maintenance.hash({})).hash).toBe((await maintenance.hashKV({ revision: now ?? 0n })).hash);
@@ -155,6 +151,9 @@ test("a checksum is that of all entries in order, however many pages they are: n
     expect(await maintenance.hash({}), `pages of ${limit}`).toMatchObject({ hash });
     expect(pauses, "others have their turn").toHaveBeenCalledTimes(Math.ceil(kvs.length / limit));
   }
+  const { revision } = parts.machine;
+  pauses.mockImplementationOnce((goOn) => void kv.put({ key: bytes("meanwhile") }).then(goOn));
+  expect(await maintenance.hash({})).toMatchObject({ hash, header: { revision } });
 });
 
 test.each([
