@@ -145,6 +145,15 @@ function flushedFolders(): string[] {
   return flushed;
 }
 
+/** What another command does, which ends just before this one has the lock. */
+function beforeLock(happens: () => void): void {
+  const { acquire } = FolderLock;
+  replace(FolderLock, "acquire", (path: string) => {
+    happens();
+    return acquire.call(FolderLock, path);
+  });
+}
+
 describe("a backup that is saved", () => {
   async function setUp() {
     const { folder, file: source } = await newBackup();
@@ -270,6 +279,14 @@ describe("a backup that is saved", () => {
     await expect(refused).rejects.toMatchObject({ reason: "fileExists" });
     expect(asked).toEqual([]);
     expect(readFileSync(file, "utf8")).toBe("older");
+  });
+
+  test("does not replace a file that another command has finished just before it has the lock", async () => {
+    const { served, file } = await setUp();
+    beforeLock(() => writeFileSync(file, "another"));
+    const refused = saveBackup(clientOf(served).client, saveRequest(file, { overwrite: false }), quiet);
+    await expect(refused).rejects.toMatchObject({ reason: "fileExists" });
+    expect(readFileSync(file, "utf8")).toBe("another");
   });
 
   const cutAfter = (count: number): Parts =>
@@ -549,11 +566,7 @@ describe("a node that is restored", () => {
   test("does not replace what another command has finished just before it has the lock", async () => {
     const { folder, file } = await newBackup();
     const data = join(folder, "node");
-    const { acquire } = FolderLock;
-    replace(FolderLock, "acquire", (path: string) => {
-      mkdirSync(join(data, "log"), { recursive: true });
-      return acquire.call(FolderLock, path);
-    });
+    beforeLock(() => mkdirSync(join(data, "log"), { recursive: true }));
     const restored = restoreBackup(restoreRequest(file, data), quiet);
     await expect(restored).rejects.toMatchObject({ reason: "folderNotEmpty" });
     expect(openIn(folder)).toEqual([]);

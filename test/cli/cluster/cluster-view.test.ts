@@ -131,6 +131,15 @@ describe("in a pipe", () => {
     expect(screen.written).toEqual(["node 1 leader term 2 commit 5 applied 5\n", "one\ntwo\n"]);
   });
 
+  test("the time until progress is written begins anew with every line", () => {
+    const screen = new TestScreen(false);
+    const display = new ClusterDisplay(screen);
+    display.show([follower(1)], 0);
+    display.show([leader(1)], 9_000);
+    display.show([leader(1, 2n, 6n)], 18_999);
+    expect(screen.written).toHaveLength(2);
+  });
+
   test("progress alone is written now and then, not at every look", () => {
     const screen = new TestScreen(false);
     const display = new ClusterDisplay(screen);

@@ -33,6 +33,8 @@ async function run({ firstLeader = 2, count = RECORDS, signal, ...troubles }: Ci
   const records = Array.from({ length: count }, (_, at) => ({ key: `r${at}`, value: Uint8Array.of(at) }));
   const ended = runDemo(records, tell, signal ?? new AbortController().signal);
   const outcome = await inTime(ended).catch((error: unknown) => error);
+  // By then all that was killed has ended.
+  await new Promise((resolve) => setImmediate(resolve));
 
   const { nodes } = store;
   const running = nodes.filter(({ ending }) => ending === undefined).map(({ id }) => id);

@@ -14,15 +14,16 @@ import {
 import fileSystem from "node:fs/promises";
 import { join, relative } from "node:path";
 import { create } from "@bufbuild/protobuf";
-import { describe, expect, onTestFinished, test } from "vitest";
+import { afterAll, describe, expect, onTestFinished, test } from "vitest";
 import { restoreBackup } from "../../../src/cli/backup/restore-backup.js";
 import { checkFolder } from "../../../src/cli/doctor/check-folder.js";
-import { newNormalEntry } from "../../../src/core/messages.js";
+import { newConfState, newNormalEntry } from "../../../src/core/messages.js";
 import { SnapshotMetadataSchema } from "../../../src/gen/eraftpb_pb.js";
 import { MembershipRecordSchema } from "../../../src/gen/records_pb.js";
 import { KvStateMachine } from "../../../src/placement/kv/kv-state-machine.js";
 import { FolderLock } from "../../../src/storage/folder-lock.js";
 import { SnapshotFiles } from "../../../src/storage/snapshots/snapshot-files.js";
+import { StorageFault } from "../../../src/storage/storage-fault.js";
 import { allowCommand, applyAll, setCommand, temporaryFolder } from "../../placement/kv/support.js";
 import { entriesOf, MEMBERS, openGroup, openGroups, openLog, writeOf } from "../../storage/support.js";
 import { openFiles } from "../../support/open-files.js";
@@ -31,11 +32,16 @@ import { replace, systemError } from "../surroundings.js";
 
 const quiet = () => {};
 
+/** Restored once: that takes longer than to copy it. */
+const original = temporaryFolder(afterAll);
+
 /** Its log begins behind its snapshot, and the state has all of that. */
 async function restoredNode(): Promise<string> {
-  const { folder, file } = await newBackup();
-  const data = join(folder, "node");
-  await restoreBackup(restoreRequest(file, data), quiet);
+  if (readdirSync(original).length === 0) {
+    await restoreBackup(restoreRequest((await newBackup()).file, original), quiet);
+  }
+  const data = join(temporaryFolder(onTestFinished), "node");
+  cpSync(original, data, { recursive: true });
   return data;
 }
 
@@ -59,10 +65,12 @@ async function addSnapshot(data: string, index: bigint, name: string): Promise<v
   cpSync(join(dir, readdirSync(dir)[0] ?? ""), join(data, "snapshots", name));
 }
 
-/** Where each of the texts stands last in the file. */
+/** Wherever one of the texts stands in the file. */
 function damage(file: string, ...texts: readonly string[]): void {
   const bytes = readFileSync(file);
-  for (const text of texts) bytes.writeUInt8(0, bytes.lastIndexOf(text));
+  for (const text of texts) {
+    while (bytes.includes(text)) bytes.writeUInt8(0, bytes.indexOf(text));
+  }
   writeFileSync(file, bytes);
 }
 
@@ -158,6 +166,15 @@ const FOLDERS: Readonly<
     },
     [],
   ],
+  "whose state is ahead of its log, and of a snapshot that is, too": [
+    async (data) => {
+      await replaceState(data, INDEX + 2n);
+      await addSnapshot(data, INDEX + 1n, "newer.snap");
+    },
+    [
+      `problem state: the state contains ${INDEX + 2n}, but the log ends at ${INDEX}: the files of two nodes are mixed, or the log has lost its end`,
+    ],
+  ],
   "with a snapshot that is still being written, and one that has just been replaced": [
     (data) => {
       writeFileSync(join(data, "snapshots", "next.snap.tmp"), "half");
@@ -222,6 +239,16 @@ test("a folder that cannot be locked is not taken for that of a node that runs",
   expect(await complaintsAbout(data)).toEqual([expect.stringMatching(/^problem state: EROFS/)]);
 });
 
+test("advice of several parts is given as a whole", async () => {
+  const data = await restoredNode();
+  const fault = new StorageFault("corrupt", { file: "f", problem: "torn", remedy: "stop it; move it away" });
+  replace(KvStateMachine, "open", () => Promise.reject(fault));
+  expect((await checkFolder(data, quiet)).at(-1)).toMatchObject({
+    says: "f: torn",
+    advice: "stop it; move it away",
+  });
+});
+
 test("a log that cannot be opened hides nothing else, and what is wrong is told apart from what to do", async () => {
   const data = await restoredNode();
   rmSync(join(data, "log", "raft.mdb"));
@@ -248,9 +275,9 @@ test("a log that cannot be opened hides nothing else, and what is wrong is told 
 });
 
 describe("a node whose log has all entries from the first", () => {
-  async function nodeWith(entries: Parameters<typeof writeOf>[0]): Promise<string> {
+  async function nodeWith(entries: Parameters<typeof writeOf>[0], bootstrap = MEMBERS): Promise<string> {
     const data = temporaryFolder(onTestFinished);
-    const log = await openLog(join(data, "log"), { bootstrap: MEMBERS });
+    const log = await openLog(join(data, "log"), { bootstrap });
     await log.append(writeOf(entries, 1));
     await log.close();
     return data;
@@ -265,6 +292,17 @@ describe("a node whose log has all entries from the first", () => {
     mkdirSync(join(data, "kv"));
     await replaceState(data, 0n);
     expect(await complaintsAbout(data)).toEqual([]);
+  });
+
+  test("has only its voters named as such, and is not said to have none where they cannot be read", async () => {
+    const data = await nodeWith([], {
+      ...MEMBERS,
+      confState: newConfState({ voters: [1n, 2n], learners: [3n] }),
+    });
+    const ofMembers = async () => (await allSaidOf(data)).filter((said) => said.includes(" members: "));
+    expect(await ofMembers()).toEqual(["ok members: voters 1, 2, as of index 1"]);
+    damage(join(data, "log", "raft.mdb"), "node-3:4001");
+    expect(await ofMembers()).toEqual([]);
   });
 
   test.each([5, 6])("has five of %d damaged entries named, and is not called correct", async (count) => {

@@ -99,7 +99,7 @@ test.each<[string, Record<string, number>, number]>([
   ["also when one is away and the other slow", { "h:2": 2_500 }, 4],
 ])("nodes are asked a second time: %s", async (_, msOf, questions) => {
   const asked = nodesThatTake(msOf);
-  await inTime(queryNodes(TWO_NODES));
+  expect(await inTime(queryNodes(TWO_NODES))).toMatchObject([{ endpoint: "h:1" }, { endpoint: "h:2" }]);
   expect(asked).toHaveLength(questions);
 });
 

@@ -35,7 +35,7 @@ const pages: NonNullable<Host["groups"]> = ({ fromId }) => {
 };
 
 /** The others are away. */
-function hosts(byEndpoint: Readonly<Record<string, Host>>) {
+function hosts(byEndpoint: Readonly<Record<string, Host>>, members: { id: bigint; address: string }[] = []) {
   return callInMemory((endpoint) => {
     const host = byEndpoint[endpoint];
     if (host === undefined) return undefined;
@@ -43,7 +43,9 @@ function hosts(byEndpoint: Readonly<Record<string, Host>>) {
     const answers: Host = { ...others, processes, groups };
     return createRouterTransport((router) => {
       router.service(RaftHostService, answers);
-      router.service(RaftMetricsService, { metrics: () => ({ id: BigInt(endpoint.slice(2)), term: 4n }) });
+      router.service(RaftMetricsService, {
+        metrics: () => ({ id: BigInt(endpoint.slice(2)), term: 4n, membership: { members } }),
+      });
     });
   });
 }
@@ -404,6 +406,16 @@ test("of one group, only members that run it are asked, and of each other one it
   ]);
 });
 
+test("a member whose group has failed is shown so, though it is also asked because the others know it", async () => {
+  const reports = [
+    { id: 7n, processId: 1n, state: GroupState.RUNNING },
+    { id: 7n, processId: 3n, state: GroupState.FAILED },
+  ];
+  hosts({ "h:1": { groups: () => ({ groups: reports }) } }, [{ id: 3n, address: "h:3" }]);
+  const { said } = await jsonOf("status", "-e", "h:1", "--group", "7");
+  expect(said).toMatchObject([{ id: "1" }, { id: "3", state: "failed" }]);
+});
+
 test.each([
   { voters: [1n, 3n], learners: [] },
   { voters: [1n], learners: [3n] },
@@ -434,6 +446,8 @@ test("leader balance asks every process, and says where it could not be done", a
   });
   const waits = asked.flatMap(({ method, timeoutMs }) => (method === "BalanceLeaders" ? [timeoutMs] : []));
   expect(waits).toEqual([600_000, 600_000, 600_000]);
+  const lastList = asked.findLast(({ method }) => method === "Groups");
+  expect(lastList?.request, "not each of thousands of groups is listed").toMatchObject({ unhealthy: true });
 
   vi.restoreAllMocks();
   const refusing: Host = {

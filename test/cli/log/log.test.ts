@@ -295,6 +295,7 @@ describe("what an entry asks for", () => {
       'delete all with prefix "k"',
     ],
     [{ case: "deleteRange", value: { range: { range: interval } } }, 'delete all from "a" to "b"'],
+    [{ case: "delete", value: { key: "a\nb" } }, 'delete "a\\nb"'],
     [{ case: "deleteRange", value: {} }, 'delete all with prefix ""'],
     [{ case: "allowFormat", value: 3 }, "allow commands of format 3"],
     [{ case: "compact", value: 7n }, "compact up to revision 7"],

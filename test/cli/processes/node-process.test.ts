@@ -159,6 +159,13 @@ describe("with a stand-in for the process", () => {
     expect(node).toMatchObject({ exit: { code: 0, signal: null }, diedUnexpectedly: false });
   });
 
+  test("a channel that closes while it is told to stop is no error of this process", async () => {
+    const { node, standIn } = start();
+    const send = vi.spyOn(standIn.child, "send");
+    await node.stop(60_000);
+    expect(send.mock.calls).toEqual([[{ kind: "stop" }, expect.any(Function)]]);
+  });
+
   test("one that does not stop in time is gone when that is told", async () => {
     const { node } = start({ stopped: () => {} });
     expect([await node.stop(1), node.exit]).toEqual([false, { code: null, signal: "SIGKILL" }]);
