@@ -396,6 +396,24 @@ test("the name of a lock is checked by its bytes, also if it is no text", () => 
   expect(use?.isWithin("\ufffd")).toBe(false);
 });
 
+test("a key of etcd's is checked by its bytes, in every call that names one", () => {
+  const key = Buffer.of(0xff);
+  for (const [method, init] of [
+    [KV.method.put, { key }],
+    [KV.method.range, { key }],
+    [KV.method.deleteRange, { key }],
+    [Lock.method.unlock, { key }],
+    [Election.method.resign, { leader: { key } }],
+  ] as const) {
+    expect(usesOf(method, make(method.input, init))?.[0]?.span?.start, method.name).toEqual(key);
+  }
+});
+
+test("what changes the store and no key is within every prefix", () => {
+  const [use] = usesOf(own.grantLease, create(own.grantLease.input)) ?? [];
+  expect(use?.isWithin("mine/")).toBe(true);
+});
+
 test("a call is within a prefix if no key that it may concern begins otherwise", () => {
   const letters = ["a", "b", "c", "d"];
   const keys = letters.flatMap((a) => [

@@ -325,6 +325,14 @@ test("a condition holds for the key as it is", async () => {
   expect(await client.exists({ key: "k" })).toMatchObject({ exists: false, revision: 4n });
 });
 
+test("a condition of revision 0 is one: nothing that exists is deleted by it", async () => {
+  const { client, apply } = startService();
+  apply(encodeAllowFormat(NEWEST_COMMAND_FORMAT));
+  await client.set({ key: "k" });
+  expect(await client.delete({ key: "k", ifModRevision: 0n })).toMatchObject({ refused: true });
+  expect(await client.deleteRange({ range: ALL, ifUnchangedSince: 0n })).toMatchObject({ refused: true });
+});
+
 test("the revision can be had without a word about any key", async () => {
   const { client } = startService();
   await client.set({ key: "k" });
@@ -347,6 +355,7 @@ test("a transaction that is sent again has its first answer, whatever the other 
   expect(await outcomeOf(client.txn(txn(1n)))).toBe("outcomeUnknown");
   expect(await client.txn(txn(1n))).toMatchObject({ succeeded: true, revision: 4n });
   expect(await outcomeOf(client.txn(txn(2n)))).toBe("tooLarge");
+  expect(await outcomeOf(client.txn({ success: [setOf(1), ...failure] })), "without an id").toBe("tooLarge");
 });
 
 test("leases are listed by id, in pages, with as many keys as are asked for", async () => {
@@ -382,6 +391,16 @@ test("leases are listed by id, in pages, with as many keys as are asked for", as
   expect(await outcomeOf(client.keepLease({ leaseId: 2n }))).toBe("leaseNotFound");
   expect(await outcomeOf(client.set({ key: "k", leaseId: 2n }))).toBe("leaseNotFound");
   expect((await client.range({ range: ALL })).entries).toEqual([]);
+});
+
+test("pages of leases follow each other by the numbers of their ids, however high", async () => {
+  const { client } = startService();
+  const ids = [9n, 10n, 2n ** 53n, 2n ** 53n + 1n, 2n ** 64n - 1n];
+  for (const leaseId of ids.toReversed()) await client.grantLease({ leaseId, ttlMs: 5_000 });
+  const pages = await Promise.all(
+    [0n, ...ids].map((afterLeaseId) => client.leases({ afterLeaseId, limit: 1 })),
+  );
+  expect(pages.map(({ leases }) => leases[0]?.leaseId)).toEqual([...ids, undefined]);
 });
 
 test("of the keys of a lease a hundred are shown at most, and all are counted", async () => {
@@ -450,7 +469,8 @@ test("what earlier versions cannot read is written once all members can", async 
   const deletion = { operation: { case: "deleteRange" as const, value: { range: ALL } } };
   await client.deleteRange({ range: ALL });
   await client.txn({ failure: [deletion] });
-  expect(asked).toEqual([2, 2]);
+  await client.txn({ success: [...gets(1), deletion] });
+  expect(asked).toEqual([2, 2, 2]);
   const alone = startService();
   expect(await outcomeOf(alone.client.deleteRange({ range: ALL }))).toBe("unsupported");
   alone.apply(encodeAllowFormat(2));

@@ -360,6 +360,40 @@ test("every command of the log has idle sessions forgotten, also one that makes 
   expect([state.sessions.count, state.sessions.forgottenRevision]).toEqual([0, 1n]);
 });
 
+test("what a client has finished stays so when an earlier write of its own comes late", () => {
+  const sessions = new KvSessions();
+  for (const [sequence, finishedBelow] of [
+    [1n, 1n],
+    [3n, 2n],
+    [2n, 1n],
+  ] as const) {
+    sessions.record(writeId(1, sequence, { finishedBelow }), 1n, 1n, new Uint8Array());
+  }
+  expect([1n, 2n, 3n].map((sequence) => sessions.admit(writeId(1, sequence)).kind)).toEqual([
+    "expired",
+    "known",
+    "known",
+  ]);
+});
+
+test("a session is forgotten with the index and the revision of its last write, also after it was loaded", () => {
+  const running = new KvSessions({ maxIdleEntries: 10 });
+  running.record(writeId(1, 1n), 1n, 3n, new Uint8Array());
+  running.record(writeId(1, 2n), 5n, 4n, new Uint8Array());
+  const loaded = new KvSessions({ maxIdleEntries: 10 });
+  loaded.load(
+    create(KvStoreStateSchema),
+    running.takeDirty().flatMap(({ body }) => body ?? []),
+  );
+  for (const sessions of [running, loaded]) {
+    const forgotten = [15n, 16n].map((index) => {
+      sessions.expire(index);
+      return sessions.forgottenRevision;
+    });
+    expect(forgotten).toEqual([0n, 4n]);
+  }
+});
+
 test("the client that has just written is remembered, however much that takes", () => {
   const sessions = new KvSessions({ maxBytes: 1 });
   for (const client of [1, 2]) sessions.record(writeId(client, 1n), BigInt(client), 1n, new Uint8Array());

@@ -3,7 +3,11 @@
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import fc from "fast-check";
 import { expect, test } from "vitest";
-import { RangeRequestSchema, RangeResponseSchema } from "../../../../src/gen/etcd/rpc_pb.js";
+import {
+  RangeRequest_SortOrder,
+  RangeRequestSchema,
+  RangeResponseSchema,
+} from "../../../../src/gen/etcd/rpc_pb.js";
 import { KeyValueSchema } from "../../../../src/gen/service_pb.js";
 import {
   etcdSpan,
@@ -94,6 +98,15 @@ test.each<[string, MessageInitShape<typeof RangeRequestSchema>, string]>([
     expect(pagesOf(asked).join(" ")).toBe(steps);
   },
 );
+
+test("keys descend by their bytes, and have the lease that etcd's clients know", () => {
+  const keys = ["\uffee", "\u{1f600}"];
+  const entries = keys.map((key) => create(KeyValueSchema, { key, leaseId: 2n ** 64n - 1n }));
+  const asked = create(RangeRequestSchema, { sortOrder: RangeRequest_SortOrder.DESCEND });
+  expect(readEtcdRange(() => ({ entries, more: false, bytes: 0 }), asked).next().value).toMatchObject({
+    kvs: keys.toReversed().map((key) => ({ key: Buffer.from(key), lease: -1n })),
+  });
+});
 
 test("a request is a plain get unless one of its fields may change the answer for its key", () => {
   const given = {

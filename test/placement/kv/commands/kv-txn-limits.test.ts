@@ -56,6 +56,13 @@ const DELETIONS: Readonly<Record<string, (prefixes: readonly string[], isTold: b
         ...prefixes.map((prefix) => ({ kind: "deleteRange", keys: { prefix }, previousEntries }) as const),
       ),
     ),
+  "this project's API, when a comparison fails": (prefixes, previousEntries) => {
+    const steps = prefixes.map(
+      (prefix) => ({ kind: "deleteRange", keys: { prefix }, previousEntries }) as const,
+    );
+    const compare = [{ key: "none", target: { case: "exists", value: true } } as const];
+    return encodeTxn(create(TxnRequestSchema, { compare, failure: ownTxn(...steps).success }));
+  },
   "etcd's API": (prefixes, isTold) =>
     encodeEtcdTxn(etcdTxn(...prefixes.map((prefix) => remove(prefix, `${prefix}~`, isTold)))),
   "etcd's API, one within the other": (prefixes, isTold) =>
@@ -210,7 +217,7 @@ test.each<[string, string, MessageInitShape<typeof EtcdTxnRequestSchema>]>([
   [
     "leases too much",
     "value has 16,385 bytes",
-    { failure: [putOf({ key, value: LEASED.value, lease: 1n })] },
+    { failure: [putOf({ key, value: LEASED.value, lease: -1n })] },
   ],
   ["does what is not known", "an operation that is not known here", { failure: [{}] }],
 ])("a transaction of etcd's that %s changes nothing, wherever it stands", (_, problem, init) => {
@@ -269,6 +276,14 @@ test.each<[string, Operation[], boolean]>([
     [within(remove("a", "c")), within(put("b"))],
     false,
   ],
+  [
+    "by the other branch of one within it that deletes a range",
+    [otherwise(remove("a", "c")), put("b")],
+    false,
+  ],
+  ["twice by a branch of one within it", [within(put("b"), put("b"))], false],
+  ["twice by its other branch", [otherwise(put("b"), put("b"))], false],
+  ["keys that are no text are told apart", [0xfe, 0xff].map((byte) => putOf({ key: Buffer.of(byte) })), true],
   ["three deep", [put("b"), within(within(put("b")))], false],
   ["as in etcd, by a deletion behind a put within", [within(put("b")), within(remove("a", "c"))], true],
   ["by deletions alone", [remove("a", "c"), within(remove("a", "c"))], true],

@@ -20,6 +20,16 @@ test("a key that is written again and again counts with its last value", () => {
   expect(buffer.bytes).toBe(once - 1_000);
 });
 
+test("a change counts with its key and with what surrounds it, also when it has no value", () => {
+  const bytesOf = (key: string) => {
+    const buffer = new KvWriteBuffer();
+    buffer.put(key, undefined);
+    return buffer.bytes;
+  };
+  expect(bytesOf("k")).toBeGreaterThan(100);
+  expect(bytesOf("k".repeat(1_001)) - bytesOf("k")).toBe(1_000);
+});
+
 test("what is on its way to the disk counts until it is there, batch by batch, beside what has come since", () => {
   const buffer = new KvWriteBuffer();
   buffer.put("a", recordOf(1_000));

@@ -10,6 +10,7 @@ import {
   KeyRangeSchema,
   type WatchEvent,
   WatchEvent_Kind,
+  WatchEventSchema,
   type WatchResponse,
 } from "../../../../src/gen/service_pb.js";
 import { systemClock } from "../../../../src/node/loop/system-clock.js";
@@ -266,6 +267,35 @@ test.each(HUNDRED)(
     expect(told).toEqual([1_026n, 1_051n]);
   },
 );
+
+test("a history that is loaded knows nothing of a large revision that it had before", () => {
+  const history = new KvHistory({ maxBytes: 20_000 });
+  const previous = create(KvRecordSchema, { value: Buffer.alloc(15_000) });
+  append(history, "k");
+  history.append([{ key: "k", record: undefined, previous }]);
+  expect([history.floor, history.fileFloor]).toEqual([0n, 1n]);
+  history.load(0n, [], () => undefined);
+  expect([history.floor, history.fileFloor]).toEqual([0n, 0n]);
+});
+
+test("an event has the whole record that was written, or the revision of the deletion, and the whole record of before", async () => {
+  const history = new KvHistory();
+  const fields = { value: Buffer.from("v"), createRevision: 5n, modRevision: 6n, version: 1n, leaseId: 7n };
+  const record = create(KvRecordSchema, fields);
+  history.append([{ key: "k", record, previous: undefined }]);
+  history.append([{ key: "k", record: undefined, previous: record }]);
+  const watch = watchOf(history, { previousValues: true });
+  await watch.next();
+  const entry = { key: "k", ...fields };
+  expect((await watch.next()).value?.events).toEqual([
+    create(WatchEventSchema, { kind: WatchEvent_Kind.SET, entry }),
+    create(WatchEventSchema, {
+      kind: WatchEvent_Kind.DELETE,
+      entry: { key: "k", modRevision: 2n },
+      previous: entry,
+    }),
+  ]);
+});
 
 test("a limit of the history that is left undefined has its default", () => {
   const given: object = { maxBytes: undefined };

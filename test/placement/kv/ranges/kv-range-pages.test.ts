@@ -10,7 +10,7 @@ import { keyText } from "../../../../src/placement/kv/kv-key.js";
 import type { KvRangeQuery } from "../../../../src/placement/kv/kv-state.js";
 import { KvStateMachine } from "../../../../src/placement/kv/kv-state-machine.js";
 import { decodePageToken, encodePageToken } from "../../../../src/placement/kv/ranges/kv-page-token.js";
-import { readRange } from "../../../../src/placement/kv/ranges/kv-range-pages.js";
+import { checkRange, readRange } from "../../../../src/placement/kv/ranges/kv-range-pages.js";
 import { applyAll, memoryStore, setCommand, temporaryFolder } from "../support.js";
 
 const MIB = 1024 * 1024;
@@ -56,6 +56,12 @@ test("all pages are of the revision of the first, in the order of bytes, whateve
   }
   expect(pages).toEqual(keys.map((key) => [1n, key]));
   expect(pageToken).toHaveLength(0);
+});
+
+test("the token of a page says where it begins, also when the request still names its revision", () => {
+  const pageToken = encodePageToken({ revision: 2n, after: "a" });
+  const request = create(RangeRequestSchema, { range: ALL, revision: 2n, pageToken });
+  expect(checkRange(request)).toEqual({ revision: 2n, after: "a" });
 });
 
 test("no more is read for a page than an answer holds: a thousand entries, unless it is told otherwise", () => {
