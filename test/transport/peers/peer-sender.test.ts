@@ -3,7 +3,11 @@
 import { expect, onTestFinished, test } from "vitest";
 import { type Message, MessageType } from "../../../src/gen/eraftpb_pb.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
-import { type TransportLimits, transportLimits } from "../../../src/transport/limits.js";
+import {
+  DEFAULT_TRANSPORT_LIMITS,
+  type TransportLimits,
+  transportLimits,
+} from "../../../src/transport/limits.js";
 import { FailureLog } from "../../../src/transport/peers/failure-log.js";
 import { groupRejection } from "../../../src/transport/peers/group-rejections.js";
 import { PeerSender } from "../../../src/transport/peers/peer-sender.js";
@@ -12,6 +16,7 @@ import { TransportError } from "../../../src/transport/transport-errors.js";
 import { unknownGroup } from "../../../src/transport/wire/call-error.js";
 import { messageBytesBound } from "../../../src/transport/wire/message-encoder.js";
 import { append, RecordingLogger } from "../support/doubles.js";
+import { PATIENT } from "../support/pair.js";
 import { startPatientPeer } from "../support/patient-peer.js";
 import { expectSoon, stateOf } from "../support/waiting.js";
 
@@ -30,7 +35,12 @@ const LARGE_BYTES = messageBytesBound(large(1));
 
 /** Unless the limits say otherwise, each stream has one envelope under way at a time. */
 async function open(changes: Partial<TransportLimits> = {}) {
-  const limits = transportLimits({ maxEnvelopesInFlight: 1, maxEnvelopeBytes: 2_000, ...changes });
+  const limits = transportLimits({
+    ...PATIENT,
+    maxEnvelopesInFlight: 1,
+    maxEnvelopeBytes: 2_000,
+    ...changes,
+  });
   const [peer, clock] = [await startPatientPeer(), new ManualClock()];
   const session = new Http2Session({ authority: `http://${peer.address}`, clock, random: () => 0, limits });
   onTestFinished(() => {
@@ -84,6 +94,27 @@ test("a heartbeat takes the place of the oldest heartbeat, and of nothing else",
   peer.answer("1");
   await arrived("2 4 5 6");
   expect(unreachable).toEqual([]);
+});
+
+test("appends are limited by their bytes, not by their number", async () => {
+  const { sender, first } = await open({
+    maxQueuedControlMessages: 1,
+    maxQueuedAppendBytes: 3 * SMALL_BYTES,
+  });
+  first(...[1, 2, 3, 4].map(small));
+  expect(sender.metrics()).toMatchObject({ inFlight: 3, droppedMessages: 1 });
+});
+
+test("an answer may reject as many groups as an envelope has room for, and the others' messages count as taken", async () => {
+  const { peer, clock, sender, first, arrived, unreachable } = await open();
+  first(small(1));
+  await arrived("1");
+  const others = Array.from({ length: DEFAULT_TRANSPORT_LIMITS.maxEnvelopeMessages }, (_, nth) =>
+    BigInt(nth + 2),
+  );
+  peer.answer("1", ...others.map((id) => groupRejection(id, unknownGroup(id))));
+  await expectSoon(clock, () => sender.metrics().inFlight).toBe(0);
+  expect([sender.metrics().sendRaftMessage.messages, unreachable]).toEqual([1, []]);
 });
 
 test("whatever is larger than a message may be is dropped by itself, and its group is told once", async () => {

@@ -37,7 +37,7 @@ const holding =
 const failing =
   (code: Code): Install =>
   () =>
-    Promise.reject(new ConnectError("no", code));
+    Promise.reject(new ConnectError("many words ".repeat(1_000), code));
 
 /** All peers are the one that answers so. */
 async function open(install: Install, changes: Partial<TransportLimits> = {}) {
