@@ -29,13 +29,14 @@ async function newStore() {
 
 /** Ends all leases as soon as the command says that it has one. */
 async function runUntilLost(pattern: RegExp, ...args: readonly string[]) {
+  const lines: string[] = [];
   const notes: string[] = [];
-  const tell = (text: string) => {
-    notes.push(text);
+  const into = (told: string[]) => (text: string) => {
+    told.push(text);
     if (pattern.test(text)) void revokeAll();
   };
-  const status = await inTime(runProgram(args, { line: tell, bytes: () => {}, note: tell }));
-  return { status, notes };
+  const status = await inTime(runProgram(args, { line: into(lines), bytes: () => {}, note: into(notes) }));
+  return { status, lines, notes };
 }
 
 async function revokeAll(isMeant: (id: string) => boolean = () => true): Promise<void> {
@@ -56,7 +57,7 @@ test("a lease that is not there is told by status 3, and one that is lost by 7",
   await command("put k v --lease 5");
   expect(await runUntilLost(/^lease 5: kept for 2000 ms$/, "lease", "keep", "5", ...TO_NODE)).toMatchObject({
     status: ExitStatus.lost,
-    notes: [expect.anything(), expect.stringMatching(/^lease 5 is lost: \w/)],
+    notes: [expect.stringMatching(/^lease 5 is lost: \w/)],
   });
   expect((await command("get k")).status).toBe(ExitStatus.notFound);
 });
@@ -85,6 +86,7 @@ test("a lock that is lost ends its command, and is told by status 7", async () =
   const lock = ["lock", "jobs", ...TO_NODE, "--", "sleep", "60"];
   expect(await runUntilLost(/locked at revision/, ...lock)).toEqual({
     status: ExitStatus.lost,
+    lines: [],
     notes: [expect.stringContaining("locked"), "jobs: the lock was lost: the command was ended"],
   });
 });

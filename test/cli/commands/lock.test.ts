@@ -95,6 +95,15 @@ test("the command gets its own options, and the lock is released when it has end
   expect(steps).toEqual(["started work --json -V", "ended", "released"]);
 });
 
+test("with --json, the lock is told beside the output of the command, with its fencing token", async () => {
+  surround();
+  const { lines, notes } = await lock("--json");
+  expect([lines, JSON.parse(notes)]).toEqual([
+    [],
+    { name: "jobs", key: expect.stringMatching(/^jobs\/5-/), revision: "8" },
+  ]);
+});
+
 test.each([
   ["linux", undefined, true],
   ["linux", 0, false],

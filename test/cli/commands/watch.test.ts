@@ -5,6 +5,7 @@ import { createRouterTransport } from "@connectrpc/connect";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { ExitStatus } from "../../../src/cli/exit-status.js";
 import { KvService, WatchEvent_Kind } from "../../../src/gen/service_pb.js";
+import { RaftNodeError } from "../../../src/node/errors.js";
 import { ServiceError, toConnectError } from "../../../src/services/connect-errors.js";
 import { inTime, SIMULATED_TIMERS } from "../../support/simulated-time.js";
 import { callInMemory } from "../called-nodes.js";
@@ -60,13 +61,16 @@ test("a signal while nobody answers ends it without a warning", async () => {
   expect(await watch("--count", "1")).toEqual({ status: 128 + 1, lines: [], notes: "" });
 });
 
-test("a cluster that refuses the keys is not waited for", async () => {
+test.each([
+  [new ServiceError("permissionDenied", "you may not"), ExitStatus.failed],
+  [new RaftNodeError("invalidArgument", "you may not"), ExitStatus.usage],
+])("a cluster that refuses the keys is not waited for: %s", async (refusal, status) => {
   nodeThatTells([1], () => {
     const nobody = { leaderId: undefined, leaderAddress: undefined };
-    throw toConnectError(new ServiceError("permissionDenied", "you may not"), "read", nobody);
+    throw toConnectError(refusal, "read", nobody);
   });
   expect(await watch()).toEqual({
-    ...{ status: ExitStatus.failed, lines: [] },
+    ...{ status, lines: [] },
     notes: expect.stringMatching(/^error: .*you may not$/),
   });
 });

@@ -39,6 +39,7 @@ const MISTAKES: Readonly<Record<string, RegExp>> = {
   "delete k --if-unchanged-since 7": /are for ranges/,
   "delete k --if-unchanged-since 0": /are for ranges/,
   "delete k --in-parts": /are for ranges/,
+  "range k --from ''": ONE_SELECTION,
   "range '' --from a": ONE_SELECTION,
   "range --from a --to --endpoints=h:1": NO_KEY,
   "range --from -e": NO_KEY,

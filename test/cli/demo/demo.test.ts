@@ -193,6 +193,7 @@ test.each([0, 1])(
     const { status, lines, notes } = await inTime(runInProcess("demo", "--json", "--input", file));
     expect(status, notes).toBe(lost === 0 ? 0 : 1);
     expect(JSON.parse(lines[0] ?? "")).toMatchObject({ records: RECORDS, acknowledged: RECORDS, lost });
-    if (lost > 0) expect(notes).toContain(`${lost} acknowledged records are lost`);
+    if (lost > 0)
+      expect(notes).toContain(`"reason":"lost","message":"${lost} acknowledged records are lost"`);
   },
 );
