@@ -22,6 +22,7 @@ afterEach(() => {
 
 const CALL: EndpointCall<{ readonly term: number }> = {
   ask: async (_, endpoint) => {
+    vi.advanceTimersByTime(100);
     if (endpoint === "bug:1") throw new TypeError("x is not a function");
     if (endpoint === "full:1")
       throw new PlacementError("no room", "noSpace", "notApplied", endpoint, undefined);
@@ -74,6 +75,6 @@ test("when all fail, the command fails as a whole, as the first did", async () =
 
 test("what nobody foresaw is not taken for the failure of a node, and leaves nothing on a terminal", async () => {
   const shown = recordProgress();
-  await expect(ask(["gone:1", "bug:1", "h:6"])).rejects.toThrow(TypeError);
-  expect(shown()).toEqual(["gone:1: 0 of 3 nodes are done", "bug:1: 1 of 3 nodes are done", ""]);
+  await expect(ask(["h:6", "bug:1", "h:7"])).rejects.toThrow(TypeError);
+  expect(shown()).toEqual(["h:6: 0 of 3 nodes are done", "bug:1: 1 of 3 nodes are done", ""]);
 });

@@ -122,7 +122,7 @@ test("member replace shows what it waits for, and takes that away before it tell
   leaderOfLaggingLearner();
   const shown = recordProgress();
   const note = (text: string) => void process.stderr.write(text);
-  const args = "member replace 3 --with 4=h:4 -e h:3,h:1 --deadline-ms 200".split(" ");
+  const args = "member replace 3 --with 4=h:4 -e h:3,h:1".split(" ");
   expect(await inTime(runProgram(args, { line: () => {}, bytes: () => {}, note }))).toBe(ExitStatus.ok);
   expect(shown()).toEqual([
     "node 4 is added as a learner at h:4",
