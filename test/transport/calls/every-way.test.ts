@@ -109,6 +109,27 @@ describe.each(WAYS)("by %s", (_, way) => {
   );
 });
 
+test.each(WAYS.filter(([, { isStream }]) => isStream))(
+  "a client that leaves in the middle of %s is not in the log",
+  async (_, way) => {
+    const { open, logger } = nearNode({
+      routes: (router) =>
+        router.rpc(KvService.method.watch, async function* (_, { signal }) {
+          yield {};
+          await once(signal, "abort");
+          yield {};
+        }),
+    });
+    const { stream, finish, heard } = open(way);
+    void finish(way.body(0));
+    await settle();
+    expect(heard.body).not.toBe("");
+    stream.close();
+    await settle();
+    expect(logger.lines).toEqual([]);
+  },
+);
+
 describe.each(UNARY)("a single request by %s", (_, way) => {
   /** Of a long message, in its frame if it has one. */
   const BEGINNING = way.type === "application/json" ? Buffer.from('{"key') : Buffer.from([0, 0, 1, 0, 0]);

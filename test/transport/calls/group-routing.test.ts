@@ -141,6 +141,8 @@ it("a group's routes have the guard and the limits of the process, whose own rou
     (await open({ path: "/raftnode.v1.KvService/Get", type: "application/proto" }, headers).finish(body))
       .body;
   expect(await ask({ "raft-group": "0", token: "a" })).toContain("own");
+  const inJson = await open({ path: "/json/get", type: "application/json" }, { token: "a" }).finish();
+  expect(inJson.body).toContain(btoa("own"));
   expect(await ask({ "raft-group": "7", token: "a" })).toContain("the group's");
   expect(await ask({ "raft-group": "7" })).toContain("who are you?");
   expect(await ask({ "raft-group": "7", token: "a" }, "x".repeat(21))).toContain("readMaxBytes 20");

@@ -143,6 +143,12 @@ describe("a single call", () => {
     },
   );
 
+  test("may be as large as any other, either way", async () => {
+    const key = "k".repeat(99_000);
+    const { body } = await echo().open(GET).finish(JSON.stringify({ key }));
+    expect(JSON.parse(body)).toMatchObject({ value: btoa(key) });
+  });
+
   test.each(['{"key":7}', '{"key"}', "}", "key=k"])("of %s is the caller's fault", async (sent) => {
     const { open, logger } = echo();
     const { headers, body } = await open(GET).finish(sent);

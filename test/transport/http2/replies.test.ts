@@ -33,11 +33,20 @@ test.each([
   ["the answer to a PING", [frame(Type.ping, ACK, 0, Buffer.alloc(8))], []],
   ["the answer to SETTINGS", [frame(Type.settings, ACK, 0)], []],
   ["the lowest settings", [settings([2, 0], [4, 0], [5, 16_384])], ["SETTINGS, ACK"]],
-  ["the highest settings", [settings([2, 1], [4, MAX_WINDOW], [5, 2 ** 24 - 1])], ["SETTINGS, ACK"]],
+  [
+    "the highest settings",
+    [settings([2, 1], [4, MAX_WINDOW], [5, 2 ** 24 - 1], [6, 2 ** 32 - 1])],
+    ["SETTINGS, ACK"],
+  ],
   ["the largest windows", [room(0, MAX_WINDOW - WINDOW), room(1, MAX_WINDOW - WINDOW)], []],
   ["room with the reserved bit", [room(0, 2 ** 31 + 1), room(1, 2 ** 31 + 1)], []],
   ["GOAWAY", [frame(Type.goaway, 0, 0, Buffer.alloc(8))], []],
   ["what crossed the end of another request", [get(3), cancel(3), room(3, 1), cancel(3)], []],
+  [
+    "the body of a request that is malformed",
+    [frame(Type.headers, END_HEADERS, 3), body(3, 1)],
+    ["RST_STREAM 3: PROTOCOL_ERROR"],
+  ],
   ["DATA after the end of another request", [get(3), body(3, 1)], ["RST_STREAM 3: STREAM_CLOSED"]],
   ["HEADERS after the end of another request", [get(3), get(3)], ["RST_STREAM 3: STREAM_CLOSED"]],
   [
@@ -98,7 +107,7 @@ describe("a connection that closes", () => {
     connection.close();
     connection.close();
     stream(1).end();
-    expect(await hears(get(5))).toEqual([
+    expect(await hears(post(5), body(5, 1))).toEqual([
       "GOAWAY after 3: NO_ERROR",
       "DATA 1: 0 bytes, END_STREAM",
       "RST_STREAM 5: REFUSED_STREAM",

@@ -1,8 +1,9 @@
 // Which protocol a connection speaks, however its first bytes are cut.
 
+import { once } from "node:events";
 import { createServer, type Socket } from "node:net";
 import { PassThrough } from "node:stream";
-import { expect, test } from "vitest";
+import { expect, test, vi } from "vitest";
 import { divideByProtocol } from "../../../src/transport/listeners/shared-port.js";
 
 test.each([
@@ -30,4 +31,16 @@ test.each([
   }
   expect(heard).toEqual(protocol === undefined ? [] : [[protocol, pieces.join("")]]);
   expect(looks).toBeLessThanOrEqual(pieces.length + 1);
+});
+
+test.each(["", "PR"])("a client that leaves after %j speaks nothing", async (said) => {
+  const server = createServer();
+  const speak = vi.fn();
+  divideByProtocol(server.on("connection", speak), speak);
+  const socket = new PassThrough();
+  server.emit("connection", socket);
+  socket.write(said);
+  await new Promise((resolve) => setImmediate(resolve));
+  await once(socket.end(), "end");
+  expect(speak).not.toHaveBeenCalled();
 });
