@@ -281,6 +281,7 @@ describe("the search for the leader", () => {
     ["ten seconds where one is down and the other knows none", [down, follower], "noLeader", 10_000],
     ["ten seconds where nobody answers", [down, down], "unreachable", 10_000],
     ["ten seconds where one refuses and the other may come back", [down, denied], "unreachable", 10_000],
+    ["ten seconds where one refuses and the other knows none", [denied, follower], "noLeader", 10_000],
     ["no time where all refuse", [denied, denied], "permissionDenied", 0],
   ])("takes %s, and says so", async (_, answers, reason, afterMs) => {
     const group = new Group(1n);

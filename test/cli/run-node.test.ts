@@ -165,6 +165,15 @@ describe("one that another process watches over", () => {
     await (await start()).stopsCleanly();
   });
 
+  test("reads its files again at SIGHUP, as any other does", async () => {
+    const { disconnect } = supervise();
+    const { stopsCleanly } = await start();
+    process.emit("SIGHUP", "SIGHUP");
+    expect(said.slice(-2)).toEqual(["certificates", "tokens"]);
+    disconnect();
+    await stopsCleanly();
+  });
+
   test("tells it why it cannot start", async () => {
     const { reports } = supervise();
     startFailure = new CommandError(ExitStatus.usage, "no such id");
@@ -260,6 +269,7 @@ test("one that has failed for good says so at once, whatever hangs in it", async
   expect(error).toBeInstanceOf(CommandError);
   expect(error).toMatchObject({ exitStatus: ExitStatus.failed, message: expect.stringContaining("no disk") });
   expect([said.slice(-2), leaves()]).toEqual([["the node has failed for good", "stop"], NOTHING]);
+  expect(logged.at(-1)).toMatchObject({ level: 50, err: { message: "no disk" } });
   // Nobody waits for it any more: this must not end the process as an unhandled rejection.
   finishStop(new Error("it cannot be closed either"));
 });

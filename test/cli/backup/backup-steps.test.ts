@@ -578,10 +578,11 @@ describe("a node that is restored", () => {
     const real = await fileSystem.statfs(folder);
     // Later steps look for themselves.
     const free = [needed - 1, needed].map((bavail) => ({ ...real, bsize: 1, bavail }));
-    replace(fileSystem, "statfs", async () => free.shift() ?? real);
-    const restore = () => restoreBackup(restoreRequest(file, join(folder, "node")), quiet);
+    const disk = join(folder, "disk");
+    replace(fileSystem, "statfs", async (path: string) => (path.startsWith(disk) && free.shift()) || real);
+    const restore = () => restoreBackup(restoreRequest(file, join(disk, "node")), quiet);
     await expect(restore()).rejects.toMatchObject({ reason: "noSpace" });
-    expect(readdirSync(folder)).toEqual(["backup"]);
+    expect(readdirSync(disk)).toEqual([]);
     await expect(restore()).resolves.toBeDefined();
   });
 });

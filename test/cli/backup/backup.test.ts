@@ -171,6 +171,14 @@ test("a file that has a description and no body is damaged", async () => {
   await expect(verifyBackup(file)).rejects.toMatchObject({ reason: "backupDamaged" });
 });
 
+test("a body that lacked its end before it was described is noticed by reading all of it", async () => {
+  const sound = await BackupFile.open((await newBackup()).file);
+  await sound.close();
+  const body = readFileSync(sound.path).subarray(0, Number(sound.info.sizeBytes) - 1);
+  const { file } = await newBackup({}, body);
+  await expect(verifyBackup(file)).rejects.toMatchObject({ reason: "backupDamaged" });
+});
+
 test("what a backup announces of itself is not mixed up", async () => {
   const state = { revision: 9n, recordCount: 8n, sessionCount: 7n, commandFormat: 1 };
   const backup = await BackupFile.open((await newBackup({}, headerOnly({ formatVersion: 5, state }))).file);
@@ -178,7 +186,7 @@ test("what a backup announces of itself is not mixed up", async () => {
   expect(await readContents(backup)).toEqual({ revision: 9n, keys: 8n, sessions: 7n });
 });
 
-test.each([{ index: INDEX + 1n }, { sizeBytes: 100n }, { checksum: 1 }])(
+test.each([{ index: INDEX + 1n }, { index: INDEX - 1n }, { sizeBytes: 100n }, { checksum: 1 }])(
   "a description that does not fit the body is noticed: %o",
   async (described) => {
     const { file } = await newBackup(described);

@@ -72,6 +72,9 @@ test("the demonstration's records are the packages of a lock file, and nothing e
     expect(() => readLockFile(file)).toThrow(wrongUsage("cannot be read as a package-lock.json"));
   }
   const file = join(temporaryFolder(onTestFinished), "package-lock.json");
+  // As some editors save it.
+  writeFileSync(file, '\uFEFF{"packages":{"a":1}}');
+  expect(readLockFile(file)).toEqual([{ key: "a", value: new TextEncoder().encode("1") }]);
   for (const text of ["{}", "null", "7", '{"packages":null}', '{"packages":"some"}']) {
     writeFileSync(file, text);
     expect(() => readLockFile(file), text).toThrow(wrongUsage("the input has no packages"));

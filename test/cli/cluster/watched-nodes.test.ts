@@ -81,18 +81,18 @@ test("another node that answers at its address is not taken for it", async () =>
   expect((await cluster.nodeViews())[0]).toEqual({ kind: "silent", id: 1 });
 });
 
-test("one that dies is told with its log, and the others go on until they are stopped, with nothing left", async () => {
+test("one that ends unasked, however cleanly, is told with its log, and the others go on until they are stopped, with nothing left", async () => {
   const { cluster, folder, nodes } = await start();
   const died = vi.fn();
   cluster.onUnexpectedExit(died);
-  nodes[1]?.end("SIGSEGV");
+  nodes[1]?.end(0);
   expect(await soon(cluster.allExited().then(() => "all have ended"))).toBeUndefined();
 
   const close = vi.spyOn(ConnectDialer.prototype, "close");
   const { signal } = new AbortController();
   expect(await cluster.stop(signal)).toEqual([]);
   expect(died.mock.calls).toEqual([
-    [NODES[1], "was killed by SIGSEGV", join(folder, "logs", "node-2.jsonl")],
+    [NODES[1], "ended with exit status 0", join(folder, "logs", "node-2.jsonl")],
   ]);
   expect(close).toHaveBeenCalled();
   expect(getEventListeners(signal, "abort")).toEqual([]);

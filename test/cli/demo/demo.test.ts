@@ -92,6 +92,7 @@ test("each step is taken when the one before has come about", async () => {
   expect(again?.args).toEqual(killed?.args);
   const members = nodes.slice(0, 3).map(({ id, listen }) => `${id}=${listen}`);
   expect(first?.after("--members")).toBe(members.join());
+  expect(nodes.map((node) => node.after("--cluster-id"))).toEqual(nodes.map(() => "demo"));
   const places = nodes.flatMap((node) => ["--listen", "--http", "--data"].map((flag) => node.after(flag)));
   expect(new Set(places).size, "places of four nodes").toBe(4 * 3);
 });

@@ -152,6 +152,13 @@ const FOLDERS: Readonly<
     },
     [],
   ],
+  "whose state is gone, and whose snapshot is damaged": [
+    (data) => {
+      rmSync(join(data, "kv", "state.mdb"));
+      damage(join(data, "snapshots", ...readdirSync(join(data, "snapshots"))), "key-1");
+    },
+    [expect.stringMatching(/^problem snapshot: /), expect.stringMatching(/^problem state: there is none/)],
+  ],
   "whose state is gone, which the newest of several snapshots has": [
     async (data) => {
       rmSync(join(data, "kv"), { recursive: true });
@@ -175,10 +182,11 @@ const FOLDERS: Readonly<
       `problem state: the state contains ${INDEX + 2n}, but the log ends at ${INDEX}: the files of two nodes are mixed, or the log has lost its end`,
     ],
   ],
-  "with a snapshot that is still being written, and one that has just been replaced": [
+  "whose snapshot is beside one that is still being written, and one that has just been replaced": [
     (data) => {
       writeFileSync(join(data, "snapshots", "next.snap.tmp"), "half");
-      symlinkSync(join(data, "nowhere"), join(data, "snapshots", "gone.snap"));
+      symlinkSync(join(data, "nowhere"), join(data, "snapshots", "!gone.snap"));
+      rmSync(join(data, "kv"), { recursive: true });
     },
     [],
   ],

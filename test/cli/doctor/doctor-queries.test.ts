@@ -208,7 +208,8 @@ test("checks counters by what was added between two scrapes, and reports why a p
   const answers: (readonly [status: number, text: string])[] = [];
   const askedAtMs: number[] = [];
   const timeout = vi.spyOn(AbortSignal, "timeout").mockReturnValue(new AbortController().signal);
-  const address = await serve((_, response) => {
+  const address = await serve(({ headers }, response) => {
+    if (headers.authorization !== "me") return void response.writeHead(401).end();
     askedAtMs.push(performance.now());
     const [status, text] = answers.shift() ?? [500, ""];
     response.writeHead(status).end(text);
@@ -216,7 +217,7 @@ test("checks counters by what was added between two scrapes, and reports why a p
   vi.useFakeTimers(SIMULATED_TIMERS);
   const findingsIn = async (...pages: typeof answers) => {
     answers.splice(0, answers.length, ...pages);
-    const findings = await inTime(checkMetrics(address, { tls: undefined, authorization: undefined }));
+    const findings = await inTime(checkMetrics(address, { tls: undefined, authorization: "me" }));
     expect(answers).toEqual([]);
     return findings.map(({ severity, says, advice = "" }) => `${severity}: ${says} (${advice})`);
   };
