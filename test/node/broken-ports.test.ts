@@ -61,8 +61,9 @@ test.each([
 
 test("a transport that throws at an acknowledgement, which leaves between two turns, ends the node", async () => {
   const { group, leader, follower } = await settledGroup();
+  let acknowledgements = 0;
   const connect = group.network.connect(follower.snapshots, (event) => {
-    if (event.startsWith("send MsgAppendResponse")) throw BROKEN;
+    if (event.startsWith("send MsgAppendResponse") && acknowledgements++ === 0) throw BROKEN;
   });
   const { node } = await group.restart(group.crash(follower.id), { transport: connect });
   await answerOf(group, leader.node.propose(bytesOf("x")));

@@ -11,6 +11,7 @@ import { SlownessMonitor } from "../../../src/node/loop/slowness-monitor.js";
 import { fromRecord } from "../../../src/node/membership/membership.js";
 import { NodeMetrics } from "../../../src/node/metrics.js";
 import type { Entry, SnapshotReader } from "../../../src/node/ports.js";
+import { delay } from "../../../src/util/delay.js";
 import { change } from "../../support/conf-changes.js";
 import { ManualClock } from "../../support/node-clock.js";
 import { bootstrapMembership } from "../../support/node-harness.js";
@@ -142,6 +143,15 @@ describe.each(Object.entries(WORK))("%s", (_, work) => {
   });
 });
 
+test("commands that the state contains are not applied again, whether or not it holds them durably", async () => {
+  const { applier, clock, machine } = applierOf();
+  machine.lazy = true;
+  await machine.apply([command(2n)], 2n);
+  applier.apply([command(2n), command(3n)]);
+  await clock.settle();
+  expect(machine.commands).toEqual(["c2", "c3"]);
+});
+
 test("what is to run between two calls of the state machine keeps its place among the entries", async () => {
   const { applier, clock, steps, step, letGo } = applierOf("apply up to 2");
   applier.apply([command(2n)]);
@@ -257,6 +267,15 @@ describe("the time that commands take", () => {
     const { apply } = timed(24);
     expect(await apply(19, 3)).toEqual([16, 3]);
     expect(await apply(100, 0)).toEqual([6, 12, 24, 24, 24, 10]);
+  });
+
+  test("limits no call where the state machine waits, and others go on meanwhile", async () => {
+    const { applier, clock, machine } = applierOf(undefined, { maxBatchEntries: 4 });
+    const apply = machine.apply;
+    machine.apply = (commands, upTo) => delay(clock, 100).then(() => apply(commands, upTo));
+    applier.apply(Array.from({ length: 8 }, (_, at) => command(BigInt(at + 2))));
+    await clock.advance(1_000);
+    expect(machine.batches).toEqual([4, 4]);
   });
 
   test("is not known from small calls: they let no call grow", async () => {

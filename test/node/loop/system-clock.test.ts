@@ -23,3 +23,19 @@ test("what is due in months does not happen at once", () => {
   vi.advanceTimersByTime(3_600_000);
   expect(times).toBe(0);
 });
+
+test("setting the date does not move it", () => {
+  vi.useFakeTimers();
+  onTestFinished(() => void vi.useRealTimers());
+  const beforeMs = systemClock.nowMs();
+  vi.setSystemTime(0);
+  expect(systemClock.nowMs()).toBe(beforeMs);
+});
+
+test("what is to run soon comes after the events that wait, and before those that come later", async () => {
+  const order: string[] = [];
+  setImmediate(() => order.push("waiting"));
+  systemClock.soon(() => order.push("soon"));
+  await new Promise((resolve) => setImmediate(resolve));
+  expect(order).toEqual(["waiting", "soon"]);
+});

@@ -74,6 +74,22 @@ test.each(keysOf(STEPS))("%s is checked against the node that it names, and agai
   }
 });
 
+const learnerAt = (id: bigint, address: string): MembershipStep => ({ type: "addLearner", id, address });
+
+test.each<[string, readonly MembershipStep[], string]>([
+  ["no step", [], "invalidArgument"],
+  ["a node twice", [learnerAt(4n, "a:1"), learnerAt(4n, "b:1")], "invalidArgument"],
+  ["an address twice", [learnerAt(4n, "a:1"), learnerAt(5n, "a:1")], "invalidArgument"],
+  [
+    "too many steps",
+    Array.from({ length: 65 }, (_, at) => learnerAt(BigInt(at + 4), `a:${at}`)),
+    "invalidArgument",
+  ],
+  ["no voter left", [1n, 2n].map((id) => ({ type: "demote", id })), "membershipRefused"],
+])("the code of a change with %s says whether it could ever be made", (_, change, code) => {
+  expect(() => checkMembershipChange(change, FACTS)).toThrow(expect.objectContaining({ code }));
+});
+
 test("new addresses alone, or beside one other step, need no joint configuration", () => {
   const moves: MembershipStep[] = [1n, 2n].map((id) => ({
     type: "updateAddress",

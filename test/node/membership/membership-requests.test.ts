@@ -2,13 +2,14 @@
 
 import { fromBinary, toBinary } from "@bufbuild/protobuf";
 import { expect, test } from "vitest";
-import { ConfChangeV2Schema, EntryType } from "../../../src/gen/eraftpb_pb.js";
+import { ConfChangeV2Schema, EntryType, MessageType } from "../../../src/gen/eraftpb_pb.js";
 import { MembershipContextSchema } from "../../../src/gen/records_pb.js";
+import type { MembershipOptions } from "../../../src/node/membership/membership-change.js";
 import type { RaftNode } from "../../../src/node/raft-node.js";
 import { change } from "../../support/conf-changes.js";
 import { addressOf, codeOf, ELECTION_MS, errorOf, Group } from "../../support/node-harness.js";
 import { TestLiveness } from "../../support/node-liveness.js";
-import { answerOf, holdMachine, settledGroup } from "../support.js";
+import { answerOf, holdDisk, holdMachine, settledGroup } from "../support.js";
 
 const VOTERS = [1n, 2n, 3n];
 
@@ -106,5 +107,69 @@ test("the same change, asked for twice, is proposed with two different ids", asy
     .map(({ data }) => fromBinary(MembershipContextSchema, fromBinary(ConfChangeV2Schema, data).context));
   expect(first?.requestId).toHaveLength(16);
   expect(first?.requestId).not.toEqual(second?.requestId);
+  await group.stop();
+});
+
+test("a change that is late when its joint configuration is in force has been applied, and does not deny it", async () => {
+  const { group, leader } = await settledGroup();
+  leader.node.on("membership", () => group.network.isolate(leader.id));
+  const steps = [8n, 9n].map((id) => ({ type: "addLearner", id, address: addressOf(id) }) as const);
+  const late = errorOf(leader.node.changeMembership(steps, { deadlineMs: ELECTION_MS / 2 }));
+  expect(await answerOf(group, late)).toMatchObject({ code: "deadlineExceeded", mayBeApplied: true });
+  await group.stop();
+});
+
+test("a learner lags by all that it lacks, committed or not", async () => {
+  const group = await Group.led([1n], { limits: { maxPromoteLagEntries: 1 } });
+  const { node } = group.at(1n);
+  await group.add(2n);
+  await answerOf(group, node.addLearner(2n, addressOf(2n)));
+  await group.clock.advance(ELECTION_MS);
+  group.network.isolate(2n);
+  const release = holdDisk(group.at(1n));
+  for (const byte of [1, 2]) node.propose(Uint8Array.of(byte)).catch(() => {});
+  await group.clock.settle();
+  expect(await codeOf(node.promote(2n, { signal: AbortSignal.abort() }))).toBe("membershipRefused");
+  release();
+  await group.stop();
+});
+
+test.each([
+  { meanwhile: "nothing happens", isSilent: false, code: "deadlineExceeded", afterMs: 2 * ELECTION_MS },
+  {
+    meanwhile: "a member falls silent",
+    isSilent: true,
+    code: "membershipRefused",
+    afterMs: 1.5 * ELECTION_MS,
+  },
+])(
+  "a new leader that is to hand over waits first, and goes by what is left then: $meanwhile",
+  async (given) => {
+    const { group, leader, follower, other } = await settledGroup();
+    const release = holdMachine(follower);
+    await answerOf(group, leader.node.transferLeadership(follower.id));
+    group.network.filter = ({ msgType, from }) =>
+      msgType !== MessageType.MsgTimeoutNow && !(given.isSilent && from === other.id);
+    const begunMs = group.clock.nowMs();
+    const removed = follower.node.removeNode(follower.id, { handOver: true, deadlineMs: 2 * ELECTION_MS });
+    const ended = codeOf(removed).then((code) => ({ code, afterMs: group.clock.nowMs() - begunMs }));
+    await group.clock.advance(1.5 * ELECTION_MS);
+    release();
+    expect(await answerOf(group, ended)).toEqual({ code: given.code, afterMs: given.afterMs });
+    await group.stop();
+  },
+);
+
+test.each<[string, (node: RaftNode, options: MembershipOptions) => Promise<unknown>]>([
+  ["removeNode", (node, options) => node.removeNode(2n, options)],
+  ["changeMembership", (node, options) => node.changeMembership([{ type: "demote", id: 2n }], options)],
+  ["changeMembershipTo", (node, options) => node.changeMembershipTo([{ id: 1n }, { id: 3n }], options)],
+])("%s leaves too few voters that answer only by force", async (_, ask) => {
+  const { group, leader } = await settledGroup();
+  group.network.isolate(3n);
+  await group.clock.advance(2 * ELECTION_MS);
+  expect(await codeOf(ask(leader.node, { force: false }))).toBe("membershipRefused");
+  await answerOf(group, ask(leader.node, { force: true }));
+  expect(leader.node.membership.voters).toEqual([1n, 3n]);
   await group.stop();
 });

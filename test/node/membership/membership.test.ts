@@ -553,6 +553,7 @@ test("a removed node remembers it over a restart and a crash, and refuses to sta
   const crashed = group.crash(gone.id);
   const error: unknown = await group.restart(crashed).catch((failure: unknown) => failure);
   expect(error).toBeInstanceOf(NodeRemoved);
+  expect(error).toMatchObject({ id: gone.id, index: leader.node.membership.index });
   expect(error instanceof NodeRemoved ? error.message : "").toMatch(
     /^node \d was removed from its group by the membership change at index \d+ and must not start again: .*empty data folder$/,
   );

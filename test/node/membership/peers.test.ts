@@ -133,6 +133,13 @@ test("a peer that is added again at once is reached at its new address, and no l
   expect([announced.at(-1), peers.hasRemoved(3n)]).toEqual(["3=elsewhere:1", false]);
 });
 
+test("a removed peer is refused also if its address was never known", () => {
+  const { peers } = peersOf();
+  peers.adopt({ ...named([1n, 2n, 3n], 2n), addresses: new Map() });
+  peers.adopt(named([1n, 2n], 3n));
+  expect(peers.admits(3n)).toBe(false);
+});
+
 test("of those that were removed, a thousand are remembered and refused", () => {
   const { peers } = peersOf();
   for (let id = 10n; id < 10n + 2_000n; id += 1n) peers.refuse(id);

@@ -338,6 +338,20 @@ test("a command in the log of a node that is then brought up by a snapshot is in
   await group.stop();
 });
 
+test("so is one whose place is the last of that snapshot", async () => {
+  const { group, leader } = await settledGroup();
+  group.network.isolate(leader.id);
+  const answer = codeOf(leader.node.propose(bytesOf("doubtful"), { deadlineMs: 600_000 }));
+  await group.clock.advance(3 * ELECTION_MS);
+  await group.settled(Promise.all(group.stations.map(({ node }) => node.compact())));
+  group.network.heal();
+  await group.clock.advance(ELECTION_MS);
+  expect(leader.machine.restoredAt).toEqual([3n]);
+  expect(leader.node.status().pendingProposals).toBe(0);
+  expect(await answer).toBe("outcomeUnknown");
+  await group.stop();
+});
+
 test("commands are refused with their reason while too much is uncommitted", async () => {
   const group = await Group.led(IDS, { raft: { maxUncommittedSize: 1_000, maxSizePerMsg: 100 } });
   const leader = group.leader()?.node;

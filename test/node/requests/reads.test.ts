@@ -56,6 +56,14 @@ test("a read waits until the state machine here has applied its index", async ()
   await group.stop();
 });
 
+test("a read does not wait until what is applied is durable", async () => {
+  const { group, leader } = await ledGroup();
+  leader.machine.lazy = true;
+  await group.propose(leader.id, "x");
+  expect(await read(group, leader)).toBe(leader.machine.appliedIndex);
+  await group.stop();
+});
+
 test("reads that come together, and while a round is under way, share rounds", async () => {
   const { group, leader } = await ledGroup();
   const first = Array.from({ length: 50 }, () => leader.node.readIndex());

@@ -204,3 +204,10 @@ test("of a snapshot that is replaced while it is opened, the newer one is opened
   expect([snapshot.metadata?.index, node.metrics.counters.snapshotsCreated]).toEqual([node.applied, 2]);
   await group.stop();
 });
+
+test("a state of which nothing is durable has snapshots all the same", async () => {
+  const { group, run, node, machine } = await writtenTo();
+  vi.spyOn(machine, "durableIndex", "get").mockReturnValue(0n);
+  expect((await run(node.takeSnapshot())).metadata?.index).toBe(node.applied);
+  await group.stop();
+});

@@ -154,9 +154,10 @@ describe("a snapshot for a peer", () => {
   });
 });
 
-test("a snapshot has the term of its own last entry, and the members of that moment", async () => {
-  const { snapshotting, applyTo } = sceneOf();
-  await applyTo(99n);
+test("a snapshot has the index and the term of the state's last entry, and the members of that moment", async () => {
+  const { snapshotting, machine } = sceneOf();
+  // As after a restart, where the core knows of less.
+  await machine.apply([], 99n);
   const { metadata } = await snapshotting.take();
   expect(metadata).toMatchObject({ index: 99n, term: 2n, confState: { voters: [1n, PEER] } });
 });
@@ -196,6 +197,15 @@ describe("the log", () => {
   test("is compacted as soon as the snapshot is there that it has waited for", async () => {
     const { applyTo } = sceneOf({ snapshots: "always" });
     expect(await applyTo(30n)).toBe(27n);
+  });
+
+  test("that grows while its snapshot is written gets no second one for that", async () => {
+    const { counters, snapshots, applyTo } = sceneOf({ snapshots: "always" });
+    const finish = holdSnapshots(snapshots);
+    for (const index of [30n, 31n]) await applyTo(index);
+    finish();
+    for (const index of [32n, 33n]) await applyTo(index);
+    expect(counters.snapshotsCreated).toBe(1);
   });
 
   test("is not compacted by hand beyond the newest snapshot, where snapshots are always made", async () => {
