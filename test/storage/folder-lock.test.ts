@@ -231,6 +231,18 @@ test("a socket whose path is too long to ask it is taken for a living one, and n
   });
 });
 
+test("a stale claim may be removed by another who has come at the same time", async () => {
+  const dir = await temporaryFolder();
+  const stale = join(dir, "lock-7-0123456789ab");
+  await writeFile(stale, "");
+  const lock = await beforeFileOperations(
+    () => FolderLock.acquire(dir),
+    (name) => void (name === "rm" && rmSync(stale, { force: true })),
+  );
+  await lock.release();
+  expect(await readdir(dir)).toEqual([]);
+});
+
 test("a stale claim does not hide a living one, whichever comes first", async () => {
   const dir = await temporaryFolder();
   const lock = await FolderLock.acquire(dir);

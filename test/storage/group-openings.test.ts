@@ -1,6 +1,8 @@
 // Who opens the log of a group: one at a time, and whoever could not may try again. Real LMDB.
 
-import { expect, test } from "vitest";
+import { expect, onTestFinished, test, vi } from "vitest";
+import { findHolder } from "../../src/storage/folder-lock.js";
+import { LogEnvironment } from "../../src/storage/lmdb/environment.js";
 import { SnapshotFiles } from "../../src/storage/snapshots/snapshot-files.js";
 import { contents, entriesOf, numbered, openGroup, openGroups, temporaryFolder, writeOf } from "./support.js";
 
@@ -51,3 +53,19 @@ test("a group that is being opened while the folder is closed is on the disk, an
   await expect(log.append(writeOf(entriesOf(1, 1, 1)))).rejects.toMatchObject({ code: "closed" });
   expect((await openGroups(dir)).groupIds).toEqual([3n]);
 });
+
+test.each(["opened", "removed"])(
+  "a folder is closed and free though a group cannot be %s meanwhile",
+  async (what) => {
+    const dir = await temporaryFolder();
+    const logs = await openGroups(dir);
+    const snapshots = await SnapshotFiles.open(await temporaryFolder());
+    await logs.openGroup(3n, { snapshots });
+    const write = vi.spyOn(LogEnvironment.prototype, "write").mockRejectedValue(new Error("EIO"));
+    onTestFinished(() => write.mockRestore());
+    const call = what === "opened" ? logs.openGroup(4n, { snapshots }) : logs.removeGroup(3n);
+    await Promise.all([expect(call).rejects.toMatchObject({ code: "writeFailed" }), logs.close()]);
+    expect(await findHolder(dir)).toBeUndefined();
+    await expect(logs.compactFile(), "the failure says more").rejects.toMatchObject({ code: "writeFailed" });
+  },
+);

@@ -86,6 +86,12 @@ test("listeners hear of every change, and of every look while there is something
   expect(told).toEqual(["full", "full", "exhausted", "ok", "ok", "ok", "ok"]);
 });
 
+test("listeners hear that there is room again, also of a log that is too small to be blamed", async () => {
+  const { at, told } = guarded();
+  for (const free of [399, 450, 450, 500, 500]) await at(0, free);
+  expect(told).toEqual(["full", "full", "full", "ok"]);
+});
+
 test("whoever wants to hear no more does not, and nobody else with the same listener", async () => {
   const { guard, at, told } = guarded();
   const listener = (state: SpaceState) => told.push(state);

@@ -1,6 +1,6 @@
 // Folders that are made and flushed: which of them, and what is said about it.
 
-import { fstatSync, mkdirSync, readdirSync, statSync } from "node:fs";
+import { fstatSync, mkdirSync, readdirSync, type Stats, statSync } from "node:fs";
 import type { FileHandle } from "node:fs/promises";
 import { join, relative } from "node:path";
 import { create } from "@bufbuild/protobuf";
@@ -16,14 +16,14 @@ import {
 import { beforeFileOperations } from "../support/failing-files.js";
 import { fileHandles, MEMBERS, onPlatform, openGroups, temporaryFolder } from "./support.js";
 
-/** Of what is flushed from now on, in order. */
-async function flushedInodes(): Promise<readonly number[]> {
-  const inodes: number[] = [];
+/** What is flushed from now on, in order, as it is then. */
+async function watchFlushes(): Promise<readonly Stats[]> {
+  const flushes: Stats[] = [];
   const sync = vi.spyOn(await fileHandles(), "sync").mockImplementation(async function (this: FileHandle) {
-    inodes.push(fstatSync(this.fd).ino);
+    flushes.push(fstatSync(this.fd));
   });
   onTestFinished(() => sync.mockRestore());
-  return inodes;
+  return flushes;
 }
 
 test("whoever makes a folder learns of the first one that was missing", async () => {
@@ -39,9 +39,9 @@ test.each([
 ])("where a is there already, $folder is durable once $flushed are flushed", async ({ folder, flushed }) => {
   const dir = await temporaryFolder();
   mkdirSync(join(dir, "a"));
-  const inodes = await flushedInodes();
+  const flushes = await watchFlushes();
   await makeFolderDurable(`${relative(".", dir)}/${folder}`);
-  expect(inodes).toEqual(flushed.map((name) => statSync(join(dir, name)).ino));
+  expect(flushes.map(({ ino }) => ino)).toEqual(flushed.map((name) => statSync(join(dir, name)).ino));
 });
 
 test.each<[string, (dir: string) => Promise<unknown>]>([
@@ -56,16 +56,18 @@ test.each<[string, (dir: string) => Promise<unknown>]>([
   ],
 ])("the folder that is made for %s is durable", async (_, begin) => {
   const parent = await temporaryFolder();
-  const inodes = await flushedInodes();
+  const flushes = await watchFlushes();
   await begin(join(parent, "new"));
-  expect(inodes).toContain(statSync(parent).ino);
+  expect(flushes.map(({ ino }) => ino)).toContain(statSync(parent).ino);
 });
 
 test("a new log is flushed itself, and then its name", async () => {
   const dir = await temporaryFolder();
-  const inodes = await flushedInodes();
+  const flushes = await watchFlushes();
   await openGroups(dir);
-  expect(inodes.slice(-2)).toEqual([join(dir, "raft.mdb"), dir].map((path) => statSync(path).ino));
+  // With its size: a file that was there before may have had the same inode.
+  const { ino, size } = statSync(join(dir, "raft.mdb"));
+  expect(flushes.slice(-2)).toMatchObject([{ ino, size }, { ino: statSync(dir).ino }]);
 });
 
 test("room for a new file is only believed when what was written to try it is flushed", async () => {

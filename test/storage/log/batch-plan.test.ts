@@ -5,6 +5,7 @@ import { expect, test } from "vitest";
 import { newHardState } from "../../../src/core/messages.js";
 import { MembershipRecordSchema } from "../../../src/gen/records_pb.js";
 import { type LogChange, planBatch } from "../../../src/storage/log/batch-plan.js";
+import { Garbage } from "../../../src/storage/log/garbage.js";
 import { RECORD_KEYS } from "../../../src/storage/log/records/keys.js";
 import { places } from "../../support/entries.js";
 import { entriesOf, MEMBERS } from "../support.js";
@@ -89,6 +90,12 @@ test.each<[string, LogChange, readonly string[]]>([
   ["replaces by a snapshot", install(21n, 2n), []],
 ])("entries are not written that a later change %s", (_, later, left) => {
   expect(places(plan(7n, append, later).entries)).toEqual(left);
+});
+
+test("a snapshot far ahead leaves no more to be deleted than there was", () => {
+  const garbage = new Garbage();
+  const { removals } = planBatch({ groupId: 0n, ...STORED, garbage }, [install(1_000n, 2n)], 3);
+  expect([removals, garbage.size]).toEqual([[11n, 12n, 13n], 7]);
 });
 
 test("a group is removed whatever else is in the batch, and only then", () => {

@@ -102,7 +102,7 @@ test("whoever removes a group, or does so once more, hears of it when that is on
   for (let turn = 0; turn < QUIET_TURNS; turn += 1) await nextTurn();
   removals.push(remove());
   await nextTurn();
-  expect(answers).toBe(0);
+  expect([answers, logs.groupIds]).toEqual([0, []]);
   release();
   await Promise.all(removals);
   await remove();

@@ -258,6 +258,26 @@ test.each(["made", "received"])(
   },
 );
 
+test.each([
+  { hasState: false, free: 0, isKept: true },
+  { hasState: true, free: KEEP_BYTES + MAX_BYTES, isKept: false },
+])(
+  "a body that is there needs room for its state alone, and the latest one gives way to that: %j",
+  async (given) => {
+    const dir = await temporaryFolder();
+    await make(await open(dir), 10n, 1_000);
+    writeFileSync(join(dir, "2-11.body"), new Uint8Array(MAX_BYTES));
+    const files: SnapshotFiles = await SnapshotFiles.open(dir, {
+      keepFreeBytes: KEEP_BYTES,
+      freeBytes: async () => (files.latest() === undefined ? given.free : 0),
+      isStateOnDisk: () => given.hasState,
+      canDropLatest: () => true,
+    });
+    expect((await files.receive(descriptorOf("2-11", MAX_BYTES))).receivedBytes).toBe(MAX_BYTES);
+    expect(files.latest() !== undefined).toBe(given.isKept);
+  },
+);
+
 test("a body that was there, and whose offer breaks off, gives way", async () => {
   const dir = await temporaryFolder();
   writeFileSync(join(dir, "2-1.body"), new Uint8Array(MAX_BYTES));
