@@ -346,6 +346,15 @@ describe("a peer that a closing group waits for, and another one has named since
   });
 });
 
+it("a group that has had a peer to itself is not found any more when it has closed", async () => {
+  const { address } = await startPatientPeer();
+  const { clock, host, group } = open();
+  const { transport } = group(7n, address);
+  transport.send([heartbeat(1n, 2n)]);
+  await Promise.all([transport.close(), clock.advance(GRACE_MS)]);
+  expect(host.groups.find(7n)).toBeUndefined();
+});
+
 describe("a process that closes", () => {
   it("waits for the connections that it has given up before", async () => {
     const peer = await startPatientPeer();

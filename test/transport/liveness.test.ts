@@ -406,6 +406,20 @@ describe("a thousand groups", () => {
     expect(sum("lives")).toBe(64);
   });
 
+  it("that come late hear of the loss of each process that lives, and those that have gone of none", async () => {
+    const clock = new ManualClock();
+    const watchers = new LivenessNotifier(clock);
+    const told: string[] = [];
+    for (const id of [2n, 3n]) watchers.tell(id, true);
+    // More than are told at a time.
+    const cancels = Array.from({ length: 100 }, () => watchers.add((id) => told.push(`gone: ${id}`)));
+    watchers.add((id, isAlive) => told.push(`${id} ${isAlive ? "lives" : "is lost"}`));
+    for (const cancel of cancels) cancel();
+    for (const id of [2n, 3n]) watchers.tell(id, false);
+    await clock.stall(0);
+    expect(told).toEqual(["2 is lost", "3 is lost"]);
+  });
+
   it("may stop watching while they are told", async () => {
     const clock = new ManualClock();
     const watchers = new LivenessNotifier(clock);

@@ -248,3 +248,17 @@ it.each([
   expect(await sending.outcome).toBe(code);
   expect(snapshots.partial.get("small-a")).toHaveLength(10);
 });
+
+it("the time that a chunk takes to be written does not count against the next one", async () => {
+  const { clock, snapshots, begin } = setUp();
+  const written = gate();
+  snapshots.beforeWrite = () => written.opened;
+  const sending = begin(1n, "a", "small");
+  send(sending, 0, 10);
+  await clock.advance(0.9 * STALL_MS);
+  written.open();
+  await clock.advance(0.9 * STALL_MS);
+  send(sending, 10);
+  sending.parts.close();
+  expect(await sending.outcome).toBeUndefined();
+});

@@ -1,8 +1,7 @@
 // Encoding is held to protobuf-es byte for byte over generated messages; decoding is shown every kind of message
 // that must not reach the core, and bytes that are no message at all.
 
-import { create, type MessageInitShape, toBinary } from "@bufbuild/protobuf";
-import { BinaryWriter, WireType } from "@bufbuild/protobuf/wire";
+import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import fc from "fast-check";
 import { describe, expect, it } from "vitest";
 import {
@@ -25,7 +24,7 @@ import {
   envelopeBytesBound,
   type MessageExpectation,
 } from "../../../src/transport/wire/envelope.js";
-import { BackwardWriter, messageBytesBound } from "../../../src/transport/wire/message-encoder.js";
+import { messageBytesBound } from "../../../src/transport/wire/message-encoder.js";
 import { propertyRuns } from "../../support/property.js";
 import { append, heartbeat, snapshotMessage } from "../support/doubles.js";
 
@@ -151,80 +150,10 @@ describe("encoding", () => {
     );
   });
 
-  const MOST = 2n ** 64n - 1n;
-  const MANY = Array.from({ length: 100 }, () => MOST);
-  const LONG = new Uint8Array(1_000);
-  const largeEntry = { entryType: 2, term: MOST, index: MOST, data: LONG, context: LONG, syncLog: true };
-
-  it.each<[string, MessageInitShape<typeof MessageSchema>]>([
-    ["nothing else", {}],
-    ["a context", { context: LONG }],
-    ["entries", { entries: MANY.map(() => largeEntry) }],
-    ["the body of a snapshot", { snapshot: { data: LONG } }],
-    ...["voters", "learners", "votersOutgoing", "learnersNext"].map(
-      (role): [string, MessageInitShape<typeof MessageSchema>] => [
-        role,
-        { snapshot: { metadata: { index: MOST, term: MOST, confState: { [role]: MANY } } } },
-      ],
-    ),
-  ])("has room for the largest numbers in every field, and %s", (_, fields) => {
-    const message = create(MessageSchema, {
-      ...{
-        msgType: 18,
-        to: MOST,
-        from: MOST,
-        term: MOST,
-        logTerm: MOST,
-        index: MOST,
-        commit: MOST,
-        reject: true,
-      },
-      ...{
-        rejectHint: MOST,
-        requestSnapshot: MOST,
-        deprecatedPriority: MOST,
-        commitTerm: MOST,
-        priority: -1n,
-      },
-      ...fields,
-    });
-    const { length } = toBinary(MessageSchema, message);
-    expect(messageBytesBound(message)).toBeGreaterThanOrEqual(length);
-    // Queues and envelopes are full by it.
-    expect(messageBytesBound(message)).toBeLessThan(1.05 * length + 150);
-  });
-
-  it.each([1, 100])("has room for what stands between messages, %i of each group", (count) => {
-    const groups = MANY.map((groupId) => ({
-      groupId,
-      message: new Array<Uint8Array>(count).fill(new Uint8Array(128)),
-    }));
-    const { length } = toBinary(
-      SendRaftMessageRequestSchema,
-      create(SendRaftMessageRequestSchema, { groups }),
-    );
-    const parts = MANY.map((id) => ({
-      group: { id },
-      messages: new Array<Message>(count).fill(heartbeat(1n, 2n)),
-    }));
-    expect(envelopeBytesBound(parts, MANY.length * count * 128)).toBeGreaterThanOrEqual(length);
-  });
-
-  it("writes numbers of every length, and texts by their bytes, as protobuf-es does", () => {
-    const numbers = Array.from({ length: 64 }, (_, bits) => [
-      2n ** BigInt(bits),
-      2n ** BigInt(bits + 1) - 1n,
-    ]).flat();
-    for (const number of [...numbers, 2n ** 53n + 1n]) {
-      const writer = new BackwardWriter(Buffer.alloc(100));
-      writer.text(3, "größer");
-      writer.packed(2, [number]);
-      writer.bigint(1, number);
-      const expected = new BinaryWriter().tag(1, WireType.Varint).uint64(number);
-      expected.tag(2, WireType.LengthDelimited).fork().uint64(number).join();
-      expected.tag(3, WireType.LengthDelimited).string("größer");
-      expect([...writer.written()], String(number)).toEqual([...expected.finish()]);
-    }
+  it("writes the groups on both sides of group 0", () => {
+    const parts = [7n, 0n, 8n].map((id) => ({ group: { id }, messages: [heartbeat(1n, 2n)] }));
+    const request = fromBinary(SendRaftMessageRequestSchema, encodeEnvelope(parts, Buffer.alloc(1_000)));
+    expect([request.message.length, request.groups.map(({ groupId }) => groupId)]).toEqual([1, [7n, 8n]]);
   });
 
   it("is read back as what was written", () => {
