@@ -127,10 +127,12 @@ test.each(["idle", "current"] as const)(
   },
 );
 
-test("the looks do not keep a process alive whose client was never closed", () => {
-  const timers = vi.spyOn(globalThis, "setTimeout");
-  start().call();
-  const kept = timers.mock.results.map(({ value }) => value.hasRef());
-  timers.mockRestore();
-  expect(kept).toEqual([false]);
+test("the looks do not keep a process alive whose client was never closed", async () => {
+  vi.useRealTimers();
+  const { connections, call } = start();
+  const before = process.getActiveResourcesInfo();
+  call();
+  const after = process.getActiveResourcesInfo();
+  await connections.close();
+  expect(after).toEqual(before);
 });

@@ -167,7 +167,9 @@ test("a clock that is set back gives a lease no more time", async () => {
 
 test("a lease keeps its process alive while a renewal is under way, and says why it was lost", async () => {
   const gone = new PlacementError("there is no such lease", "leaseNotFound", "notApplied", "a:1", undefined);
-  const timers = vi.spyOn(globalThis, "setTimeout");
+  vi.useRealTimers();
+  const timers = () => process.getActiveResourcesInfo().filter((kind) => kind === "Timeout").length;
+  const before = timers();
   // It is due at once.
   const term = { id: 7n, ttlMs: TTL_MS, sent: { ...readClocks(), dateMs: Date.now() - TTL_MS / 2 } };
   const lease = new Lease(term, {
@@ -175,10 +177,8 @@ test("a lease keeps its process alive while a renewal is under way, and says why
     revoke: async () => {},
     random: () => 0,
   });
-  const kept = timers.mock.results.map(({ value }) => value.hasRef());
-  timers.mockRestore();
-  expect(kept).toEqual([true]);
-  await vi.advanceTimersByTimeAsync(0);
+  expect(timers() - before).toBe(1);
+  await new Promise((resolve) => lease.signal.addEventListener("abort", resolve));
   expect(lease.signal.reason).toMatchObject({
     message: "lease 7 is lost: there is no such lease",
     cause: gone,

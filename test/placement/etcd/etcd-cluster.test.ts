@@ -173,8 +173,9 @@ describe("a node with TLS that has not applied a change yet", () => {
     ]);
   });
 
-  test("takes no address without TLS", async () => {
+  test("takes no new voter and no address without TLS, with codes after which clients do not try again", async () => {
     const { cluster } = await startLagging();
+    await expect(cluster.memberAdd({ peerURLs })).rejects.toMatchObject({ code: Code.FailedPrecondition });
     await expect(cluster.memberUpdate({ ID: 2n, peerURLs: ["http://hh:2"] })).rejects.toMatchObject({
       code: Code.InvalidArgument,
       rawMessage: expect.stringContaining("given member URLs are invalid"),

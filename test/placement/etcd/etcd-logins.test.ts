@@ -157,12 +157,17 @@ test("without users, a login says that none is needed; where the node has tokens
     rawMessage: "etcdserver: authentication is not enabled",
   });
   const [ann, bob] = [createToken("ann", ["admin"]), createToken("bob", ["admin"])];
-  const tokens = new TokenTable([ann, bob]);
+  let tokens = new TokenTable([ann, bob]);
   const auth = createClient(Auth, createRouterTransport(etcdRoutes({ ...parts, tokens: () => tokens })));
   expect(await auth.authenticate({ name: "ann", password: ann.token })).toMatchObject({ token: ann.token });
   for (const password of [bob.token, "", "wrong"]) {
     await expect(auth.authenticate({ name: "ann", password })).rejects.toMatchObject(WRONG);
   }
+  tokens = new TokenTable([bob]);
+  await expect(
+    auth.authenticate({ name: "ann", password: ann.token }),
+    "once it is withdrawn",
+  ).rejects.toMatchObject(WRONG);
 });
 
 test("every password waits in the turn of its caller's address, also that of a user who does not exist", async () => {
@@ -237,4 +242,12 @@ test("a thousand logins of one address wait for their turn, more are refused, an
   expect(
     await soon(Promise.resolve(authenticate(request, directContext(method, "192.0.2.2")))),
   ).toBeDefined();
+});
+
+test("a key for logins is written also while space is short: without one, nobody could make room", async () => {
+  const { parts, ports, letIn } = await startWithTwoPorts();
+  letIn();
+  const proposed = vi.spyOn(parts.node, "propose");
+  await ports[0].authenticate({ name: "root" });
+  expect(proposed.mock.calls.map(([, options]) => options?.essential)).toEqual([true]);
 });
