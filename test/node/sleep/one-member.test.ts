@@ -1,6 +1,6 @@
 // One member's part in its group's sleep, rule by rule: a real core, and peers that the test plays.
 
-import { describe, expect, test } from "vitest";
+import { describe, expect, test, vi } from "vitest";
 import type { ConfigInput } from "../../../src/core/index.js";
 import { newMessage, newNormalEntry } from "../../../src/core/messages.js";
 import { type Message, MessageType } from "../../../src/gen/eraftpb_pb.js";
@@ -299,6 +299,14 @@ describe("a leader", () => {
     expect(member.steps).toEqual(["stop", "pause"]);
     answer(member, encodeAsleep(1), [5n]);
     expect(member.steps, "an answer that comes twice").toEqual(["stop", "pause"]);
+  });
+
+  test("gives back the memory of its appends when it falls asleep", () => {
+    const member = leader();
+    const free = vi.spyOn(member.core.node, "maybeFreeInflightBuffers");
+    member.tick(ELECTION_TICKS);
+    answer(member, encodeAsleep(1));
+    expect(free).toHaveBeenCalledOnce();
   });
 
   const OBSTACLES = Object.entries<(member: Member) => unknown>({

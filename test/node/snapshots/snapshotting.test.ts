@@ -162,6 +162,13 @@ test("a snapshot has the index and the term of the state's last entry, and the m
   expect(metadata).toMatchObject({ index: 99n, term: 2n, confState: { voters: [1n, PEER] } });
 });
 
+test("those who ask for a snapshot before it is begun get the same one", async () => {
+  const { snapshotting, counters, applyTo } = sceneOf();
+  await applyTo(5n);
+  await Promise.all([snapshotting.take(), snapshotting.take(), snapshotting.take()]);
+  expect(counters.snapshotsCreated).toBe(1);
+});
+
 test("the state is let go of after a snapshot that could not be written", async () => {
   const { snapshotting, snapshots, machine, applyTo } = sceneOf();
   await applyTo(5n);
