@@ -95,7 +95,9 @@ describe("an identity", () => {
     { clusterId: "c", nodeId: -1n },
     { clusterId: "c", nodeId: 2n ** 64n },
   ])("that cannot be is refused: $clusterId, $nodeId", async (identity) => {
-    await expect(openLog(await temporaryFolder(), identity)).rejects.toThrow(RangeError);
+    const opened = openLog(await temporaryFolder(), identity);
+    await expect(opened).rejects.toThrow(RangeError);
+    await expect(opened).rejects.toThrow(/^(clusterId|nodeId) must/);
   });
 
   test("may use every bit of the node id, and any letters, 256 bytes of them", async () => {
