@@ -201,13 +201,14 @@ describe("a configuration", () => {
   });
 
   /** Options that the embedded node reads. */
-  const passedOn: readonly (readonly [change: object, message: string])[] = [
+  const passedOn: readonly (readonly [change: object, message: string | RegExp])[] = [
     [{ forwarding: "perhaps" }, "forwarding must be forward or refuse"],
     [{ tickIntervalMs: 0 }, "tickIntervalMs"],
     [{ compaction: { keepEntries: -1 } }, "keepEntries"],
     [{ space: { quotaBytes: -1 } }, "quotaBytes"],
     [{ access: { tokensFile: "none.toml" } }, "this node requires tokens"],
-    [{ tls: { certFile: "none.crt", keyFile: "none.key" } }, "none.crt"],
+    // Both are read at once.
+    [{ tls: { certFile: "none.crt", keyFile: "none.key" } }, /none\.(crt|key)/],
   ];
   test.each(passedOn)("with %o starts no node, and leaves no folder", async (change, message) => {
     const dataDir = join(temporaryFolder(onTestFinished), "data");

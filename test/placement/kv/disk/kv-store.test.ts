@@ -139,11 +139,11 @@ test.each([
 
 test("the pages that a pin has kept are used again when it is released", async () => {
   const store = await newStore();
-  for (let index = 1n; index <= 12n; index += 1n) {
+  for (let index = 1n; index <= 20n; index += 1n) {
     await store.write(recordsOf("a", "x".repeat(100_000)), [], undefined, stateAt(index));
     store.pin().release();
   }
-  expect(store.usage().fileBytes).toBeLessThan(700_000);
+  expect(store.usage().fileBytes).toBeLessThan(1_200_000);
 });
 
 test("everybody who closes the store waits for the write that is under way", async () => {
