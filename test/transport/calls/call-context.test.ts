@@ -41,7 +41,12 @@ test("a context says what was called, where, and with which headers", () => {
     "x-empty": "",
   };
   const { context } = open({ headers });
-  expect(context).toMatchObject({ url: "https://node:7001/a/B", protocolName: "grpc", service: KvService });
+  const { url, protocolName, service } = context;
+  expect([url, protocolName, service.typeName]).toEqual([
+    "https://node:7001/a/B",
+    "grpc",
+    KvService.typeName,
+  ]);
   expect(Object.fromEntries(context.requestHeader)).toEqual({ "x-a": "1", "x-empty": "" });
   expect(["x-a", "x-b", "x-empty"].filter((name) => context.hasRequestHeader(name))).toEqual([
     "x-a",

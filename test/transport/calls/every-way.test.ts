@@ -74,13 +74,15 @@ describe.each(WAYS)("by %s", (_, way) => {
   ])("a call waits for a guard that takes its time, and %s", async (_, decide, isServed) => {
     const decision = new AbortController();
     const decided = once(decision.signal, "abort");
-    const { open, begun } = nodeThat(answers, { guard: () => decided.then(decide) });
+    const { open, begun, held } = nodeThat(answers, { guard: () => decided.then(decide) });
     const ended = open(way).finish(way.body(0));
     await settle();
-    expect(begun).toHaveLength(0);
+    expect(begun.length).toBe(0);
     decision.abort();
     const isRefused = /no entry/.test(wordsOf(await ended));
     expect({ begun: begun.length, isRefused }).toEqual({ begun: isServed ? 1 : 0, isRefused: !isServed });
+    await settle();
+    expect(held()).toEqual([]);
   });
 
   test("the words of an unexpected error are not for the caller", async () => {

@@ -186,10 +186,15 @@ describe("a stream", () => {
       },
     });
     const lines = ['{"result":{"revision":"1"}}\n', '{"result":{"revision":"2"}}\n'];
-    expect(await open(WATCH).finish("{}")).toMatchObject({
+    expect(await open(WATCH).finish('{"of a later version":1}')).toMatchObject({
       headers: [{ ":status": "200", ...HEADERS }],
       body: lines.slice(0, count).join(""),
     });
+  });
+
+  test("is not for a web page whose browser has not asked first, either", async () => {
+    const call = nodeOf({}).open({ ...WATCH, type: "text/plain" }, { origin: "http://elsewhere" });
+    expect((await call.finish("{}")).headers).toMatchObject([{ ":status": "403" }]);
   });
 
   test("that fails before its first answer says so by its status", async () => {

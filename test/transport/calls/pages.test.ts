@@ -4,10 +4,12 @@ import type { IncomingMessage } from "node:http";
 import { constants } from "node:http2";
 import type { Writable } from "node:stream";
 import { text } from "node:stream/consumers";
+import { endStreamFlag, endStreamFromJson } from "@connectrpc/connect/protocol-connect";
 import { describe, expect, test } from "vitest";
 import { KvService } from "../../../src/gen/service_pb.js";
 import { connectionOfRequest } from "../../../src/transport/calls/request-handler.js";
 import { EXCHANGE_PATH } from "../../../src/transport/exchange/exchange-codec.js";
+import { FrameReader } from "../../../src/transport/wire/message-frames.js";
 import { CALLER, nearNode } from "./near-node.js";
 
 const PAGE = { path: "/page?a=1", type: "text/plain" };
@@ -96,6 +98,14 @@ test.each([
     body: expect.stringContaining(words),
   });
   expect(logger.lines.filter(({ level }) => level !== "debug")).toEqual([]);
+});
+
+test("the end of a stream that is refused may have any letters in it", async () => {
+  const call = nearNode().open({ path: GET, type: "application/connect+json" }, { "raft-group": "fünf" });
+  const frames = [...new FrameReader(1_000).push(Buffer.from((await call.finish()).body, "latin1"))];
+  expect(frames.map(({ flags, body }) => [flags, endStreamFromJson(body).error?.rawMessage])).toEqual([
+    [endStreamFlag, expect.stringContaining('not "fünf"')],
+  ]);
 });
 
 test("a host stands in for the authority of a call", async () => {

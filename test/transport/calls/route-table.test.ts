@@ -130,7 +130,7 @@ test("a guard hears how many bytes wait for it, and sees the message that the ha
   const guard = vi.fn<CallGuard>(() => ({ authorizeRequest, onWithdrawn: () => () => undefined }));
   const { open } = nearNode({ routes: (router) => router.rpc(get, () => ({})), guard });
   await open(BINARY).finish(requestOf(5));
-  expect(guard.mock.calls).toEqual([[expect.objectContaining({ method: get }), 5]]);
+  expect(guard.mock.calls.map(([{ method }, bytes]) => [method.name, bytes])).toEqual([["Get", 5]]);
   expect(authorizeRequest.mock.calls).toMatchObject([[{ key: "kkk" }]]);
 });
 

@@ -289,6 +289,15 @@ describe("a peer that refuses the stream", () => {
     expect(pathsOf(scene.peer)).toEqual([EXCHANGE_PATH, "a", "b", "c"]);
   });
 
+  test("is told that a call was cancelled, and not that its request has ended", async () => {
+    const scene = open();
+    const caller = new AbortController();
+    await scene.send("a", { signal: caller.signal });
+    await refuse(scene);
+    caller.abort();
+    expect(scene.peer.stream).toMatchObject({ headers: { ":path": "a" }, rstCode: NGHTTP2_CANCEL });
+  });
+
   test("gets calls in their order, however many have come and gone before", async () => {
     const scene = open();
     const [gone, paths] = [new AbortController(), [..."abcdefgh"]];

@@ -109,6 +109,16 @@ test("who had to wait is told of room when all that waited has left, and once", 
   expect(events).toEqual(["drain"]);
 });
 
+test("who writes when it is told of room, and has to wait again, is told again", () => {
+  const { stream, heard, widen } = nearStream({}, 0);
+  const texts = ["b", "c"];
+  const drain = () => stream.write(Buffer.from(texts.shift() ?? ""));
+  stream.receive({ data: () => undefined, end: () => undefined, drain });
+  stream.write(Buffer.from("a"));
+  for (const _ of "abc") widen(1);
+  expect(heard.body).toBe("abc");
+});
+
 test("a client that has its answer may go on sending for two seconds, and is then told to stop without an error", () => {
   const { stream, heard, widen } = open(0);
   stream.end(Buffer.from("all"));
