@@ -31,7 +31,7 @@ test("the tree is open where the key of the address is, and folders are opened a
   expect(links()).toEqual(["deep", "top"]);
   const isCurrent = (name: string) =>
     page.root.all("a").some((link) => link.name === name && link.attribute("aria-current") === "true");
-  expect([isCurrent("deep"), isCurrent("top")]).toEqual([true, false]);
+  expect(["deep", "top"].filter(isCurrent), "the current links").toEqual(["deep"]);
   await page.press("c/");
   await page.until(() => links().includes("other") || undefined);
   await page.press("a/");

@@ -184,7 +184,7 @@ test("what was loaded, and what somebody writes, stays to be seen while the node
       .all("button")
       .find((button) => button.name === name)
       ?.attribute("disabled") !== undefined;
-  expect([isDisabled("Edit"), isDisabled("Delete")]).toEqual([true, true]);
+  expect(["Edit", "Delete"].filter(isDisabled), "the disabled buttons").toEqual(["Edit", "Delete"]);
   page.intercept(undefined);
   await page.press("Edit");
   await page.enter("Value", "better");

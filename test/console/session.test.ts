@@ -270,7 +270,10 @@ test("what is offered is what the roles and limits of a token allow, and the con
   expect(offered(["client"], { readOnly: true })).toEqual(["seesKeys", "seesLeases"]);
   expect(offered(["client"], { prefixes: ["a/"] })).toEqual(["seesKeys", "writesKeys"]);
   const nobody = (roles: string[]) => rightsOf(create(WhoAmIResponseSchema, { roles })).canLogIn;
-  expect([nobody(["metrics"]), nobody(["client"]), nobody(["admin"])]).toEqual([true, false, false]);
+  expect(
+    ["metrics", "client", "admin"].filter((role) => nobody([role])),
+    "who can log in",
+  ).toEqual(["metrics"]);
   document.documentElement.dataset["mode"] = "read-only";
   expect(offered(["admin"])).toEqual(["seesCluster", "seesKeys", "seesLeases", "isReadOnlyConsole"]);
 });

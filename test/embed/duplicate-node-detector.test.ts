@@ -10,15 +10,22 @@ function watch() {
   const told: string[] = [];
   const logger = { ...SILENT, error: (_fields: object, message: string) => void told.push(message) };
   const duplicates = new DuplicateNodeDetector({ clock, logger, isMember: (id) => id < 4n });
-  const speak = (...incarnations: string[]) => incarnations.map((each) => duplicates.isNewest(2n, each));
+  const speak = (...incarnations: string[]) =>
+    incarnations.map((each) => `${each} is ${duplicates.isNewest(2n, each) ? "newest" : "older"}`);
   return { clock, told, duplicates, speak };
 }
 
 test("a node that was restarted, once or often, is one process", () => {
   const { clock, told, speak } = watch();
-  expect(speak("a", "a", "b", "a", "b")).toEqual([true, true, true, false, true]);
+  expect(speak("a", "a", "b", "a", "b")).toEqual([
+    "a is newest",
+    "a is newest",
+    "b is newest",
+    "a is older",
+    "b is newest",
+  ]);
   clock.jump(60_000);
-  expect(speak("b", "c", "d", "d")).toEqual([true, true, true, true]);
+  expect(speak("b", "c", "d", "d")).toEqual(["b is newest", "c is newest", "d is newest", "d is newest"]);
   expect(told).toEqual([]);
 });
 
@@ -26,7 +33,7 @@ test("two that go on speaking in turn are told of, once a minute", () => {
   const { clock, told, duplicates, speak } = watch();
   speak("a", "b");
   clock.jump(11_000);
-  expect(speak("a", "b", "a")).toEqual([false, true, false]);
+  expect(speak("a", "b", "a")).toEqual(["a is older", "b is newest", "a is older"]);
   expect(told).toEqual([expect.stringMatching(/two processes run as one node.*stop the one/)]);
   expect(duplicates.members).toEqual([2n]);
   clock.jump(61_000);
@@ -53,7 +60,8 @@ test("two that go on speaking in turn are reported all the time, and not only wh
 
 test("who is no member is not remembered", () => {
   const { duplicates } = watch();
-  expect(["a", "b", "a"].map((each) => duplicates.isNewest(9n, each))).toEqual([true, true, true]);
+  const older = ["a", "b", "a"].filter((each) => !duplicates.isNewest(9n, each));
+  expect(older, "taken for an older process").toEqual([]);
 });
 
 test("each node that runs twice is told of, whatever was said of others", () => {

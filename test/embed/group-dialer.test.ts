@@ -34,7 +34,7 @@ test.each([
   const plain = { dial: note("dial"), neverSent: (error: unknown) => error === "never" };
   for (const peers of [plain, { ...plain, dialAnew: note("anew") }]) {
     const dialer = groupDialer(peers, groupId);
-    expect([dialer.neverSent("never"), dialer.neverSent("perhaps")]).toEqual([true, false]);
+    expect(["never", "perhaps"].filter((error) => dialer.neverSent(error))).toEqual(["never"]);
     for (const open of [dialer.dial, dialer.dialAnew ?? dialer.dial]) {
       const client = createClient(KvService, open("node-2:7000"));
       const options = { headers: { own: "stays" } };

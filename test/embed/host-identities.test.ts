@@ -41,11 +41,10 @@ async function start(self: bigint, dir = temporaryFolder()) {
 test("whoever is in no group any more is no member", async () => {
   const { identities } = await start(1n);
   identities.adopt(8n, MEMBERS, () => 1n);
-  const known = [7n, 8n].map((groupId) => {
-    identities.forget(groupId);
-    return identities.isMember(2n);
-  });
-  expect(known).toEqual([true, false]);
+  identities.forget(7n);
+  expect(identities.isMember(2n), "a member while it is in one group").toBe(true);
+  identities.forget(8n);
+  expect(identities.isMember(2n), "a member when it is in none").toBe(false);
 });
 
 test("an older copy of a folder is told so by its peers, and an up-to-date one is not", async () => {

@@ -75,7 +75,10 @@ test("a process knows from its folder whether it has a group 0, before that is o
   await first.groups.open(0n, begin());
   await first.groups.close();
   await start(dataDir);
-  expect(known.mock.calls.map(([{ hasGroup0 }]) => hasGroup0)).toEqual([false, true]);
+  expect(known.mock.calls.map(([{ hasGroup0 }]) => ({ hasGroup0 }))).toEqual([
+    { hasGroup0: false },
+    { hasGroup0: true },
+  ]);
 });
 
 test("a silent process counts as lost after the election timeout that the program sets", async () => {

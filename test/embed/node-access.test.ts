@@ -187,7 +187,8 @@ test("a node starts only where it can tell its friends, and then strangers get i
       const access = await load({ ...options, logger }).catch((error: unknown) => error);
       const what = JSON.stringify(options);
       if (!(access instanceof NodeAccess)) {
-        expect([isSound, access instanceof AccessConfigInvalid], what).toEqual([false, true]);
+        expect(access, what).toBeInstanceOf(AccessConfigInvalid);
+        expect(isSound, `refused, though sound: ${what}`).toBe(false);
         continue;
       }
       expect(isSound, what).toBe(true);

@@ -29,7 +29,8 @@ test("in heartbeats and their answers: who could sleep, who is to, who does, and
   ]);
   expect(readSleepRequest(received("02010203040000000000000005"))).toEqual(rest);
   expect(readAsleep(received("0301020304"))).toBe(rest.round);
-  expect([READY, WAKE_UP].map((mark) => says(received("04"), mark))).toEqual([false, true]);
+  expect(says(received("04"), READY), "04 says READY").toBe(false);
+  expect(says(received("04"), WAKE_UP), "04 says WAKE_UP").toBe(true);
   // The token of a read has 8 bytes, and what a later version may say is not misread.
   for (const other of ["", "05", "0301020304050607", "0501020304", "05010203040000000000000005"])
     expect([readSleepRequest(received(other)), readAsleep(received(other))]).toEqual([undefined, undefined]);

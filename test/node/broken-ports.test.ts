@@ -84,7 +84,8 @@ test("a state machine that hangs is named, and does not keep a node from stoppin
     false,
   ]);
   await group.clock.advance(1);
-  expect([log.closed, machine.closed]).toEqual([true, true]);
+  expect(log.closed, "the log is closed").toBe(true);
+  expect(machine.closed, "the state machine is closed").toBe(true);
   expect(await stopped).toMatchObject({
     errors: [{ message: "the calls under way did not close within 200 ms" }],
   });

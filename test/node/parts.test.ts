@@ -304,7 +304,8 @@ describe("calls", () => {
     const before = calls.open("wait", { ending, signal: caller.signal }, hooks);
     caller.abort();
     const after = calls.open("wait", { ending, signal: caller.signal }, hooks);
-    expect([before.settled, after.settled]).toEqual([false, false]);
+    expect(before.settled, "settled, opened before the abort").toBe(false);
+    expect(after.settled, "settled, opened after the abort").toBe(false);
   });
 
   test("that may take for ever need no timer", () => {

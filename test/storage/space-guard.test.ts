@@ -113,8 +113,10 @@ test("a log is large at half its quota, or when it has more than is left beside 
     await at(used, free);
     return guard.isLogLarge;
   };
-  expect([await large(499, 10_000), await large(500, 10_000)]).toEqual([false, true]);
-  expect([await large(99, 500), await large(100, 500)]).toEqual([false, true]);
+  expect(await large(499, 10_000), "just under half its quota").toBe(false);
+  expect(await large(500, 10_000), "at half its quota").toBe(true);
+  expect(await large(99, 500), "just under what is left beside it").toBe(false);
+  expect(await large(100, 500), "at what is left beside it").toBe(true);
 });
 
 test("a large log is near its limit at three quarters of its quota, or when little more than the minimum is free", async () => {
@@ -123,8 +125,10 @@ test("a large log is near its limit at three quarters of its quota, or when litt
     expect(await at(used, free)).toBe("ok");
     return guard.isLogNearLimit;
   };
-  expect([await near(749, 10_000), await near(750, 10_000)]).toEqual([false, true]);
-  expect([await near(400, 800), await near(400, 799)]).toEqual([false, true]);
+  expect(await near(749, 10_000), "just under three quarters of its quota").toBe(false);
+  expect(await near(750, 10_000), "at three quarters of its quota").toBe(true);
+  expect(await near(400, 800), "with just enough free").toBe(false);
+  expect(await near(400, 799), "with a byte less free").toBe(true);
   expect(await near(10, 500), "a small log is not to blame").toBe(false);
 });
 

@@ -142,7 +142,8 @@ test("one Ctrl-C that arrives twice, as through npm, is no second request", () =
   process.emit("SIGHUP", "SIGHUP");
   now.mockReturnValue(5_999);
   process.emit("SIGHUP", "SIGHUP");
-  expect([signals.first.aborted, signals.second.aborted]).toEqual([true, false]);
+  expect(signals.first.aborted, "the first request").toBe(true);
+  expect(signals.second.aborted, "a second request").toBe(false);
   now.mockReturnValue(6_000);
   process.emit("SIGHUP", "SIGHUP");
   expect(signals.second.aborted).toBe(true);

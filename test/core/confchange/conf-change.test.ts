@@ -83,7 +83,8 @@ describe("a change", () => {
       nodeId: 7n,
       context: Uint8Array.of(1, 2),
     });
-    expect([isV2(older), isV2(asV2(older))]).toEqual([false, true]);
+    expect(isV2(older), "the older form counts as the newer").toBe(false);
+    expect(isV2(asV2(older)), "the converted one counts as the newer").toBe(true);
     expect(asV2(older)).toEqual(
       create(ConfChangeV2Schema, {
         transition: Auto,

@@ -75,13 +75,7 @@ describe("a joint configuration", () => {
   test("contains the voters of both halves, and lists each once in id order", () => {
     const config = joint([9n, 1n, 4n], [4n, 2n]);
     expect(config.ids()).toEqual([1n, 2n, 4n, 9n]);
-    expect([1n, 2n, 3n, 4n, 9n].map((voter) => config.contains(voter))).toEqual([
-      true,
-      true,
-      false,
-      true,
-      true,
-    ]);
+    expect([1n, 2n, 3n, 4n, 9n].filter((voter) => config.contains(voter))).toEqual([1n, 2n, 4n, 9n]);
     expect(Object.isFrozen(config.ids())).toBe(true);
   });
 
@@ -91,6 +85,7 @@ describe("a joint configuration", () => {
     expect(joint([1n, 2n]).isSingleton()).toBe(false);
     expect(joint([], [1n]).isSingleton()).toBe(false);
     expect(joint([]).isSingleton()).toBe(false);
-    expect([joint([1n]).isJoint(), joint([1n], [2n]).isJoint()]).toEqual([false, true]);
+    expect(joint([1n]).isJoint(), "joint with nothing to leave").toBe(false);
+    expect(joint([1n], [2n]).isJoint(), "joint with a half to leave").toBe(true);
   });
 });

@@ -21,7 +21,8 @@ describe("a tick brings work", () => {
   test("to a leader when heartbeats are due, and only then", () => {
     const leader = leaderOf({ heartbeatTick: 3 });
     for (let round = 0; round < 5; round += 1) {
-      expect([ticked(leader), ticked(leader), ticked(leader)]).toEqual([false, false, true]);
+      const withWork = [1, 2, 3].filter(() => ticked(leader));
+      expect(withWork, `the ticks of round ${round} that bring work`).toEqual([3]);
       expect(leader.takeMessages()).toHaveLength(2);
     }
   });

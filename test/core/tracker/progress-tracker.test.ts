@@ -117,13 +117,9 @@ describe("a quorum", () => {
     progressOf(tracker, 4n).recentActive = true;
     progressOf(tracker, 5n).recentActive = true;
     expect(tracker.quorumRecentlyActive(1n)).toBe(true);
-    expect(tracker.ids().map((id) => progressOf(tracker, id).recentActive)).toEqual([
-      true,
-      false,
-      false,
-      false,
-      false,
-    ]);
+    expect(tracker.ids()).toHaveLength(5);
+    const active = tracker.ids().filter((id) => progressOf(tracker, id).recentActive);
+    expect(active, "who still counts as active").toEqual([1n]);
   });
 
   test("counts a voter of both halves as active in both", () => {
@@ -256,8 +252,14 @@ describe("members", () => {
   test("are voters of either half, or learners, or neither", () => {
     const tracker = trackerOf({ incoming: [1n, 2n], outgoing: [2n, 3n], learners: [4n], learnersNext: [3n] });
     const ids = [1n, 2n, 3n, 4n, 5n];
-    expect(ids.map((id) => tracker.isVoter(id))).toEqual([true, true, true, false, false]);
-    expect(ids.map((id) => tracker.isLearner(id))).toEqual([false, false, false, true, false]);
+    expect(
+      ids.filter((id) => tracker.isVoter(id)),
+      "the voters",
+    ).toEqual([1n, 2n, 3n]);
+    expect(
+      ids.filter((id) => tracker.isLearner(id)),
+      "the learners",
+    ).toEqual([4n]);
     expect(progressOf(tracker, 3n).isLearner, "it votes until the joint configuration is left").toBe(false);
   });
 

@@ -33,7 +33,8 @@ test("calls go one by one to servers that serve no exchange", async () => {
     const transport = dialer.dial(`127.0.0.1:${port}`);
     return (await callUnary(transport, KvService.method.exists, { key }, { timeoutMs: 5_000 })).exists;
   };
-  expect(await Promise.all([exists("here"), exists("gone")])).toEqual([true, false]);
+  const [here, gone] = await Promise.all([exists("here"), exists("gone")]);
+  expect({ here, gone }).toEqual({ here: true, gone: false });
   expect(await exists("here")).toBe(true);
   expect(paths).toEqual([
     "/raftnode.v1.CallService/Exchange",

@@ -76,7 +76,8 @@ test("what is ignored with every heartbeat is warned of once in ten seconds", as
 test("a candidate that was removed while it was away is refused from then on, and no other", () => {
   const ask = (from: bigint, index: bigint) =>
     gate.accepts(newMessage(MessageType.MsgRequestPreVote, 1n, { from, term: 6n, index }));
-  expect([ask(2n, 3n), ask(3n, 3n), ask(9n, 8n), ask(8n, 9n)]).toEqual([true, true, false, true]);
+  const accepted = { 2: ask(2n, 3n), 3: ask(3n, 3n), 9: ask(9n, 8n), 8: ask(8n, 9n) };
+  expect(accepted, "accepted, by sender").toEqual({ 2: true, 3: true, 8: true, 9: false });
   expect(refusedSenders).toEqual([9n]);
 });
 

@@ -177,8 +177,10 @@ test("several steps at once go through joint consensus, and the answer comes whe
   const { group, leader, followers } = await ledGroup();
   const gone = first(followers);
   await group.add(4n);
-  const joint: boolean[] = [];
-  leader.node.on("membership", ({ membership }) => joint.push(membership.votersOutgoing.length > 0));
+  const kinds: string[] = [];
+  leader.node.on("membership", ({ membership }) =>
+    kinds.push(membership.votersOutgoing.length > 0 ? "joint" : "simple"),
+  );
   await done(group, leader.node.addLearner(4n, addressOf(4n)));
   await group.clock.advance(ELECTION_MS);
   const after = await done(
@@ -188,7 +190,7 @@ test("several steps at once go through joint consensus, and the answer comes whe
       { type: "remove", id: gone.id },
     ]),
   );
-  expect(joint).toEqual([false, true, false]);
+  expect(kinds).toEqual(["simple", "joint", "simple"]);
   expect(after.voters).toEqual([1n, 2n, 3n, 4n].filter((id) => id !== gone.id));
   expect(after.votersOutgoing).toEqual([]);
   await group.stop();
@@ -471,7 +473,10 @@ test("a removed node is rejected, until it is added again; strangers are not", a
   const { group, leader, followers } = await ledGroup();
   const gone = first(followers);
   const door = group.network.inboxOf(leader.id);
-  expect([door.admits(gone.id), door.admits(9n), door.admits(leader.id)]).toEqual([true, true, false]);
+  expect(
+    [gone.id, 9n, leader.id].filter((id) => door.admits(id)),
+    "admitted",
+  ).toEqual([gone.id, 9n]);
   await done(group, leader.node.removeNode(gone.id));
   expect(door.admits(gone.id)).toBe(false);
   await done(group, leader.node.addLearner(gone.id, addressOf(gone.id)));

@@ -84,7 +84,10 @@ function peersOf(liveness?: TestLiveness) {
 test("peers are announced without oneself, and a removed one is sent to for a while longer", async () => {
   const { clock, peers, announced } = peersOf();
   peers.recordContact(3n);
-  expect([peers.isActive(1n), peers.isActive(2n), peers.isActive(3n)]).toEqual([true, false, true]);
+  expect(
+    [1n, 2n, 3n].filter((id) => peers.isActive(id)),
+    "the active ones",
+  ).toEqual([1n, 3n]);
   expect(peers.adopt(named([1n, 2n], 2n))).toBe(false);
   await clock.advance(101);
   expect(announced).toEqual(["2=n2:1 3=n3:1", "2=n2:1 3=n3:1", "2=n2:1"]);
@@ -143,7 +146,7 @@ test("a removed peer is refused also if its address was never known", () => {
 test("of those that were removed, a thousand are remembered and refused", () => {
   const { peers } = peersOf();
   for (let id = 10n; id < 10n + 2_000n; id += 1n) peers.refuse(id);
-  expect([10n, 1_010n, 2_009n].map((id) => peers.hasRemoved(id))).toEqual([false, true, true]);
+  expect([10n, 1_010n, 2_009n].filter((id) => peers.hasRemoved(id))).toEqual([1_010n, 2_009n]);
 });
 
 test("what was heard of a node before it became a member, or became one again, counts for nothing", () => {
@@ -154,20 +157,20 @@ test("what was heard of a node before it became a member, or became one again, c
       peers.spaceReported(id, false);
     }
   };
-  const known = (id: bigint) => [peers.isActive(id), peers.hasRoom(id)];
+  const known = (id: bigint) => ({ id, isActive: peers.isActive(id), hasRoom: peers.hasRoom(id) });
   hear();
-  expect(known(3n)).toEqual([true, false]);
+  expect(known(3n)).toEqual({ id: 3n, isActive: true, hasRoom: false });
   peers.adopt(named([1n, 2n], 2n));
   hear();
   peers.adopt(named([1n, 2n, 3n, 9n], 3n));
   expect([known(3n), known(9n)]).toEqual([
-    [false, true],
-    [false, true],
+    { id: 3n, isActive: false, hasRoom: true },
+    { id: 9n, isActive: false, hasRoom: true },
   ]);
   hear();
   expect([known(3n), known(9n)]).toEqual([
-    [true, false],
-    [true, false],
+    { id: 3n, isActive: true, hasRoom: false },
+    { id: 9n, isActive: true, hasRoom: false },
   ]);
   peers.close();
 });

@@ -248,7 +248,8 @@ test("who is about to go is not handed leadership, and is again when it leads af
     await group.clock.advance(2 * TICK_MS);
   }
   expect(group.leader()).toBe(far);
-  expect([near.id, leader.id].map((id) => far.node.hasRoom(id))).toEqual([false, false]);
+  const withRoom = () => [near.id, leader.id].filter((id) => far.node.hasRoom(id));
+  expect(withRoom(), "who has room").toEqual([]);
   for (const [from, to] of [
     [far, leader],
     [leader, far],
@@ -256,7 +257,7 @@ test("who is about to go is not handed leadership, and is again when it leads af
     await group.settled(from.node.transferLeadership(to.id));
     await group.clock.advance(2 * TICK_MS);
   }
-  expect([near.id, leader.id].map((id) => far.node.hasRoom(id))).toEqual([false, true]);
+  expect(withRoom(), "who has room").toEqual([leader.id]);
   await group.stop();
 });
 

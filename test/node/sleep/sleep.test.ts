@@ -250,7 +250,8 @@ test("a follower that wakes alone wakes its leader, and changes nothing", async 
   const { term } = leader.node.status();
   await follower.node.leaderKnown();
   await group.clock.settle();
-  expect([isAsleep(follower), isAsleep(leader)]).toEqual([false, false]);
+  expect(isAsleep(follower), "the follower sleeps").toBe(false);
+  expect(isAsleep(leader), "the leader sleeps").toBe(false);
   await group.clock.advance(QUIET_MS + TICK_MS);
   expect(group.stations.every(isAsleep)).toBe(true);
   expect(leader.node.status()).toMatchObject({ role: "leader", term });
@@ -388,6 +389,7 @@ test("an answer to an earlier rest does not count: the leader sleeps last", asyn
   expect(lost).toBe(1);
   group.network.inboxOf(leader.id).step([answer]);
   await group.clock.settle();
-  expect([isAsleep(follower), isAsleep(leader)]).toEqual([false, false]);
+  expect(isAsleep(follower), "the follower sleeps").toBe(false);
+  expect(isAsleep(leader), "the leader sleeps").toBe(false);
   await group.stop();
 });

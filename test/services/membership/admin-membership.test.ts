@@ -46,7 +46,7 @@ describe.each(PROTOCOLS)("membership over %s", (protocol) => {
     const voters = await onceAllAnswer(() =>
       admin.changeMembership({ members: [{ id: 1n }, { id: 2n }, { id: 3n }] }),
     );
-    expect(voters.membership?.members.map(({ learner }) => learner)).toEqual([false, false, false]);
+    expect(voters.membership?.members).toMatchObject([1n, 2n, 3n].map((id) => ({ id, learner: false })));
     expect(voters.membership?.joint).toBe(false);
     expect(leader.node.membership.voters).toEqual([1n, 2n, 3n]);
 

@@ -92,7 +92,10 @@ test("a learner may be among the first members", async () => {
   const nodes = await Promise.all(members.map((at) => startWords(at)));
   const admin = createClient(RaftAdminService, transportTo(one));
   const { membership } = await admin.initialize({ members: [one, { ...two, learner: true }] });
-  expect(membership?.members.map(({ learner }) => learner)).toEqual([false, true]);
+  expect(membership?.members).toMatchObject([
+    { id: one.id, learner: false },
+    { id: two.id, learner: true },
+  ]);
   const [first] = nodes;
   await first?.node.leaderKnown();
   await first?.node.propose(Buffer.from("word"));

@@ -88,7 +88,8 @@ test("none begins once it is stopped, also not one that was looking for room the
   const { compaction, rewrite } = await decider({}, { freeBytes });
   const [looking] = await Promise.all([compaction.run(), compaction.stop()]);
   compaction.maybeRun();
-  expect([looking, await compaction.run()]).toEqual([false, false]);
+  expect(looking, "the one that was looking for room compacted").toBe(false);
+  expect(await compaction.run(), "one after the stop compacted").toBe(false);
   expect(freeBytes).toHaveBeenCalledOnce();
   expect(rewrite).not.toHaveBeenCalled();
 });

@@ -87,7 +87,8 @@ test("compacting twice in a row, and closing meanwhile, keep the log", async () 
 
 test("whoever asks for it while it is under way gets the same", async () => {
   const log = await holedLog(await temporaryFolder());
-  expect(await Promise.all([log.compactFile(), log.compactFile()])).toEqual([true, true]);
+  const [first, second] = await Promise.all([log.compactFile(), log.compactFile()]);
+  expect({ first, second }, "who is told that it was compacted").toEqual({ first: true, second: true });
   expect(log.stats().fileCompactions).toBe(1);
 });
 

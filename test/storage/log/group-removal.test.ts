@@ -57,7 +57,10 @@ test("a removed group leaves nothing behind but that, and its id is never used a
   expect(contents(stays)).toEqual(numbered(2, 30, 1));
   const check = async (opened: GroupLogs): Promise<void> => {
     expect(opened.groupIds).toEqual([6n]);
-    expect([5n, 6n].map((groupId) => opened.isRemoved(groupId))).toEqual([true, false]);
+    expect(
+      [5n, 6n].filter((groupId) => opened.isRemoved(groupId)),
+      "the removed groups",
+    ).toEqual([5n]);
     await expect(openGroup(opened, 5n)).rejects.toMatchObject({ code: "removed" });
   };
   await check(logs);

@@ -81,7 +81,7 @@ describe("a vote", () => {
   test("for a later term is given, and told, again and again to the same node", () => {
     const voter = new TestNode(1n, { voters: VOTERS });
     for (let times = 0; times < 3; times += 1) voter.step(voteRequest(1n, 2n, 1n));
-    expect(voter.takeMessages().map(({ reject }) => reject)).toEqual([false, false, false]);
+    expect(voter.takeMessages()).toMatchObject([{ reject: false }, { reject: false }, { reject: false }]);
   });
 
   test("is not given in a term whose leader is known, even to a longer log", () => {

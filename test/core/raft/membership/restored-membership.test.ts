@@ -37,7 +37,10 @@ describe("a restored membership", () => {
     expect(node.node.status().confState).toMatchObject({ voters: [1n, 2n], learners: [3n] });
     expect(node.raft.log.lastIndex()).toBe(11n);
     expect(node.raft.log.term(11n)).toBe(11n);
-    expect([1, 2, 3].map((id) => node.progress(id).isLearner)).toEqual([false, false, true]);
+    expect(
+      [1, 2, 3].filter((id) => node.progress(id).isLearner),
+      "the learners",
+    ).toEqual([3]);
     expect(node.raft.promotable).toBe(false);
   });
 

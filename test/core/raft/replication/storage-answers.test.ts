@@ -73,17 +73,17 @@ describe("entries", () => {
 
   test("are read for one message, except after an acknowledgement, which may free a whole window", () => {
     const leader = leaderOfEmptyPeer();
-    const aggressively: boolean[] = [];
+    const reads: { aggressively: boolean }[] = [];
     onRead(leader.storage, (context) => {
-      if (context.purpose === "sendAppend") aggressively.push(context.aggressively);
+      if (context.purpose === "sendAppend") reads.push({ aggressively: context.aggressively });
     });
     expect(receive(leader, EMPTY_PEER(leader))).toHaveLength(1);
     receive(leader, heartbeatResponse(leader, 2));
     leader.act((raw) => raw.applyConfChange(changeV1("l4")));
-    expect(aggressively).toEqual([false, false, false]);
-    aggressively.length = 0;
+    expect(reads).toEqual([{ aggressively: false }, { aggressively: false }, { aggressively: false }]);
+    reads.length = 0;
     receive(leader, ack(leader, 2, 1n));
-    expect(aggressively).toContain(true);
+    expect(reads).toContainEqual({ aggressively: true });
   });
 
   test("that were fetched for one message are sent as one", () => {
