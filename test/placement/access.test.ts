@@ -515,7 +515,8 @@ describe("a watched file", () => {
     await clock.advance(100);
     await file.reload();
     writeFileSync(path, "bad");
-    expect([await file.reload(), await file.reload()]).toEqual([false, false]);
+    const reloaded = { first: await file.reload(), again: await file.reload() };
+    expect(reloaded).toEqual({ first: false, again: false });
     rmSync(path);
     expect(await file.reload()).toBe(false);
     writeFileSync(path, "two");

@@ -46,7 +46,8 @@ test("a node that fell behind the log has the same store as the others afterward
     bodies.push(await snapshotBytes(machine));
     await machine.close();
   }
-  expect(bodies.map((body) => bodies[0]?.equals(body))).toEqual([true, true, true]);
+  const likeFirst = bodies.map((body) => (bodies[0]?.equals(body) ? "same" : `other, ${body.length} bytes`));
+  expect(likeFirst, "the store of each node, beside that of the first").toEqual(["same", "same", "same"]);
 });
 
 test("a node whose store is gone builds it again from its log", async () => {

@@ -219,10 +219,11 @@ describe.each(Object.entries(PLACES))("%s", (_, open) => {
     const { whole, client } = setUp();
     const parts = [whole, client, client.namespace("inner/"), whole.namespace("other/")];
     const leases = await Promise.all(parts.map((part) => part.grantLease({ ttlMs: 60_000 })));
+    const ended = () => ["whole", "part", "inner", "other"].filter((_, at) => leases[at]?.signal.aborted);
     await client.close();
-    expect(leases.map(({ signal }) => signal.aborted)).toEqual([false, true, true, false]);
+    expect(ended()).toEqual(["part", "inner"]);
     await whole.close();
-    expect(leases.map(({ signal }) => signal.aborted)).toEqual([true, true, true, true]);
+    expect(ended()).toEqual(["whole", "part", "inner", "other"]);
   });
 
   test("a client that is closed ends its watches, and takes no more calls", async () => {

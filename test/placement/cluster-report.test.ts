@@ -36,6 +36,10 @@ test("the last node that answers tells why there is no leader", async () => {
   await cluster.stopNode(1n);
   await cluster.stopNode(2n);
   const { nodes } = await ask(cluster.address(3n));
-  expect(nodes.map((node) => node.metrics !== undefined)).toEqual([false, false, true]);
+  expect(nodes.map(({ id, metrics }) => ({ id, hasMetrics: metrics !== undefined }))).toEqual([
+    { id: 1n, hasMetrics: false },
+    { id: 2n, hasMetrics: false },
+    { id: 3n, hasMetrics: true },
+  ]);
   for (const { problem, address } of nodes.slice(0, 2)) expect(problem).toContain(address);
 });

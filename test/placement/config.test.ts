@@ -369,7 +369,8 @@ test("every option reaches the part of the node that it is for", async () => {
   expect(new Set([port, center.httpAddress?.port, center.etcdAddress?.port]).size).toBe(3);
   const reloading = vi.spyOn(NodeAccess.prototype, "reload").mockResolvedValue(true);
   onTestFinished(() => reloading.mockRestore());
-  expect([await center.reloadTls(), await center.reloadAccess()]).toEqual([false, true]);
+  const reloaded = { tls: await center.reloadTls(), access: await center.reloadAccess() };
+  expect(reloaded).toEqual({ tls: false, access: true });
   expect(center.fatal).toBe(center.node.fatal);
   expect(logger.lines.length).toBeGreaterThan(0);
   expect((await createClient(RaftAdminService, transportTo(at)).logLevel({})).level).toBe("warn");

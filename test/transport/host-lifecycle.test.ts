@@ -171,9 +171,9 @@ describe("a peer", () => {
     const peer = await behindDoor();
     const opened = open(options);
     const { clock, host, group, two } = opened;
-    const told: boolean[] = [];
+    const told: ("alive" | "lost")[] = [];
     group(7n, peer.address);
-    host.liveness.watch((_, isAlive) => told.push(isAlive));
+    host.liveness.watch((_, isAlive) => told.push(isAlive ? "alive" : "lost"));
     await clock.settle();
     host.observeIncarnation(2n, "first life");
     await expectSoon(clock, two).toMatchObject({ isAlive: true, sendRaftMessage: { inFlight: 0 } });
@@ -189,9 +189,12 @@ describe("a peer", () => {
     async (electionTimeoutMs, timeoutMs) => {
       const { clock, host, told } = await watched({ electionTimeoutMs });
       await clock.advance(timeoutMs);
-      expect(told).toEqual([true]);
+      expect(told).toEqual(["alive"]);
       await clock.advance(timeoutMs / 4);
-      expect([told, host.liveness.isAlive(2n)]).toEqual([[true, false], false]);
+      expect({ told, isAlive: host.liveness.isAlive(2n) }).toEqual({
+        told: ["alive", "lost"],
+        isAlive: false,
+      });
     },
   );
 
@@ -202,7 +205,7 @@ describe("a peer", () => {
       await clock.advance(250);
       await expectSoon(clock, two).toMatchObject({ sendRaftMessage: { inFlight: 0 } });
     }
-    expect(told).toEqual([true]);
+    expect(told).toEqual(["alive"]);
   });
 
   it("is known to have restarted whatever groups that it is no member of do meanwhile", async () => {
@@ -210,7 +213,7 @@ describe("a peer", () => {
     group(8n).transport.setMembers(new Map());
     host.observeIncarnation(2n, "second life");
     await clock.advance(0);
-    expect(told).toEqual([true, false, true]);
+    expect(told).toEqual(["alive", "lost", "alive"]);
   });
 
   it("leaves the heartbeats that it has missed in the sum, like all before it", async () => {

@@ -62,7 +62,8 @@ describe("a process", () => {
       expect([peer.asked - asked, liveness.isWatched, liveness.isAlive(2n)]).toEqual([4, true, true]);
       cancel();
     }
-    expect([liveness.isWatched, liveness.isAlive(2n)]).toEqual([false, false]);
+    const seen = { isWatched: liveness.isWatched, isAlive: liveness.isAlive(2n) };
+    expect(seen).toEqual({ isWatched: false, isAlive: false });
   });
 
   it("is not asked out of turn because it speaks, nor because a connection ends when it is lost anyway", async () => {

@@ -92,7 +92,7 @@ describe("a peer that restarts", () => {
     await one.inbox.until(({ snapshotReports }) => snapshotReports.length === 1);
     one.transport.send([snapshotMessage(1n, 2n, "s-2", 600_000)]);
     await one.inbox.until(({ snapshotReports }) => snapshotReports.length === 2);
-    expect(one.inbox.snapshotReports.map(({ delivered }) => delivered)).toEqual([false, true]);
+    expect(one.inbox.snapshotReports).toMatchObject([{ delivered: false }, { delivered: true }]);
     release();
   });
 

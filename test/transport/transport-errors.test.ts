@@ -101,8 +101,10 @@ test("callers of Connect are told whether to try again", () => {
 
 test("certificates that do not fit are said to, but not when that is an old story", () => {
   const mismatch = new TransportError("refused", "no", errorOf("CERT_HAS_EXPIRED"));
-  expect([mismatch, errorOf("ERR_TLS_CERT_ALTNAME_INVALID")].map(isTlsMismatch)).toEqual([true, true]);
-  expect([new EarlierFailure(mismatch), errorOf("ECONNREFUSED")].map(isTlsMismatch)).toEqual([false, false]);
+  expect(isTlsMismatch(mismatch), "an expired certificate").toBe(true);
+  expect(isTlsMismatch(errorOf("ERR_TLS_CERT_ALTNAME_INVALID")), "another name").toBe(true);
+  expect(isTlsMismatch(new EarlierFailure(mismatch)), "an earlier failure").toBe(false);
+  expect(isTlsMismatch(errorOf("ECONNREFUSED")), "a refused connection").toBe(false);
   expect(classifyFailure(new EarlierFailure(mismatch))).toBe("refused");
 });
 

@@ -92,7 +92,8 @@ test("a page in somebody's browser cannot write when it is of another site", asy
   expect((await sent("application/json", {})).status).toBe(200);
   // What the browser asks before it sends JSON from elsewhere.
   const asked = await post("kv/put", undefined, { method: "OPTIONS", body: null });
-  expect([asked.ok, asked.headers.has("access-control-allow-origin")]).toEqual([false, false]);
+  expect(asked.ok, `status ${asked.status}`).toBe(false);
+  expect(asked.headers.get("access-control-allow-origin"), "the origin that is allowed").toBeNull();
 });
 
 test("a watch answers with one object a line, for as long as the client listens", async () => {

@@ -115,7 +115,8 @@ test.each(WAITS)(
     await node.kv.put({ key: bytes("job/second") });
     await node.kv.put({ key: bytes(node.place), lease: node.lease });
     await node.free();
-    expect(await soon(Promise.all(calls.map(({ isWon }) => isWon)))).toEqual([false, false]);
+    const outcomes = calls.map(async ({ isWon }) => ({ isWon: await isWon }));
+    expect(await soon(Promise.all(outcomes))).toEqual([{ isWon: false }, { isWon: false }]);
   },
 );
 

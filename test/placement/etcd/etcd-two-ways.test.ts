@@ -58,14 +58,20 @@ test("a read for which any state will do asks no leader, whichever way it goes, 
   });
   for (const range of [{ key }, { key, rangeEnd: bytes("l") }]) {
     const [stale, newest] = [requestOf({ ...range, serializable: true }), requestOf(range)];
-    const answers = [
-      await asksLeader(() => kv.range({ ...range, serializable: true })),
-      await asksLeader(() => kv.txn({ success: [stale], failure: [stale] })),
-      await asksLeader(() => kv.range(range)),
-      await asksLeader(() => kv.txn({ success: [stale, newest] })),
-      await asksLeader(() => kv.txn({ success: [stale], failure: [newest] })),
-    ];
-    expect(answers).toEqual([false, false, true, true, true]);
+    const leaderIsAsked = {
+      staleRange: await asksLeader(() => kv.range({ ...range, serializable: true })),
+      staleTxn: await asksLeader(() => kv.txn({ success: [stale], failure: [stale] })),
+      newestRange: await asksLeader(() => kv.range(range)),
+      newestOnSuccess: await asksLeader(() => kv.txn({ success: [stale, newest] })),
+      newestOnFailure: await asksLeader(() => kv.txn({ success: [stale], failure: [newest] })),
+    };
+    expect(leaderIsAsked).toEqual({
+      staleRange: false,
+      staleTxn: false,
+      newestRange: true,
+      newestOnSuccess: true,
+      newestOnFailure: true,
+    });
   }
   // Whoever only compares wants to know how it is now.
   expect(await asksLeader(() => kv.txn({ compare: [{ key }] }))).toBe(true);

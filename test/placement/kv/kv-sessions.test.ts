@@ -85,7 +85,11 @@ describe("a write that is in the log twice", () => {
       encodeTxn(txn),
     ];
     const first = await applyNext(machine, ...commands);
-    expect([first[0]?.existed, first[1]?.refused, first[2]?.txn?.succeeded]).toEqual([true, false, true]);
+    expect(first.slice(0, 3)).toMatchObject([
+      { existed: true },
+      { refused: false },
+      { txn: { succeeded: true } },
+    ]);
     const { revision } = machine;
     expect(await applyNext(machine, ...commands.toReversed())).toEqual(first.toReversed());
     expect(machine.revision).toBe(revision);

@@ -154,5 +154,5 @@ const DECISIONS: Readonly<Record<string, readonly [isSo: (size: number) => boole
 };
 
 test.each(Object.entries(DECISIONS))("all members draw the same line: %s", (_, [isSo, last]) => {
-  expect([isSo(last), isSo(last + 1)]).toEqual([true, false]);
+  expect({ atLine: isSo(last), beyond: isSo(last + 1) }).toEqual({ atLine: true, beyond: false });
 });

@@ -74,7 +74,15 @@ describe("commands", () => {
       data: encodeCompact(to),
     }));
     const results = await machine.apply(commands, 8n);
-    expect(results.map((result) => decodeResult(result).refused)).toEqual([false, true, true, true, false]);
+    expect(
+      results.map((result, at) => ({ to: revisions[at], refused: decodeResult(result).refused })),
+    ).toEqual([
+      { to: 2n, refused: false },
+      { to: 2n, refused: true },
+      { to: 1n, refused: true },
+      { to: 4n, refused: true },
+      { to: 3n, refused: false },
+    ]);
     expect(machine.compactedRevision).toBe(3n);
   });
 
@@ -382,7 +390,7 @@ describe("a step that fails", () => {
       breakStep();
       const reason = "the disk is broken";
       await expect(machine.restore(3n, inChunks(body, 1_000))).rejects.toThrow(reason);
-      expect([isTold, machine.history.ended]).toEqual([true, true]);
+      expect({ isTold, historyEnded: machine.history.ended }).toEqual({ isTold: true, historyEnded: true });
       expect(() => machine.apply([setCommand(4n, "a", "4")], 4n)).toThrow(reason);
       expect(() => machine.get("b")).toThrow(reason);
       await expect(machine.snapshot()).rejects.toThrow(reason);

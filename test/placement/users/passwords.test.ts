@@ -10,13 +10,15 @@ test("a password is right again and again, and what is kept of it is different e
   expect(one).not.toBe(other);
   expect(one).toMatch(/^scrypt\$16384\$8\$5\$/);
   const asked = [one, one, other].map((kept) => passwords.isRight("secret", kept, "ann"));
-  expect(await Promise.all(asked)).toEqual([true, true, true]);
+  const [first, again, byOtherHash] = await Promise.all(asked);
+  expect({ first, again, byOtherHash }).toEqual({ first: true, again: true, byOtherHash: true });
   const wrong = [
     passwords.isRight("Secret", one, "ann"),
     passwords.isRight("", "", "ann"),
     passwords.isRight("", undefined, "ann"),
   ];
-  expect(await Promise.all(wrong)).toEqual([false, false, false]);
+  const [otherCase, emptyHash, noHash] = await Promise.all(wrong);
+  expect({ otherCase, emptyHash, noHash }).toEqual({ otherCase: false, emptyHash: false, noHash: false });
 });
 
 test("a hundred passwords wait to be checked, more are refused, and then there is room again", async () => {
@@ -61,7 +63,13 @@ test("each password is checked for whom it is shown, also when several are at th
       passwords.isRight("other", other, "ann"),
       passwords.isRight("other", one, "bob"),
     ];
-    expect(await Promise.all(asked)).toEqual([true, false, true, false]);
+    const [oldBeforeChange, oldAfterChange, newAfterChange, hersForBob] = await Promise.all(asked);
+    expect({ oldBeforeChange, oldAfterChange, newAfterChange, hersForBob }, `time ${time}`).toEqual({
+      oldBeforeChange: true,
+      oldAfterChange: false,
+      newAfterChange: true,
+      hersForBob: false,
+    });
   }
 });
 

@@ -272,8 +272,8 @@ describe("changes", () => {
     const auth = new KvAuth();
     expect(signer.serves(auth.state, 0)).toBe(false);
     apply(auth, { case: "addLoginKey", value: signer.record });
-    const served = [0, 12 * HOUR_MS, 12 * HOUR_MS + 1].map((nowMs) => signer.serves(auth.state, nowMs));
-    expect(served).toEqual([true, true, false]);
+    const servedAt = [0, 12 * HOUR_MS, 12 * HOUR_MS + 1].filter((nowMs) => signer.serves(auth.state, nowMs));
+    expect(servedAt).toEqual([0, 12 * HOUR_MS]);
   });
 
   test("of a password that takes the place of another are made in a full store, too", () => {
@@ -330,11 +330,17 @@ describe("a login", () => {
       undefined;
     const put = (at: string) =>
       limits?.refusal(KV.method.put, create(PutRequestSchema, { key: key(at) })) === undefined;
-    expect([range("a", "c"), range("b"), range("d"), range("a", "b\xff")]).toEqual([true, true, true, true]);
-    expect([range("a", "d"), range("c"), range("d", "e"), range("x"), range("a", "\0")]).toEqual(
-      Array(5).fill(false),
-    );
-    expect([put("a"), put("x"), put("\xff"), put("b"), put("c")]).toEqual([true, true, true, false, false]);
+    const open: [string, string?][] = [["a", "c"], ["b"], ["d"], ["a", "b\xff"]];
+    expect(
+      open.filter((ends) => !range(...ends)),
+      "ranges that are refused",
+    ).toEqual([]);
+    const shut: [string, string?][] = [["a", "d"], ["c"], ["d", "e"], ["x"], ["a", "\0"]];
+    expect(
+      shut.filter((ends) => range(...ends)),
+      "ranges that are allowed",
+    ).toEqual([]);
+    expect(["a", "x", "\xff", "b", "c"].filter(put)).toEqual(["a", "x", "\xff"]);
     expect(limits?.refusal(KV.method.put, create(LeaseGrantRequestSchema))).toBeUndefined();
     expect(limits?.refusal(KV.method.put, create(AuthRoleListRequestSchema))).toContain("roles of user u");
   });

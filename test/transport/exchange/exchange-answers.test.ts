@@ -101,7 +101,10 @@ test("whoever listens for the end of a call hears of it once, and not of the end
   expect(told).toEqual(["call 2"]);
   stream.close();
   expect(told).toEqual(["call 2", "call 1"]);
-  expect(begun.map(({ signal }) => signal.aborted)).toEqual([true, true]);
+  expect(begun.map(({ signal: { aborted } }) => ({ aborted }))).toEqual([
+    { aborted: true },
+    { aborted: true },
+  ]);
 });
 
 test("the id of a call that is over may be used again", async () => {

@@ -6,28 +6,39 @@ import { ResetLimiter } from "../../../src/transport/http2/reset-limiter.js";
 beforeEach(() => void vi.useFakeTimers({ toFake: ["performance"] }));
 afterEach(() => void vi.useRealTimers());
 
-/** Who is admitted, each so long after the one before. */
-function admitted(limiter: ResetLimiter, ...waits: readonly number[]): boolean[] {
+/** What becomes of resets, each so long after the one before. */
+function verdicts(limiter: ResetLimiter, ...waits: readonly number[]): ("admitted" | "refused")[] {
   return waits.map((ms) => {
     vi.advanceTimersByTime(ms);
-    return limiter.admit();
+    return limiter.admit() ? "admitted" : "refused";
   });
 }
 
 const limits = { streamResetBurst: 3, streamResetsPerSecond: 2 };
 
 test("as many as may be at once, and no more", () => {
-  expect(admitted(new ResetLimiter(limits), 0, 0, 0, 0)).toEqual([true, true, true, false]);
+  expect(verdicts(new ResetLimiter(limits), 0, 0, 0, 0)).toEqual([
+    "admitted",
+    "admitted",
+    "admitted",
+    "refused",
+  ]);
 });
 
 test("then as many as may be per second, and no more", () => {
   const limiter = new ResetLimiter(limits);
   const steady = Array.from({ length: 20 }, () => 500);
-  expect(admitted(limiter, 0, 0, 0, ...steady)).not.toContain(false);
-  expect(admitted(limiter, 400)).toEqual([false]);
+  expect(verdicts(limiter, 0, 0, 0, ...steady)).not.toContain("refused");
+  expect(verdicts(limiter, 400)).toEqual(["refused"]);
 });
 
 test("however long there was none", () => {
   const limiter = new ResetLimiter(limits);
-  expect(admitted(limiter, 0, 3_600_000, 0, 0, 0)).toEqual([true, true, true, true, false]);
+  expect(verdicts(limiter, 0, 3_600_000, 0, 0, 0)).toEqual([
+    "admitted",
+    "admitted",
+    "admitted",
+    "admitted",
+    "refused",
+  ]);
 });

@@ -192,7 +192,8 @@ describe("a connection that does not say what it wants", () => {
     const others = [await open(listener), await open(listener), await open(listener)];
     await firstClosed;
     await ping(session);
-    expect(others.map((socket) => socket.closed)).toEqual([false, false, false]);
+    for (const [nth, socket] of others.entries())
+      expect(socket.closed, `others[${nth}] is closed`).toBe(false);
     await openSession(listener);
     expect(await ping(session)).toBe(true);
   });
@@ -241,7 +242,8 @@ describe("a connection that does", () => {
       await ping(session);
     }
     for (let more = 0; more < 3; more += 1) await closed(await open(listener));
-    expect(await Promise.all(sessions.map(ping))).toEqual([true, true]);
+    const [firstAnswers, secondAnswers] = await Promise.all(sessions.map(ping));
+    expect({ firstAnswers, secondAnswers }).toEqual({ firstAnswers: true, secondAnswers: true });
     expect(listener.logger.lines.filter(({ level }) => level === "warn")).toHaveLength(1);
   });
 
@@ -292,7 +294,8 @@ describe("a connection that does", () => {
     const firstClosed = once(first, "close");
     await closed(await open(listener));
     await firstClosed;
-    expect([await ping(busy), await ping(second)]).toEqual([true, true]);
+    const answers = { busy: await ping(busy), second: await ping(second) };
+    expect(answers).toEqual({ busy: true, second: true });
     // The place is free a moment after the client has heard of it.
     await expect.poll(() => openSession(listener).then(ping, () => false)).toBe(true);
   });

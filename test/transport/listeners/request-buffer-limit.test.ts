@@ -91,7 +91,8 @@ describe("requests that are still arriving", () => {
       await once(stream, "data");
       streams.push(stream);
     }
-    expect(streams.map(({ closed }) => closed)).toEqual([false, false, false, false]);
+    for (const [nth, { closed }] of streams.entries())
+      expect(closed, `streams[${nth}] is closed`).toBe(false);
   });
 
   it("are as many as a plain list says, whoever begins, goes on, ends or ends twice", () => {
@@ -160,7 +161,7 @@ describe("requests that are still arriving", () => {
     for (const stream of others) stream.write(LARGE);
     await gone;
     expect(first.rstCode).toBe(constants.NGHTTP2_ENHANCE_YOUR_CALM);
-    expect(others.map(({ closed }) => closed)).toEqual([false, false]);
+    for (const [nth, { closed }] of others.entries()) expect(closed, `others[${nth}] is closed`).toBe(false);
     const quick = open();
     const answered = once(quick, "response");
     quick.end(small);
@@ -198,7 +199,7 @@ describe("requests that are still arriving", () => {
       await new Promise((resolve) => session.ping(resolve));
     }
     await gone;
-    expect(streams.map((stream) => stream.closed)).toEqual([true, false, false]);
+    expect(streams.map((stream) => (stream.closed ? "closed" : "open"))).toEqual(["closed", "open", "open"]);
     // Node hangs when a session is destroyed in the turn in which one of its streams was reset.
     await new Promise((resolve) => setImmediate(resolve));
   });

@@ -126,7 +126,7 @@ describe("a queue", () => {
       queue.flush();
       await clock.advance(5);
     }
-    expect(sent.map(({ deferrable }) => deferrable)).toEqual([true, false, true]);
+    expect(sent).toMatchObject([{ deferrable: true }, { deferrable: false }, { deferrable: true }]);
   });
 
   it("goes on after what waited for room was removed", async () => {
@@ -165,7 +165,12 @@ describe("a queue", () => {
       clock.jump(afterMs);
       pushFull(queue);
     }
-    expect(sent.map(({ deferrable }) => deferrable)).toEqual([true, true, false, false]);
+    expect(sent).toMatchObject([
+      { deferrable: true },
+      { deferrable: true },
+      { deferrable: false },
+      { deferrable: false },
+    ]);
   });
 
   it("lets eight answers take their time beside those that it waits for", () => {

@@ -122,7 +122,8 @@ test("every session of a pool opens streams as it is asked to, and hears of thei
       pool.request("PUT", "/a", { token: "t" }, { endStream: true }),
     );
     expect(headers).toMatchObject({ ":method": "PUT", ":path": "/a", token: "t" });
-    expect([session.isCurrent(here), here.writableEnded]).toEqual([true, true]);
+    const stream = { isCurrent: session.isCurrent(here), isEnded: here.writableEnded };
+    expect(stream).toEqual({ isCurrent: true, isEnded: true });
     pool.notifyResponseByteRead(here);
     expect(heard).toHaveBeenCalledOnce();
   }

@@ -167,7 +167,8 @@ describe("a session that is ready", () => {
     else server.sessions[0]?.goaway();
     await expectSoon(clock, () => session.state).toBe("idle");
     const next = await request();
-    expect([stream, next].map(({ here }) => session.isCurrent(here))).toEqual([false, true]);
+    const isCurrent = { left: session.isCurrent(stream.here), next: session.isCurrent(next.here) };
+    expect(isCurrent).toEqual({ left: false, next: true });
     server.sessions[0]?.destroy();
     await closed;
     expect([session.isCurrent(next.here), losses()]).toEqual([true, way === "reset" ? 0 : 1]);

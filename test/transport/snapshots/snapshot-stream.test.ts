@@ -259,7 +259,9 @@ describe("a snapshot", () => {
     });
     two.snapshots.beforeWrite = () => held;
     one.transport.send([snapshotMessage(1n, 2n, "s-1", MiB), snapshotMessage(1n, 3n, "s-1", MiB)]);
-    expect(one.transport.metrics().peers.map(({ sendingSnapshot }) => sendingSnapshot)).toEqual([true, true]);
+    expect(one.transport.metrics().peers).toMatchObject(
+      [2n, 3n].map((id) => ({ id, sendingSnapshot: true })),
+    );
     one.transport.setMembers(new Map([[2n, two.address]]));
     await one.inbox.until((inbox) => inbox.snapshotReports.length === 1);
     expect(one.inbox.snapshotReports).toEqual([{ id: 3n, delivered: false }]);
@@ -396,7 +398,7 @@ describe("a snapshot on its way", () => {
       one.transport.send([snapshotMessage(1n, 2n, `s-${bytes}`, bytes)]);
       await one.inbox.until(({ snapshotReports }) => snapshotReports.length > nth);
     }
-    expect(one.inbox.snapshotReports.map(({ delivered }) => delivered)).toEqual([true, false]);
+    expect(one.inbox.snapshotReports).toMatchObject([{ delivered: true }, { delivered: false }]);
     expect(two.snapshots.finished).toEqual(["s-100"]);
   });
 
@@ -438,7 +440,7 @@ describe("a snapshot on its way", () => {
       one.transport.send([snapshotMessage(1n, 2n, `s-${nth}`, sizeBytes)]);
       await one.inbox.until(({ snapshotReports }) => snapshotReports.length > nth);
     }
-    expect(one.inbox.snapshotReports.map(({ delivered }) => delivered)).toEqual([true, false]);
+    expect(one.inbox.snapshotReports).toMatchObject([{ delivered: true }, { delivered: false }]);
     expect(one.transport.metrics().peers).toMatchObject([
       { failures: { tooLarge: 1 }, lastError: expect.stringContaining("cannot catch up by itself") },
     ]);
@@ -543,7 +545,7 @@ describe("InstallSnapshot refuses", () => {
     two.snapshots.writes.length = 0;
     one.transport.send([message]);
     await one.inbox.until((inbox) => inbox.snapshotReports.length === 2);
-    expect(one.inbox.snapshotReports.map((report) => report.delivered)).toEqual([false, true]);
+    expect(one.inbox.snapshotReports).toMatchObject([{ delivered: false }, { delivered: true }]);
     expect(two.snapshots.writes).toEqual([]);
   });
 });

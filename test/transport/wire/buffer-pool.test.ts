@@ -13,7 +13,8 @@ test("nobody is given memory that another one still has", () => {
     const taken: Buffer[] = [];
     for (const { bytes, releases } of steps) {
       const memory = pool.take(bytes);
-      expect([memory.length >= bytes, taken.includes(memory)]).toEqual([true, false]);
+      expect(memory.length).toBeGreaterThanOrEqual(bytes);
+      expect(taken.includes(memory), "somebody still has this memory").toBe(false);
       taken.push(memory);
       if (releases === undefined) continue;
       for (const released of taken.splice(releases % taken.length, 1)) pool.release(released);

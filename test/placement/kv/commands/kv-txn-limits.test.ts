@@ -230,12 +230,18 @@ test.each<[string, string, MessageInitShape<typeof EtcdTxnRequestSchema>]>([
 
 test("a comparison of etcd's that is given nothing to compare with takes zero, or the empty value", () => {
   const { run } = storeOf(["k"], 1, 0);
-  const held = [0, 1, 2, 3, 4].map((target) => {
+  const held = Object.entries({ version: 0, create: 1, mod: 2, value: 3, lease: 4 }).map(([name, target]) => {
     const txn = create(EtcdTxnRequestSchema, { compare: [{ key: bytes("k0"), target }] });
-    return run(encodeEtcdTxn(txn)).etcdTxn?.succeeded;
+    return [name, run(encodeEtcdTxn(txn)).etcdTxn?.succeeded];
   });
   // Its version is 1; it has neither revisions, nor a value, nor a lease.
-  expect(held).toEqual([false, true, true, true, true]);
+  expect(Object.fromEntries(held)).toEqual({
+    version: false,
+    create: true,
+    mod: true,
+    value: true,
+    lease: true,
+  });
 });
 
 test("a range in a transaction has no entry when those before it have taken all room", () => {

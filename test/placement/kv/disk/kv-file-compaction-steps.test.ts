@@ -78,7 +78,8 @@ test("all who ask at a time share one copy, which has the state of the file and 
   const { dir, compaction, store } = await start();
   const [state, open] = [store().readState(), openFiles(dir).length];
   const creating = vi.spyOn(KvStore, "create");
-  expect(await Promise.all([compaction.run(), compaction.run()])).toEqual([true, true]);
+  const [doneForFirst, doneForSecond] = await Promise.all([compaction.run(), compaction.run()]);
+  expect({ doneForFirst, doneForSecond }).toEqual({ doneForFirst: true, doneForSecond: true });
   expect(creating).toHaveBeenCalledOnce();
   expect([store().readState(), store().path]).toEqual([state, join(dir, "state.mdb")]);
   expect([readdirSync(dir).sort(), openFiles(dir).length]).toEqual([FILES, open]);

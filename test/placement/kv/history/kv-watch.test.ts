@@ -388,11 +388,12 @@ test("a watch ends when its signal fires, when the store is closed, or when it i
 test("a node is cut off when it has no leader at two marks in a row, not when it had an election at each", () => {
   const node: { leaderId: bigint | undefined } = { leaderId: 1n };
   const look = detectIsolation(node);
-  const seen = [undefined, 1n, undefined, 2n, undefined, 1n, undefined, undefined].map((leaderId) => {
+  const leaders = [undefined, 1n, undefined, 2n, undefined, 1n, undefined, undefined];
+  const cutOffAtMarks = leaders.flatMap((leaderId, mark) => {
     node.leaderId = leaderId;
-    return look() !== undefined;
+    return look() === undefined ? [] : [mark];
   });
-  expect(seen).toEqual([false, false, false, false, false, false, false, true]);
+  expect(cutOffAtMarks).toEqual([7]);
 });
 
 test("a watch holds one timer and one listener, however many changes it has told, and nothing once it has ended", async () => {
@@ -470,7 +471,7 @@ test("watches that wait for their turn are told what a large revision has replac
   await clock.settle();
   for (const { value } of await Promise.all(told)) {
     const events: readonly WatchEvent[] = value?.events ?? [];
-    expect(events.slice(0, 3).map((event) => event.previousOmitted)).toEqual([false, false, false]);
+    expect(events.slice(0, 3)).toMatchObject(Array(3).fill({ previousOmitted: false }));
   }
 });
 

@@ -79,7 +79,7 @@ test("an interval that ends behind its start's prefix is that prefix, as clients
     create(KeyRangeSchema, { range: { case: "interval", value: { start: "fo", end: "fp" } } }),
   );
   expect(span.prefix).toBe("fo");
-  expect(["fo", "foo", "fp", "f"].map((name) => span.includes(name))).toEqual([true, true, false, false]);
+  expect(["fo", "foo", "fp", "f"].filter((name) => span.includes(name))).toEqual(["fo", "foo"]);
 });
 
 test("a key belongs to a span if its bytes lie between start and end", () => {

@@ -83,12 +83,8 @@ describe("the keys of a lease", () => {
     expect(seen(machine).map(({ keys }) => keys)).toEqual([["kept"], ["moved"]]);
     expect(machine.leases.keyCount).toBe(2);
     await applyNext(machine, encodeRevokeLease(1n));
-    expect(["freed", "moved", "deleted", "kept"].map((key) => machine.exists(key))).toEqual([
-      true,
-      true,
-      false,
-      false,
-    ]);
+    const left = ["freed", "moved", "deleted", "kept"].filter((key) => machine.exists(key));
+    expect(left).toEqual(["freed", "moved"]);
   });
 
   test("cannot be written under a lease that there is not, and then nothing of a transaction is done", async () => {
@@ -246,9 +242,9 @@ test("an expiry that was found in another term than its entry's has no effect", 
   const { machine } = await openMachine();
   await applyNext(machine, encodeGrantLease(1n, TTL_MS), set("a", 1n));
   const [old] = await applyNext(machine, encodeRevokeLease(1n, undefined, TERM - 1n));
-  expect([old?.existed, machine.exists("a")]).toEqual([false, true]);
+  expect({ revoked: old?.existed, hasKey: machine.exists("a") }).toEqual({ revoked: false, hasKey: true });
   const [now] = await applyNext(machine, encodeRevokeLease(1n, undefined, TERM));
-  expect([now?.existed, machine.exists("a")]).toEqual([true, false]);
+  expect({ revoked: now?.existed, hasKey: machine.exists("a") }).toEqual({ revoked: true, hasKey: false });
 });
 
 test("leases and their keys survive a restart and a snapshot, and everybody deletes the same in the same order", async () => {
