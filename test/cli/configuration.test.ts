@@ -203,9 +203,11 @@ describe("--check-config", () => {
     ],
     ["certificates on another machine", 'tls-cert = "no"\ntls-key = "no"', 0, /warning: .* cannot be read/],
   ])("says what a node would say to %s", async (_, settings, expected, message) => {
-    const { status, notes } = await check(configFile(`${COMPLETE}${settings}\n`));
+    const file = configFile(`${COMPLETE}${settings}\n`);
+    const { status, notes } = await check(file);
     expect(status, notes).toBe(expected);
     expect(notes).toMatch(message);
+    expect((await check(file, "--json")).status, "with --json").toBe(expected);
   });
 
   test("only warns of a file that is for another user", async () => {

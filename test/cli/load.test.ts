@@ -92,21 +92,23 @@ test("bench ends with 1 when some of it failed, and says how much, and of what",
   expect(asText.lines[1]).toMatch(/^set +12 .* 3$/);
 });
 
-test("bench goes on for as long as it was told", async () => {
+test.each([100, 60_000])("bench goes on for as long as it was told, with answers after %i ms", async (ms) => {
   vi.useFakeTimers({ toFake: ["performance"] });
   onTestFinished(() => {
     vi.useRealTimers();
   });
   const set = () => {
-    vi.advanceTimersByTime(100);
+    vi.advanceTimersByTime(ms);
     return { revision: 1n };
   };
   const endpoint = await listen({ set, range: () => ({ revision: 1n }), txn: () => ({ succeeded: true }) });
-  const bench = "bench --keys 1 --reads 0 --in-flight 1 --seconds 2 --json".split(" ");
-  const { lines } = await runInProcess(...bench, "-e", endpoint);
+  const bench = "bench --keys 1 --reads 0 --in-flight 1 --deadline-ms 100000 --json".split(" ");
+  const seconds = (20 * ms) / 1_000;
+  const { lines } = await runInProcess(...bench, "--seconds", `${seconds}`, "-e", endpoint);
+  const about = expect.toSatisfy((measured: number) => Math.abs(measured / ms - 1) < 0.001);
   expect(JSON.parse(lines[0] ?? "")).toMatchObject({
-    ...{ seconds: 2, inFlight: 1, keys: 1, valueBytes: 256 },
-    operations: [{ count: 20, perSecond: 10, p50Ms: expect.closeTo(100, 0), maxMs: expect.closeTo(100, 0) }],
+    ...{ seconds, inFlight: 1, keys: 1, valueBytes: 256 },
+    operations: [{ count: 20, perSecond: expect.closeTo(1_000 / ms, 1), p50Ms: about, maxMs: about }],
   });
 });
 

@@ -96,6 +96,13 @@ test("txn does the one list or the other, at one revision", async () => {
   expect((await command("txn", "--then", "burn a")).notes).toMatch(/put KEY VALUE/);
 });
 
+test("txn tells an empty value from a key that is missing", async () => {
+  const command = await newStore();
+  await command("put", "empty", "");
+  const { lines } = await command("txn", "--then", "get empty", "--then", "get missing");
+  expect(lines.slice(1)).toEqual(["empty\t", "missing: no such key"]);
+});
+
 test("watch prints what has changed since a revision, each once, and ends after as many as were asked for", async () => {
   const command = await newStore();
   await command("put", "b/1", "X");

@@ -16,6 +16,7 @@ test("a scrape tells how the store is", async () => {
   const dir = temporaryFolder(onTestFinished);
   const machine = await KvStateMachine.open({ dir, flushDelayMs: 3_600_000, history: { maxRevisions: 4 } });
   onTestFinished(() => machine.close());
+  const scrape = kvMetrics(machine);
   let index = 0n;
   const apply = (data: Uint8Array) => {
     index += 1n;
@@ -31,7 +32,7 @@ test("a scrape tells how the store is", async () => {
   await applyAll(machine, [setCommand(11n, "a", "free")]);
   for (let watcher = 0; watcher < 9; watcher += 1) machine.history.onChange(prefixSpan(""), () => undefined);
   const text = new PrometheusText("");
-  kvMetrics(machine)(text);
+  scrape(text);
   const values = [...text.toString().matchAll(/^(\w+) (\S+)$/gm)].map(([, name, value]) => [
     name,
     Number(value),

@@ -179,6 +179,8 @@ describe("the reader that believes nothing", () => {
       "the description of a tree is truncated",
       (file) => file.leaf(3, node("letters\0", numbers(0), NODE.tree)),
     ],
+    // The first page whose end is no exact number of bytes, if pages are as large as they may be.
+    ["page 3", `there is no page ${2 ** 38 - 1}`, (file) => file.letters({ ...LETTERS, root: 2 ** 38 - 1 })],
     ["page 3", FOREIGN_TREE, (file) => file.letters({ ...LETTERS, flags: 4 })],
     [
       '"c"',
@@ -243,6 +245,12 @@ describe("the reader that believes nothing", () => {
     expect(await verdictOn(await saved(damage))).toBe(`corrupt at ${place}: ${problem}`);
   });
 
+  test.each([1, 3])("refuses a file of data version %i", async (version) => {
+    expect(await verdictOn(await saved((file) => file.setMeta(META.version, version)))).toBe(
+      `version at meta page 0: this is an LMDB file of data version ${version}, this program reads version 2`,
+    );
+  });
+
   test.each([
     { bytes: PAGE_BYTES + 100, problem: "it ends before its two meta pages" },
     { bytes: 3 * PAGE_BYTES + 20, problem: "page 3 lies behind its end" },
@@ -304,6 +312,10 @@ describe("the reader that goes on past damage", () => {
     ],
     ["a b [page 8: it is marked as page 7] e f", (file) => file.set(8, HEADER.number, 7)],
     ["a b [page 8: it is of no known kind (flags 4)] e f", (file) => file.set(8, HEADER.kind, KIND.overflow)],
+    [
+      "a b [page 8: it is of no known kind (flags 6)] e f",
+      (file) => file.set(8, HEADER.kind, KIND.leaf | KIND.overflow),
+    ],
     ["a b [page 8: it cannot hold 245 nodes] e f", (file) => file.set(8, HEADER.lower, 490)],
     ["a b [page 8: node 0 reaches beyond the page] d e f", (file) => file.set(8, HEADER.firstNode, 482)],
     ["a b [page 8: node 0 reaches beyond the page] d e f", (file) => file.set(8, PAGE_BYTES - 4, 3)],

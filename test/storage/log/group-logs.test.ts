@@ -398,12 +398,19 @@ describe("damage", () => {
     }
     await logs.close();
     flipBit(join(dir, "raft.mdb"), text);
+    const leftOfIt = () =>
+      recordsIn(join(dir, "raft.mdb")).flatMap((record) =>
+        readGroupKey(record.key)?.groupId === 2n ? [`${record.key.toString("hex")} ${record.value}`] : [],
+      );
+    const before = leftOfIt();
+    expect(before.length).toBeGreaterThan(19);
     const again = await openGroups(dir);
     for (const groupId of [0n, 1n])
       expect(contents(await openGroup(again, groupId))).toEqual(numbered(2, 20, 3));
     await expect(openGroup(again, 2n)).rejects.toMatchObject({ code, key });
     // What is left of it survives, until somebody gives it up.
-    await again.compactFile();
+    expect(await again.compactFile(), "the file is written anew").toBe(true);
+    expect(leftOfIt()).toEqual(before);
     await expect(openGroup(again, 2n)).rejects.toMatchObject({ code, key });
     await again.removeGroup(2n);
     await again.close();

@@ -139,6 +139,18 @@ describe("what is sent", () => {
     caller.abort();
     expect(sent()).toEqual([["answered gone late", "cancel 2"]]);
   });
+
+  test("says that a caller has gone to a peer that does not read, too", async () => {
+    const { peer, clock, send, sent } = open();
+    const caller = new AbortController();
+    await send("gone", { signal: caller.signal });
+    peer.stream.isRead = false;
+    await send("b", LARGE);
+    caller.abort();
+    peer.stream.isRead = true;
+    await clock.settle();
+    expect(sent()).toEqual([["gone", "b", "cancel 1"]]);
+  });
 });
 
 describe("a stream", () => {

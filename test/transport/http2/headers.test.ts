@@ -131,6 +131,7 @@ test("blocks that differ only in bytes which are no text have headers of their o
 });
 
 test("a text in Huffman's code ends with ones, and with less than a byte of them", () => {
+  expect(decodeHuffman(Buffer.alloc(0))).toBe("");
   expect(decodeHuffman(Buffer.from("1f", "hex"))).toBe("a");
   expect(decodeHuffman(Buffer.from("18", "hex"))).toBeUndefined();
   expect(decodeHuffman(Buffer.from("ff", "hex"))).toBeUndefined();
@@ -199,6 +200,17 @@ test("the same bytes mean what the table says now, whether a request or what fol
     }),
     propertyRuns(100),
   );
+});
+
+test("the same bytes mean what the table says now, also when a request that was too large has changed it", () => {
+  const reader = new RequestHeaderReader(200);
+  const read = (fields: string) => reader.read(Buffer.concat([REQUEST, Buffer.from(fields, "latin1")]));
+  const added = (value: string) => `\x40\x03x-a\x01${value}`;
+  const newest = "\xbe";
+  read(added("1"));
+  expect(read(newest)).toHaveProperty("x-a", "1");
+  expect(read(added("2").repeat(9))).toBe("tooLarge");
+  expect(read(newest)).toHaveProperty("x-a", "2");
 });
 
 test("a header that comes in parts is one, as Node has it", () => {
