@@ -9,6 +9,9 @@ import type { Page } from "../../services/monitoring/operator-pages.js";
 import type { Readiness } from "../../services/monitoring/readiness.js";
 import { ETCD_API_VERSION, ETCD_STORAGE_VERSION } from "./etcd-maintenance.js";
 
+/** etcd 3.4 and later serve both. */
+const PREFIXES = ["/v3", "/v3beta"];
+
 const METHODS: Readonly<Record<string, DescMethod>> = {
   "kv/range": KV.method.range,
   "kv/put": KV.method.put,
@@ -70,7 +73,11 @@ const PROBES: HttpGateway["probes"] = new Map([
 ]);
 
 export const ETCD_GATEWAY: HttpGateway = {
-  paths: new Map(Object.entries(METHODS).map(([path, method]) => [`/v3/${path}`, method])),
+  paths: new Map(
+    PREFIXES.flatMap((prefix) =>
+      Object.entries(METHODS).map(([path, method]) => [`${prefix}/${path}`, method]),
+    ),
+  ),
   probes: PROBES,
 };
 

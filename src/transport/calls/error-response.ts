@@ -1,6 +1,6 @@
 // The answer to a call that has no handler to give one, in the words of whatever protocol the call speaks.
 
-import { Code, type ConnectError } from "@connectrpc/connect";
+import { Code, ConnectError } from "@connectrpc/connect";
 import {
   codeToHttpStatus,
   endStreamFlag,
@@ -17,6 +17,15 @@ export interface ErrorResponse {
 }
 
 const NOTHING = new Uint8Array(0);
+
+/** gRPC clients need a status for an unknown method. The Connect protocol specifies HTTP 404. */
+export function isGrpc(contentType: string | undefined): boolean {
+  return contentType?.startsWith("application/grpc") === true;
+}
+
+export function unknownMethod(path: string): ConnectError {
+  return new ConnectError(`unknown method ${path.slice(0, 200)}`, Code.Unimplemented);
+}
 
 /** @param contentType of the request */
 export function errorResponse(error: ConnectError, contentType: string | undefined): ErrorResponse {

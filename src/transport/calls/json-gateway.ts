@@ -20,6 +20,7 @@ import type { RequestBufferLimit } from "../listeners/request-buffer-limit.js";
 import { describeError } from "../transport-errors.js";
 import { guardedCall } from "./call-guard.js";
 import { type Connection, connectionKey } from "./connection.js";
+import { quoteLargeNumbers } from "./json-numbers.js";
 import type { NodeRequest, NodeResponse } from "./request-handler.js";
 import type { Routing } from "./routing.js";
 
@@ -241,7 +242,7 @@ async function* messagesOf(
       // The generator may not be resumed, so that this function may never end.
       if (methodKind === "unary") requestBuffers.end(buffered);
       try {
-        yield fromJsonString(input, text, { ignoreUnknownFields: true });
+        yield fromJsonString(input, quoteLargeNumbers(text), { ignoreUnknownFields: true });
       } catch (error) {
         const why = messageOf(error);
         throw new ConnectError(why, Code.InvalidArgument);

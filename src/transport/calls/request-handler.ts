@@ -17,7 +17,7 @@ import type { RequestBufferLimit } from "../listeners/request-buffer-limit.js";
 import { describeError } from "../transport-errors.js";
 import { withGrpcMessage } from "../wire/grpc-message.js";
 import { type Connection, connectionOf, connectionValues } from "./connection.js";
-import { errorResponse } from "./error-response.js";
+import { errorResponse, isGrpc, unknownMethod } from "./error-response.js";
 import { guardedRequest } from "./guarded-request.js";
 import { type GatewayPaths, serveGatewayCall } from "./json-gateway.js";
 import { RouteTable } from "./route-table.js";
@@ -78,6 +78,8 @@ export function requestHandler(options: RequestHandlerOptions): NodeHandler {
           response,
           logger,
         );
+      } else if (isGrpc(request.headers["content-type"])) {
+        refuse(request, response, unknownMethod(path));
       } else if (fallback !== undefined) {
         fallback(request, response);
       } else {

@@ -9,7 +9,7 @@ import { encodeHeaders } from "../http2/header-encoder.js";
 import type { ServerStream } from "../http2/server-stream.js";
 import { describeError } from "../transport-errors.js";
 import { type Connection, connectionOf } from "./connection.js";
-import { errorResponse } from "./error-response.js";
+import { errorResponse, isGrpc, unknownMethod } from "./error-response.js";
 import { bridgeToHttp1 } from "./http1-bridge.js";
 import type { NodeHandler } from "./request-handler.js";
 import { RouteTable } from "./route-table.js";
@@ -38,6 +38,7 @@ export function streamHandler(options: StreamHandlerOptions): StreamHandler {
     const handler = table instanceof RouteTable ? table.handler(path) : undefined;
     if (!(table instanceof RouteTable)) refuse(stream, table);
     else if (handler !== undefined) serveUniversalStream(stream, connection, handler, options);
+    else if (isGrpc(stream.headers["content-type"])) refuse(stream, unknownMethod(path));
     else serveOther(stream, connection, socket);
   };
   return (stream, socket) => {

@@ -12,7 +12,6 @@ import { type Connection, valuesOf } from "./connection.js";
 import { guardedRequest } from "./guarded-request.js";
 import type { UnaryStreamServices } from "./unary-stream.js";
 
-/** @throws TypeError for an authority that is no host name */
 export function serveUniversalStream(
   stream: ServerStream,
   connection: Connection,
@@ -21,7 +20,11 @@ export function serveUniversalStream(
 ): void {
   const { headers } = stream;
   const authority = `${headers[":scheme"]}://${headers[":authority"] ?? headers.host ?? ""}`;
-  const url = new URL(headers[":path"] ?? "", authority).toString();
+  // gRPC clients that balance between several addresses send all of them as the authority.
+  const url = new URL(
+    headers[":path"] ?? "",
+    URL.canParse(authority) ? authority : "http://unknown",
+  ).toString();
   const call = new UniversalCall(stream);
   stream.receive(call);
   const request = {

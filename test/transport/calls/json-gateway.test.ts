@@ -143,6 +143,19 @@ describe("a single call", () => {
     },
   );
 
+  test.each(["7587862072907194123", "9223372036854775807", "-9007199254740993"])(
+    "keeps every digit of the JSON number %s",
+    async (id) => {
+      const { leaseGrant } = Lease.method;
+      const { open } = nearNode({
+        gateway: new Map([[GET.path, leaseGrant]]),
+        routes: (router) => router.rpc(leaseGrant, ({ ID }) => ({ ID })),
+      });
+      const { body } = await open(GET).finish(`{"note":"\\" ${id}","ID":${id}}`);
+      expect(body).toBe(`{"ID":"${id}"}`);
+    },
+  );
+
   test("may be as large as any other, either way", async () => {
     const key = "k".repeat(99_000);
     const { body } = await echo().open(GET).finish(JSON.stringify({ key }));

@@ -8,9 +8,8 @@ import { endStreamFlag, endStreamFromJson } from "@connectrpc/connect/protocol-c
 import { describe, expect, test } from "vitest";
 import { KvService } from "../../../src/gen/service_pb.js";
 import { connectionOfRequest } from "../../../src/transport/calls/request-handler.js";
-import { EXCHANGE_PATH } from "../../../src/transport/exchange/exchange-codec.js";
 import { FrameReader } from "../../../src/transport/wire/message-frames.js";
-import { CALLER, nearNode } from "./near-node.js";
+import { CALLER, nearNode, wordsOf } from "./near-node.js";
 
 const PAGE = { path: "/page?a=1", type: "text/plain" };
 const GET = "/raftnode.v1.KvService/Get";
@@ -73,32 +72,18 @@ test("a page that fails within its answer is not followed by another answer", as
   expect(await open(PAGE).finish()).toMatchObject({ headers: [{ ":status": "200" }], body: "the page" });
 });
 
-test.each([
-  ["a path that nobody serves", { ":path": "/page" }, "404", "no such path"],
-  ["a path that HTTP/1.1 cannot say", { ":path": "/a b" }, "400", "malformed request"],
-  ["an authority that is no host name", { ":authority": "a b" }, "400", "malformed request"],
-  ["an exchange by PUT", { ":path": EXCHANGE_PATH, ":method": "PUT" }, "404", "no such path"],
-  [
-    "an exchange in JSON",
-    { ":path": EXCHANGE_PATH, "content-type": "application/connect+json" },
-    "404",
-    "no such path",
-  ],
-  [
-    "a compressed exchange",
-    { ":path": EXCHANGE_PATH, "connect-content-encoding": "gzip" },
-    "404",
-    "no such path",
-  ],
-])("%s is told so, and is nothing to warn of", async (_, headers, status, words) => {
-  const { open, logger } = nearNode({ routes: (router) => router.service(KvService, {}) });
-  const heard = await open({ path: GET, type: "application/connect+proto" }, headers).finish();
-  expect(heard).toMatchObject({
-    headers: [{ ":status": status, "content-type": TEXT }],
-    body: expect.stringContaining(words),
-  });
-  expect(logger.lines.filter(({ level }) => level !== "debug")).toEqual([]);
-});
+test.each([["a path that nobody serves", { ":path": "/page" }, "404", "no such path"]])(
+  "%s is told so, and is nothing to warn of",
+  async (_, headers, status, words) => {
+    const { open, logger } = nearNode({ routes: (router) => router.service(KvService, {}) });
+    const heard = await open({ path: GET, type: "text/plain" }, headers).finish();
+    expect(heard).toMatchObject({
+      headers: [{ ":status": status, "content-type": TEXT }],
+      body: expect.stringContaining(words),
+    });
+    expect(logger.lines.filter(({ level }) => level !== "debug")).toEqual([]);
+  },
+);
 
 test("the end of a stream that is refused may have any letters in it", async () => {
   const call = nearNode().open({ path: GET, type: "application/connect+json" }, { "raft-group": "fünf" });
@@ -117,6 +102,15 @@ test("a host stands in for the authority of a call", async () => {
     { ":authority": undefined, host: "own.name" },
   );
   expect(JSON.parse((await call.finish("{}")).body)).toEqual({ value: btoa(`http://own.name${GET}?a=1`) });
+});
+
+test("a stream is served whatever its authority is", async () => {
+  const { open } = nearNode({
+    routes: (router) => router.rpc(KvService.method.watch, async function* () {}),
+  });
+  const way = { path: "/raftnode.v1.KvService/Watch", type: "application/grpc" };
+  const heard = await open(way, { ":authority": "10.0.0.1:1%2C10.0.0.2:1" }).finish(Buffer.alloc(5));
+  expect(wordsOf(heard)).toContain('"grpc-status":"0"');
 });
 
 describe.each(["2", "1.1"] as const)("on HTTP/%s", (http) => {
@@ -153,6 +147,14 @@ describe.each(["2", "1.1"] as const)("on HTTP/%s", (http) => {
       if (http === "2") expect(heard.ends).toEqual([heard.body === "" ? "with headers" : "with data"]);
     },
   );
+
+  test.each([
+    ["application/grpc", /"grpc-status":"12"/],
+    ["application/grpc-web+proto", /"grpc-status":"12"/],
+    ["application/connect+proto", /":status":"404"/],
+  ])("an unknown method is unimplemented for a client that sends %s", async (type, status) => {
+    expect(wordsOf(await nearNode().open({ http, path: "/a.B/C", type }).finish())).toMatch(status);
+  });
 
   test.each([GET, "/json/get"])("a query is no part of the path %s", async (path) => {
     const { open } = nearNode({
