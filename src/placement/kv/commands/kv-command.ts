@@ -48,7 +48,9 @@ export const COMPACTIONS = 3;
 export const AUTH_CHANGES = 3;
 /** No other commands, but sessions that know what was forgotten before them. */
 export const LINKED_SESSIONS = 4;
-export const NEWEST_COMMAND_FORMAT = 4;
+/** Revisions on disk, etcd's limits, lease checkpoints, and permissions that are checked when a command is applied. */
+export const MULTI_VERSION = 5;
+export const NEWEST_COMMAND_FORMAT = MULTI_VERSION;
 
 export interface WriteOptions {
   /** Only if the key was last written at this revision; 0n: only if it does not exist. */
