@@ -1,7 +1,7 @@
 # A node of the placement center, or its command. From the root of the repository:
 #   docker build --file deploy/Dockerfile --tag placement-center:0.1.0 .
 
-FROM node:20-bookworm-slim AS build
+FROM node:26-trixie-slim AS build
 WORKDIR /build
 # Before the sources, so that a change of these does not fetch every package again.
 COPY package.json package-lock.json .npmrc ./
@@ -14,7 +14,7 @@ COPY test/scenarios test/scenarios
 COPY src src
 RUN npm run build && npm prune --omit=dev
 
-FROM node:20-bookworm-slim
+FROM node:26-trixie-slim
 # A number, so that Kubernetes can tell that it is not root; the volumes belong to it.
 RUN groupadd --gid 10001 placement-center \
  && useradd --uid 10001 --gid 10001 --no-create-home --shell /usr/sbin/nologin placement-center \

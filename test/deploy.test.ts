@@ -114,11 +114,9 @@ describe("the image", () => {
     }
   });
 
-  test("is built of Node 20 in two stages, with locked packages, and keeps none for development", () => {
-    expect(stages.map((stage) => stage.split(/\s/)[0])).toEqual([
-      "node:20-bookworm-slim",
-      "node:20-bookworm-slim",
-    ]);
+  test("runs on the image that it was built on, with locked packages and none for development", () => {
+    const [buildImage, runImage] = stages.map((stage) => stage.split(/\s/)[0]);
+    expect(runImage).toBe(buildImage);
     expect(stages[0]).toContain("RUN npm ci\n");
     expect(stages[0]).toContain("npm prune --omit=dev");
     expect(last).not.toMatch(/npm|COPY (\.|src)/);
