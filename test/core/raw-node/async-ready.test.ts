@@ -258,6 +258,24 @@ describe("a follower with asynchronous Readys", () => {
       ]);
     });
 
+    test("does not count a write as durable while a Ready after the next one replaces its entries", () => {
+      const node = nodeOf(3);
+      const previous = { index: 1n, term: 1n };
+      node.step(appendOf(2n, previous, entriesOf(2n, 2n, 2n), 1n));
+      const first = takeAsync(node);
+      // The next Ready only appends; the two after it replace entry 2 and then restore it.
+      node.step(appendOf(2n, { index: 2n, term: 2n }, entriesOf(2n, 3n, 3n), 1n));
+      takeAsync(node);
+      node.step(appendOf(3n, previous, entriesOf(3n, 2n, 2n), 1n));
+      takeAsync(node);
+      node.step(appendOf(4n, previous, entriesOf(2n, 2n, 2n), 2n));
+      const last = takeAsync(node);
+      node.act((raw) => raw.onPersistReady(first.number));
+      expect(node.raft.log.persisted).toBe(1n);
+      node.act((raw) => raw.onPersistReady(last.number));
+      expect(node.raft.log.persisted).toBe(2n);
+    });
+
     test("counts all of them when they become durable together", () => {
       const { node, second } = overwritten();
       node.step(appendOf(4n, { index: 1n, term: 1n }, entriesOf(2n, 2n, 2n), 2n));
