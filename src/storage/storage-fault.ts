@@ -14,6 +14,7 @@
  * | `version` | written by a program of another format version |
  * | `platform` | this Node.js is a program of 32 bits |
  * | `foreignCluster`, `foreignNode` | the folder belongs to another cluster or node |
+ * | `foreignData` | the folder holds the data of another product, such as etcd |
  * | `locked` | another process, or another instance in this one, has the folder open |
  * | `unreachable` | the file is a link to nothing, or the file system does not say whether it is there |
  * | `writeFailed`, `writeStalled` | a write did not reach the disk; nothing after it was acknowledged |
@@ -35,6 +36,7 @@ export const STORAGE_FAULT_CODES = [
   "platform",
   "foreignCluster",
   "foreignNode",
+  "foreignData",
   "locked",
   "unreachable",
   "writeFailed",

@@ -1,23 +1,34 @@
-// Where in the folder of a process everything has its place.
+// The layout of the data folder of a process.
 
 import { existsSync } from "node:fs";
 import { readdir } from "node:fs/promises";
 import { join } from "node:path";
 import type { GroupId } from "../../core/types.js";
+import { findForeignData } from "../../storage/foreign-data.js";
+import { LOG_FILE } from "../../storage/storage-files.js";
 
 const GROUPS_FOLDER = "groups";
 
-/** One log for all groups, and what is known of the folders of others. */
+/** Holds the log that all groups share, and the identities of the other members' folders. */
 export function logFolder(dataDir: string): string {
   return join(dataDir, "log");
 }
 
-/** Of everything that a group keeps beside the log. Group 0 has the places that it has always had. */
+/**
+ * Refuses the folder of another product. A folder in which a node has already run is accepted, whatever else it holds.
+ * @throws StorageFault `foreignData`
+ */
+export function requireOwnFolder(dataDir: string): void {
+  const fault = existsSync(join(logFolder(dataDir), LOG_FILE)) ? undefined : findForeignData(dataDir);
+  if (fault !== undefined) throw fault;
+}
+
+/** Holds a group's snapshots and state. Group 0 uses the data folder itself. */
 export function groupFolder(dataDir: string, id: GroupId): string {
   return id === 0n ? dataDir : join(dataDir, GROUPS_FOLDER, id.toString());
 }
 
-/** Groups but group 0 that keep anything beside the log. */
+/** Lists the groups, other than group 0, that have a folder. */
 export async function groupsWithFolder(dataDir: string): Promise<readonly GroupId[]> {
   const folder = join(dataDir, GROUPS_FOLDER);
   const names = existsSync(folder) ? await readdir(folder) : [];

@@ -22,7 +22,7 @@ import { ConnectDialer } from "../peer-dialer.js";
 import { Certificates, requireLoopback } from "../tls.js";
 import { addressesOf } from "./addresses.js";
 import { GroupTotals } from "./groups/group-totals.js";
-import { logFolder } from "./host-folder.js";
+import { logFolder, requireOwnFolder } from "./host-folder.js";
 import { type HostNetwork, openNetwork } from "./host-network.js";
 import type { CheckedHostOptions, ListeningOptions } from "./host-options.js";
 import { DiskProbe } from "./monitoring/disk-probe.js";
@@ -172,6 +172,7 @@ async function openFolder({
   cleanup,
 }: StartContext): Promise<Pick<HostProcess, "logs" | "snapshotSpace" | "diskProbe" | "fatal" | "fail">> {
   const { dataDir, id, clusterId, log } = options;
+  requireOwnFolder(dataDir);
   await makeFolderDurable(dataDir);
   // Before anything in the folder is tidied up: it may be in use.
   const lock = await FolderLock.acquire(dataDir);

@@ -2,7 +2,7 @@
 // what was acknowledged is found again. Real files and ports; a state machine of a few lines stands for an embedder's.
 
 import { spawnSync } from "node:child_process";
-import { existsSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { existsSync, mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from "node:fs";
 import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { basename, join } from "node:path";
@@ -289,6 +289,29 @@ describe("what stands in the way is a sentence, and nothing is left open", () =>
     const first = await embed({ dataDir });
     await expect(embed({ dataDir })).rejects.toThrow(/open|use/);
     expect(await say(first, "undisturbed")).toBe("undisturbed");
+  });
+
+  test.each([
+    ["etcd", "member/wal"],
+    ["etcd", "snap/db"],
+    ["Consul", "raft/raft.db"],
+    ["ZooKeeper", "version-2"],
+  ])("a data folder of %s (%s), which stays untouched", async (product, marker) => {
+    const dataDir = temporaryFolder();
+    mkdirSync(join(dataDir, marker), { recursive: true });
+    const before = readdirSync(dataDir);
+    await expect(embed({ dataDir })).rejects.toMatchObject({
+      code: "foreignData",
+      message: expect.stringContaining(product),
+    });
+    expect(readdirSync(dataDir)).toEqual(before);
+  });
+
+  test("but not the data of another product in a folder where the node has already run", async () => {
+    const dataDir = temporaryFolder();
+    await (await embed({ dataDir })).close();
+    mkdirSync(join(dataDir, "member/wal"), { recursive: true });
+    expect(await say(await embed({ dataDir }), "still mine")).toBe("still mine");
   });
 
   test("tokens, and none to show to other nodes, where there are or may be some", async () => {
