@@ -101,7 +101,8 @@ async function listen(dir: string, file: string): Promise<Server | undefined> {
     return new Promise<boolean>((resolve) => {
       server.once("error", () => resolve(false));
       // Exclusive: otherwise the primary of a cluster would hold the socket for its workers.
-      server.listen({ path, exclusive: true }, () => resolve(true));
+      // Writable: a user who may only read the folder must be able to find out whether the holder is alive.
+      server.listen({ path, exclusive: true, writableAll: true }, () => resolve(true));
     });
   });
   if (listening !== true) return undefined;

@@ -4,11 +4,14 @@ import { constants } from "node:fs";
 import { access, open, readdir, stat, statfs } from "node:fs/promises";
 import { join, resolve } from "node:path";
 import { countOf, type Finding, ok, problem, warning } from "../../diagnosis/finding.js";
-import { groupFolder, groupsWithFolder } from "../../embed/host/host-folder.js";
-import { KvStateMachine } from "../../placement/kv/kv-state-machine.js";
+import { groupFolder, groupsWithFolder, logFolder } from "../../embed/host/host-folder.js";
+import type { KvStoreState } from "../../gen/records_pb.js";
+import { checkStoreFile } from "../../placement/kv/disk/kv-store-check.js";
 import { FolderLock, findHolder } from "../../storage/folder-lock.js";
+import { findForeignData } from "../../storage/foreign-data.js";
 import { checksumOfFile, descriptorOf, readTrailer } from "../../storage/snapshots/snapshot-file.js";
 import { StorageFault } from "../../storage/storage-fault.js";
+import { LOG_FILE } from "../../storage/storage-files.js";
 import { LogInspector } from "../../storage/tools/inspect-log.js";
 import { verifyLog } from "../../storage/tools/verify-log.js";
 import { messageOf } from "../../util/thrown.js";
@@ -20,6 +23,7 @@ const MIB = 1024 * 1024;
 const LOW_SPACE_BYTES = 256 * MIB;
 const LOW_SPACE_SHARE = 0.1;
 const SHOWN_PROBLEMS = 5;
+const READ_ONLY = ["EACCES", "EPERM", "EROFS"];
 
 /** What the log and the state say about themselves, for holding them against each other. */
 interface LogPositions {
@@ -41,9 +45,10 @@ export async function checkFolder(path: string, progress: (what: string) => void
   );
   findings.push(await checkDisk(folder));
   progress("reading the log");
-  const { found, positions, hasStore } = await checkLog(folder, (entries) =>
-    progress(`${entries} entries read`),
-  );
+  const { found, positions, hasStore } =
+    holder === undefined || (await canPinLog(folder))
+      ? await checkLog(folder, (entries) => progress(`${entries} entries read`))
+      : skippedLog(folder);
   findings.push(...found);
   progress("reading snapshots");
   const snapshots = await checkSnapshots(folder);
@@ -55,14 +60,23 @@ export async function checkFolder(path: string, progress: (what: string) => void
   return findings;
 }
 
-/** The state is opened as a node does it. One may have been started since the beginning, or may be now: it has to wait. */
+/** The state can only be checked while no node writes to it, so a node that starts meanwhile has to wait for the lock. */
 async function checkStateAlone(folder: string, check: () => Promise<Finding[]>): Promise<Finding[]> {
+  const running = ok(
+    "state",
+    folder,
+    "not read while the node runs; it was checked when the node was started",
+  );
   let lock: FolderLock;
   try {
     lock = await FolderLock.acquire(folder);
   } catch (error) {
-    if (!(error instanceof StorageFault)) return [faultFinding("state", folder, error)];
-    return [ok("state", folder, "not read while the node runs; it was checked when the node was started")];
+    if (error instanceof StorageFault) return [running];
+    if (!hasCode(error, ...READ_ONLY)) return [faultFinding("state", folder, error)];
+    // A read-only folder cannot be locked. The findings count only if no node ran before or after the check.
+    if ((await findHolder(folder)) !== undefined) return [running];
+    const findings = await check();
+    return (await findHolder(folder)) === undefined ? findings : [running];
   }
   return check().finally(() => lock.release());
 }
@@ -74,6 +88,8 @@ async function folderProblem(folder: string): Promise<Finding | undefined> {
     }
     await access(folder, constants.R_OK | constants.X_OK);
     if (!(await readdir(folder)).includes("log")) {
+      const foreign = findForeignData(folder);
+      if (foreign !== undefined) return faultFinding("folder", folder, foreign);
       return problem(
         "folder",
         folder,
@@ -104,6 +120,20 @@ interface CheckedLog {
   readonly positions: LogPositions | undefined;
   /** False: only the program that writes them knows the states of its groups. */
   readonly hasStore: boolean;
+}
+
+/** A running node reuses the pages of its log, unless a reader pins them by writing to LMDB's lock file. */
+function canPinLog(folder: string): Promise<boolean> {
+  return access(join(logFolder(folder), `${LOG_FILE}-lock`), constants.W_OK).then(
+    () => true,
+    (error: unknown) => !hasCode(error, ...READ_ONLY),
+  );
+}
+
+function skippedLog(folder: string): CheckedLog {
+  const says =
+    "not read: the log of a running node can only be checked by a user who may write to its folder";
+  return { found: [ok("log", folder, says)], positions: undefined, hasStore: true };
 }
 
 async function checkLog(folder: string, progress: (entries: number) => void): Promise<CheckedLog> {
@@ -164,7 +194,7 @@ async function checkSnapshots(
   const found: Finding[] = [];
   let newest = 0n;
   const names = await readdir(dir).catch((error: unknown): string[] => {
-    if (!isMissing(error)) found.push(faultFinding("snapshot", folder, error));
+    if (!hasCode(error, "ENOENT")) found.push(faultFinding("snapshot", folder, error));
     return [];
   });
   for (const name of names.filter((candidate) => candidate.endsWith(".snap"))) {
@@ -174,7 +204,7 @@ async function checkSnapshots(
       if (index > newest) newest = index;
     } catch (error) {
       // The one that was there a moment ago may have been replaced by a newer one.
-      if (isMissing(error)) continue;
+      if (hasCode(error, "ENOENT")) continue;
       found.push(faultFinding("snapshot", folder, error, name));
     }
   }
@@ -223,18 +253,17 @@ async function checkState(
   log: LogPositions | undefined,
   newestSnapshot: bigint,
 ): Promise<Finding[]> {
-  const dir = join(folder, "kv");
-  if (!(await exists(join(dir, "state.mdb")))) {
+  const file = join(folder, "kv", "state.mdb");
+  if (!(await exists(file))) {
     return [await checkMissingState(folder, log, newestSnapshot)];
   }
-  let machine: KvStateMachine;
+  let state: KvStoreState;
   try {
-    machine = await KvStateMachine.open({ dir });
+    ({ state } = await checkStoreFile(file));
   } catch (error) {
     return [faultFinding("state", folder, error)];
   }
-  const { appliedIndex, recordCount } = machine;
-  await machine.close();
+  const { appliedIndex, recordCount } = state;
   const says = `${recordCount} keys as of index ${appliedIndex}; all pages and checksums are correct`;
   const found = [ok("state", folder, says)];
   if (log === undefined) return found;
@@ -289,6 +318,6 @@ async function exists(path: string): Promise<boolean> {
   );
 }
 
-function isMissing(error: unknown): boolean {
-  return error instanceof Error && "code" in error && error.code === "ENOENT";
+function hasCode(error: unknown, ...codes: readonly string[]): boolean {
+  return error instanceof Error && "code" in error && codes.includes(String(error.code));
 }

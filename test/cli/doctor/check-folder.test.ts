@@ -24,6 +24,7 @@ import { KvStateMachine } from "../../../src/placement/kv/kv-state-machine.js";
 import { FolderLock } from "../../../src/storage/folder-lock.js";
 import { SnapshotFiles } from "../../../src/storage/snapshots/snapshot-files.js";
 import { StorageFault } from "../../../src/storage/storage-fault.js";
+import { LogInspector } from "../../../src/storage/tools/inspect-log.js";
 import { allowCommand, applyAll, setCommand, temporaryFolder } from "../../placement/kv/support.js";
 import { entriesOf, MEMBERS, openGroup, openGroups, openLog, writeOf } from "../../storage/support.js";
 import { openFiles } from "../../support/open-files.js";
@@ -228,33 +229,86 @@ test("all that is read of a stopped node is told, and nothing is left open or lo
   if (process.platform === "linux") expect(openFiles(data)).toEqual([]);
 });
 
+/** Runs `step` when the check has reached the state, before it reads the file. */
+function beforeStateIsRead(step: () => Promise<void>): void {
+  const { stat } = fileSystem;
+  replace(fileSystem, "stat", async (path: string) => {
+    if (path.endsWith("state.mdb")) await step();
+    return stat(path);
+  });
+}
+
 test("a node that is started while its state is read has to wait", async () => {
   const data = await restoredNode();
-  const { open } = KvStateMachine;
   let starting: unknown;
-  replace(KvStateMachine, "open", async (...args: Parameters<typeof open>) => {
-    const machine = await open.apply(KvStateMachine, args);
+  beforeStateIsRead(async () => {
     starting = await FolderLock.acquire(data).catch((error: unknown) => error);
-    return machine;
   });
   await checkFolder(data, quiet);
   expect(starting).toMatchObject({ code: "locked" });
 });
 
-test("a folder that cannot be locked is not taken for that of a node that runs", async () => {
+describe.each(["EACCES", "EPERM", "EROFS"])("a folder that cannot be written (%s)", (code) => {
+  const { acquire } = FolderLock;
+  const makeReadOnly = (): void => replace(FolderLock, "acquire", () => Promise.reject(systemError(code)));
+
+  test("has no problem if it is sound", async () => {
+    const data = await restoredNode();
+    makeReadOnly();
+    expect(await complaintsAbout(data)).toEqual([]);
+    expect(await allSaidOf(data, quiet)).toContain(STATE);
+  });
+
+  test("has its damaged state reported", async () => {
+    const data = await restoredNode();
+    writeFileSync(join(data, "kv", "state.mdb"), Buffer.alloc(16_384, 1));
+    makeReadOnly();
+    expect(await complaintsAbout(data)).toEqual([expect.stringMatching(/^problem state: /)]);
+  });
+
+  test("does not have its log read while a node may overwrite the pages", async () => {
+    const data = await restoredNode();
+    const lock = await acquire(data);
+    onTestFinished(() => lock.release());
+    makeReadOnly();
+    replace(fileSystem, "access", async (_: string, mode: number) => {
+      if (mode === constants.W_OK) throw systemError(code);
+    });
+    expect(await allSaidOf(data)).toContainEqual(expect.stringMatching(/^ok log: not read/));
+    expect(await complaintsAbout(data)).toEqual([]);
+  });
+
+  test("has no findings about a state that a node began to write during the check", async () => {
+    const data = await restoredNode();
+    makeReadOnly();
+    beforeStateIsRead(async () => {
+      const lock = await acquire(data);
+      onTestFinished(() => lock.release());
+      writeFileSync(join(data, "kv", "state.mdb"), Buffer.alloc(16_384, 1));
+    });
+    expect(await complaintsAbout(data)).toEqual([]);
+  });
+});
+
+test("a lock that fails for another reason is reported", async () => {
   const data = await restoredNode();
-  replace(FolderLock, "acquire", () => Promise.reject(systemError("EROFS")));
-  expect(await complaintsAbout(data)).toEqual([expect.stringMatching(/^problem state: EROFS/)]);
+  replace(FolderLock, "acquire", () => Promise.reject(systemError("EIO")));
+  expect(await complaintsAbout(data)).toEqual([expect.stringMatching(/^problem state: EIO/)]);
+});
+
+test("the data folder of another product is named as such", async () => {
+  const data = temporaryFolder(onTestFinished);
+  mkdirSync(join(data, "member", "wal"), { recursive: true });
+  expect(await complaintsAbout(data)).toEqual([expect.stringMatching(/^problem folder: .*data of etcd/)]);
 });
 
 test("advice of several parts is given as a whole", async () => {
   const data = await restoredNode();
   const fault = new StorageFault("corrupt", { file: "f", problem: "torn", remedy: "stop it; move it away" });
-  replace(KvStateMachine, "open", () => Promise.reject(fault));
-  expect((await checkFolder(data, quiet)).at(-1)).toMatchObject({
-    says: "f: torn",
-    advice: "stop it; move it away",
-  });
+  replace(LogInspector, "open", () => Promise.reject(fault));
+  expect(await checkFolder(data, quiet)).toContainEqual(
+    expect.objectContaining({ says: "f: torn", advice: "stop it; move it away" }),
+  );
 });
 
 test("a log that cannot be opened hides nothing else, and what is wrong is told apart from what to do", async () => {
