@@ -29,7 +29,7 @@ import { ServiceError } from "../../services/connect-errors.js";
 import { callUnary } from "../../services/unary.js";
 import { crc32 } from "../../storage/checksum.js";
 import { ETCD_TRANSACTIONS, encodeDelete, encodeEtcdTxn, encodeSet } from "../kv/commands/kv-command.js";
-import { etcdRangeProblem, etcdTxnProblem } from "../kv/commands/kv-etcd-check.js";
+import { etcdNestingProblem, etcdRangeProblem, etcdTxnProblem } from "../kv/commands/kv-etcd-check.js";
 import { etcdKeyValue, isPlainGet, type ReadPage, readEtcdRange } from "../kv/commands/kv-etcd-range.js";
 import { txnLeasedValueProblem } from "../kv/commands/kv-etcd-txn.js";
 import { keyText } from "../kv/kv-key.js";
@@ -323,7 +323,7 @@ function isPlainPut(request: PutRequest, maxValueBytes: number): boolean {
 }
 
 function checkTxn(txn: TxnRequest, maxValueBytes: number): void {
-  refuse(etcdTxnProblem(txn));
+  refuse(etcdTxnProblem(txn) ?? etcdNestingProblem(txn));
   for (const request of operationsOf(txn)) {
     if (request.case === "requestRange") refuse(etcdRangeProblem(request.value));
     if (request.case === "requestPut" && request.value.value.length > maxValueBytes) {

@@ -256,6 +256,18 @@ test("what is wrong by itself is refused before the log, also when it only reads
   expect(parts.node.status().lastIndex).toBe(lastIndex);
 });
 
+test("a transaction that is nested too deeply for its response is refused before it is proposed", async () => {
+  const { transport, parts } = await startMemoryNode(onTestFinished);
+  const kv = createClient(KV, transport);
+  await kv.put({ key: bytes("a"), value: bytes("1") });
+  const nested = (depth: number): Operation =>
+    depth === 0 ? put("a", "2", { prevKv: true }) : within({ success: [nested(depth - 1)] });
+  expect((await kv.txn({ success: [nested(47)] })).succeeded).toBe(true);
+  const { lastIndex } = parts.node.status();
+  await expect(kv.txn({ success: [nested(48)] })).rejects.toThrow("nested 48 deep, and the limit is 47");
+  expect(parts.node.status().lastIndex).toBe(lastIndex);
+});
+
 test("what reads more than one answer holds is refused in the same words, whether or not it writes", async () => {
   const kv = createClient(KV, (await startMemoryNode(onTestFinished)).transport);
   await kv.put({ key: bytes("a"), value: new Uint8Array(1024 * 1024) });

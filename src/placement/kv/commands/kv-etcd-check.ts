@@ -24,6 +24,8 @@ const TOO_MANY_OPERATIONS = "etcdserver: too many operations in txn request";
 const DUPLICATE_KEY = "etcdserver: duplicate key given in txn request";
 const INVALID_SORT_OPTION = "etcdserver: invalid sort option";
 
+const MAX_TXN_NESTING = 47;
+
 /** In `Compare.target_union`, what belongs to each target. */
 export const COMPARED = {
   [Compare_CompareTarget.VERSION]: "version",
@@ -39,6 +41,20 @@ export function etcdRangeProblem({ key, sortOrder, sortTarget }: RangeRequest): 
   const isKnown =
     RangeRequest_SortOrder[sortOrder] !== undefined && RangeRequest_SortTarget[sortTarget] !== undefined;
   return isKnown ? undefined : INVALID_SORT_OPTION;
+}
+
+/** Checked before a transaction is proposed: its result must stay within the 100 levels that protobuf decoders accept. */
+export function etcdNestingProblem(txn: TxnRequest): string | undefined {
+  const depth = nestingOf(txn);
+  if (depth <= MAX_TXN_NESTING) return undefined;
+  return `transactions are nested ${depth} deep, and the limit is ${MAX_TXN_NESTING}`;
+}
+
+function nestingOf({ success, failure }: TxnRequest): number {
+  const nested = [...success, ...failure].flatMap(({ request }) =>
+    request.case === "requestTxn" ? [1 + nestingOf(request.value)] : [],
+  );
+  return Math.max(0, ...nested);
 }
 
 /** As a sentence; undefined: nothing. */
