@@ -71,6 +71,7 @@ export default defineConfig({
   resolve: {
     alias: {
       "raft-node/client": fileURLToPath(new URL("src/client.ts", import.meta.url)),
+      "raft-node/testing": fileURLToPath(new URL("src/testing.ts", import.meta.url)),
       "raft-node": fileURLToPath(new URL("src/index.ts", import.meta.url)),
     },
   },

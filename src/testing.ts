@@ -5,6 +5,7 @@ export { MemoryPlacementCenter } from "./placement/memory-center.js";
 export type { ContractCase } from "./testing/contract-case.js";
 export { type DurableLogUnderTest, durableLogContract } from "./testing/durable-log-contract.js";
 export { ManualClock } from "./testing/manual-clock.js";
+export { MemoryLog, type MemoryLogOptions } from "./testing/memory-log.js";
 export { MemoryNetwork } from "./testing/memory-network.js";
 export { MemorySnapshots } from "./testing/memory-snapshots.js";
 export { RecordingInbox } from "./testing/recording-inbox.js";

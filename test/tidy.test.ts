@@ -24,7 +24,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
   placement: ["embed", "storage", "transport", "services", "node", "core", "gen", "util"],
   diagnosis: ["core", "gen", "util"],
   cli: ["diagnosis", "placement", "embed", "storage", "transport", "services", "node", "core", "gen", "util"],
-  testing: ["placement", "node", "core", "gen", "util"],
+  testing: ["placement", "storage", "node", "core", "gen", "util"],
   console: ["diagnosis", "gen", "util"],
   playground: ["console", "core", "gen", "util"],
   client: ["placement", "embed", "storage", "transport", "services", "node", "core", "gen", "util"],

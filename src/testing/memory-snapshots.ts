@@ -1,60 +1,109 @@
-// Bodies of snapshots in memory, with the promises of a real store about names, offsets and sizes.
+// An in-memory SnapshotStore. Its contents are public, so tests of a transport can prepare and inspect transfers.
 
+import { create, toBinary } from "@bufbuild/protobuf";
+import { snapshotPosition } from "../core/messages.js";
+import type { LogIndex } from "../core/types.js";
+import { SnapshotSchema } from "../gen/eraftpb_pb.js";
+import { SnapshotDescriptorSchema } from "../gen/records_pb.js";
 import type {
+  MembershipRecord,
   Snapshot,
   SnapshotDescriptor,
+  SnapshotMetadata,
   SnapshotReader,
   SnapshotReceiver,
+  SnapshotSink,
   SnapshotStore,
 } from "../node/ports.js";
+import { descriptorOf } from "../node/snapshots/snapshot-bodies.js";
+import { crc32 } from "../storage/checksum.js";
 
-/** What a transport needs of a SnapshotStore; a runtime that makes snapshots of its own needs a real one. */
+/** A snapshot store in memory, for tests. It passes `snapshotStoreContract`. Reuse it to restart a node. */
 export class MemorySnapshots implements SnapshotStore {
-  /** Complete bodies by name; put one in to have it sent. */
+  /** Complete bodies by snapshot id. Add one to have a transport send it. */
   readonly bodies = new Map<string, Uint8Array>();
-  /** What transfers that broke off have brought. */
+  /** The bytes that interrupted transfers have delivered, by snapshot id. */
   readonly partial = new Map<string, Uint8Array>();
+  /** The ids of the snapshots that were received completely, in order. */
   readonly finished: string[] = [];
+  /** Every chunk that was received, in order. */
   readonly writes: { readonly snapshotId: string; readonly offset: number }[] = [];
-  /** Called before every write; may throw to break a transfer off, or wait. */
+  /** The readers that have not been closed. */
+  readonly readers = new Set<SnapshotReader>();
+  /** Called before each received chunk is stored. Throw to interrupt the transfer, or return a promise to delay it. */
   beforeWrite: (offset: number) => Promise<void> | void = () => {};
+  /** `create` and `install` wait for this promise. Replace it to delay them. */
+  gate: Promise<void> = Promise.resolve();
+  #latest: Snapshot | undefined;
 
   latest(): Snapshot | undefined {
-    return undefined;
+    return this.#latest;
   }
 
-  create(): Promise<Snapshot> {
-    return Promise.reject(new Error("MemorySnapshots makes no snapshots: put a body into `bodies`"));
+  async create(
+    metadata: SnapshotMetadata,
+    membership: MembershipRecord,
+    write: (sink: SnapshotSink) => Promise<void>,
+  ): Promise<Snapshot> {
+    const body = await collectBody(write);
+    await this.gate;
+    const checksum = crc32(body);
+    // Derived from the contents: equal ids mean equal bodies in every store, and no randomness is needed.
+    const snapshotId = `${metadata.term}-${metadata.index}-${checksum.toString(16)}`;
+    const descriptor = create(SnapshotDescriptorSchema, {
+      snapshotId,
+      sizeBytes: BigInt(body.length),
+      crc32: checksum,
+      membership,
+    });
+    const data = toBinary(SnapshotDescriptorSchema, descriptor);
+    const snapshot = create(SnapshotSchema, { metadata, data });
+    this.#replaceLatest(snapshot, body);
+    return snapshot;
   }
 
-  async install(): Promise<void> {}
+  async install(snapshot: Snapshot): Promise<void> {
+    await this.gate;
+    const body = this.#body(descriptorOf(snapshot).snapshotId);
+    const latestIndex = this.#latest?.metadata?.index ?? 0n;
+    if (snapshotPosition(snapshot).index >= latestIndex) this.#replaceLatest(snapshot, body);
+  }
 
   async openRead(snapshotId: string): Promise<SnapshotReader> {
-    const body = this.bodies.get(snapshotId);
-    if (body === undefined) throw new Error(`SnapshotNotFound: ${snapshotId}`);
-    return {
+    const body = this.#body(snapshotId);
+    const reader: SnapshotReader = {
       sizeBytes: body.length,
       read: async (offset, maxBytes) => body.subarray(offset, offset + maxBytes),
-      close: async () => {},
+      close: async () => {
+        this.readers.delete(reader);
+      },
     };
+    this.readers.add(reader);
+    return reader;
   }
 
   async receive(descriptor: SnapshotDescriptor): Promise<SnapshotReceiver> {
     const { snapshotId } = descriptor;
+    const sizeBytes = Number(descriptor.sizeBytes);
     let received = this.bodies.get(snapshotId) ?? this.partial.get(snapshotId) ?? new Uint8Array(0);
     return {
       get receivedBytes() {
         return received.length;
       },
       write: async (offset, data) => {
-        if (offset !== received.length) throw new Error(`offset ${offset}, not ${received.length}`);
+        if (offset !== received.length) throw new Error(`expected offset ${received.length}, got ${offset}`);
+        if (offset + data.length > sizeBytes) throw new Error(`the snapshot exceeds its ${sizeBytes} bytes`);
         await this.beforeWrite(offset);
         this.writes.push({ snapshotId, offset });
         received = Buffer.concat([received, data]);
       },
       finish: async () => {
-        if (received.length !== Number(descriptor.sizeBytes)) throw new Error("wrong size");
         this.partial.delete(snapshotId);
+        if (received.length !== sizeBytes) throw new Error("the snapshot has the wrong size");
+        // Tests of transports write descriptors by hand, without a checksum.
+        if (descriptor.crc32 !== 0 && descriptor.crc32 !== crc32(received)) {
+          throw new Error("the snapshot has the wrong checksum");
+        }
         this.bodies.set(snapshotId, received);
         this.finished.push(snapshotId);
       },
@@ -63,4 +112,35 @@ export class MemorySnapshots implements SnapshotStore {
       },
     };
   }
+
+  async removeBefore(index: LogIndex): Promise<void> {
+    if (this.#latest !== undefined && snapshotPosition(this.#latest).index < index) this.#removeLatest();
+  }
+
+  #body(snapshotId: string): Uint8Array {
+    const body = this.bodies.get(snapshotId);
+    if (body === undefined) throw new Error(`SnapshotNotFound: ${snapshotId}`);
+    return body;
+  }
+
+  #replaceLatest(snapshot: Snapshot, body: Uint8Array): void {
+    this.#removeLatest();
+    this.bodies.set(descriptorOf(snapshot).snapshotId, body);
+    this.#latest = snapshot;
+  }
+
+  #removeLatest(): void {
+    if (this.#latest !== undefined) this.bodies.delete(descriptorOf(this.#latest).snapshotId);
+    this.#latest = undefined;
+  }
+}
+
+/** Returns everything that `write` passes to its sink. */
+export async function collectBody(write: (sink: SnapshotSink) => Promise<void>): Promise<Buffer> {
+  const chunks: Uint8Array[] = [];
+  await write(async (chunk) => {
+    // The writer may reuse the chunk's memory.
+    chunks.push(Uint8Array.from(chunk));
+  });
+  return Buffer.concat(chunks);
 }

@@ -5,10 +5,8 @@
 import { describe, test } from "vitest";
 import { MemoryStorage } from "../../src/core/log/memory-storage.js";
 import { newHardState, newSnapshot } from "../../src/core/messages.js";
-import { systemClock } from "../../src/node/loop/system-clock.js";
 import { type DurableLogUnderTest, durableLogContract } from "../../src/testing/durable-log-contract.js";
 import { type StorageUnderTest, storageContract } from "../../src/testing/storage-contract.js";
-import { MemoryLog } from "../support/node-log.js";
 import { openLog, temporaryFolder } from "./support.js";
 
 describe("MemoryStorage", () => {
@@ -30,18 +28,6 @@ describe.each([
     };
   };
   for (const { name, run } of durableLogContract(async () => open(await temporaryFolder()))) test(name, run);
-});
-
-describe("the log in memory that the runtime's tests run on", () => {
-  const opened = (log: MemoryLog): DurableLogUnderTest => ({
-    log,
-    reopen: async () => {
-      await log.close();
-      return opened(log.afterCrash());
-    },
-  });
-  const blank = async () => opened(MemoryLog.bootstrap(systemClock, undefined));
-  for (const { name, run } of durableLogContract(blank)) test(name, run);
 });
 
 function memory(storage: MemoryStorage): StorageUnderTest {

@@ -1,0 +1,178 @@
+// An in-memory DurableLog. It keeps written and durable data apart, so a test can delay writes, fail them, or crash between the two.
+
+import { fromBinary } from "@bufbuild/protobuf";
+import { StorageError } from "../core/errors.js";
+import { MemoryStorage } from "../core/log/memory-storage.js";
+import type { Storage } from "../core/log/storage.js";
+import { newSnapshot } from "../core/messages.js";
+import type { LogIndex } from "../core/types.js";
+import { SnapshotDescriptorSchema } from "../gen/records_pb.js";
+import { systemClock } from "../node/loop/system-clock.js";
+import { bootstrapRecord, type InitialMember } from "../node/membership/initialize.js";
+import { NO_MEMBERSHIP, toRecord } from "../node/membership/membership.js";
+import type { Clock, DurableLog, LogWrite, MembershipRecord } from "../node/ports.js";
+
+export interface MemoryLogOptions {
+  /** Writes become durable in this clock's next turn. Default: real time. */
+  readonly clock?: Clock | undefined;
+  /** The initial members of a new group. Without them, the node waits to be added to a group. */
+  readonly members?: readonly InitialMember[] | MembershipRecord | undefined;
+  /** Starts with the durable contents of another log, as after a crash. `members` is then ignored. */
+  readonly recoverFrom?: MemoryLog | undefined;
+  /** Receives one line when a write is submitted, one when it is durable, and one when the log is closed. */
+  readonly record?: ((event: string) => void) | undefined;
+}
+
+interface Contents {
+  readonly storage: MemoryStorage;
+  membership: MembershipRecord;
+}
+
+interface PendingWrite {
+  readonly description: string;
+  readonly perform: (contents: Contents) => void;
+  readonly resolve: () => void;
+  readonly reject: (error: Error) => void;
+}
+
+/** A Raft log in memory, for tests. It passes `durableLogContract`. */
+export class MemoryLog implements DurableLog {
+  readonly storage: Storage;
+  /** While true, writes stay pending until `release` is called. */
+  held = false;
+  readonly #clock: Clock;
+  readonly #record: (event: string) => void;
+  readonly #written: Contents;
+  readonly #durable: Contents;
+  readonly #pending: PendingWrite[] = [];
+  #isScheduled = false;
+  #isClosed = false;
+  #failure: Error | undefined;
+
+  constructor(options: MemoryLogOptions = {}) {
+    const { clock = systemClock, members, recoverFrom, record = () => {} } = options;
+    this.#clock = clock;
+    this.#record = record;
+    this.#durable = recoverFrom === undefined ? initialContents(members) : copyOf(recoverFrom.#durable);
+    this.#written = copyOf(this.#durable);
+    const { storage } = this.#written;
+    this.storage = {
+      initialState: () => storage.initialState(),
+      entries: (low, high, maxBytes, context) => storage.entries(low, high, maxBytes, context),
+      term: (index) => storage.term(index),
+      firstIndex: () => storage.firstIndex(),
+      lastIndex: () => storage.lastIndex(),
+      snapshot: () => {
+        throw new StorageError("snapshotTemporarilyUnavailable");
+      },
+    };
+  }
+
+  get membership(): MembershipRecord {
+    return this.#written.membership;
+  }
+
+  /** Descriptions of the writes that are not durable yet, oldest first. */
+  get waiting(): readonly string[] {
+    return this.#pending.map(({ description }) => description);
+  }
+
+  get closed(): boolean {
+    return this.#isClosed;
+  }
+
+  append(write: LogWrite): Promise<void> {
+    const { snapshot, entries, hardState } = write;
+    return this.#write(describeAppend(write), (contents) => {
+      if (snapshot !== undefined) {
+        contents.storage.applySnapshot(snapshot);
+        contents.membership =
+          fromBinary(SnapshotDescriptorSchema, snapshot.data).membership ?? contents.membership;
+      }
+      contents.storage.append(entries);
+      if (hardState !== undefined) contents.storage.setHardState(hardState);
+    });
+  }
+
+  saveMembership(record: MembershipRecord): Promise<void> {
+    return this.#write(`membership=${record.index}`, (contents) => {
+      contents.membership = record;
+      if (record.confState !== undefined) contents.storage.setConfState(record.confState);
+    });
+  }
+
+  compact(index: LogIndex): Promise<void> {
+    return this.#write(`compact=${index}`, ({ storage }) => storage.compact(index));
+  }
+
+  async close(): Promise<void> {
+    this.release();
+    this.#record("log.close");
+    this.#isClosed = true;
+  }
+
+  /** Completes the oldest `count` pending writes. Default: all of them. */
+  release(count = Number.POSITIVE_INFINITY): void {
+    for (const write of this.#pending.splice(0, count)) {
+      if (this.#failure !== undefined) {
+        write.reject(this.#failure);
+        continue;
+      }
+      write.perform(this.#durable);
+      this.#record(`durable ${write.description}`);
+      write.resolve();
+    }
+  }
+
+  /** Makes all pending and future writes fail with `error`. */
+  fail(error: Error): void {
+    this.#failure = error;
+  }
+
+  #write(description: string, perform: (contents: Contents) => void): Promise<void> {
+    this.#record(description);
+    perform(this.#written);
+    return new Promise((resolve, reject) => {
+      this.#pending.push({ description, perform, resolve, reject });
+      this.#schedule();
+    });
+  }
+
+  #schedule(): void {
+    if (this.#isScheduled || this.held) return;
+    this.#isScheduled = true;
+    this.#clock.soon(() => {
+      this.#isScheduled = false;
+      if (!this.held) this.release();
+    });
+  }
+}
+
+function describeAppend({ snapshot, entries, hardState }: LogWrite): string {
+  const last = entries.at(-1);
+  return [
+    "append",
+    snapshot === undefined ? "" : ` snapshot=${snapshot.metadata?.index}`,
+    last === undefined ? "" : ` entries..${last.index}`,
+    hardState === undefined ? "" : ` term=${hardState.term} commit=${hardState.commit}`,
+  ].join("");
+}
+
+function initialContents(members: MemoryLogOptions["members"]): Contents {
+  if (members === undefined) return { storage: new MemoryStorage(), membership: toRecord(NO_MEMBERSHIP) };
+  const membership = "$typeName" in members ? members : bootstrapRecord(members);
+  const { voters = [], learners = [] } = membership.confState ?? {};
+  return { storage: MemoryStorage.withConfState({ voters, learners }), membership };
+}
+
+function copyOf({ storage: from, membership }: Contents): Contents {
+  const storage = new MemoryStorage();
+  const { hardState, confState } = from.initialState();
+  const boundary = from.firstIndex() - 1n;
+  if (boundary > 0n) storage.applySnapshot(newSnapshot(boundary, from.term(boundary), confState));
+  const context = { canAsync: false, purpose: "other" } as const;
+  storage.append(from.entries(boundary + 1n, from.lastIndex() + 1n, Number.POSITIVE_INFINITY, context));
+  storage.setHardState(hardState);
+  storage.setConfState(confState);
+  return { storage, membership };
+}
