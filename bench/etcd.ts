@@ -1,265 +1,133 @@
-// The placement center beside etcd: three nodes of each, and the same requests to the same API (etcdserverpb.KV), to the leader of
-// one and then of the other, while the one that is not measured stands still. Beside them stands what Node.js needs at least.
+// Compares the placement center with etcd on etcd's own benchmark tool. In every round, each product gets a new cluster of
+// three nodes and runs all workloads in order.
 
+import { spawnSync } from "node:child_process";
 import { mkdir } from "node:fs/promises";
 import { join } from "node:path";
-import { create, toBinary } from "@bufbuild/protobuf";
-import {
-  Compare_CompareResult,
-  Compare_CompareTarget,
-  KV,
-  PutRequestSchema,
-  RangeRequestSchema,
-  TxnRequestSchema,
-} from "../src/gen/etcd/rpc_pb.js";
-import { type BareNode, withBareNodes } from "./etcd/bare-nodes.js";
-import { grpcCall, h2load, missingCommands } from "./etcd/grpc.js";
-import { etcdLeaderOf, withEtcd } from "./etcd/nodes.js";
-import { leaderOf, projectRoot, requireBuild, withServers } from "./placement/nodes.js";
-import { cpuSecondsOf } from "./process-usage.js";
-import { type Benchmark, median, type Options, type Params, type Report } from "./report.js";
+import { messageOf } from "../src/util/thrown.js";
+import { type Member, prepareCluster, withEtcd } from "./etcd/nodes.js";
+import { runWorkload, TOOL, type Workload, workloads } from "./etcd/workloads.js";
+import { projectRoot, requireBuild, withServers } from "./placement/nodes.js";
+import { cpuSecondsOf, memoryOf, writtenBytesOf } from "./process-usage.js";
+import { type Benchmark, median, type Options, type Report } from "./report.js";
 
 const NODES = 3;
-const KEY = Buffer.from("bench/0123456789");
-const VALUE_BYTES = 256;
-/** The Debian packages of the commands that are needed. */
-const PACKAGES: Readonly<Record<string, string>> = { etcd: "etcd-server", h2load: "nghttp2-client" };
+const KEYS = 100_000;
+const MIB = 1024 * 1024;
+/** CPU time is the sum over all nodes. Memory and disk writes are those of the node with the most. */
+const UNITS = { rate: "1/s", p99: "ms", cpu: "s", memory: "MiB", written: "MiB" } as const;
 
-const PUT = create(PutRequestSchema, { key: KEY, value: new Uint8Array(VALUE_BYTES).fill(1) });
-/** A write on a condition that holds. */
-const TXN = create(TxnRequestSchema, {
-  compare: [
-    {
-      key: KEY,
-      target: Compare_CompareTarget.VERSION,
-      result: Compare_CompareResult.GREATER,
-      targetUnion: { case: "version", value: 0n },
-    },
-  ],
-  success: [{ request: { case: "requestPut", value: PUT } }],
-});
-const CALLS = {
-  set: { path: `/${KV.typeName}/Put`, message: toBinary(PutRequestSchema, PUT) },
-  get: {
-    path: `/${KV.typeName}/Range`,
-    message: toBinary(RangeRequestSchema, create(RangeRequestSchema, { key: KEY })),
-  },
-  txn: { path: `/${KV.typeName}/Txn`, message: toBinary(TxnRequestSchema, TXN) },
-};
+type Product = "etcd" | "raft-node";
+type Figures = Readonly<Record<keyof typeof UNITS, number>>;
 
-type Operation = keyof typeof CALLS;
-const ALL_OPERATIONS: readonly Operation[] = ["set", "get", "txn"];
-
-interface Product {
-  readonly name: "etcd" | "bare-node" | "raft-node";
-  readonly answers: readonly Operation[];
-  readonly nodes: readonly {
-    readonly pid: number | undefined;
-    readonly kill: (signal: NodeJS.Signals) => void;
-  }[];
-  /** Where the leader listens, and which of `nodes` it is. */
-  readonly leader: () => Promise<{ readonly endpoint: string; readonly at: number }>;
-}
-
-interface Load {
-  readonly operation: Operation;
-  readonly connections: number;
-  readonly streams: number;
-}
-
-const WARM_UPS = 3;
-const ONE_WRITE: Load = { operation: "set", connections: 1, streams: 1 };
-
-interface Measured {
-  readonly perSecond: number;
-  readonly leaderCpuMicroseconds: number;
-  readonly followerCpuMicroseconds: number;
+interface Sample {
+  readonly product: Product;
+  readonly workload: Workload;
+  readonly figures: Figures;
 }
 
 export const etcd: Benchmark = {
-  title: `beside etcd: gRPC at the leader of three nodes, keys of ${KEY.length} bytes, values of ${VALUE_BYTES}`,
+  title: "etcd's own benchmark tool against three nodes of etcd and three of the placement center",
   options: {
-    seconds: { text: "how long each load is measured", default: 2 },
-    rounds: { text: "of which the medians are told", default: 3 },
-    "warm-up-seconds": {
-      text: "how long each product is sent one write after the other before anything counts",
-      default: 10,
-    },
-    alone: { text: "1: raft-node by itself", default: 0 },
-    profile: { text: "1: leave CPU profiles of the nodes in reports/profiles", default: 0 },
+    rounds: { text: "number of rounds; the median is reported", default: 3 },
+    "store-keys": { text: "number of keys in the store", default: KEYS },
+    follower: { text: "1: send the requests to a follower instead of the leader", default: 0 },
+    alone: { text: "1: leave etcd out", default: 0 },
+    profile: { text: "1: write CPU profiles of the nodes to reports/profiles", default: 0 },
   },
   lists: {
-    sets: {
-      text: "connections that set, 1 call at once on 1, else 4 times as many on each",
-      default: [1, 4, 8, 16],
+    workloads: {
+      text: "the workloads to run, by position; the first always runs, because it fills the store",
+      default: workloads(KEYS).map((_, at) => at + 1),
     },
-    gets: { text: "the same of those that read", default: [8] },
-    txns: { text: "the same of those that compare, and set", default: [8] },
   },
   async run(report, note, options, lists) {
-    const isAlone = options["alone"] === 1;
-    const missing = missingCommands(isAlone ? ["h2load"] : ["etcd", "h2load"]);
+    const products: readonly Product[] = options["alone"] === 1 ? ["raft-node"] : ["etcd", "raft-node"];
+    const missing = [TOOL, ...(products.includes("etcd") ? ["etcd"] : [])].filter(
+      (command) => spawnSync(command, ["--help"]).error !== undefined,
+    );
     if (missing.length > 0) {
-      const packages = missing.map((command) => PACKAGES[command]).join(" ");
-      note(
-        `nothing was measured: ${missing.join(" and ")} missing (Debian and Ubuntu: apt-get install ${packages})`,
-      );
+      note(`nothing was measured: put ${missing.join(" and ")} on the PATH (see docs/performance.md)`);
       return;
     }
     requireBuild();
-    const loads = [
-      ...loadsOf("set", lists["sets"]),
-      ...loadsOf("get", lists["gets"]),
-      ...loadsOf("txn", lists["txns"]),
-    ];
-    await withRaftNode(options, async (ours) => {
-      if (isAlone) await compare([ours], loads, options, report, note);
-      else
-        await withBareNodes((bare) =>
-          withEtcd((nodes) =>
-            compare([etcdProduct(nodes), bareProduct(bare), ours], loads, options, report, note),
-          ),
-        );
-    });
+    note(`raft-node on Node.js ${process.version}`);
+    if (products.includes("etcd")) note(etcdVersion());
+    const chosen = workloads(options["store-keys"] ?? KEYS).filter(
+      (_, at) => at === 0 || lists["workloads"]?.includes(at + 1),
+    );
+    const samples: Sample[] = [];
+    for (let round = 1; round <= (options["rounds"] ?? 1); round += 1) {
+      for (const product of products) {
+        await withCluster(product, options, async (members) => {
+          for (const workload of chosen) {
+            const step = `round ${round}: ${product}, ${workload.name}`;
+            try {
+              const figures = await measure(members, workload, options["follower"] === 1);
+              samples.push({ product, workload, figures });
+              note(`${step}: ${figures.rate.toFixed(1)} per second`);
+            } catch (error) {
+              note(`${step} failed: ${messageOf(error)}`);
+            }
+          }
+        });
+      }
+    }
+    for (const workload of chosen) reportWorkload(workload, products, samples, report);
   },
 };
 
-function loadsOf(operation: Operation, connections: readonly number[] = []): Load[] {
-  return connections
-    .filter((count) => count > 0)
-    .map((count) => ({ operation, connections: count, streams: count === 1 ? 1 : 4 * count }));
+function etcdVersion(): string {
+  return spawnSync("etcd", ["--version"], { encoding: "utf8" }).stdout.split("\n")[0] ?? "";
 }
 
-async function compare(
-  products: readonly Product[],
-  loads: readonly Load[],
+async function withCluster(
+  product: Product,
   options: Options,
-  report: Report,
-  note: (text: string) => void,
+  work: (members: readonly Member[]) => Promise<void>,
 ): Promise<void> {
-  for (const product of products) {
-    await product.leader();
-    for (const node of product.nodes) node.kill("SIGSTOP");
-  }
-  // Thousands of calls pass until V8 has compiled what a lone one needs, and nodes run for days.
-  for (const product of products) {
-    note(`${product.name} warms up`);
-    await measure(product, ONE_WRITE, options["warm-up-seconds"] ?? 1);
-  }
-  const measured = new Map<string, Measured[]>();
-  const of = (load: Load, { name }: Product) => `${JSON.stringify(load)} ${name}`;
-  for (let round = 1; round <= (options["rounds"] ?? 1); round += 1) {
-    for (const load of loads) {
-      for (const product of products.filter(({ answers }) => answers.includes(load.operation))) {
-        note(`round ${round}: ${product.name}, ${load.operation}, ${load.connections} × ${load.streams}`);
-        const key = of(load, product);
-        measured.set(key, [
-          ...(measured.get(key) ?? []),
-          await measure(product, load, options["seconds"] ?? 1),
-        ]);
-      }
-    }
-  }
-  for (const load of loads) {
-    const { operation, connections, streams } = load;
-    const params: Params = { nodes: NODES, connections, streams, bytes: VALUE_BYTES };
-    const rates = new Map<string, number>();
-    for (const product of products) {
-      const all = measured.get(of(load, product));
-      if (all === undefined) continue;
-      const tell = (what: string, unit: string, value: (one: Measured) => number): number => {
-        const middle = median(all.map(value));
-        report(`${operation}-${what}`, middle, unit, { ...params, product: product.name });
-        return middle;
-      };
-      tell("leader-cpu", "µs", ({ leaderCpuMicroseconds }) => leaderCpuMicroseconds);
-      tell("follower-cpu", "µs", ({ followerCpuMicroseconds }) => followerCpuMicroseconds);
-      rates.set(
-        product.name,
-        tell("ops-per-second", "1/s", ({ perSecond }) => perSecond),
-      );
-    }
-    const ours = rates.get("raft-node") ?? Number.NaN;
-    for (const [name, theirs] of rates) {
-      if (name !== "raft-node") report(`${operation}-times-${name}`, ours / theirs, "x", params);
-    }
-  }
-}
-
-/** By itself, so that the CPU time is that of the calls which are counted. */
-async function warmUp(product: Product, { operation, connections, streams }: Load) {
-  const { path, message } = CALLS[operation];
-  for (let attempt = 1; ; attempt += 1) {
-    const { endpoint, at } = await product.leader();
-    await grpcCall(endpoint, CALLS.set.path, CALLS.set.message);
-    await grpcCall(endpoint, path, message);
-    const load = { endpoint, path, message, connections, streams };
-    try {
-      await h2load({ ...load, warmUpSeconds: 0, seconds: 1 });
-      return { ...load, at };
-    } catch (error) {
-      // Nodes that stood still may elect another leader when they go on.
-      if (attempt === WARM_UPS) throw error;
-    }
-  }
-}
-
-/** Only this product runs meanwhile. */
-async function measure(product: Product, load: Load, seconds: number): Promise<Measured> {
-  const { nodes } = product;
-  for (const node of nodes) node.kill("SIGCONT");
-  try {
-    const { at, ...shared } = await warmUp(product, load);
-    const before = nodes.map(({ pid }) => cpuSecondsOf(pid));
-    const perSecond = await h2load({ ...shared, warmUpSeconds: 0, seconds });
-    const each = nodes.map(
-      ({ pid }, nth) => ((cpuSecondsOf(pid) - (before[nth] ?? Number.NaN)) * 1e6) / (perSecond * seconds),
-    );
-    const all = each.reduce((sum, cpu) => sum + cpu, 0);
-    const atLeader = each[at] ?? Number.NaN;
-    return {
-      perSecond,
-      leaderCpuMicroseconds: atLeader,
-      followerCpuMicroseconds: (all - atLeader) / (nodes.length - 1),
-    };
-  } finally {
-    for (const node of nodes) node.kill("SIGSTOP");
-  }
-}
-
-async function withRaftNode(options: Options, work: (product: Product) => Promise<void>): Promise<void> {
+  if (product === "etcd") return withEtcd(NODES, work);
   const profileDir = options["profile"] === 1 ? join(projectRoot(), "reports", "profiles") : undefined;
   if (profileDir !== undefined) await mkdir(profileDir, { recursive: true });
-  await withServers(NODES, { profileDir }, (servers) =>
-    work({
-      name: "raft-node",
-      answers: ALL_OPERATIONS,
-      nodes: servers,
-      leader: async () => {
-        const leader = await leaderOf(servers);
-        return { endpoint: leader.endpoint, at: servers.indexOf(leader) };
-      },
-    }),
-  );
+  return withServers(NODES, { profileDir, untuned: true }, work);
 }
 
-function etcdProduct(nodes: Parameters<typeof etcdLeaderOf>[0]): Product {
+async function measure(
+  members: readonly Member[],
+  workload: Workload,
+  atFollower: boolean,
+): Promise<Figures> {
+  const leader = await prepareCluster(members);
+  const target = atFollower ? (members.find((member) => member !== leader) ?? leader) : leader;
+  const cpu = (): number => members.reduce((sum, { pid }) => sum + cpuSecondsOf(pid), 0);
+  const cpuBefore = cpu();
+  const writtenBefore = members.map(({ pid }) => writtenBytesOf(pid));
+  const { perSecond, p99Ms } = await runWorkload(workload, target.endpoint);
   return {
-    name: "etcd",
-    answers: ALL_OPERATIONS,
-    nodes: nodes.map(({ process: child }) => ({ pid: child.pid, kill: (signal) => child.kill(signal) })),
-    leader: async () => {
-      const leader = await etcdLeaderOf(nodes);
-      return { endpoint: leader.endpoint, at: nodes.indexOf(leader) };
-    },
+    rate: perSecond,
+    p99: p99Ms,
+    cpu: cpu() - cpuBefore,
+    memory: Math.max(...members.map(({ pid }) => memoryOf(pid).anonymousBytes)) / MIB,
+    written: Math.max(...members.map(({ pid }, at) => writtenBytesOf(pid) - (writtenBefore[at] ?? 0))) / MIB,
   };
 }
 
-function bareProduct(nodes: readonly BareNode[]): Product {
-  return {
-    name: "bare-node",
-    answers: ["set"],
-    nodes: nodes.map(({ process: child }) => ({ pid: child.pid, kill: (signal) => child.kill(signal) })),
-    leader: async () => ({ endpoint: nodes[0]?.endpoint ?? "", at: 0 }),
-  };
+function reportWorkload(
+  workload: Workload,
+  products: readonly Product[],
+  samples: readonly Sample[],
+  report: Report,
+): void {
+  const rates = products.map((product) => {
+    const own = samples.filter((sample) => sample.workload === workload && sample.product === product);
+    const middle = (figure: keyof Figures): number => median(own.map(({ figures }) => figures[figure]));
+    for (const figure of ["rate", "p99", "cpu", "memory", "written"] as const) {
+      // The tool prints no percentiles for few requests, and a failed workload has no figures at all.
+      if (Number.isNaN(middle(figure))) continue;
+      report(`${workload.name}-${figure}`, middle(figure), UNITS[figure], { product, rounds: own.length });
+    }
+    return middle("rate");
+  });
+  const [theirs, ours] = rates;
+  if (theirs !== undefined && ours !== undefined) report(`${workload.name}-times-etcd`, ours / theirs, "x");
 }

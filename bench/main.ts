@@ -10,7 +10,6 @@ import { storage } from "./storage.js";
 import { transport } from "./transport.js";
 
 // What the processes that a benchmark starts find in this bundle.
-export { runBareNode } from "./etcd/bare-nodes.js";
 export { runGroupHost } from "./groups/child.js";
 export { runBenchNode } from "./node/child.js";
 export { runEchoServer } from "./node/yardsticks.js";

@@ -24,6 +24,11 @@ export function memoryOf(pid: number | undefined): {
   return { rssBytes: bytes("VmRSS"), anonymousBytes: bytes("RssAnon") };
 }
 
+/** Bytes that the process has written to disk since it started. */
+export function writtenBytesOf(pid: number | undefined): number {
+  return Number(/^write_bytes: (\d+)/m.exec(procFile(pid, "io") ?? "")?.[1]);
+}
+
 function procFile(pid: number | undefined, name: string): string | undefined {
   const file = `/proc/${pid}/${name}`;
   return existsSync(file) ? readFileSync(file, "utf8") : undefined;

@@ -11,12 +11,15 @@ import { PlacementClient } from "../../src/placement/client/client.js";
 import { cpuSecondsOf, memoryOf } from "../process-usage.js";
 
 const CLUSTER_ID = "bench";
+const TUNING = { UV_THREADPOOL_SIZE: "8", NODE_OPTIONS: "--max-semi-space-size=32" };
 const STOP_LIMIT_MS = 30_000;
 const LEADER_LIMIT_MS = 60_000;
 
 export interface ServerOptions {
   /** Where to leave a CPU profile of each node when it stops. */
   readonly profileDir?: string | undefined;
+  /** Leaves out the settings of Node.js that the files in deploy/ recommend. */
+  readonly untuned?: boolean;
 }
 
 export class Server {
@@ -33,13 +36,13 @@ export class Server {
 
   /** Resolves when the node listens. */
   async start(): Promise<void> {
-    const { profileDir } = this.options;
+    const { profileDir, untuned = false } = this.options;
     const profile = profileDir === undefined ? [] : ["--cpu-prof", `--cpu-prof-dir=${profileDir}`];
     const origin = this.members === undefined ? ["--join"] : ["--members", this.members];
     const settings = ["--cluster-id", CLUSTER_ID, ...origin, "--log-level", "error"];
     const place = ["--id", String(this.id), "--listen", this.endpoint, "--data", this.dataDir];
     const child = spawn(process.execPath, [...profile, commandFile(), "start", ...place, ...settings], {
-      env: { ...process.env, UV_THREADPOOL_SIZE: "8", NODE_OPTIONS: "--max-semi-space-size=32" },
+      env: untuned ? process.env : { ...process.env, ...TUNING },
       stdio: ["ignore", "ignore", "inherit", "ipc"],
     });
     this.#process = child;
@@ -55,8 +58,6 @@ export class Server {
     const child = this.#process;
     if (child === undefined || child.exitCode !== null || child.signalCode !== null) return;
     const exited = new Promise((resolve) => child.once("exit", resolve));
-    // It may have been made to stand still.
-    child.kill("SIGCONT");
     child.kill("SIGTERM");
     const timer = setTimeout(() => child.kill("SIGKILL"), STOP_LIMIT_MS);
     await exited;
