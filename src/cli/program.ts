@@ -22,7 +22,7 @@ import { putCommand } from "./commands/put.js";
 import { rangeCommand } from "./commands/range.js";
 import { recoverCommand } from "./commands/recover.js";
 import { snapshotCommand } from "./commands/snapshot.js";
-import { startCommand } from "./commands/start.js";
+import { rejectEtcdFlags, startCommand } from "./commands/start.js";
 import { statusCommand } from "./commands/status.js";
 import { tokenCommand } from "./commands/token.js";
 import { txnCommand } from "./commands/txn.js";
@@ -58,6 +58,9 @@ export function createProgram(output: Output, end: (status: number) => void): Co
     // Behind a command, -V is not this program's: it may be a value.
     .enablePositionalOptions()
     .configureHelp({ showGlobalOptions: false })
+    .hook("preSubcommand", (parent, command) => {
+      if (command.name() === "start") rejectEtcdFlags(parent.args);
+    })
     .hook("preAction", (_, command) => {
       // A node refuses them.
       if (command.name() === "start") return;

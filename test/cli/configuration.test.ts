@@ -269,6 +269,40 @@ test("a misspelt variable is told by commands that are no node", async () => {
   expect(notes).not.toMatch(/PLACEMENT_(PORT|ZONE)/);
 });
 
+describe("a setting of etcd", () => {
+  test("on the command line is refused, and every flag gets its replacement", async () => {
+    const flags = ["--data-dir=d", "--log-level", "info", "--peer-cert-file", "c", "--discovery-srv", "s"];
+    const { status, notes } = await runInProcess("start", ...flags, "--experimental-initial-corrupt-check");
+    expect(status).toBe(2);
+    expect(notes.trim().split("\n")).toEqual([
+      expect.stringMatching(/--data-dir is a flag of etcd: use --data /),
+      expect.stringMatching(/--peer-cert-file is a flag of etcd: use --tls-/),
+      expect.stringMatching(/--discovery-srv is a flag of etcd: use --members /),
+      expect.stringMatching(/--experimental-initial-corrupt-check is a flag of etcd: remove it/),
+    ]);
+  });
+
+  test("in the environment is ignored with a warning that names its replacement", async () => {
+    withEnvironment({ ETCD_DATA_DIR: "elsewhere", ETCD_LOG_LEVEL: "debug", ETCD_SERVICE_HOST: "10.0.0.1" });
+    const { status, lines, notes } = await check(configFile(COMPLETE), "--json");
+    expect(status).toBe(0);
+    expect(JSON.parse(lines[0] ?? "")).toMatchObject({
+      data: { value: "d" },
+      "log-level": { value: "info" },
+    });
+    expect(notes.trim().split("\n")).toEqual([
+      expect.stringMatching(/^warning: ETCD_DATA_DIR .*: use --data /),
+      expect.stringMatching(/^warning: ETCD_LOG_LEVEL .*: use --log-level$/),
+    ]);
+  });
+
+  test("in the file is refused with its replacement", async () => {
+    const { status, notes } = await check(configFile(`${COMPLETE}snapshot-count = 5`));
+    expect(status).toBe(2);
+    expect(notes).toMatch(/"snapshot-count" is a setting of etcd: use --compact-after-entries/);
+  });
+});
+
 describe("a mistake is named with the place where it stands:", () => {
   test.each([
     [

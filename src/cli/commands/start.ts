@@ -15,7 +15,8 @@ import {
   requiredSetting,
   settingValue,
 } from "../config/configuration.js";
-import { SETTING_NAMES, SETTINGS, type Setting } from "../config/settings.js";
+import { explainEtcdFlags, explainEtcdVariables } from "../config/etcd-settings.js";
+import { SETTING_KEYS, SETTING_NAMES, SETTINGS, type Setting } from "../config/settings.js";
 import { configToJson, configToToml } from "../config/show-config.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
 import type { Output } from "../output.js";
@@ -41,6 +42,7 @@ export function startCommand(output: Output): Command {
       checkConfig?: boolean;
       json?: boolean;
     }>();
+    for (const line of explainEtcdVariables(process.env, SETTING_KEYS)) output.note(`warning: ${line}`);
     const given = gatherSettings(config, process.env, flagsOf(command));
     const placement = toPlacementConfig(given);
     warnOfClientFiles(given, output);
@@ -55,6 +57,12 @@ export function startCommand(output: Output): Command {
     await runNode(placement, logLevel, json === true);
   });
   return command;
+}
+
+/** @throws CommandError that names the replacement of every flag of etcd, so that one run translates a whole command line */
+export function rejectEtcdFlags(args: readonly string[]): void {
+  const lines = explainEtcdFlags(args, SETTING_KEYS);
+  if (lines.length > 0) throw usage(lines.join("\n"));
 }
 
 /** @throws CommandError as the start of a node would, for what shows without its addresses and its folder */
@@ -95,8 +103,7 @@ function flagsOf(command: Command): Map<string, string> {
   for (const option of command.options) {
     const value: unknown = command.getOptionValue(option.attributeName());
     const key = option.long?.slice(2) ?? "";
-    const isSetting = SETTING_NAMES.some((name) => SETTINGS[name].key === key);
-    if (isSetting && value !== undefined) flags.set(key, String(value));
+    if (SETTING_KEYS.includes(key) && value !== undefined) flags.set(key, String(value));
   }
   return flags;
 }

@@ -13,7 +13,8 @@ import {
   TOKEN_VARIABLE,
 } from "../arguments.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
-import { environmentName, SETTING_NAMES, SETTINGS, type Setting } from "./settings.js";
+import { etcdAdvice } from "./etcd-settings.js";
+import { environmentName, SETTING_KEYS, SETTINGS, type Setting } from "./settings.js";
 import { closestWord } from "./suggestion.js";
 
 /** A value as text, and where it was found. */
@@ -43,7 +44,6 @@ export const OTHER_VARIABLES: readonly string[] = [
 const PREFIX = "PLACEMENT_";
 /** Kubernetes sets these in every container for every service, whatever that is called. */
 const SET_BY_KUBERNETES = /_(SERVICE_(HOST|PORT(_\w+)?)|PORT(_\d+_(TCP|UDP|SCTP)(_(PROTO|PORT|ADDR))?)?)$/;
-const KEYS: readonly string[] = SETTING_NAMES.map((name) => SETTINGS[name].key);
 const MAX_FILE_BYTES = 1024 * 1024;
 
 /**
@@ -93,18 +93,23 @@ export function requiredSetting<Value>(given: ConfiguredSettings, setting: Setti
 
 /** The environment without settings of a node: for processes whose flags say everything. */
 export function withoutSettings(environment: NodeJS.ProcessEnv): NodeJS.ProcessEnv {
-  const settings = new Set([CONFIG_VARIABLE, ...KEYS.map(environmentName)]);
+  const settings = new Set([CONFIG_VARIABLE, ...SETTING_KEYS.map(environmentName)]);
   return Object.fromEntries(Object.entries(environment).filter(([name]) => !settings.has(name)));
 }
 
 function readFile(path: string): Map<string, ConfiguredValue> {
   const given = new Map<string, ConfiguredValue>();
   for (const [key, value] of Object.entries(parseFile(path))) {
-    if (!KEYS.includes(key))
-      throw usage(`${path}: unknown key ${JSON.stringify(key)}: ${adviceFor(closestWord(key, KEYS), KEYS)}`);
+    if (!SETTING_KEYS.includes(key)) throw usage(`${path}: ${explainUnknownKey(key)}`);
     given.set(key, { text: toText(path, key, value), origin: path });
   }
   return given;
+}
+
+function explainUnknownKey(key: string): string {
+  const replacement = etcdAdvice(key);
+  if (replacement !== undefined) return `${JSON.stringify(key)} is a setting of etcd: ${replacement}`;
+  return `unknown key ${JSON.stringify(key)}: ${adviceFor(closestWord(key, SETTING_KEYS), SETTING_KEYS)}`;
 }
 
 function parseFile(path: string): object {
@@ -148,7 +153,7 @@ function readEnvironment(environment: NodeJS.ProcessEnv): Map<string, Configured
   const [unknown] = unknownVariables(environment);
   if (unknown !== undefined) throw usage(unknown.problem);
   return new Map(
-    KEYS.flatMap((key) => {
+    SETTING_KEYS.flatMap((key) => {
       const variable = environmentName(key);
       const { [variable]: text = "" } = environment;
       return text === "" ? [] : [[key, { text, origin: variable }]];
@@ -163,7 +168,7 @@ export interface UnknownVariable {
 }
 
 export function unknownVariables(environment: NodeJS.ProcessEnv): UnknownVariable[] {
-  const known = [...KEYS.map(environmentName), ...OTHER_VARIABLES];
+  const known = [...SETTING_KEYS.map(environmentName), ...OTHER_VARIABLES];
   return Object.entries(environment).flatMap(([name, text = ""]) => {
     // Set to nothing is how many tools say "not set".
     if (!name.startsWith(PREFIX) || text === "") return [];

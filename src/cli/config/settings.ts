@@ -286,6 +286,7 @@ export const SETTINGS = {
 export type SettingName = keyof typeof SETTINGS;
 
 export const SETTING_NAMES = Object.keys(SETTINGS).filter(isSettingName);
+export const SETTING_KEYS: readonly string[] = SETTING_NAMES.map((name) => SETTINGS[name].key);
 
 function isSettingName(name: string): name is SettingName {
   return name in SETTINGS;

@@ -1,0 +1,83 @@
+// Explains what replaces each setting of etcd. A node never reads these settings: it only recognises their names.
+
+/** Each row has a piece of advice and the flags of etcd 3.4 to 3.7 that it applies to. */
+const ADVICE: readonly (readonly [advice: string, flags: string])[] = [
+  ["use --id with a number that is unique in the cluster", "name"],
+  ["use --data with an empty or restored folder", "data-dir"],
+  ["the log is in the folder of --data, and its subfolder log may be a mount point", "wal-dir"],
+  ["use --config with a TOML file", "config-file"],
+  ["use --listen HOST:PORT", "listen-peer-urls"],
+  ["use --advertise HOST:PORT", "initial-advertise-peer-urls"],
+  ["use --etcd HOST:PORT", "listen-client-urls advertise-client-urls"],
+  ["use --http HOST:PORT", "listen-client-http-urls listen-metrics-urls"],
+  ["use --members ID=HOST:PORT,...", "initial-cluster discovery discovery-*"],
+  ["use --members for a new cluster, or --join for an existing one", "initial-cluster-state"],
+  ["use --cluster-id", "initial-cluster-token"],
+  ["use the command `recover`", "force-new-cluster"],
+  ["use --tick-ms: a leader sends a heartbeat every tick", "heartbeat-interval"],
+  ["use --tick-ms: the election timeout is ten ticks", "election-timeout"],
+  ["use --compact-after-entries", "snapshot-count"],
+  ["use --compact-keep-entries", "snapshot-catchup-entries"],
+  ["use --min-free-bytes to protect the disk, and --log-quota-bytes for the log", "quota-backend-bytes"],
+  ["use --max-value-bytes", "max-request-bytes"],
+  ["use --tls-cert", "cert-file peer-cert-file client-cert-file peer-client-cert-file"],
+  ["use --tls-key", "key-file peer-key-file client-key-file peer-client-key-file"],
+  ["use --tls-ca", "trusted-ca-file peer-trusted-ca-file client-cert-auth peer-client-cert-auth"],
+  ["use --tls-peer-names", "peer-cert-allowed-cn peer-cert-allowed-hostname"],
+  [
+    "create a certificate, and use --tls-cert and --tls-key",
+    "auto-tls peer-auto-tls self-signed-cert-validity",
+  ],
+  ["use Node.js's --tls-cipher-list in NODE_OPTIONS", "cipher-suites"],
+  ["use --log-level", "debug log-package-levels"],
+  [
+    "remove it: logs go to standard output, as JSON unless that is a terminal",
+    "logger log-outputs log-format enable-log-rotation log-rotation-config-json",
+  ],
+  [
+    "remove it: this is always on",
+    "pre-vote strict-reconfig-check enable-grpc-gateway initial-corrupt-check enable-lease-checkpoint",
+  ],
+  [
+    "this restriction is not supported, so do not rely on it (see docs/security.md)",
+    "client-crl-file peer-crl-file client-cert-allowed-hostname host-whitelist tls-min-version tls-max-version",
+  ],
+  [
+    "remove it: there is no such setting",
+    `auth-token auth-token-ttl backend-* bcrypt-cost bootstrap-defrag-threshold-megabytes compact-hash-check-*
+     compaction-batch-limit compaction-sleep-interval corrupt-check-time cors distributed-tracing-* downgrade-check-time
+     enable-distributed-tracing enable-pprof enable-v2 enable-v2v3 feature-gates grpc-keepalive-*
+     initial-election-tick-advance max-concurrent-streams max-learners max-snapshots max-txn-ops max-wals memory-mlock
+     metrics peer-skip-client-san-verification proxy proxy-* raft-read-timeout raft-write-timeout socket-reuse-*
+     unsafe-no-fsync v2-deprecation warning-*`,
+  ],
+];
+
+const VARIABLE_PREFIX = "ETCD_";
+
+/** Returns the advice for a flag of etcd, given without its dashes, or undefined if etcd has no such flag. */
+export function etcdAdvice(flag: string): string | undefined {
+  const name = flag.replace(/^experimental-/, "");
+  const matches = (known: string): boolean =>
+    known.endsWith("*") ? name.startsWith(known.slice(0, -1)) : name === known;
+  return ADVICE.find(([, flags]) => flags.split(/\s+/).some(matches))?.[0];
+}
+
+/** Returns one line of advice for each flag of etcd among the arguments, unless it is one of `ownKeys` too. */
+export function explainEtcdFlags(args: readonly string[], ownKeys: readonly string[]): string[] {
+  return args.flatMap((arg) => {
+    const [, flag] = /^--([^=]+)/.exec(arg) ?? [];
+    const advice = flag === undefined || ownKeys.includes(flag) ? undefined : etcdAdvice(flag);
+    return advice === undefined ? [] : [`--${flag} is a flag of etcd: ${advice}`];
+  });
+}
+
+/** Returns one line of advice for each variable that would configure etcd. Variables of etcd's clients are left alone. */
+export function explainEtcdVariables(environment: NodeJS.ProcessEnv, ownKeys: readonly string[]): string[] {
+  return Object.entries(environment).flatMap(([variable, text = ""]) => {
+    if (!variable.startsWith(VARIABLE_PREFIX) || text === "") return [];
+    const flag = variable.slice(VARIABLE_PREFIX.length).toLowerCase().replaceAll("_", "-");
+    const advice = ownKeys.includes(flag) ? `use --${flag}` : etcdAdvice(flag);
+    return advice === undefined ? [] : [`${variable} is a variable of etcd and is ignored: ${advice}`];
+  });
+}
