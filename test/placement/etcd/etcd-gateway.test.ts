@@ -206,7 +206,7 @@ const OTHER_WORDS = new Map([
 
 test("a path leads to the method that it names", () => {
   const wrong = [...ETCD_GATEWAY.paths].filter(([path, { name, parent }]) => {
-    const [service, ...words] = path.replace(/^\/v3\/(kv\/(?=lease))?/, "").split("/");
+    const [service, ...words] = path.replace(/^\/v3(beta)?\/(kv\/(?=lease))?/, "").split("/");
     const method = name.toLowerCase();
     const named = OTHER_WORDS.get(words.join("")) ?? words.join("");
     return service !== parent.name.toLowerCase() || !(method.startsWith(named) || method.endsWith(named));
