@@ -18,7 +18,7 @@ function pagePaths() {
   const inFolders = ["docs", "deploy"].flatMap((folder) =>
     readdirSync(join(root, folder), { recursive: true }).map((name) => join(folder, name)),
   );
-  return ["README.md", "CHANGELOG.md", ...inFolders]
+  return ["README.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md", ...inFolders]
     .map((path) => path.split(sep).join("/"))
     .filter((path) => path.endsWith(".md"));
 }
