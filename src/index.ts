@@ -66,6 +66,7 @@ export {
 } from "./node/errors.js";
 export type { EventStream, EventStreamOptions } from "./node/event-stream.js";
 export type { NodeEvents } from "./node/events.js";
+export type { Impairment, ImpairmentKind } from "./node/health/impairment.js";
 export { systemClock } from "./node/loop/system-clock.js";
 export type { InitialMember } from "./node/membership/initialize.js";
 export type { Membership } from "./node/membership/membership.js";

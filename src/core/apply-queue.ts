@@ -41,6 +41,7 @@ export class ApplyQueue {
   canHandOut(): boolean {
     const { log } = this.#raft;
     return (
+      !this.#raft.needsSnapshot &&
       log.applied >= this.#snapshotIndex &&
       log.unstable.snapshot === undefined &&
       !this.#isBudgetSpent() &&

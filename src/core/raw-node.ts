@@ -16,7 +16,7 @@ import {
 import { ApplyQueue } from "./apply-queue.js";
 import { encodeConfChange } from "./confchange/conf-change.js";
 import { type Config, type ConfigInput, validateConfig } from "./config.js";
-import { ConfigInvalid } from "./errors.js";
+import { ConfigInvalid, invariant } from "./errors.js";
 import type { GetEntriesContext, Storage } from "./log/storage.js";
 import { isLocalMessage, isResponse, isWellFormed } from "./message-validation.js";
 import {
@@ -34,7 +34,7 @@ import { applyConfChange } from "./raft/membership/membership.js";
 import { applied, createRaft, entriesFetched, entriesPersisted, snapshotPersisted } from "./raft/raft.js";
 import { maybeCommit } from "./raft/replication/commit.js";
 import { broadcastAppend, broadcastHeartbeat } from "./raft/replication/replication.js";
-import { requestSnapshot, restore } from "./raft/replication/snapshot-restore.js";
+import { loseState, requestSnapshot, restore } from "./raft/replication/snapshot-restore.js";
 import { becomeFollower } from "./raft/roles.js";
 import { emitTrace, hardStateOf, leaderOf, type RaftState, softStateOf } from "./raft/state.js";
 import { step } from "./raft/step.js";
@@ -320,6 +320,19 @@ export class RawNode {
   /** Asks the leader for a snapshot of at least all that this node's log holds. */
   requestSnapshot(): StepOutcome {
     return requestSnapshot(this.raft);
+  }
+
+  /**
+   * Reports that the state machine lacks entries that the log no longer has. The node keeps voting, hands out no entries to apply,
+   * and asks its leader for a snapshot until it gets one.
+   * @throws InvariantViolation after the first `ready()`, or if the log still has all entries.
+   */
+  reportStateLost(): void {
+    invariant(
+      this.#lastNumber === 0 && this.raft.log.firstIndex() > 1n,
+      () => "a lost state must be reported before the first Ready, and only if the log is compacted",
+    );
+    loseState(this.raft);
   }
 
   /** Asks that `to` become leader. The leader refuses proposals meanwhile, for at most one election timeout. */

@@ -37,6 +37,7 @@ export function checkCluster(results: readonly NodeResult[]): Finding[] {
     ...checkMembership(answers, members),
     ...checkQuorum(answers, members),
     ...checkLeader(answers, voters),
+    ...checkImpairments(answers),
     ...checkProgress(answers, members, voters),
     ...checkSpace(answers, voters),
     ...checkVersions(answers),
@@ -49,6 +50,9 @@ export const START_ADVICE =
 
 export const LAG_ADVICE =
   "check again: if the gap grows, its disk or its network is too slow for the writes that arrive";
+
+export const IMPAIRMENT_ADVICE =
+  "check again: a lost state is fetched from the leader; if something still hangs, check the node's log and disk, then restart it";
 
 export const SNAPSHOT_ADVICE = "wait until it has it, before other nodes are stopped";
 
@@ -204,6 +208,19 @@ function checkLeader(answers: readonly NodeAnswer[], voters: ReadonlySet<bigint>
       "an election is under way, or a majority does not answer: see quorum, and check again",
     ),
   ];
+}
+
+function checkImpairments(answers: readonly NodeAnswer[]): Finding[] {
+  return answers
+    .filter(({ metrics }) => metrics.impairment !== "")
+    .map((answer) =>
+      problem(
+        "serving",
+        nodeName(answer),
+        `it cannot serve: ${answer.metrics.impairment}`,
+        IMPAIRMENT_ADVICE,
+      ),
+    );
 }
 
 function checkProgress(

@@ -6,6 +6,7 @@ import { type GroupReport, GroupState, type ProcessReport } from "../gen/service
 import {
   checkClocks,
   checkVersions,
+  IMPAIRMENT_ADVICE,
   LAG_ADVICE,
   MAX_LAG_ENTRIES,
   SNAPSHOT_ADVICE,
@@ -56,6 +57,7 @@ export function checkGroups({ processes, groups }: HostFacts): Finding[] {
     ...checkDuplicates(results),
     ...checkProcesses(processes, views),
     ...checkFailures(groups),
+    ...checkImpairments(groups),
     ...checkMembers(processes, views),
     ...checkOpening(views),
     ...checkQuorums(views),
@@ -163,6 +165,15 @@ function checkFailures(groups: readonly GroupReport[]): Finding[] {
     );
   }
   return findings.length === 0 ? [ok("failed", ALL, "no group has failed")] : findings;
+}
+
+function checkImpairments(groups: readonly GroupReport[]): Finding[] {
+  const impaired = groups.filter(({ impairment }) => impairment !== "");
+  const same = groupBy(
+    impaired,
+    ({ processId, impairment }) => `node ${processId} cannot serve: ${impairment}`,
+  );
+  return [...same].map(([says, reports]) => problem("serving", named(reports), says, IMPAIRMENT_ADVICE));
 }
 
 /** A process that is a member of a group, and has nothing of it. */

@@ -43,6 +43,11 @@ export interface NodeLimits {
   /** What takes as long is logged, while it lasts and when it has ended, and counted once. */
   readonly slowAppendMs: number;
   readonly slowApplyMs: number;
+  /**
+   * A call of the state machine or a write to the log that takes this long impairs the node: see `NodeStatus.impairment`. Writing or
+   * restoring a snapshot may go six times as long without progress.
+   */
+  readonly hangTimeoutMs: number;
 }
 
 const MIB = 1024 * 1024;
@@ -61,6 +66,7 @@ export const DEFAULT_LIMITS: NodeLimits = Object.freeze({
   defaultDeadlineMs: 5_000,
   slowAppendMs: 500,
   slowApplyMs: 200,
+  hangTimeoutMs: 5_000,
 });
 
 export const DEFAULT_COMPACTION: CompactionOptions = Object.freeze({

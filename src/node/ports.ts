@@ -84,6 +84,8 @@ export interface DurableLog {
   readonly storage: Storage;
   /** The membership that was saved last, with the index as of which it holds. */
   readonly membership: MembershipRecord;
+  /** The snapshot that last replaced the log. It shows whether a group started from an initial state. */
+  readonly installedSnapshot?: Snapshot | undefined;
 
   /**
    * Takes a write in, in call order. Resolves when it, and every write before it, is on disk. Writes that arrive

@@ -7,6 +7,8 @@ import { type ConfChangeV2, ConfChangeV2Schema, ConfStateSchema } from "../gen/e
 import { NodeRemoved, RaftNodeError } from "./errors.js";
 import type { EventStream, EventStreamOptions } from "./event-stream.js";
 import type { NodeEvents } from "./events.js";
+import type { Impairment } from "./health/impairment.js";
+import { systemClock } from "./loop/system-clock.js";
 import { type InitialMember, initialize } from "./membership/initialize.js";
 import {
   confStateOf,
@@ -39,7 +41,7 @@ import {
 } from "./requests/maintenance.js";
 import type { ProposeOptions, ProposeResult } from "./requests/proposals.js";
 import type { ReadIndexOptions } from "./requests/reads.js";
-import { proposalDropped } from "./requests/request-errors.js";
+import { proposalDropped, stateLost } from "./requests/request-errors.js";
 import { transferLeadership } from "./requests/transfer.js";
 import { Runtime } from "./runtime.js";
 import { safeLogger } from "./safe-logger.js";
@@ -48,6 +50,7 @@ import type { NodeStatus } from "./status.js";
 import { drain, handOver, type StopOptions, stopInOrder } from "./stopping.js";
 
 const MAX_NODE_ID = 2n ** 64n - 1n;
+const RECOVERY_WARNING_MS = 30_000;
 
 export class RaftNode implements AsyncDisposable {
   /** Resolves when `stop` has closed everything, whether or not all of it closed well. */
@@ -80,9 +83,12 @@ export class RaftNode implements AsyncDisposable {
     if (options.id <= 0n || options.id > MAX_NODE_ID) {
       throw new RaftNodeError("invalidArgument", `id must lie in [1, ${MAX_NODE_ID}], is ${options.id}`);
     }
-    const { log, snapshots, stateMachine } = options;
+    const { id, log, snapshots, stateMachine, clock = systemClock } = options;
     const logger = safeLogger(options.logger ?? SILENT);
-    const membership = await recover({ log, snapshots, stateMachine, logger });
+    const stopWarning = clock.every(RECOVERY_WARNING_MS, () =>
+      logger.warn({}, "the node has not started yet: the state machine is still restoring its state"),
+    );
+    const membership = await recover({ id, log, snapshots, stateMachine, logger }).finally(stopWarning);
     if (wasRemoved(membership, options.id)) throw new NodeRemoved(options.id, membership.index);
     const runtime = new Runtime(options, membership);
     runtime.begin();
@@ -114,6 +120,16 @@ export class RaftNode implements AsyncDisposable {
   /** What calls are answered with since the node has failed or stopped; undefined: it has not. */
   get failure(): RaftNodeError | undefined {
     return this.#runtime.failure;
+  }
+
+  /** Why this node cannot serve although it runs. Undefined if it can. */
+  get impairment(): Impairment | undefined {
+    return this.#runtime.impairment;
+  }
+
+  /** The state was lost before this start, and no snapshot from the leader has replaced it yet: it must not be read. */
+  get isStateLost(): boolean {
+    return this.#runtime.isStateLost;
   }
 
   /** As this node sees it; it may be behind. */
@@ -176,6 +192,7 @@ export class RaftNode implements AsyncDisposable {
     // Not async: that would cost two promises more for each.
     try {
       this.#runtime.requireRunning();
+      if (this.#runtime.isStateLost && this.isLeader) throw stateLost("noLeader");
       return this.#runtime.requests.proposals.submit(data, options);
     } catch (error) {
       return Promise.reject(error);
@@ -361,6 +378,7 @@ export class RaftNode implements AsyncDisposable {
       id,
       clusterId,
       state: runtime.state,
+      impairment: runtime.impairment,
       role: runtime.role,
       term: core.hardState.term,
       vote: core.hardState.vote === 0n ? undefined : core.hardState.vote,

@@ -8,6 +8,8 @@ import type { LogIndex, NodeId, StepOutcome, Term } from "../core/types.js";
 import { toError } from "../util/thrown.js";
 import { RaftNodeError } from "./errors.js";
 import { EventHub } from "./events.js";
+import { Health } from "./health/health.js";
+import type { Impairment } from "./health/impairment.js";
 import { Leadership } from "./leadership.js";
 import { Applier } from "./loop/applier.js";
 import { ApplyHandler } from "./loop/apply-handler.js";
@@ -30,6 +32,7 @@ import { alreadyStopped, nodeStopped, notLeader, notMember } from "./requests/re
 import { Requests } from "./requests/requests.js";
 import { type NodeSettings, nodeSettings } from "./settings.js";
 import { Sleep } from "./sleep/sleep.js";
+import { isStateLost } from "./snapshots/recovery.js";
 import { installBody, openBody, restoreFrom } from "./snapshots/snapshot-bodies.js";
 import { Snapshotting } from "./snapshots/snapshotting.js";
 import { SpaceMonitor } from "./space-monitor.js";
@@ -56,6 +59,7 @@ export class Runtime implements NodeContext {
   readonly #applied = new ApplyHandler(this, () => this.#loop.run());
   readonly #transport: PeerTransport;
   readonly #delays: Delays;
+  readonly #health: Health;
   readonly #applier: Applier;
   readonly #ticker: Ticker;
   readonly #loop: ReadyLoop;
@@ -66,6 +70,7 @@ export class Runtime implements NodeContext {
   #closing: Promise<void> | undefined;
   #error: Error | undefined;
   #scheduled = false;
+  readonly #startedWithoutState: boolean;
   /** Nothing is taken in, sent or acknowledged any more. */
   #ended = false;
 
@@ -78,6 +83,8 @@ export class Runtime implements NodeContext {
     this.clock = clock;
     this.logger = logger;
     this.#node = new RawNode(config, this.#coreStorage());
+    this.#startedWithoutState = isStateLost(options);
+    if (this.#startedWithoutState) this.#node.reportStateLost();
     this.#leadership = new Leadership(this, this.#node);
     this.fatal = new Promise((resolve) => {
       this.#resolveFatal = resolve;
@@ -99,10 +106,21 @@ export class Runtime implements NodeContext {
     this.#delays = new Delays(this, automaticTransfer);
     this.#applier = this.#makeApplier();
     this.snapshotting = this.#makeSnapshotting();
+    this.#health = new Health(this, {
+      node: this.#node,
+      automaticTransfer,
+      operations: [
+        () => this.#applier.operation,
+        () => this.#delays.logWrite,
+        () => this.snapshotting.operation,
+      ],
+      isStateLost: () => this.isStateLost,
+      hangTimeoutMs: limits.hangTimeoutMs,
+    });
     this.#ticker = this.#makeTicker();
     // Before anything is watched: if it throws, the log is the caller's again.
     this.#transport = options.transport(this.#makePeerInbox());
-    this.#spaceMonitor = new SpaceMonitor(this, this.#node, automaticTransfer);
+    this.#spaceMonitor = new SpaceMonitor(this, automaticTransfer);
     this.#loop = this.#makeLoop();
     this.#sleep = this.#makeSleep();
     this.#feed = this.#makeFeed();
@@ -140,6 +158,15 @@ export class Runtime implements NodeContext {
 
   get space(): SpaceState {
     return this.options.log.space?.state ?? "ok";
+  }
+
+  get impairment(): Impairment | undefined {
+    return this.state === "running" ? this.#health.impairment : undefined;
+  }
+
+  /** The state was lost before this start, and no snapshot has replaced it yet. */
+  get isStateLost(): boolean {
+    return this.#startedWithoutState && this.applied === 0n;
   }
 
   get readysInFlight(): number {
@@ -400,7 +427,7 @@ export class Runtime implements NodeContext {
       maxInFlight: this.settings.limits.maxReadysInFlight,
       appendMonitor: this.#delays.appends,
       isTransferringLeadership: () => this.requests.transfers.underWay,
-      isEligibleAsLeader: () => this.space === "ok" && !this.isLeaving,
+      isEligibleAsLeader: () => this.#health.isFitToLead && !this.isLeaving,
       isAwaited: () => this.options.isAwaited?.() ?? true,
       mark: (messages) => this.#sleep?.mark(messages),
       stateChanged: (soft, hard) => {
@@ -441,6 +468,7 @@ export class Runtime implements NodeContext {
     this.#scheduled = false;
     if (this.#ended) return;
     this.#delays.check();
+    this.#health.check();
     try {
       this.#loop.beginTurn();
       if (this.#loop.hasRoom) this.#feed.feed();

@@ -1,6 +1,5 @@
 // What a node does when disk space runs out, or is free again: it leaves leadership to others, makes room, and says so.
 
-import type { RawNode } from "../core/raw-node.js";
 import type { Cancel, SpaceState } from "./ports.js";
 import type { AutomaticTransfer } from "./requests/automatic-transfer.js";
 import type { Runtime } from "./runtime.js";
@@ -18,10 +17,8 @@ export class SpaceMonitor {
       Runtime,
       "clock" | "events" | "logger" | "options" | "snapshotting" | "space"
     >,
-    private readonly node: RawNode,
     private readonly automaticTransfer: AutomaticTransfer,
   ) {
-    node.deferElections(runtime.space !== "ok");
     this.#unwatch = runtime.options.log.space?.watch((state) => this.#checked(state));
   }
 
@@ -33,10 +30,9 @@ export class SpaceMonitor {
     const { options, snapshotting } = this.runtime;
     snapshotting.spaceChecked(state, options.log.space);
     if (state !== "ok") {
-      this.automaticTransfer.consider("this node has no disk space for writes");
+      this.automaticTransfer.consider("outOfSpace");
       this.#compactState();
     }
-    this.node.deferElections(state !== "ok");
     if (state !== this.#reported) this.#report(state);
   }
 

@@ -2,6 +2,7 @@
 
 import type { ProgressStatus } from "../core/status.js";
 import type { LogIndex, NodeId, StateRole, Term } from "../core/types.js";
+import type { Impairment } from "./health/impairment.js";
 import type { Membership } from "./membership/membership.js";
 import type { SpaceState } from "./ports.js";
 
@@ -21,6 +22,8 @@ export interface NodeStatus {
   readonly id: NodeId;
   readonly clusterId: string;
   readonly state: NodeState;
+  /** Why this node cannot serve although it runs. Undefined if it can. */
+  readonly impairment?: Impairment | undefined;
   readonly role: NodeRole;
   readonly term: Term;
   /** The node that this one voted for in this term, if any. */

@@ -226,3 +226,11 @@ test.each([
   const advice = checkCluster(answers).find(({ check }) => check === "space")?.advice;
   expect(advice?.startsWith("transfer leadership")).toBe(!learner);
 });
+
+test("a node that cannot serve is a problem", () => {
+  const membership = { members: [{ id: 1n, address: "h:1" }] };
+  const metrics = create(MetricsResponseSchema, { id: 1n, membership, impairment: "apply hangs" });
+  expect(checkCluster([{ endpoint: "h:1", metrics, clockAheadMs: 0 }])).toContainEqual(
+    expect.objectContaining({ severity: "problem", check: "serving", subject: "node 1" }),
+  );
+});

@@ -123,7 +123,7 @@ test("no page is longer than a message can bear, whatever is asked for", () => {
 
 test("every group is counted in its state, and in all else that holds for it", () => {
   const property = fc.property(views, (groups) => {
-    const counts: Record<string, number> = { ...STATES, led: 0, withoutLeader: 0, asleep: 0 };
+    const counts: Record<string, number> = { ...STATES, led: 0, withoutLeader: 0, asleep: 0, impaired: 0 };
     const count = (name: string) => {
       counts[name] = (counts[name] ?? 0) + 1;
     };

@@ -550,6 +550,7 @@ test("the pages of a process count its groups, and name those that need somebody
         "groups_without_leader 5",
       ],
       "groups_asleep 4",
+      "groups_impaired 0",
     ].map((line) => `raftnode_${line}`),
   );
   const status = hostStatus(host, views);

@@ -218,6 +218,20 @@ const KEPT: Readonly<
         };
       }),
   ],
+  hangTimeoutMs: [
+    700,
+    async (group) => {
+      group.at(1n).log.held = true;
+      const begunMs = group.clock.nowMs();
+      const written = group.node(1n).propose(COMMAND);
+      while (group.node(1n).impairment === undefined) await group.clock.advance(100);
+      const waitedMs = group.clock.nowMs() - begunMs;
+      group.at(1n).log.held = false;
+      group.at(1n).log.release();
+      await group.settled(written);
+      return waitedMs;
+    },
+  ],
   slowApplyMs: [
     222,
     (group, limit) =>

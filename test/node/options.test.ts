@@ -40,6 +40,7 @@ test("programs that name no limits have these", () => {
     ...{ maxPendingProposals: 16_384, maxPendingProposalBytes: 64 * MIB, maxProposalBytes: 1.5 * MIB },
     ...{ proposalBatchBytes: MIB, maxApplyBatchEntries: 1_024, maxReadysInFlight: 128 },
     ...{ maxPromoteLagEntries: 1_000, defaultDeadlineMs: 5_000, slowAppendMs: 500, slowApplyMs: 200 },
+    hangTimeoutMs: 5_000,
   });
   expect(completeCompaction()).toEqual({ afterEntries: 10_000, keepEntries: 5_000, snapshots: "onDemand" });
 });

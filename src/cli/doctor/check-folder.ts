@@ -16,6 +16,8 @@ import { LogInspector } from "../../storage/tools/inspect-log.js";
 import { verifyLog } from "../../storage/tools/verify-log.js";
 import { messageOf } from "../../util/thrown.js";
 
+const FETCH_STATE =
+  "start the node: it fetches the state from its leader; if it is the only voter, restore a backup";
 const REBUILD =
   "move the folder away and let the node rejoin under a new id (docs/operations.md, Replace a node)";
 const MIB = 1024 * 1024;
@@ -269,7 +271,7 @@ async function checkState(
   if (log === undefined) return found;
   if (appliedIndex < log.boundary && newestSnapshot < log.boundary && log.boundary > 1n) {
     const gap = `the state ends at ${appliedIndex}, but the log begins after ${log.boundary} and no snapshot lies between`;
-    found.push(problem("state", folder, gap, REBUILD));
+    found.push(problem("state", folder, gap, FETCH_STATE));
   }
   if (appliedIndex > log.last && newestSnapshot < appliedIndex) {
     const ahead = `the state contains ${appliedIndex}, but the log ends at ${log.last}: the files of two nodes are mixed, or the log has lost its end`;
@@ -291,8 +293,8 @@ async function checkMissingState(
     return ok("state", folder, "there is none yet: it is made from the log");
   }
   const lost = `there is none, and it cannot be made anew: the log begins after ${log.boundary}, and there is no snapshot of what was before`;
-  if (await exists(join(folder, "kv"))) return problem("state", folder, lost, REBUILD);
-  return warning("state", folder, lost, `if no other program keeps it elsewhere, ${REBUILD}`);
+  if (await exists(join(folder, "kv"))) return problem("state", folder, lost, FETCH_STATE);
+  return warning("state", folder, lost, `if no other program keeps it elsewhere, ${FETCH_STATE}`);
 }
 
 /** A membership that was rewritten by hand explains much of what may look odd later. */

@@ -20,8 +20,14 @@ export function nodeTable(answers: readonly NodeAnswer[]): string[] {
   const rows = answers.map((answer) => [answer.endpoint, ...cellsOf(answer)]);
   const heading = ["endpoint", "id", "role", ...NUMBERS.slice(1), "version"];
   const table = formatTable(heading, rows, new Set(NUMBERS));
-  const problems = answers.flatMap((answer) => ("problem" in answer ? [answer.problem] : []));
+  const problems = answers.flatMap((answer) =>
+    "problem" in answer ? [answer.problem] : impairmentOf(answer.metrics),
+  );
   return problems.length === 0 ? table : [...table, "", ...problems];
+}
+
+function impairmentOf({ id, impairment }: MetricsResponse): string[] {
+  return impairment === "" ? [] : [`node ${id} cannot serve: ${impairment}`];
 }
 
 function cellsOf(answer: NodeAnswer): string[] {

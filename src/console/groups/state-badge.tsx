@@ -2,7 +2,11 @@
 
 import { type GroupReport, GroupState } from "../../gen/service_pb.js";
 
-export function StateBadge({ report: { state, leaderId, asleep } }: { readonly report: GroupReport }) {
+export function StateBadge({
+  report: { state, leaderId, asleep, impairment },
+}: {
+  readonly report: GroupReport;
+}) {
   switch (state) {
     case GroupState.FAILED:
       return <span class="badge bad">failed</span>;
@@ -11,6 +15,12 @@ export function StateBadge({ report: { state, leaderId, asleep } }: { readonly r
     case GroupState.OPENING:
       return <span class="badge">opening</span>;
     default:
+      if (impairment !== "")
+        return (
+          <span class="badge bad" title={impairment}>
+            cannot serve
+          </span>
+        );
       if (leaderId === 0n) return <span class="badge warning">knows no leader</span>;
       return <span class="badge good">{asleep ? "asleep" : "running"}</span>;
   }

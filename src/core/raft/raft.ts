@@ -51,6 +51,7 @@ export function createRaft(config: Config, storage: Storage, initial: InitialSta
     ticksSinceStart: 0,
     pendingRequestSnapshot: 0n,
     wantsSnapshot: false,
+    needsSnapshot: false,
     promotable: false,
     defersElections: false,
   };

@@ -7,6 +7,7 @@
 // | electionElapsed | roles.ts, tick.ts, election.ts, append-handling.ts, transfer.ts |
 // | randomizedElectionTimeout | roles.ts |
 // | pendingRequestSnapshot, wantsSnapshot | roles.ts, snapshot-restore.ts |
+// | needsSnapshot | snapshot-restore.ts |
 // | promotable | membership.ts |
 // | readStates, outbox | filled anywhere through their functions, emptied by raw-node.ts |
 
@@ -81,6 +82,8 @@ export interface RaftState {
    * until then appends are taken, because the new leader may need this node to commit anything at all.
    */
   wantsSnapshot: boolean;
+  /** The state machine cannot be rebuilt from this log. The node asks each leader for a snapshot until it has accepted one. */
+  needsSnapshot: boolean;
   /** This node is a voter of its own configuration. */
   promotable: boolean;
   /** Others could lead better, as the embedder knows. */

@@ -34,6 +34,7 @@ export async function openStorage<M extends StateMachine>({
   options,
   begin,
   cleanup,
+  logger,
 }: GroupStartup<M>): Promise<GroupStorage<M>> {
   const folder = groupFolder(host.options.dataDir, id);
   const snapshots = await SnapshotFiles.open(join(folder, "snapshots"), {
@@ -45,6 +46,7 @@ export async function openStorage<M extends StateMachine>({
       return made === "onDemand" && stateMachine.durableIndex >= index;
     },
     createFolderLater: id !== 0n,
+    onDamaged: (error) => logger.warn({ error }, "ignored a damaged snapshot file"),
   });
   const bootstrap = begin.members.length === 0 ? undefined : bootstrapRecord(begin.members);
   const hasState = begin.state !== undefined;

@@ -1,6 +1,7 @@
 // What a program has of a process that runs many groups, and what it says of them.
 
 import type { GroupId, LogIndex, NodeId, Term } from "../../core/types.js";
+import type { Impairment } from "../../node/health/impairment.js";
 import type { StateMachine } from "../../node/ports.js";
 import type { RaftGroup, RunningProcess } from "../embedded-node.js";
 import type { GroupOptions } from "../group/group-options.js";
@@ -57,6 +58,8 @@ export interface GroupView {
   readonly state: GroupState | "removed";
   readonly error: Error | undefined;
   readonly isLeader: boolean;
+  /** Why the replica in this process cannot serve although it runs. Undefined if it can. */
+  readonly impairment?: Impairment | undefined;
   /** As it is known here. */
   readonly leaderId: NodeId | undefined;
   /** As it is known here; 0 if it could not be opened, or waits to be added. */

@@ -167,6 +167,7 @@ function viewOf<M extends StateMachine>({ id, state, error, open }: HostedGroup<
     id,
     state: isRemoved ? "removed" : state,
     error,
+    impairment: node?.impairment,
     isLeader: node?.isLeader === true,
     leaderId: node?.leaderId,
     term: node?.term ?? 0n,

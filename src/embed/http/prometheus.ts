@@ -130,6 +130,11 @@ function writeStatus(text: PrometheusText, status: NodeStatus): void {
   flag("has_leader", "1 if this node knows a leader.", status.leaderId !== undefined);
   flag("is_leader", "1 if this node leads.", status.role === "leader");
   flag("is_learner", "1 if this node is a learner.", status.role === "learner");
+  flag(
+    "impaired",
+    "1 while this node cannot serve: its state machine or disk hangs, or its state is lost.",
+    status.impairment !== undefined,
+  );
   writeHealth(text, status.state === "running", status.space);
   text.gauge("server_term", "The current term.", status.term);
   // Gauges, as in etcd: after a restart they begin at what is on disk.

@@ -8,6 +8,7 @@ import type { RawNode } from "../../core/raw-node.js";
 import { type LogIndex, maxOf, type NodeId } from "../../core/types.js";
 import { type ConfState, type Entry, EntryType, type Snapshot } from "../../gen/eraftpb_pb.js";
 import { MembershipContextSchema } from "../../gen/records_pb.js";
+import type { Operation } from "../health/impairment.js";
 import { addressMap, type Membership, membershipOf, toRecord } from "../membership/membership.js";
 import type { NodeContext } from "../node-context.js";
 import type { Command, DurableLog, SnapshotReader, StateMachine } from "../ports.js";
@@ -70,6 +71,7 @@ export class Applier {
   readonly #recentCommandMs: number[] = [];
   #commandMs = 0;
   #batchEntries: number;
+  #operation: Operation | undefined;
 
   constructor(
     private readonly context: Pick<NodeContext, "clock" | "metrics" | "fail">,
@@ -90,6 +92,11 @@ export class Applier {
   /** How long the state machine takes for one command at the least, in milliseconds, as it was lately. */
   get commandMs(): number {
     return this.#commandMs;
+  }
+
+  /** The call of the state machine that is in flight. */
+  get operation(): Operation | undefined {
+    return this.#operation;
   }
 
   /** The snapshot of a Ready. Nothing is touched before `durable`: the state must not get ahead of the log. */
@@ -141,10 +148,16 @@ export class Applier {
       case "snapshot":
         return this.#applySnapshot(task.snapshot, task.durable);
       case "between":
-        return task.run();
+        return this.#runBetween(task.run);
       default:
         return assertNever(task);
     }
+  }
+
+  async #runBetween(run: () => Promise<void>): Promise<void> {
+    this.#operation = { hangsAs: "snapshotHangs", progressMs: this.context.clock.nowMs(), isBulk: false };
+    await run();
+    this.#operation = undefined;
   }
 
   async #applyEntries(entries: readonly Entry[]): Promise<void> {
@@ -190,10 +203,12 @@ export class Applier {
     if (upTo <= stateMachine.appliedIndex) return [];
     const isFull = commands.length >= this.#batchEntries;
     const measurement = applyMonitor.begin();
+    this.#operation = { hangsAs: "applyHangs", progressMs: measurement.startedMs, isBulk: false };
     const answer = stateMachine.apply(commands, upTo);
     if (commands.length > 0)
       this.#limitBatch(commands.length, this.context.clock.nowMs() - measurement.startedMs);
     const results = await answer;
+    this.#operation = undefined;
     metrics.count("applyCalls");
     const durationMs = applyMonitor.end(measurement);
     metrics.applyDuration.record(durationMs);
@@ -276,7 +291,9 @@ export class Applier {
     if (this.#halted) return body.close();
     // One that the node asked for although its state is as far would not be missed at the next start.
     const isMissedLater = stateMachine.appliedIndex < index;
-    const membership = await restore(snapshot, isMissedLater ? this.#untilHalted(body) : body);
+    this.#restoreProgressed();
+    const membership = await restore(snapshot, this.#observed(body, isMissedLater));
+    this.#operation = undefined;
     if (this.#halted) return;
     // The log has the membership of a newer one already, and after a crash the state may be that one's.
     if (!this.#isSuperseded(index + 1n)) await log.saveMembership(toRecord(membership));
@@ -285,12 +302,17 @@ export class Applier {
     this.#advanceTo(index, 0);
   }
 
-  /** A large state takes long to restore. Given up half way, it is restored from the beginning at the next start, as after a crash. */
-  #untilHalted(body: SnapshotReader): SnapshotReader {
+  #restoreProgressed(): void {
+    this.#operation = { hangsAs: "restoreHangs", progressMs: this.context.clock.nowMs(), isBulk: true };
+  }
+
+  /** A large state takes long to restore. If that is cancelled half way, it starts over at the next start, as after a crash. */
+  #observed(body: SnapshotReader, isCancellable: boolean): SnapshotReader {
     return {
       sizeBytes: body.sizeBytes,
       read: async (offset, maxBytes, memory) => {
-        if (this.#halted) throw new Error("the node stopped while it restored a snapshot");
+        if (this.#halted && isCancellable) throw new Error("the node stopped while it restored a snapshot");
+        this.#restoreProgressed();
         return body.read(offset, maxBytes, memory);
       },
       close: () => body.close(),

@@ -1,5 +1,6 @@
 // What holds a node up: a slow disk, a slow state machine, a blocked event loop. Each is counted and logged.
 
+import type { Operation } from "../health/impairment.js";
 import type { AutomaticTransfer } from "../requests/automatic-transfer.js";
 import type { Runtime } from "../runtime.js";
 import { SlownessMonitor } from "./slowness-monitor.js";
@@ -17,13 +18,19 @@ export class Delays {
     this.applies = this.#monitor("slowApplies", slowApplyMs, "slow state machine: a call of apply");
   }
 
+  /** The oldest write to the log that is in flight. */
+  get logWrite(): Operation | undefined {
+    const { oldest } = this.appends;
+    return oldest && { hangsAs: "logWriteHangs", progressMs: oldest.startedMs, isBulk: false };
+  }
+
   /** To be called at least once a tick. */
   check(): void {
     const appendingForMs = this.appends.check();
     this.applies.check();
     // A leader that is gone would be replaced after as long.
     if (appendingForMs >= this.runtime.settings.electionTimeoutMs)
-      this.automaticTransfer.consider("a disk write of this node hangs");
+      this.automaticTransfer.consider("logWriteHangs");
   }
 
   stalled(stalledMs: number, skippedTicks: number): void {

@@ -30,6 +30,11 @@ export class SlownessMonitor {
     return measurement;
   }
 
+  /** The measurement that has been running longest. */
+  get oldest(): Measurement | undefined {
+    return this.#running.size === 0 ? undefined : this.#running.values().next().value;
+  }
+
   /** Returns how long it took, in milliseconds. */
   end(measurement: Measurement): number {
     const { clock, slowMs, report } = this.options;
@@ -48,7 +53,7 @@ export class SlownessMonitor {
    */
   check(): number {
     const { clock, slowMs, report } = this.options;
-    const [oldest] = this.#running;
+    const { oldest } = this;
     if (oldest === undefined) return 0;
     const durationMs = clock.nowMs() - oldest.startedMs;
     if (durationMs >= slowMs && !this.#reported.has(oldest)) {

@@ -1,56 +1,65 @@
-// A leader that is out of disk space refuses all writes, and one whose disk hangs answers none: nothing is applied before it is
-// on the leader's own disk. So it transfers leadership by itself to a member that can serve them.
+// A leader that is out of disk space refuses all writes, and one whose disk or state machine hangs responds to none. So it
+// transfers leadership by itself to a member that can serve them.
 
+import type { Status } from "../../core/status.js";
 import type { NodeId } from "../../core/types.js";
-import type { Membership } from "../membership/membership.js";
-import type { Runtime } from "../runtime.js";
+import { type ImpairmentKind, impairmentOf } from "../health/impairment.js";
+import type { Peers } from "../membership/peers.js";
+import type { NodeContext } from "../node-context.js";
+import type { NodeSettings } from "../settings.js";
 import { canTakeOver, mostUpToDate, type Transfers } from "./transfer.js";
 
-/** A node leads for at least this long: where several have little space or slow disks, leadership must not flap. */
+/** Where several nodes have little space or slow disks, leadership must not flap: these reasons count only after this time. */
 const MIN_LEADERSHIP_MS = 60_000;
-const DISK_HANGS = "a disk write of this node hangs";
-/** After a transfer that failed. */
+/** The pause after a transfer that failed. */
 const RETRY_MS = 10_000;
+
+export type TransferReason = ImpairmentKind | "outOfSpace";
+
+export interface TransferContext extends Pick<NodeContext, "clock" | "isLeader" | "logger"> {
+  readonly isAsleep: boolean;
+  readonly ledForMs: number;
+  readonly options: { readonly id: NodeId };
+  readonly peers: Pick<Peers, "hasRoom" | "isActive" | "membership">;
+  readonly settings: Pick<NodeSettings, "electionTimeoutMs">;
+  coreStatus(): Status;
+}
 
 export class AutomaticTransfer {
   #notBeforeMs = 0;
 
   constructor(
-    private readonly runtime: Pick<
-      Runtime,
-      "clock" | "coreStatus" | "isAsleep" | "ledForMs" | "logger" | "options" | "peers" | "settings"
-    >,
+    private readonly context: TransferContext,
     private readonly transfers: Transfers,
   ) {}
 
-  /** Called again and again while this node is out of space, or a write to the log hangs. */
-  consider(reason: "this node has no disk space for writes" | typeof DISK_HANGS): void {
-    const { clock, isAsleep, ledForMs, logger, options, peers, settings } = this.runtime;
+  /** Must be called repeatedly while the reason lasts. */
+  consider(reason: TransferReason): void {
+    const { clock, isAsleep, isLeader, ledForMs, logger, options, peers, settings } = this.context;
     const nowMs = clock.nowMs();
     // There are no writes while the group sleeps.
-    if (ledForMs < MIN_LEADERSHIP_MS || nowMs < this.#notBeforeMs || isAsleep || this.transfers.underWay)
-      return;
-    // Its vote would wait for the disk, too.
-    if (reason === DISK_HANGS && !hasQuorumWithout(options.id, peers)) return;
-    const { progress = [], firstIndex } = this.runtime.coreStatus();
+    if (!isLeader || nowMs < this.#notBeforeMs || isAsleep || this.transfers.underWay) return;
+    if ((reason === "outOfSpace" || reason === "logWriteHangs") && ledForMs < MIN_LEADERSHIP_MS) return;
+    // The vote of this node would wait for the disk, too.
+    if (reason === "logWriteHangs" && !hasQuorumWithout(options.id, peers)) return;
+    const { progress = [], firstIndex } = this.context.coreStatus();
     const eligible = progress.filter(
       (peer) => canTakeOver(peer, firstIndex) && peers.isActive(peer.id) && peers.hasRoom(peer.id),
     );
     const to = mostUpToDate({ progress: eligible, firstIndex }, options.id, peers);
     if (to === undefined) return;
     this.#notBeforeMs = nowMs + RETRY_MS;
-    logger.warn({ to: to.toString() }, `transferring leadership: ${reason}`);
+    const why =
+      reason === "outOfSpace" ? "this node has no disk space for writes" : impairmentOf(reason).message;
+    logger.warn({ to: to.toString() }, `transferring leadership: ${why}`);
     this.transfers.submit(to, { deadlineMs: settings.electionTimeoutMs }).catch((error: unknown) => {
-      logger.warn({ error }, `leadership was not transferred, although ${reason}`);
+      logger.warn({ error }, `leadership was not transferred, although ${why}`);
     });
   }
 }
 
-/** Whether those that answer now are a majority without this one. */
-function hasQuorumWithout(
-  self: NodeId,
-  peers: { readonly membership: Membership; isActive(id: NodeId): boolean },
-): boolean {
+/** Whether the active voters are a majority without this node. */
+function hasQuorumWithout(self: NodeId, peers: Pick<Peers, "isActive" | "membership">): boolean {
   const { voters, votersOutgoing } = peers.membership;
   return [voters, votersOutgoing].every((half) => {
     const eligible = half.filter((id) => id !== self && peers.isActive(id));

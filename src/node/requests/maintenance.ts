@@ -8,7 +8,7 @@ import type { Snapshot, SnapshotReader } from "../ports.js";
 import type { Runtime } from "../runtime.js";
 import { isSamePosition, openBody } from "../snapshots/snapshot-bodies.js";
 import type { CallOptions } from "./calls.js";
-import { nodeStopped } from "./request-errors.js";
+import { nodeStopped, stateLost } from "./request-errors.js";
 
 const MAX_OPEN_ATTEMPTS = 3;
 
@@ -24,6 +24,7 @@ export interface OpenSnapshotOptions extends CallOptions {
 }
 
 export function takeSnapshot(runtime: Runtime, options: CallOptions | undefined): Promise<Snapshot> {
+  if (runtime.isStateLost) throw stateLost("readDropped");
   if (runtime.options.stateMachine.appliedIndex === 0n) {
     throw new RaftNodeError(
       "readDropped",

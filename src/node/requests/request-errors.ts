@@ -5,6 +5,7 @@ import { leaderOf } from "../../core/raft/state.js";
 import type { RawNode } from "../../core/raw-node.js";
 import { type DropReason, NO_NODE, type NodeId } from "../../core/types.js";
 import { RaftNodeError } from "../errors.js";
+import { impairmentOf } from "../health/impairment.js";
 
 export function notLeader(leaderId: NodeId | undefined): RaftNodeError {
   const leader = leaderId === undefined ? "no leader is known" : `node ${leaderId} leads`;
@@ -97,4 +98,9 @@ export function overwritten(): RaftNodeError {
 
 function dropped(reason: DropReason, message: string): RaftNodeError {
   return new RaftNodeError("proposalDropped", message, { reason });
+}
+
+/** Nothing was done, and another node may serve the call. */
+export function stateLost(code: "noLeader" | "readDropped"): RaftNodeError {
+  return new RaftNodeError(code, `${impairmentOf("stateLost").message}: retry later, or use another node`);
 }

@@ -2,13 +2,15 @@
 // state behind the log's first entry, because a snapshot was being taken over; or the state ahead of the log.
 
 import { InvariantViolation } from "../../core/errors.js";
-import { newHardState } from "../../core/messages.js";
-import { maxOf } from "../../core/types.js";
+import { newHardState, snapshotPosition } from "../../core/messages.js";
+import { type LogIndex, maxOf, type NodeId } from "../../core/types.js";
+import { toError } from "../../util/thrown.js";
 import { BOOTSTRAP_INDEX, fromRecord, type Membership, toRecord } from "../membership/membership.js";
 import type { DurableLog, Logger, Snapshot, SnapshotStore, StateMachine } from "../ports.js";
-import { openBody, restoreFrom } from "./snapshot-bodies.js";
+import { isBootstrap, openBody, restoreFrom, verifyBody } from "./snapshot-bodies.js";
 
 export interface RecoveryParts {
+  readonly id: NodeId;
   readonly log: DurableLog;
   readonly snapshots: SnapshotStore;
   readonly stateMachine: StateMachine;
@@ -16,33 +18,70 @@ export interface RecoveryParts {
 }
 
 /**
- * Returns the membership to begin with; afterwards the state machine stands inside of the log.
- * @throws InvariantViolation when entries are missing that neither log, nor state, nor a snapshot holds.
+ * Returns the membership to start with. Afterwards the state machine is within the log, unless `isStateLost`.
+ * @throws InvariantViolation if the log has lost entries, or the state is lost and no other voter could send it.
  */
 export async function recover(parts: RecoveryParts): Promise<Membership> {
   const { log, stateMachine } = parts;
-  const boundary = log.storage.firstIndex() - 1n;
-  if (stateMachine.appliedIndex < boundary) await catchUpWithLog(parts, boundary);
+  if (isStateLost(parts)) await catchUpWithLog(parts, log.storage.firstIndex() - 1n);
   if (stateMachine.appliedIndex > log.storage.lastIndex()) await advanceLog(parts);
-  await parts.snapshots.removeBefore?.(log.storage.firstIndex() - 1n);
+  if (!isStateLost(parts)) await parts.snapshots.removeBefore?.(log.storage.firstIndex() - 1n);
   return fromRecord(log.membership);
 }
 
-async function catchUpWithLog(parts: RecoveryParts, boundary: bigint): Promise<void> {
-  const { log, snapshots, stateMachine, logger } = parts;
+/** Whether the state machine lacks entries that the log no longer has. */
+export function isStateLost({ log, stateMachine }: Pick<RecoveryParts, "log" | "stateMachine">): boolean {
+  return stateMachine.appliedIndex + 1n < log.storage.firstIndex();
+}
+
+async function catchUpWithLog(parts: RecoveryParts, boundary: LogIndex): Promise<void> {
+  const { log, snapshots, stateMachine } = parts;
   const snapshot = snapshots.latest();
-  const index = snapshot?.metadata?.index ?? 0n;
-  if (snapshot === undefined || index < boundary) {
-    if (boundary === BOOTSTRAP_INDEX && stateMachine.appliedIndex === 0n) {
-      await stateMachine.apply([], BOOTSTRAP_INDEX);
-      return;
-    }
+  if (snapshot !== undefined && snapshotPosition(snapshot).index >= boundary) {
+    const damage = await findDamage(snapshot, snapshots);
+    if (damage === undefined) await restoreAtStart(parts, snapshot, boundary);
+    else awaitSnapshot(parts, `the newest snapshot is damaged (${damage.message})`);
+  } else if (boundary === BOOTSTRAP_INDEX && startedBlank(log)) {
+    await stateMachine.apply([], BOOTSTRAP_INDEX);
+  } else {
+    awaitSnapshot(parts, "no snapshot covers the gap");
+  }
+}
+
+/** A group that started from an initial state needs that snapshot even while its log is complete. */
+function startedBlank({ installedSnapshot }: DurableLog): boolean {
+  return installedSnapshot === undefined || isBootstrap(installedSnapshot);
+}
+
+/** The checksum comes last, so the body is verified first: the state machine must never see damaged bytes. */
+async function findDamage(snapshot: Snapshot, snapshots: SnapshotStore): Promise<Error | undefined> {
+  try {
+    await verifyBody(snapshot, snapshots);
+    return undefined;
+  } catch (error) {
+    // The store withdraws a damaged snapshot. Other errors, such as too many open files, may pass.
+    if (snapshots.latest() !== undefined) throw error;
+    return toError(error);
+  }
+}
+
+/** The log and the vote are intact, so the node can start without a state and get one from its leader. */
+function awaitSnapshot({ id, log, stateMachine, logger }: RecoveryParts, cause: string): void {
+  const problem =
+    `the log begins after ${log.storage.firstIndex() - 1n}, the state machine is at index ` +
+    `${stateMachine.appliedIndex}, and ${cause}`;
+  const { voters, votersOutgoing } = fromRecord(log.membership);
+  if ([...voters, ...votersOutgoing].every((voter) => voter === id)) {
     throw new InvariantViolation(
-      `the log begins after ${boundary}, the state machine is at index ${stateMachine.appliedIndex}, and the newest ` +
-        `snapshot is at ${index}: the entries in between are lost; replace this node by a new one with another id ` +
-        "(with compaction.snapshots always, a node keeps what it needs to rebuild a lost state)",
+      `${problem}: the entries in between are lost, and there is no other voter to get them from; restore a backup`,
     );
   }
+  logger.warn({ problem }, "the state is lost: fetching a snapshot from the leader");
+}
+
+async function restoreAtStart(parts: RecoveryParts, snapshot: Snapshot, boundary: LogIndex): Promise<void> {
+  const { log, snapshots, stateMachine, logger } = parts;
+  const { index } = snapshotPosition(snapshot);
   logger.info({ index, boundary, applied: stateMachine.appliedIndex }, "restoring the state from a snapshot");
   const body = await openBody(snapshot, snapshots);
   try {

@@ -71,6 +71,16 @@ export function isSamePosition(a: Snapshot, b: Snapshot): boolean {
   return first.index === second.index && first.term === second.term;
 }
 
+/** Reads a whole body, which makes the store verify it. @throws if the body is missing or damaged */
+export async function verifyBody(snapshot: Snapshot, snapshots: SnapshotStore): Promise<void> {
+  const body = await openBody(snapshot, snapshots);
+  try {
+    for await (const _ of chunksOf(body, true));
+  } finally {
+    await body.close();
+  }
+}
+
 /** Replaces the state by a snapshot's body and closes that; returns the membership that came with it. */
 export async function restoreFrom(
   snapshot: Snapshot,

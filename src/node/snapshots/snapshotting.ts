@@ -9,6 +9,7 @@ import { type LogIndex, maxOf, minOf, type NodeId } from "../../core/types.js";
 import { type Snapshot, type SnapshotMetadata, SnapshotMetadataSchema } from "../../gen/eraftpb_pb.js";
 import { MembershipRecordSchema } from "../../gen/records_pb.js";
 import { toError } from "../../util/thrown.js";
+import type { Operation } from "../health/impairment.js";
 import type { Applier } from "../loop/applier.js";
 import { confStateOf, fromRecord, type Membership, toRecord } from "../membership/membership.js";
 import type { NodeContext } from "../node-context.js";
@@ -39,7 +40,7 @@ export interface CompactionOptions {
   readonly keepEntries: number;
   /**
    * `onDemand`: snapshots are made for peers that need one, and the log is compacted up to what the state machine holds
-   * durably. A node that loses its state machine's folder must be replaced then.
+   * durably. A node that loses its state machine's folder then needs a snapshot from its leader.
    * `always`: the log is compacted only up to a snapshot on this node's disk, and one is made when it is time to compact. The
    * node rebuilds a lost state from that and the log; a state machine without a disk needs this, or its log grows for
    * ever. Costs a copy of the state every `afterEntries - keepEntries` entries, but never more than a tenth of the
@@ -95,6 +96,7 @@ export class Snapshotting {
   #notBeforeMs = Number.NEGATIVE_INFINITY;
   #pausedUntilMs = Number.NEGATIVE_INFINITY;
   #compacting: Promise<void> | undefined;
+  #operation: Operation | undefined;
   #halted = false;
   #isSpaceShort = false;
   #isLogNearLimit = false;
@@ -114,6 +116,11 @@ export class Snapshotting {
     this.#logRetention = new LogRetention({ progress, isActive, keepEntries, maxRetainedEntries });
     this.#offers = new OfferBackoff(context.clock);
     this.#foundAtStart = parts.snapshots.latest();
+  }
+
+  /** The snapshot that is being written. */
+  get operation(): Operation | undefined {
+    return this.#operation;
   }
 
   /**
@@ -260,14 +267,24 @@ export class Snapshotting {
     const startedMs = clock.nowMs();
     const { pinned, metadata, membership } = await this.#pin();
     this.#pinnedIndex = metadata.index;
+    let isWriting = true;
+    const progressed = (): void => {
+      if (isWriting) this.#operation = { hangsAs: "snapshotHangs", progressMs: clock.nowMs(), isBulk: true };
+    };
+    progressed();
     try {
       const snapshot = await snapshots.create(metadata, toRecord(membership), (sink) =>
-        pinned.write((chunk) => (this.#halted ? Promise.reject(halted()) : sink(chunk))),
+        pinned.write((chunk) => {
+          progressed();
+          return this.#halted ? Promise.reject(halted()) : sink(chunk);
+        }),
       );
       metrics.count("snapshotsCreated");
       created(snapshot);
       return snapshot;
     } finally {
+      isWriting = false;
+      this.#operation = undefined;
       pinned.release();
       this.#pinnedIndex = undefined;
       this.#pausedUntilMs = clock.nowMs() + (clock.nowMs() - startedMs) * PAUSE_PER_WORK;

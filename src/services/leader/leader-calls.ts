@@ -10,6 +10,7 @@ import type { NodeEvents } from "../../node/events.js";
 import type { Cancel, Clock, Logger } from "../../node/ports.js";
 import type { CallOptions } from "../../node/requests/calls.js";
 import type { ReadIndexOptions } from "../../node/requests/reads.js";
+import { stateLost } from "../../node/requests/request-errors.js";
 import { type Backoff, backoffMs } from "../../util/backoff.js";
 import { delay } from "../../util/delay.js";
 import { messageOf } from "../../util/thrown.js";
@@ -43,6 +44,8 @@ export interface RoutedNode {
   readonly leaderAddress: string | undefined;
   /** Absent: it belongs to a cluster. */
   readonly isMember?: boolean | undefined;
+  /** The local state must not be read. Default false. */
+  readonly isStateLost?: boolean | undefined;
   /** Why it takes no calls any more. Absent: it does. */
   readonly failure?: Error | undefined;
   readIndex(options?: ReadIndexOptions): Promise<LogIndex>;
@@ -319,7 +322,8 @@ export class LeaderCalls {
 
   /** @throws ServiceError `notMember` unless this node belongs to a cluster, as of what is applied here */
   requireMember(): void {
-    const { id, isMember = true } = this.#node;
+    const { id, isMember = true, isStateLost = false } = this.#node;
+    if (isMember && isStateLost) throw stateLost("readDropped");
     if (isMember) return;
     throw new ServiceError(
       "notMember",

@@ -160,6 +160,7 @@ function metrics(status: NodeStatus, options: MetricsRoutesOptions): MetricsResp
     commandFormat,
     stateOrigin: stateOrigin?.() ?? 0n,
     outOfSpace: status.space !== "ok",
+    impairment: status.impairment?.message ?? "",
     incarnation,
     duplicateNodes: [...(duplicateNodes?.() ?? [])],
     clientsAddress: clientsAddressAt?.(status.membership.addresses.get(status.id) ?? "") ?? "",

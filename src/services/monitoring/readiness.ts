@@ -6,7 +6,7 @@ import type { NodeStatus } from "../../node/status.js";
 import { messageOf } from "../../util/thrown.js";
 
 export interface ReadinessCheck {
-  /** - `running`: it has neither failed nor begun to stop.
+  /** - `running`: it has neither failed nor begun to stop, and it is not impaired.
    *  - `member`: it belongs to the group. One that was removed may know a leader for long.
    *  - `leader`: it knows one.
    *  - `applied`: since its start it has had everything that was acknowledged, and its state is close to what it knows to be committed.
@@ -95,11 +95,15 @@ export class Readiness implements ReadinessReports {
   }
 
   #checkStatus(status: NodeStatus, hasCaughtUp: boolean): ReadinessCheck[] {
-    const { state, member, leaderId, commit, applied, space } = status;
+    const { state, impairment, member, leaderId, commit, applied, space } = status;
     const { maxApplyLag = DEFAULT_MAX_APPLY_LAG } = this.options;
     const lag = commit - applied;
     return [
-      { name: "running", ok: state === "running", detail: `the node is ${state}` },
+      {
+        name: "running",
+        ok: state === "running" && impairment === undefined,
+        detail: impairment?.message ?? `the node is ${state}`,
+      },
       {
         name: "member",
         ok: member,

@@ -56,6 +56,8 @@ export interface SnapshotFilesOptions extends SnapshotSpaceOptions {
   readonly mayGiveWay?: ((index: LogIndex) => boolean) | undefined;
   /** Creates the folder with the first snapshot: most of many groups have none. Default: at once. */
   readonly createFolderLater?: boolean | undefined;
+  /** Makes `open` skip damaged files and report them here. They are deleted once there is a new snapshot. Default: `open` throws. */
+  readonly onDamaged?: ((fault: StorageFault) => void) | undefined;
 }
 
 /** The snapshot asked for is not here, or not any more. */
@@ -75,6 +77,8 @@ export class SnapshotFiles implements SnapshotStore {
   readonly #canDropLatest: (index: LogIndex) => boolean;
   /** Complete snapshots by id. */
   readonly #complete = new Map<string, Snapshot>();
+  /** The ids of damaged files that `open` skipped. */
+  readonly #skipped = new Set<string>();
   readonly #readers = new Map<string, number>();
   readonly #receivers = new Map<string, FileReceiver>();
   /** Received in full and announced to the core, which may have them installed; in this order. */
@@ -106,7 +110,15 @@ export class SnapshotFiles implements SnapshotStore {
     if (options.createFolderLater !== true) await makeFolderDurable(dir);
     const store = new SnapshotFiles(dir, options);
     for (const name of existsSync(dir) ? await readdir(dir) : []) {
-      if (name.endsWith(COMPLETE)) await store.#load(name.slice(0, -COMPLETE.length));
+      if (!name.endsWith(COMPLETE)) continue;
+      const id = name.slice(0, -COMPLETE.length);
+      try {
+        await store.#load(id);
+      } catch (error) {
+        if (!(error instanceof StorageFault) || options.onDamaged === undefined) throw error;
+        store.#skipped.add(id);
+        options.onDamaged(error);
+      }
     }
     return store;
   }
@@ -153,6 +165,7 @@ export class SnapshotFiles implements SnapshotStore {
       throw error;
     }
     this.#adopt(id, snapshot);
+    await this.#inTurn(() => this.#removeSkipped());
     await this.#cleanUp();
     return snapshot;
   }
@@ -277,6 +290,7 @@ export class SnapshotFiles implements SnapshotStore {
     const announced = [...this.#announced.keys()];
     for (const id of announced.slice(0, announced.indexOf(snapshotId) + 1)) this.release(id);
     await this.#space.trim(this.#dir, 0);
+    await this.#removeSkipped();
     await this.#cleanUp();
   }
 
@@ -327,6 +341,7 @@ export class SnapshotFiles implements SnapshotStore {
 
   #adopt(id: string, snapshot: Snapshot): void {
     this.#complete.set(id, snapshot);
+    this.#skipped.delete(id);
     const { index, term } = snapshotPosition(snapshot);
     const current = this.latest();
     const latest = current === undefined ? undefined : snapshotPosition(current);
@@ -400,6 +415,11 @@ export class SnapshotFiles implements SnapshotStore {
   #cleanUp(): Promise<void> {
     this.#cleaningUp = this.#cleaningUp.then(() => this.#removeUnneeded());
     return this.#cleaningUp;
+  }
+
+  async #removeSkipped(): Promise<void> {
+    for (const id of this.#skipped) await rm(this.#path(id, COMPLETE), { force: true }).catch(() => {});
+    this.#skipped.clear();
   }
 
   async #removeUnneeded(): Promise<void> {

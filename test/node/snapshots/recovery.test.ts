@@ -35,7 +35,7 @@ async function diskWithSnapshot(membership = bootstrapMembership(IDS)): Promise<
 
 /** What was not written yet gets to the disk first. */
 async function recovered({ clock, ...parts }: Disk, stateMachine: NotebookMachine): Promise<Membership> {
-  const recovering = recover({ ...parts, stateMachine, logger: SILENT });
+  const recovering = recover({ id: 1n, ...parts, stateMachine, logger: SILENT });
   recovering.catch(() => {});
   await clock.settle();
   return recovering;
@@ -79,7 +79,7 @@ test("a node of a new group does not start before its state has moved to where t
   const stateMachine = new NotebookMachine();
   stateMachine.gate = setImmediate();
   const log = MemoryLog.bootstrap(new ManualClock(), bootstrapMembership(IDS));
-  await recover({ log, snapshots: new MemorySnapshots("s"), stateMachine, logger: SILENT });
+  await recover({ id: 1n, log, snapshots: new MemorySnapshots("s"), stateMachine, logger: SILENT });
   expect([stateMachine.appliedIndex, stateMachine.restoredAt]).toEqual([1n, []]);
 });
 
@@ -144,24 +144,28 @@ test.each([
   { state: 7n, logAfter: 60n, problem: /the entries in between are lost/ },
   { state: 0n, logAfter: 51n, problem: /the entries in between are lost/ },
   { state: 51n, logAfter: undefined, problem: /the log has lost entries/ },
-])("no node starts where no snapshot bridges state and log: %o", async ({ state, logAfter, problem }) => {
-  for (const hasSnapshot of [true, false]) {
-    const disk = await diskWithSnapshot();
-    if (!hasSnapshot) await disk.snapshots.removeBefore(99n);
-    if (logAfter !== undefined) {
-      const snapshot = newSnapshot(logAfter, 3n, newConfState({ voters: IDS }));
-      void disk.log.append({
-        snapshot,
-        entries: [],
-        hardState: newHardState(3n, 0n, logAfter),
-        mustSync: true,
-      });
+])(
+  "a sole voter does not start if no snapshot bridges state and log: %o",
+  async ({ state, logAfter, problem }) => {
+    for (const hasSnapshot of [true, false]) {
+      const disk = await diskWithSnapshot();
+      void disk.log.saveMembership(bootstrapMembership([1n]));
+      if (!hasSnapshot) await disk.snapshots.removeBefore(99n);
+      if (logAfter !== undefined) {
+        const snapshot = newSnapshot(logAfter, 3n, newConfState({ voters: IDS }));
+        void disk.log.append({
+          snapshot,
+          entries: [],
+          hardState: newHardState(3n, 0n, logAfter),
+          mustSync: true,
+        });
+      }
+      const stateMachine = new NotebookMachine({ appliedIndex: state, commands: ["old"] });
+      await expect(recovered(disk, stateMachine)).rejects.toThrow(problem);
+      expect([stateMachine.appliedIndex, stateMachine.commands]).toEqual([state, ["old"]]);
     }
-    const stateMachine = new NotebookMachine({ appliedIndex: state, commands: ["old"] });
-    await expect(recovered(disk, stateMachine)).rejects.toThrow(problem);
-    expect([stateMachine.appliedIndex, stateMachine.commands]).toEqual([state, ["old"]]);
-  }
-});
+  },
+);
 
 test("a snapshot that is newer than the log's membership brings its own, and stays for the next loss", async () => {
   const disk = await diskWithSnapshot();
@@ -187,7 +191,7 @@ test.each([
   const append = vi.spyOn(log, "append");
   const started = vi.fn();
   const stateMachine = new NotebookMachine({ appliedIndex: state, commands: [] });
-  void recover({ log, snapshots, stateMachine, logger: SILENT }).then(started);
+  void recover({ id: 1n, log, snapshots, stateMachine, logger: SILENT }).then(started);
   await clock.settle();
   expect(log.waiting).toEqual([write]);
   expect(append).not.toHaveBeenCalledWith(expect.objectContaining({ mustSync: false }));

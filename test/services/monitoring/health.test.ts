@@ -172,6 +172,7 @@ test("every reason for not being ready is found, and named", async () => {
   const cases: readonly (readonly [Partial<NodeStatus>, string | undefined, string])[] = [
     [{}, undefined, ""],
     [{ state: "stopping" }, undefined, "running: the node is stopping"],
+    [{ impairment: { kind: "applyHangs", message: "apply hangs" } }, undefined, "running: apply hangs"],
     [{ member: false }, undefined, "member: it waits to be added, or was removed"],
     [{ leaderId: undefined }, undefined, "leader: no leader is known"],
     [{ commit: 5_011n }, undefined, "applied: 5001 committed entries are not applied yet, limit 5000"],

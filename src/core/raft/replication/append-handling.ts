@@ -62,6 +62,7 @@ export function handleHeartbeat(raft: RaftState, message: Message): StepOutcome 
   response.context = message.context;
   response.commit = raft.log.committed;
   send(raft, response);
+  if (raft.needsSnapshot) requestSnapshot(raft);
   return ACCEPTED;
 }
 

@@ -60,6 +60,7 @@ export function restore(raft: RaftState, received: Snapshot): boolean {
   refreshPromotable(raft);
   raft.pendingRequestSnapshot = 0n;
   raft.wantsSnapshot = false;
+  raft.needsSnapshot = false;
   emitTrace(raft, { type: "snapshotRestored", index, term });
   return true;
 }
@@ -73,6 +74,12 @@ function isMembership(confState: ConfState): boolean {
     if (error instanceof ConfChangeError) return false;
     throw error;
   }
+}
+
+/** From here on the log counts as restoring, so the node lets others campaign first and declines leadership transfers. */
+export function loseState(raft: RaftState): void {
+  raft.log.applied = 0n;
+  raft.needsSnapshot = true;
 }
 
 /**

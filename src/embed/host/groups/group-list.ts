@@ -59,7 +59,8 @@ export function mergePages(pages: readonly GroupPage[], most: number): GroupPage
 }
 
 /** Worth an operator's attention. */
-export function isUnhealthy({ state, leaderId }: GroupView): boolean {
+export function isUnhealthy({ state, leaderId, impairment }: GroupView): boolean {
+  if (impairment !== undefined) return true;
   return state === "failed" || state === "removed" || (state === "running" && leaderId === undefined);
 }
 
@@ -69,6 +70,7 @@ function reportOf(processId: NodeId, group: GroupView): GroupReport {
     ...{ id, processId, term, commit, applied },
     state: STATES[group.state],
     problem: group.error?.message ?? "",
+    impairment: group.impairment?.message ?? "",
     leaderId: group.leaderId ?? 0n,
     asleep: group.isAsleep,
     voters: [...group.voters],

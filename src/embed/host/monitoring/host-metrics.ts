@@ -20,6 +20,8 @@ export interface GroupCounts {
   /** Running, and no leader is known. */
   readonly withoutLeader: number;
   readonly asleep: number;
+  /** Running, but the replica in this process cannot serve. */
+  readonly impaired: number;
 }
 
 export interface HostMetricsView extends ProcessMetricsView {
@@ -55,6 +57,7 @@ export function countGroups(groups: readonly GroupView[]): GroupCounts {
     led: count(({ isLeader }) => isLeader),
     withoutLeader: count(({ state, leaderId }) => state === "running" && leaderId === undefined),
     asleep: count(({ isAsleep }) => isAsleep),
+    impaired: count(({ impairment }) => impairment !== undefined),
   };
 }
 
@@ -65,7 +68,7 @@ export function hostMetricsPage(
   isRunning: boolean,
 ): string {
   const { nodes, log, groups } = metrics;
-  const { running, opening, failed, removed, led, withoutLeader, asleep } = groups;
+  const { running, opening, failed, removed, led, withoutLeader, asleep, impaired } = groups;
   const more = (text: PrometheusText): void => {
     writeHealth(text, isRunning, logs.space);
     for (const [state, count] of Object.entries({ running, opening, failed, removed })) {
@@ -74,6 +77,7 @@ export function hostMetricsPage(
     text.gauge("groups_led", "Groups that this process leads.", led);
     text.gauge("groups_without_leader", "Running groups without a known leader.", withoutLeader);
     text.gauge("groups_asleep", "Groups that sleep because nothing happens in them.", asleep);
+    text.gauge("groups_impaired", "Running groups whose replica in this process cannot serve.", impaired);
     access.writeMetrics(text);
   };
   const { quotaBytes } = log.limits;

@@ -43,6 +43,7 @@ export class HostReadiness<M extends StateMachine> implements ReadinessReports {
       this.#catchUp.countMissing(),
     ]);
     const { isOpening } = this.groups;
+    const impaired = this.groups.list().filter(({ open }) => open?.started.node.impairment).length;
     const checks: readonly ReadinessCheck[] = [
       {
         name: "running",
@@ -54,7 +55,7 @@ export class HostReadiness<M extends StateMachine> implements ReadinessReports {
       {
         name: "groups",
         ok: !isOpening && missing === 0,
-        detail: groupsDetail(isOpening, missing),
+        detail: groupsDetail(isOpening, missing, impaired),
       },
       { name: "space", ok: space !== "exhausted", detail: `log space: ${space}` },
       disk,
@@ -63,8 +64,9 @@ export class HostReadiness<M extends StateMachine> implements ReadinessReports {
   }
 }
 
-function groupsDetail(isOpening: boolean, missing: number): string {
+function groupsDetail(isOpening: boolean, missing: number, impaired: number): string {
   if (isOpening) return "the groups in the data folder are being opened";
+  if (missing === 0 && impaired > 0) return `${impaired} groups cannot serve in this process: see /status`;
   return missing > 0
     ? `${missing} groups have not caught up with their leaders since the start`
     : "the groups in the data folder are open, and have caught up";
@@ -75,7 +77,12 @@ export function hostStatus({ options, incarnation }: HostProcess, groups: readon
   const unhealthy = groups
     .filter(isUnhealthy)
     .slice(0, MAX_NAMED)
-    .map(({ id, state, leaderId, error }) => ({ id, state, leaderId, problem: error?.message }));
+    .map(({ id, state, leaderId, error, impairment }) => ({
+      id,
+      state,
+      leaderId,
+      problem: (error ?? impairment)?.message,
+    }));
   return {
     id: options.id,
     clusterId: options.clusterId,

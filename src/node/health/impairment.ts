@@ -1,0 +1,38 @@
+// The conditions in which a node runs and takes part in Raft, but cannot serve its clients.
+
+/**
+ * - `applyHangs`: a call of the state machine's `apply` does not return.
+ * - `snapshotHangs`: a call of its `snapshot` does not return, or writing the snapshot makes no progress.
+ * - `restoreHangs`: its `restore` makes no progress.
+ * - `logWriteHangs`: a write to the log does not complete.
+ * - `stateLost`: the state could not be rebuilt at the start, and the node waits for a snapshot from its leader.
+ */
+export type ImpairmentKind = "applyHangs" | "snapshotHangs" | "restoreHangs" | "logWriteHangs" | "stateLost";
+
+/** Why a running node cannot serve. An impaired leader transfers leadership, and an impaired follower lets others lead. */
+export interface Impairment {
+  readonly kind: ImpairmentKind;
+  /** Describes the condition for operators. */
+  readonly message: string;
+}
+
+const MESSAGES: Readonly<Record<ImpairmentKind, string>> = {
+  applyHangs: "a call of the state machine's apply hangs",
+  snapshotHangs: "a snapshot of the state machine hangs",
+  restoreHangs: "the state machine hangs while it restores a snapshot",
+  logWriteHangs: "a disk write of this node hangs",
+  stateLost: "this node has lost its state and waits for a snapshot from the leader",
+};
+
+export function impairmentOf(kind: ImpairmentKind): Impairment {
+  return { kind, message: MESSAGES[kind] };
+}
+
+/** An operation that is in flight, and that impairs the node if it hangs. */
+export interface Operation {
+  readonly hangsAs: ImpairmentKind;
+  /** When it started, or last made progress. */
+  readonly progressMs: number;
+  /** It moves the whole state, so long pauses are normal, for example for a final flush. */
+  readonly isBulk: boolean;
+}

@@ -1,0 +1,144 @@
+// Replicas that cannot serve, in real hosts with real files: how they recover, and what operators see.
+
+import { readdirSync, readFileSync, rmSync, truncateSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { expect, onTestFinished, test, vi } from "vitest";
+import type { GroupOptions } from "../../../src/embed/group/group-options.js";
+import type { RaftHost } from "../../../src/embed/host/raft-host.js";
+import { startRaftHost } from "../../../src/embed/host/start-raft-host.js";
+import { MemoryStateMachine } from "../../../src/node/memory-state-machine.js";
+import { runInProcess } from "../../cli/recorded-output.js";
+import { gateOf } from "../../node/support.js";
+import { addressesFor, type TestAddress, temporaryFolder } from "../../services/nodes.js";
+
+class Text {
+  text = "";
+  apply(command: Buffer): undefined {
+    this.text += command.toString();
+  }
+  snapshot(): string {
+    return this.text;
+  }
+  restore(snapshot: Buffer): void {
+    this.text = snapshot.toString();
+  }
+}
+
+type Machine = MemoryStateMachine<Text>;
+
+const PATIENT = { deadlineMs: 20_000 };
+const WAIT = { timeout: 20_000 };
+const INITIAL = "initial state;";
+
+async function start(
+  { id, address }: TestAddress,
+  dataDir: string,
+  options: Partial<GroupOptions<Machine>> = {},
+): Promise<RaftHost<Machine>> {
+  const host = await startRaftHost<Machine>({
+    id,
+    dataDir,
+    clusterId: "impaired",
+    listen: address,
+    group: () => ({ stateMachine: () => new MemoryStateMachine(new Text()), tickIntervalMs: 30, ...options }),
+  });
+  onTestFinished(() => host.close());
+  return host;
+}
+
+function flipBit(file: string, at: number): void {
+  const bytes = readFileSync(file);
+  const position = at < 0 ? bytes.length + at : at;
+  bytes.writeUInt8(bytes.readUInt8(position) ^ 1, position);
+  writeFileSync(file, bytes);
+}
+
+const DAMAGES: readonly ((file: string) => void)[] = [
+  (file) => flipBit(file, 0),
+  (file) => flipBit(file, -20),
+  (file) => truncateSync(file, 5),
+  (file) => rmSync(file),
+];
+
+test("replicas whose snapshot is damaged, truncated or missing fetch their state from the leader", async () => {
+  const members = await addressesFor(3);
+  const folders = members.map(() => temporaryFolder());
+  const [first, second, third] = await Promise.all(members.map((at, n) => start(at, folders[n] ?? "")));
+  const [address, dataDir] = [members[2], folders[2]];
+  if (!first || !second || !third || !address || !dataDir) throw new Error("three hosts are needed");
+  // Each damage hits two groups: one that still has its initial snapshot and its whole log, and one that has compacted its log.
+  const groups = DAMAGES.flatMap((damage, n) => [
+    { id: 2 * n + 1, damage, isCompacted: false },
+    { id: 2 * n + 2, damage, isCompacted: true },
+  ]);
+  const snapshotsOf = (id: number): string[] => {
+    const dir = join(dataDir, "groups", String(id), "snapshots");
+    return readdirSync(dir).map((name) => join(dir, name));
+  };
+  await Promise.all(
+    groups.map(async ({ id, isCompacted }) => {
+      const create = (host: RaftHost<Machine>) =>
+        host.createGroup({ id, members, state: Buffer.from(INITIAL) });
+      const [, , group] = await Promise.all([create(first), create(second), create(third)]);
+      await vi.waitFor(() => group.write("x", PATIENT), WAIT);
+      await group.read(() => {}, PATIENT);
+      if (!isCompacted) return;
+      await group.node.takeSnapshot(PATIENT);
+      await group.node.compact(PATIENT);
+    }),
+  );
+  await third.close();
+  for (const { id, damage } of groups) for (const file of snapshotsOf(id)) damage(file);
+
+  const restarted = await start(address, dataDir);
+  for (const { id } of groups) {
+    const read = (host: RaftHost<Machine>) => host.group(id)?.read(({ state }) => state.text, PATIENT);
+    await vi.waitFor(
+      async () => expect(await read(restarted), `group ${id}`).toMatch(/^initial state;x+$/),
+      WAIT,
+    );
+    expect(await read(restarted)).toBe(await read(first));
+    expect(snapshotsOf(id)).toHaveLength(1);
+  }
+});
+
+test("a replica that has lost its state serves no local reads", async () => {
+  const members = await addressesFor(2);
+  const [address] = members;
+  if (address === undefined) throw new Error("an address is needed");
+  const dataDir = temporaryFolder();
+  const host = await start(address, dataDir);
+  await host.createGroup({ id: 1, members, state: Buffer.from(INITIAL) });
+  await host.close();
+  rmSync(join(dataDir, "groups", "1", "snapshots"), { recursive: true });
+  const restarted = await start(address, dataDir);
+  const group = await restarted.createGroup({ id: 1 });
+  await expect(group.read(({ state }) => state.text, { consistency: "serializable" })).rejects.toThrow(
+    "has lost its state",
+  );
+  expect(restarted.groups()).toMatchObject([{ state: "running", impairment: { kind: "stateLost" } }]);
+});
+
+test("doctor and the metrics report a state machine that hangs", async () => {
+  const members = await addressesFor(1);
+  const [address] = members;
+  if (address === undefined) throw new Error("an address is needed");
+  const machine = new MemoryStateMachine(new Text());
+  const [release, gate] = gateOf();
+  const snapshot = machine.snapshot.bind(machine);
+  machine.snapshot = () => gate.then(snapshot);
+  const options = { stateMachine: () => machine, nodeLimits: { hangTimeoutMs: 200 } };
+  const host = await start(address, temporaryFolder(), options);
+  const group = await host.createGroup({ id: 1, members });
+  const taken = group.node.takeSnapshot(PATIENT);
+  await vi.waitFor(async () => {
+    await group.node.leaderKnown();
+    expect(group.node.impairment?.kind).toBe("snapshotHangs");
+  }, WAIT);
+  const doctor = await runInProcess("doctor", "--endpoints", address.address);
+  expect(doctor.status).toBe(1);
+  expect(JSON.stringify(doctor)).toContain("node 1 cannot serve: a snapshot of the state machine hangs");
+  expect(host.metrics().groups.impaired).toBe(1);
+  release();
+  await taken;
+});
