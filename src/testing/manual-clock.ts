@@ -1,6 +1,7 @@
-// Time for tests of the runtime: it moves only when a test moves it, and everything that is due runs in order.
+// A clock that advances only when a test advances it.
 
 import type { Cancel, Clock } from "../node/ports.js";
+import { drainMicrotasks } from "./time/microtasks.js";
 
 interface Timer {
   atMs: number;
@@ -8,6 +9,7 @@ interface Timer {
   readonly run: () => void;
 }
 
+/** A `Clock` for tests of a single component. For whole clusters, use `testCluster`. */
 export class ManualClock implements Clock {
   #nowMs = 1_000;
   #soon: (() => void)[] = [];
@@ -29,11 +31,12 @@ export class ManualClock implements Clock {
     this.#soon.push(run);
   }
 
+  /** The number of active timers. */
   get timerCount(): number {
     return this.#timers.size;
   }
 
-  /** Lets everything happen that needs no time: turns of nodes, deliveries, disk writes, promises. */
+  /** Runs all work that needs no time to pass: turns of nodes, message deliveries, log writes and promise callbacks. */
   async settle(): Promise<void> {
     for (let rounds = 0; rounds < 10_000; rounds += 1) {
       await drainMicrotasks();
@@ -42,10 +45,10 @@ export class ManualClock implements Clock {
       this.#soon = [];
       for (const run of due) run();
     }
-    throw new Error("the nodes never come to rest");
+    throw new Error("work is still being scheduled after 10,000 rounds without time passing");
   }
 
-  /** Lets `durationMs` pass, timer by timer. */
+  /** Advances the time by `durationMs`, and fires the timers that become due in order. */
   async advance(durationMs: number): Promise<void> {
     const endMs = this.#nowMs + durationMs;
     await this.settle();
@@ -57,12 +60,12 @@ export class ManualClock implements Clock {
     this.#nowMs = Math.max(this.#nowMs, endMs);
   }
 
-  /** Time that a call takes that does not wait. */
+  /** Advances the time without firing timers, as a slow synchronous call does. */
   jump(durationMs: number): void {
     this.#nowMs += durationMs;
   }
 
-  /** The event loop stands still: time passes, and afterwards each timer that was missed fires once. */
+  /** Simulates a blocked event loop: the time advances, then each overdue timer fires once. */
   async stall(durationMs: number): Promise<void> {
     await this.settle();
     this.#nowMs += durationMs;
@@ -92,11 +95,4 @@ export class ManualClock implements Clock {
       this.#timers.delete(timer);
     };
   }
-}
-
-/** A macrotask of the real event loop runs only when no promise has anything left to do. */
-function drainMicrotasks(): Promise<void> {
-  return new Promise((resolve) => {
-    setImmediate(resolve);
-  });
 }

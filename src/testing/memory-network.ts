@@ -1,43 +1,57 @@
-// A network in memory between nodes: every message goes through its bytes, and a test decides what gets through.
-// Nodes are found by id; their addresses mean nothing here.
+// An in-memory network. Every message is encoded and decoded, and the test decides which ones are delivered.
+// Nodes are found by id; their addresses are ignored.
 
 import { fromBinary, toBinary } from "@bufbuild/protobuf";
 import type { NodeId } from "../core/types.js";
 import { type Message, MessageSchema, MessageType } from "../gen/eraftpb_pb.js";
 import { SnapshotDescriptorSchema } from "../gen/records_pb.js";
 import type { Clock, PeerInbox, PeerTransport, SnapshotStore } from "../node/ports.js";
+import { Partitions } from "./partitions.js";
 
 interface Station {
   readonly inbox: PeerInbox;
   readonly snapshots: SnapshotStore;
-  /** The nodes that it has heard from: every message says where its sender is. */
+  /** The nodes it has received messages from. It can respond to them, because a real message carries the sender's address. */
   readonly heardFrom: Set<NodeId>;
 }
 
 export class MemoryNetwork {
   readonly #stations = new Map<NodeId, Station>();
-  readonly #isolated = new Set<NodeId>();
-  /** Returns false for what gets lost. */
+  readonly #partitions = new Partitions();
+  /** Return false to drop a message. */
   filter: (message: Message) => boolean = () => true;
-  /** What each node was last told about where its peers are. */
+  /** Returns the delay of the next message. Varying delays reorder messages. Default: no delay. */
+  latencyMs: () => number = () => 0;
+  /** The peer addresses that each node last passed to its transport. */
   readonly members = new Map<NodeId, ReadonlyMap<NodeId, string>>();
 
   constructor(private readonly clock: Clock) {}
 
-  /** Nothing gets to this node or away from it, until `heal`. */
+  /** Drops all messages to and from this node until `heal` is called. */
   isolate(id: NodeId): void {
-    this.#isolated.add(id);
+    this.#partitions.isolate(id);
   }
 
-  /** Everything gets through again. */
+  /** Drops all messages between different groups. Nodes that are not listed form one more group. */
+  partition(...groups: readonly (readonly NodeId[])[]): void {
+    this.#partitions.split(groups);
+  }
+
+  /** Returns false if `isolate` or `partition` separates the two nodes. */
+  connects(from: NodeId, to: NodeId): boolean {
+    return this.#partitions.connects(from, to);
+  }
+
+  /** Removes all partitions and the filter. */
   heal(): void {
-    this.#isolated.clear();
+    this.#partitions.heal();
     this.filter = () => true;
   }
 
   /**
-   * What a RaftNode takes as its `transport`. `snapshots` is that node's store: bodies are copied from the sender's to
-   * the receiver's. `record` hears of what the node does with its transport, as one line each.
+   * Returns the `transport` option for a RaftNode.
+   * @param snapshots the node's store. Snapshot bodies are copied from the sender's store to the receiver's.
+   * @param record receives one line for each use of the transport.
    */
   connect(
     snapshots: SnapshotStore,
@@ -67,12 +81,12 @@ export class MemoryNetwork {
     };
   }
 
-  /** The node is gone, with all that was on its way to it. */
+  /** Removes a node, as a crash does. Its messages in flight are lost. */
   disconnect(id: NodeId): void {
     this.#stations.delete(id);
   }
 
-  /** The inbox of a node, for its peers. */
+  /** Returns the inbox of a connected node, so that a test can inject messages. */
   inboxOf(id: NodeId): PeerInbox {
     const station = this.#stations.get(id);
     if (station === undefined) throw new Error(`node ${id} is not connected`);
@@ -81,18 +95,14 @@ export class MemoryNetwork {
 
   #carry(from: Station, message: Message): void {
     const bytes = toBinary(MessageSchema, message);
-    this.clock.soon(() => {
+    this.#afterLatency(() => {
       const to = this.#stations.get(message.to);
       const known =
         this.members.get(from.inbox.id)?.has(message.to) === true || from.heardFrom.has(message.to);
-      // A transport that was closed tells its node nothing any more.
+      // A closed transport no longer reports to its node.
       if (this.#stations.get(from.inbox.id) !== from) return;
       const arrives =
-        to !== undefined &&
-        known &&
-        !this.#isolated.has(message.to) &&
-        !this.#isolated.has(from.inbox.id) &&
-        this.filter(message);
+        to !== undefined && known && this.connects(from.inbox.id, message.to) && this.filter(message);
       if (!arrives || !to.inbox.admits(from.inbox.id)) {
         if (arrives && to.inbox.hasRemoved?.(from.inbox.id) === true) from.inbox.reportRemoved?.();
         from.inbox.reportUnreachable(message.to);
@@ -115,6 +125,12 @@ export class MemoryNetwork {
     });
   }
 
+  #afterLatency(deliver: () => void): void {
+    const delayMs = this.latencyMs();
+    if (delayMs > 0) this.clock.after(delayMs, deliver);
+    else this.clock.soon(deliver);
+  }
+
   async #carrySnapshot(from: Station, to: Station, message: Message): Promise<void> {
     try {
       const descriptor = fromBinary(SnapshotDescriptorSchema, message.snapshot?.data ?? new Uint8Array(0));
@@ -135,7 +151,7 @@ export class MemoryNetwork {
   }
 }
 
-/** An empty body travels as nothing. */
+/** Returns the size of a snapshot's body. An empty body is not transferred. */
 function sizeOf(message: Message): bigint {
   return fromBinary(SnapshotDescriptorSchema, message.snapshot?.data ?? new Uint8Array(0)).sizeBytes;
 }

@@ -1,14 +1,10 @@
-// A RawNode with the embedder that scenario tests want: a memory storage that persists at once, a list of what was
-// sent, applied and read, and the invariants checked after every input.
+// The RawTestNode of `raft-node/testing` for the core's own tests: it checks the invariants after every input, and gives access
+// to the internal state.
 
 import {
   type ConfChange,
   type ConfChangeV2,
   type ConfigInput,
-  type ConfState,
-  decodeConfChange,
-  type Entry,
-  EntryType,
   MemoryStorage,
   type Message,
   MessageType,
@@ -19,7 +15,6 @@ import {
   newNormalEntry,
   newSnapshot,
   type RawNode,
-  type ReadState,
   type StepOutcome,
   type TraceEvent,
 } from "../../src/core/index.js";
@@ -27,6 +22,7 @@ import { checkInvariants } from "../../src/core/raft/invariants.js";
 import type { RaftState } from "../../src/core/raft/state.js";
 import { step } from "../../src/core/raft/step.js";
 import type { Progress } from "../../src/core/tracker/progress.js";
+import { RawTestNode } from "../../src/testing/raw/raw-test-node.js";
 import { CheckedNode } from "./checked-node.js";
 
 /** What most of raft-rs's scenarios start from: no pre-vote, no check-quorum, 10 and 1 ticks, no size limits. */
@@ -57,46 +53,28 @@ export interface TestNodeOptions {
   readonly autoApply?: boolean;
 }
 
-export class TestNode {
-  readonly node: RawNode;
-  readonly storage: MemoryStorage;
-  readonly trace: TraceEvent[] = [];
-  /** Everything handed out as committed, in order. */
-  readonly committed: Entry[] = [];
-  readonly readStates: ReadState[] = [];
-  readonly confStates: ConfState[] = [];
-  /** Sent and not yet taken by `takeMessages`. */
-  #outgoing: Message[] = [];
-  /** Handed out and not yet applied. */
-  #unapplied: Entry[] = [];
-  readonly #autoApply: boolean;
+export class TestNode extends RawTestNode {
+  readonly trace: TraceEvent[];
 
   constructor(id: NodeId, options: TestNodeOptions = {}) {
-    this.storage = options.storage ?? storageOf(options);
-    this.#autoApply = options.autoApply ?? true;
+    const storage = options.storage ?? storageOf(options);
+    const trace: TraceEvent[] = [];
     const config: ConfigInput = {
       ...PLAIN,
       randomInt: (min) => min,
-      trace: (event) => this.trace.push(event),
+      trace: (event) => trace.push(event),
       ...options.config,
       id,
     };
-    this.node = new CheckedNode(config, this.storage);
+    super(new CheckedNode(config, storage), storage);
+    this.trace = trace;
+    this.autoApply = options.autoApply ?? true;
     checkInvariants(this.raft);
-  }
-
-  get id(): NodeId {
-    return this.node.id;
   }
 
   /** The state inside, to be read by assertions. */
   get raft(): RaftState {
     return this.node.raft;
-  }
-
-  /** The role's name. */
-  get role(): RaftState["role"]["kind"] {
-    return this.raft.role.kind;
   }
 
   get leader(): NodeId {
@@ -117,14 +95,6 @@ export class TestNode {
     return result;
   }
 
-  tick(times = 1): void {
-    for (let count = 0; count < times; count += 1) this.act((node) => node.tick());
-  }
-
-  propose(data: string): StepOutcome {
-    return this.act((node) => node.propose(new Uint8Array(), bytes(data)));
-  }
-
   proposeConfChange(change: ConfChange | ConfChangeV2): StepOutcome {
     return this.act((node) => node.proposeConfChange(new Uint8Array(), change));
   }
@@ -140,62 +110,6 @@ export class TestNode {
   timeOut(): void {
     this.raft.electionElapsed = this.raft.randomizedElectionTimeout - 1;
     this.tick();
-  }
-
-  /**
-   * Does all the work that is ready, as if the disk were instant: stores, persists, applies, until nothing is left.
-   * What is to be sent waits for `takeMessages`.
-   */
-  settle(): void {
-    while (this.node.hasReady()) {
-      const ready = this.node.ready();
-      this.#outgoing.push(...ready.messages);
-      if (ready.snapshot !== undefined) this.storage.applySnapshot(ready.snapshot);
-      this.storage.append(ready.entries);
-      if (ready.hardState !== undefined) this.storage.setHardState(ready.hardState);
-      this.readStates.push(...ready.readStates);
-      this.#outgoing.push(...ready.persistedMessages);
-      const light = this.node.advanceAppend(ready);
-      if (light.commitIndex !== undefined) this.storage.commitTo(light.commitIndex);
-      this.#outgoing.push(...light.messages);
-      checkInvariants(this.raft);
-      const entries = [...ready.committedEntries, ...light.committedEntries];
-      this.committed.push(...entries);
-      this.#unapplied.push(...entries);
-      if (this.#autoApply) this.applyCommitted();
-    }
-  }
-
-  /** Applies all that was handed out. */
-  applyCommitted(): void {
-    const entries = this.#unapplied;
-    this.#unapplied = [];
-    for (const entry of entries) {
-      if (entry.entryType === EntryType.EntryNormal) continue;
-      this.applyConfChange(entry);
-    }
-    this.act((node) => node.advanceApply());
-  }
-
-  applyConfChange(entry: Entry): ConfState {
-    const change = decodeConfChange(entry.entryType, entry.data);
-    const confState = this.act((node) => node.applyConfChange(change));
-    this.storage.setConfState(confState);
-    this.confStates.push(confState);
-    return confState;
-  }
-
-  /** Settles, then takes all that is to be sent. */
-  takeMessages(): Message[] {
-    this.settle();
-    return this.#outgoing.splice(0);
-  }
-
-  /** The data of committed normal entries that are not empty. */
-  committedData(): string[] {
-    return this.committed
-      .filter((entry) => entry.entryType === EntryType.EntryNormal && entry.data.length > 0)
-      .map((entry) => text(entry.data));
   }
 
   /** Every entry of the log as `index/term`, compacted ones left out. */

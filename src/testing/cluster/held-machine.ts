@@ -1,0 +1,21 @@
+// Stops simulated time while a state machine works, because it may use real files, timers or worker threads.
+
+import type { StateMachine } from "../../node/ports.js";
+import type { VirtualTime } from "../time/virtual-time.js";
+import { intercept } from "./intercept.js";
+
+export function heldMachine(machine: StateMachine, time: VirtualTime): StateMachine {
+  const hold = <T>(method: string, result: T): T => {
+    if (result instanceof Promise) time.hold(`the state machine's ${method}`, result);
+    return result;
+  };
+  return intercept(machine, {
+    apply: (commands, appliedIndex) => hold("apply", machine.apply(commands, appliedIndex)),
+    snapshot: async () => {
+      const snapshot = await hold("snapshot", machine.snapshot());
+      return intercept(snapshot, { write: (sink) => hold("snapshot", snapshot.write(sink)) });
+    },
+    restore: (appliedIndex, body) => hold("restore", machine.restore(appliedIndex, body)),
+    close: () => hold("close", machine.close()),
+  });
+}

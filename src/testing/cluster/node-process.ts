@@ -1,0 +1,113 @@
+// One run of one node of a test cluster, from its start to its crash.
+
+import type { NodeId } from "../../core/types.js";
+import { RaftNodeError } from "../../node/errors.js";
+import type { InitialMember } from "../../node/membership/initialize.js";
+import type { RaftNodeOptions } from "../../node/options.js";
+import type { Clock, StateMachine } from "../../node/ports.js";
+import { RaftNode } from "../../node/raft-node.js";
+import { MemoryLog } from "../memory-log.js";
+import { MemorySnapshots } from "../memory-snapshots.js";
+import { ProcessClock } from "../time/process-clock.js";
+import type { Random } from "../time/random.js";
+import { Process } from "../time/scheduler.js";
+import { heldMachine } from "./held-machine.js";
+import type { World } from "./world.js";
+
+/** The options of `RaftNode` that a test can set. */
+export type TestNodeOptions = Pick<
+  RaftNodeOptions,
+  "raft" | "limits" | "compaction" | "leaseReads" | "logger"
+>;
+
+export class NodeProcess {
+  readonly clock: Clock;
+  readonly random: Random;
+  readonly log: MemoryLog;
+  readonly snapshots: MemorySnapshots;
+  /** The state machine's own durable storage. */
+  readonly storage: Map<string, Uint8Array>;
+  /** The error that has stopped the node, unless the test crashed it. */
+  failure: Error | undefined;
+  readonly #process: Process;
+  #raft: RaftNode | undefined;
+  #storageAtCrash: ReadonlyMap<string, Uint8Array> | undefined;
+
+  /** @param origin the previous run of this node, the members of a new group, or nothing for a node that will be added. */
+  constructor(
+    readonly id: NodeId,
+    readonly world: World,
+    origin?: NodeProcess | readonly InitialMember[],
+  ) {
+    this.#process = new Process(`node ${id}`, world.time);
+    this.clock = new ProcessClock(world.time, this.#process, world.time.nowMs);
+    this.random = world.random.fork(`node ${id}`);
+    const { clock } = this;
+    const isRestart = origin instanceof NodeProcess;
+    this.log = new MemoryLog(isRestart ? { clock, recoverFrom: origin.log } : { clock, members: origin });
+    this.snapshots = isRestart ? origin.snapshots : new MemorySnapshots();
+    this.storage = new Map(isRestart ? origin.#storageAtCrash : undefined);
+  }
+
+  async start(stateMachine: StateMachine, options: TestNodeOptions): Promise<RaftNode> {
+    const { id, world, clock, log, snapshots, random } = this;
+    const raft = await RaftNode.start({
+      ...options,
+      id,
+      clusterId: "test",
+      log,
+      snapshots,
+      clock,
+      stateMachine: heldMachine(stateMachine, world.time),
+      transport: world.network.connect(snapshots),
+      randomInt: (min, max) => random.int(min, max),
+      tickIntervalMs: world.tickIntervalMs,
+    });
+    raft.on("role", ({ role, term }) => this.#note(`${role} in term ${term}`));
+    raft.on("snapshot", ({ kind, index }) => this.#note(`${kind} a snapshot at index ${index}`));
+    raft.on("membership", ({ membership }) => this.#note(`voters are ${membership.voters.join(", ")}`));
+    raft.on("fatal", ({ error }) => {
+      if (this.#process.alive) this.failure = error;
+    });
+    this.#raft = raft;
+    world.running.set(id, raft);
+    this.#note(`started at index ${stateMachine.appliedIndex}`);
+    return raft;
+  }
+
+  /** Ends the process. Its timers never fire, and nothing more reaches the network or its durable storage. */
+  crash(): void {
+    if (!this.#process.alive) return;
+    this.#note("crashed");
+    const reason = new Error(`node ${this.id} crashed`);
+    this.#storageAtCrash = new Map(this.storage);
+    this.world.running.delete(this.id);
+    this.world.network.disconnect(this.id);
+    this.log.fail(reason);
+    this.#process.end();
+    // These reject the calls in flight and close the state machine, which may hold real resources.
+    this.#raft?.fail(reason);
+    this.#raft?.stop().catch(() => {});
+  }
+
+  /** Makes a call on this node, and advances the time until it completes or the node crashes. */
+  call<T>(request: () => Promise<T>): Promise<T> {
+    return this.world.run(
+      new Promise<T>((resolve, reject) => {
+        if (!this.#process.alive) {
+          const message = `node ${this.id} has crashed: after a restart, get the new one with cluster.node(${this.id})`;
+          throw new RaftNodeError("nodeStopped", message, { mayBeApplied: false });
+        }
+        const response = request();
+        const unlink = this.#process.whenEnded(() =>
+          reject(new RaftNodeError("outcomeUnknown", `node ${this.id} crashed during the call`)),
+        );
+        response.then(resolve, reject).finally(unlink);
+      }),
+    );
+  }
+
+  #note(what: string): void {
+    if (this.#process.alive) this.world.note(`node ${this.id}`, what);
+  }
+}

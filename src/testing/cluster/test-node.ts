@@ -1,0 +1,60 @@
+// A node of a test cluster, as a test sees it.
+
+import type { NodeId } from "../../core/types.js";
+import type { Clock, StateMachine } from "../../node/ports.js";
+import type { RaftNode } from "../../node/raft-node.js";
+import type { CallOptions } from "../../node/requests/calls.js";
+import type { MemoryLog } from "../memory-log.js";
+import { proposeAtLeader } from "./forwarding.js";
+import type { NodeProcess } from "./node-process.js";
+
+/** A running node. Its methods advance the simulated time as far as they need. A restart replaces it with a new object. */
+export class TestNode<M extends StateMachine = StateMachine> {
+  readonly id: NodeId;
+  /** The node's simulated clock. Its timers stop when the node crashes. */
+  readonly clock: Clock;
+  /** The node's log. Set `held` to delay its writes, or call `fail`. */
+  readonly log: MemoryLog;
+  readonly #process: NodeProcess;
+
+  constructor(
+    process: NodeProcess,
+    /** The production runtime. Its calls do not advance the time: wrap those that must wait for a timer in `cluster.run`. */
+    readonly raft: RaftNode,
+    /** The state machine of this node. */
+    readonly machine: M,
+  ) {
+    this.#process = process;
+    this.id = process.id;
+    this.clock = process.clock;
+    this.log = process.log;
+  }
+
+  /**
+   * Sends a command to this node's leader, and returns the state machine's result.
+   * @throws RaftNodeError `noLeader` if no leader is reachable before the deadline; otherwise as `RaftNode.propose`.
+   */
+  async propose(command: Uint8Array | string, options?: CallOptions): Promise<Buffer> {
+    const { world } = this.#process;
+    const { result } = await this.#process.call(() =>
+      proposeAtLeader(world, this.raft, Buffer.from(command), options),
+    );
+    return Buffer.from(result);
+  }
+
+  /** Waits until this node has applied every acknowledged write, then returns what `reader` reads from its state machine. */
+  read<T>(reader: (machine: M) => T, options?: CallOptions): Promise<Awaited<T>> {
+    return this.#process.call(async (): Promise<Awaited<T>> => {
+      await this.raft.readIndex(options);
+      return await reader(this.machine);
+    });
+  }
+
+  /** Takes a snapshot and compacts the log. A restart then restores the snapshot, and lagging followers are sent it. */
+  compact(): Promise<void> {
+    return this.#process.call(async () => {
+      await this.raft.takeSnapshot();
+      await this.raft.compact();
+    });
+  }
+}

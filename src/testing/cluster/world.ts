@@ -1,0 +1,77 @@
+// What the nodes of a test cluster share: simulated time, a network and a source of randomness.
+
+import type { NodeId } from "../../core/types.js";
+import type { RaftNode } from "../../node/raft-node.js";
+import { MemoryNetwork } from "../memory-network.js";
+import { ProcessClock } from "../time/process-clock.js";
+import { Random } from "../time/random.js";
+import { Process } from "../time/scheduler.js";
+import { Trace } from "../time/trace.js";
+import { VirtualTime } from "../time/virtual-time.js";
+
+/** The wall-clock time at which every test cluster starts. */
+export const START_TIME_MS = Date.UTC(2030, 0, 1);
+const DEFAULT_MAX_TICKS = 3_000;
+
+export class World {
+  readonly time = new VirtualTime();
+  /** Unlike the clock of a node, this one survives every crash. */
+  readonly clock = new ProcessClock(this.time, new Process("test", this.time), 0);
+  readonly network = new MemoryNetwork(this.clock);
+  readonly trace = new Trace();
+  readonly running = new Map<NodeId, RaftNode>();
+  readonly random: Random;
+
+  constructor(
+    readonly seed: number,
+    readonly tickIntervalMs: number,
+  ) {
+    this.random = new Random(seed);
+  }
+
+  /** The simulated wall-clock time, in milliseconds since 1970. */
+  get now(): number {
+    return START_TIME_MS + Math.floor(this.time.nowMs);
+  }
+
+  note(who: string, what: string): void {
+    this.trace.at(this.time.nowMs);
+    this.trace.add(who, what);
+  }
+
+  /** Advances the time until `work` has settled, and returns its result. */
+  async run<T>(work: PromiseLike<T>, maxTicks = DEFAULT_MAX_TICKS): Promise<T> {
+    let isSettled = false;
+    const promise = Promise.resolve(work);
+    const settled = (): void => {
+      isSettled = true;
+    };
+    promise.then(settled, settled);
+    await this.until(() => isSettled, "the promise is still pending", maxTicks);
+    return promise;
+  }
+
+  /** Advances the time until `condition` holds. @throws Error that starts with `problem` and lists the status of each node. */
+  async until(condition: () => boolean, problem: string, maxTicks = DEFAULT_MAX_TICKS): Promise<void> {
+    if (await this.time.advanceUntil(condition, maxTicks * this.tickIntervalMs)) return;
+    const nodes = [...this.running.values()].map((node) => {
+      const { id, state, role, term, leaderId, commit, applied } = node.status();
+      return `  node ${id}: ${state} ${role}, term ${term}, leader ${leaderId ?? "unknown"}, commit ${commit}, applied ${applied}`;
+    });
+    throw new Error([`${problem} after ${maxTicks} ticks (seed ${this.seed})`, ...nodes].join("\n"));
+  }
+
+  /** Returns the leader that a majority of the voters can reach and follows, if there is one. */
+  leader(): RaftNode | undefined {
+    return [...this.running.values()].find((leader) => {
+      if (!leader.isLeader) return false;
+      const { voters } = leader.membership;
+      const followers = voters.filter((id) => {
+        const node = this.running.get(id);
+        const isReachable = id === leader.id || this.network.connects(id, leader.id);
+        return isReachable && node?.leaderId === leader.id && node.term === leader.term;
+      });
+      return 2 * followers.length > voters.length;
+    });
+  }
+}

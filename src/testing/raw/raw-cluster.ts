@@ -1,0 +1,59 @@
+// A seeded group of bare RawNodes, for tests that control every tick and message.
+
+import type { Config } from "../../core/config.js";
+import { MemoryStorage } from "../../core/log/memory-storage.js";
+import { RawNode } from "../../core/raw-node.js";
+import type { LogIndex, NodeId } from "../../core/types.js";
+import { nodeIds, requireInteger } from "../arguments.js";
+import { Random } from "../time/random.js";
+import { RawNetwork } from "./raw-network.js";
+import { RawTestNode } from "./raw-test-node.js";
+
+export interface RawClusterOptions {
+  /** The number of voters. Their ids start at 1. Default: 3. */
+  readonly size?: number | undefined;
+  /** Determines the election timeouts. Default: 1. */
+  readonly seed?: number | undefined;
+  /** The configuration of every node. */
+  readonly config?: Partial<Omit<Config, "id" | "applied" | "randomInt">> | undefined;
+}
+
+/** Creates a group of `RawNode`s without a leader. Nothing happens until the test ticks them or delivers messages. */
+export function rawCluster(options: RawClusterOptions = {}): RawCluster {
+  return new RawCluster(options);
+}
+
+export class RawCluster extends RawNetwork {
+  readonly #random: Random;
+  readonly #config: RawClusterOptions["config"];
+
+  constructor({ size = 3, seed = 1, config }: RawClusterOptions) {
+    super();
+    this.#random = new Random(requireInteger("seed", seed, 0));
+    this.#config = config;
+    const voters = nodeIds(size);
+    for (const id of voters) this.#start(id, MemoryStorage.withConfState({ voters }), 0n);
+  }
+
+  /** Starts a node with an empty log. It becomes a member when the leader commits a change that adds it. */
+  start(id: NodeId | number): RawTestNode {
+    if (this.nodes.some((node) => node.id === BigInt(id))) throw new RangeError(`node ${id} already exists`);
+    return this.#start(BigInt(id), new MemoryStorage(), 0n);
+  }
+
+  /** Crashes a node and starts it from its storage. It keeps what it has applied, and loses the messages it has in flight. */
+  restart(id: NodeId | number): RawTestNode {
+    const { node, storage, committed } = this.node(id);
+    const { applied } = node.raft.log;
+    const restarted = this.#start(node.id, storage, applied);
+    for (const entry of committed) if (entry.index <= applied) restarted.committed.push(entry);
+    return restarted;
+  }
+
+  #start(id: NodeId, storage: MemoryStorage, applied: LogIndex): RawTestNode {
+    const randomInt = (min: number, max: number): number => this.#random.int(min, max);
+    const node = new RawTestNode(new RawNode({ ...this.#config, id, applied, randomInt }, storage), storage);
+    this.add(node);
+    return node;
+  }
+}

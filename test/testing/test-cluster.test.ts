@@ -1,0 +1,155 @@
+// The test cluster runs the production runtime without sockets, disk or real time.
+
+import { setTimeout } from "node:timers/promises";
+import { expect, onTestFinished, test, vi } from "vitest";
+import { encodeMessage } from "../../src/core/index.js";
+import type { MemoryStateMachine } from "../../src/node/memory-state-machine.js";
+import { intercept } from "../../src/testing/cluster/intercept.js";
+import { type MachineFactory, testCluster } from "../../src/testing.js";
+import { type List, list } from "./machines.js";
+
+type ListMachine = MemoryStateMachine<List>;
+
+const itemsOf = (cluster: { nodes: readonly { machine: ListMachine }[] }): string[] =>
+  cluster.nodes.map(({ machine }) => machine.state.items.join(""));
+
+test("a write on any node completes without ticks, takes no time, and is applied everywhere", async () => {
+  const cluster = await testCluster({ machine: list });
+  const { now } = cluster;
+  for (const node of cluster.nodes) expect(String(await node.propose(`${node.id}`))).toBe(`${node.id}`);
+  expect([cluster.now, itemsOf(cluster)]).toEqual([now, ["123", "123", "123"]]);
+  await cluster.tick(7);
+  expect(cluster.now).toBe(now + 700);
+});
+
+test("a write waits for the election after the leader has crashed", async () => {
+  const cluster = await testCluster({ machine: list });
+  const old = await cluster.leader();
+  cluster.crash(old.id);
+  await cluster.nodes[0]?.propose("a");
+  await expect(old.propose("b")).rejects.toMatchObject({ code: "nodeStopped", mayBeApplied: false });
+  const restarted = await cluster.restart(old.id);
+  expect(await restarted.read(({ state }) => state.items)).toEqual(["a"]);
+});
+
+test("a minority cannot write, and catches up from a snapshot after the partition", async () => {
+  const cluster = await testCluster({ machine: list });
+  const old = await cluster.leader();
+  cluster.partition([old.id]);
+  await expect(old.propose("lost")).rejects.toMatchObject({ mayBeApplied: true });
+  await expect(old.propose("refused")).rejects.toMatchObject({ code: "noLeader", mayBeApplied: false });
+  const leader = await cluster.leader();
+  await leader.propose("a");
+  await leader.compact();
+  cluster.heal();
+  await cluster.until(() => old.machine.state.items.length > 0);
+  expect(itemsOf(cluster)).toEqual(["a", "a", "a"]);
+  expect(old.raft.status().snapshotIndex).toBe(leader.raft.applied);
+});
+
+test("a test can tick and crash while a call is in flight; writes that are not durable are lost", async () => {
+  const cluster = await testCluster({ size: 1, machine: list });
+  const { now } = cluster;
+  cluster.node(1).log.held = true;
+  const outcome = cluster
+    .node(1)
+    .propose("lost")
+    .catch((error: unknown) => error);
+  await cluster.tick(3);
+  expect(cluster.now).toBe(now + 300);
+  const node = await cluster.restart(1);
+  expect(await outcome).toMatchObject({ code: "outcomeUnknown" });
+  expect(String(await node.propose("a"))).toBe("1");
+});
+
+test("members can be added and removed, including the leader", async () => {
+  const cluster = await testCluster({ machine: list });
+  const old = await cluster.leader();
+  await old.propose("a");
+  const added = await cluster.add();
+  await cluster.add({ learner: true });
+  await cluster.remove(old.id);
+  await added.propose("b");
+  expect(itemsOf(cluster)).toEqual(["ab", "ab", "ab", "ab"]);
+  const { voters, learners } = added.raft.membership;
+  expect([voters, learners]).toEqual([[1n, 2n, 3n, 4n].filter((id) => id !== old.id), [5n]]);
+});
+
+async function messagesOfRun(seed: number, machine: MachineFactory<ListMachine> = list): Promise<string> {
+  const cluster = await testCluster({ seed, machine });
+  const lines: string[] = [];
+  cluster.network.filter = (message) => {
+    lines.push(`${cluster.now} ${Buffer.from(encodeMessage(message)).toString("hex")}`);
+    return true;
+  };
+  await Promise.all(cluster.nodes.map((node) => node.propose("a")));
+  await cluster.restart((await cluster.leader()).id);
+  await (await cluster.add()).propose("b");
+  await cluster.tick(20);
+  return [...lines, ...cluster.events].join("\n");
+}
+
+test("the same seed gives the same messages at the same times, even if clusters run concurrently", async () => {
+  const [first, second, other] = await Promise.all([7, 7, 8].map((seed) => messagesOfRun(seed)));
+  expect(second).toBe(first);
+  expect(other).not.toBe(first);
+});
+
+test("the real time that a state machine takes does not change the run", async () => {
+  const slow = (delayMs: number) => async (): Promise<ListMachine> => {
+    await setTimeout(delayMs);
+    const machine = list();
+    return intercept(machine, {
+      restore: (index, body) => setTimeout(delayMs).then(() => machine.restore(index, body)),
+    });
+  };
+  expect(await messagesOfRun(7, slow(10))).toBe(await messagesOfRun(7, slow(0)));
+});
+
+test("the test runner's fake timers do not stop the cluster", async () => {
+  vi.useFakeTimers();
+  onTestFinished(() => void vi.useRealTimers());
+  const cluster = await testCluster({ machine: list });
+  expect(String(await cluster.node(1).propose("a"))).toBe("1");
+});
+
+test("a state machine's storage survives a crash, and its timers do not", async () => {
+  let fired = 0;
+  const starts: number[] = [];
+  const cluster = await testCluster({
+    size: 1,
+    machine: ({ storage }) => {
+      starts.push(storage.size);
+      storage.set(`start ${storage.size}`, new Uint8Array());
+      return list();
+    },
+    onStart: ({ clock }) => clock.after(10_000, () => fired++),
+  });
+  await cluster.restart(1);
+  await cluster.tick(200);
+  expect([starts, fired]).toEqual([[0, 1], 1]);
+});
+
+test("a state machine that throws fails the next tick", async () => {
+  const cluster = await testCluster({ size: 1, machine: list });
+  await expect(cluster.node(1).propose("poison")).rejects.toThrow("poisoned");
+  await expect(cluster.tick()).rejects.toThrow(/node 1 has failed: .*poisoned/);
+});
+
+test("a wait that cannot end reports the seed and the status of each node", async () => {
+  const cluster = await testCluster({ seed: 4, machine: list });
+  await expect(cluster.run(new Promise(() => {}), 5)).rejects.toThrow(/pending after 5 ticks \(seed 4\)/);
+  cluster.partition([1], [2]);
+  await expect(cluster.leader()).rejects.toThrow(/no leader with a majority.*\n {2}node 1: running/);
+});
+
+test("mistakes in a test get an error that says what to do", async () => {
+  const shared = list();
+  await expect(testCluster({ machine: () => shared })).rejects.toThrow("a new state machine on every call");
+  await expect(testCluster({ size: 0, machine: list })).rejects.toThrow("size must be an integer from 1");
+  const cluster = await testCluster({ machine: list });
+  expect(() => cluster.partition([1, 2], [2, 3])).toThrow("node 2 is listed twice");
+  expect(() => cluster.partition([4])).toThrow("there is no node 4");
+  cluster.crash(1);
+  expect(() => cluster.node(1)).toThrow("call cluster.restart(1)");
+});
