@@ -6,8 +6,8 @@ export * from "./client.js";
 export * from "./core/index.js";
 export type { AccessOptions, StoreRules } from "./embed/access.js";
 export type { CertificateExpiry } from "./embed/certificate-expiry.js";
-export type { EmbedOptions, HttpGateway } from "./embed/embed-options.js";
-export { embedRaftNode } from "./embed/embed-raft-node.js";
+export type { EmbedMachineOptions, EmbedOptions, HttpGateway } from "./embed/embed-options.js";
+export { type EmbeddedReplica, embedRaftNode } from "./embed/embed-raft-node.js";
 export type {
   EmbedContext,
   EmbeddedNode,
@@ -18,6 +18,7 @@ export type {
 } from "./embed/embedded-node.js";
 export type { GroupOptions } from "./embed/group/group-options.js";
 export type { SnapshotBody } from "./embed/group/group-startup.js";
+export type { MachineGroup, MachineGroupOptions } from "./embed/group/machine-group.js";
 export type { StateCallOptions, StateReadOptions, WriteResult } from "./embed/group/state-calls.js";
 export type { BalanceResult } from "./embed/host/groups/leader-balance.js";
 export type { HostOptions } from "./embed/host/host-options.js";
@@ -26,6 +27,8 @@ export type { OpenFilesView } from "./embed/host/monitoring/open-files.js";
 export type {
   CreateGroupOptions,
   GroupView,
+  MachineHost,
+  MachineHostOptions,
   RaftHost,
   RaftHostOptions,
 } from "./embed/host/raft-host.js";
@@ -56,6 +59,7 @@ export {
   ReadConsistency,
   Role,
 } from "./gen/service_pb.js";
+export * from "./machine/index.js";
 export {
   DataLossDetected,
   MemoryLost,

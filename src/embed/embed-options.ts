@@ -1,8 +1,11 @@
 // What a program says of the node that it embeds.
 
+import type { Machine } from "../machine/machine.js";
+import type { TypedStateMachine } from "../machine/typed-state-machine.js";
 import type { StateMachine } from "../node/ports.js";
 import type { GatewayPaths } from "../transport/calls/json-gateway.js";
 import type { GroupOptions, SoleGroupOptions } from "./group/group-options.js";
+import type { MachineGroupOptions } from "./group/machine-group.js";
 import type { HostOptions } from "./host/host-options.js";
 import type { ProbePages } from "./http/operator-http.js";
 import type { WebFiles } from "./http/web-files.js";
@@ -21,6 +24,11 @@ export interface EmbedOptions<M extends StateMachine>
   /** What `http` serves besides: methods of `routes` under paths of their own, in plain JSON, and pages for probes. */
   readonly gateway?: HttpGateway | undefined;
 }
+
+/** The options of `embedRaftNode` for a typed machine. */
+export interface EmbedMachineOptions<M extends Machine>
+  extends Omit<EmbedOptions<TypedStateMachine<M["types"]>>, keyof GroupOptions<StateMachine>>,
+    MachineGroupOptions<M> {}
 
 /** For programs that know another product's HTTP. */
 export interface HttpGateway {

@@ -1,10 +1,12 @@
 // One call that makes a running node out of a state machine and a folder: a process with a single group, number 0.
 
+import type { Machine } from "../machine/machine.js";
 import type { StateMachine } from "../node/ports.js";
 import { statusPage } from "../services/monitoring/operator-pages.js";
-import type { EmbedOptions } from "./embed-options.js";
-import type { EmbeddedNode } from "./embedded-node.js";
+import type { EmbedMachineOptions, EmbedOptions } from "./embed-options.js";
+import type { EmbeddedNode, RunningProcess } from "./embedded-node.js";
 import { metricsPage } from "./group/group-metrics.js";
+import { type MachineGroup, resolveMachine } from "./group/machine-group.js";
 import { HostedGroups } from "./host/groups/hosted-groups.js";
 import { prepareProcess, reloads } from "./host/host-process.js";
 import { openListeners } from "./host/listeners.js";
@@ -12,17 +14,29 @@ import { peerRoutes } from "./host/peer-routes.js";
 import { operatorHandler, pagesOf } from "./http/operator-http.js";
 import { checkNodeOptions } from "./node-options.js";
 
+/** A running node with a typed machine. Write its type as `EmbeddedReplica<typeof machine>`. */
+export interface EmbeddedReplica<M extends Machine = Machine> extends MachineGroup<M>, RunningProcess {}
+
 /**
- * Starts a node.
+ * Starts a node that replicates a machine from `defineMachine` or `defineDurableMachine`.
+ * @throws RaftNodeError `invalidArgument` for an invalid option, TlsConfigInvalid, AccessConfigInvalid, ListenError, NodeRemoved, or
+ *   StorageFault if the folder is damaged, in use or belongs to another node. Nothing is left open.
+ */
+export function embedRaftNode<M extends Machine>(
+  options: EmbedMachineOptions<M>,
+): Promise<EmbeddedReplica<M>>;
+/**
+ * Starts a node with a state machine that works on bytes.
  * @throws RaftNodeError `invalidArgument` naming an option that cannot be; TlsConfigInvalid when certificates are of no use, or
  *   missing although they are needed; AccessConfigInvalid when tokens are; ListenError when an address cannot be had; NodeRemoved
  *   when the group has gone on without this node; StorageFault when the folder is damaged, in use, or another node's or
  *   cluster's; what `stateMachine` throws. Their messages are sentences for operators. Nothing is left open.
  */
+export function embedRaftNode<M extends StateMachine>(options: EmbedOptions<M>): Promise<EmbeddedNode<M>>;
 export async function embedRaftNode<M extends StateMachine>(
-  given: EmbedOptions<M>,
+  given: EmbedOptions<M> | EmbedMachineOptions<Machine>,
 ): Promise<EmbeddedNode<M>> {
-  const options = checkNodeOptions(given);
+  const options = checkNodeOptions(resolveMachine(given, given.logger) as EmbedOptions<M>);
   const { id, members, gateway } = options;
   const advertise = options.advertise ?? members.find((member) => member.id === id)?.address;
   return prepareProcess({ ...options, advertise }, members.length !== 1, async (host) => {

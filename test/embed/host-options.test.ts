@@ -135,7 +135,7 @@ test.each([
   expect(await reading).toBe("seen");
 });
 
-type ChosenOptions = Required<Omit<GroupOptions<TextStateMachine>, "stateMachine">>;
+type ChosenOptions = Required<Omit<GroupOptions<TextStateMachine>, "stateMachine" | "onOpen">>;
 
 interface Opened {
   readonly open: OpenGroup<TextStateMachine>;

@@ -8,7 +8,7 @@ import type { CallBudgetLimits } from "../../services/leader/call-budget.js";
 import type { Forwarding } from "../../services/leader/forwarding.js";
 import type { PrometheusText } from "../../services/monitoring/prometheus-text.js";
 import type { StoreRules } from "../access.js";
-import type { EmbedContext } from "../embedded-node.js";
+import type { RaftGroup } from "../embedded-node.js";
 
 export interface GroupOptions<M extends StateMachine> {
   /**
@@ -19,7 +19,9 @@ export interface GroupOptions<M extends StateMachine> {
   /** The name of that folder, not `log`, `snapshots` or `groups`: those are the node's own. Default `state`. */
   readonly stateDir?: string | undefined;
   /** Further services, on both listeners; RaftAdminService and RaftMetricsService are there already. */
-  readonly routes?: ((context: EmbedContext<M>) => (router: ConnectRouter) => void) | undefined;
+  readonly routes?: ((replica: RaftGroup<M>) => (router: ConnectRouter) => void) | undefined;
+  /** Called each time the group has been opened in this process, before `routes`. If it throws, the group is closed. */
+  readonly onOpen?: ((group: RaftGroup<M>) => void) | undefined;
   readonly tickIntervalMs?: number | undefined;
   readonly raft?: RaftOptions | undefined;
   /** Whether the leader may answer reads by its lease; the same on all nodes. See `RaftNodeOptions.leaseReads`. */

@@ -10,7 +10,7 @@ import { healthRoutes } from "../../services/monitoring/health-service.js";
 import { metricsRoutes } from "../../services/monitoring/metrics-service.js";
 import { Readiness } from "../../services/monitoring/readiness.js";
 import { reflectionRoutes } from "../../services/reflection-service.js";
-import type { EmbedContext } from "../embedded-node.js";
+import type { RaftGroup } from "../embedded-node.js";
 import { clientsAddressAt } from "../host/addresses.js";
 import { loadMessages, usageOf } from "../node-usage.js";
 import { membershipOptions } from "./group-context.js";
@@ -27,7 +27,7 @@ export interface GroupServices {
 export function mountServices<M extends StateMachine>(
   { id, host, options, cleanup }: GroupStartup<M>,
   { dialer }: StartedNode<M>,
-  context: EmbedContext<M>,
+  context: RaftGroup<M>,
   onRoutesError: (error: unknown) => void,
 ): GroupServices {
   const { clock, incarnation, access, network, diskProbe, version } = host;

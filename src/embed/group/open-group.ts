@@ -52,25 +52,26 @@ export async function openGroup<M extends StateMachine>(
     if (id === 0n) host.useRules(storage.rules);
     const started = await startNode(startup, storage);
     if (id === 0n) host.catchUpBy(() => catchUp(started));
-    const context = groupContext(startup, storage, started);
     const { stateCalls } = started;
+    const group: RaftGroup<M> = {
+      ...groupContext(startup, storage, started),
+      groupId: id,
+      write: (command, call) => stateCalls.write(command, call),
+      read: (reader, call) => stateCalls.read(reader, call),
+    };
     let services: GroupServices | undefined;
     let closing: Promise<void> | undefined;
     const mounted = (onRoutesError: (error: unknown) => void): GroupServices => {
-      services ??= mountServices(startup, started, context, onRoutesError);
+      services ??= mountServices(startup, started, group, onRoutesError);
       return services;
     };
     // Within a call, a throw would break a connection that calls to other groups share.
     const logRoutesError = (error: unknown): void =>
       logger.error({ error }, "the routes of a group could not be mounted: it is served without them");
+    options.onOpen?.(group);
     const clientRoutes: Routes = (router) => mounted(logRoutesError).clientRoutes(router);
     return {
-      group: {
-        ...context,
-        groupId: id,
-        write: (command, call) => stateCalls.write(command, call),
-        read: (reader, call) => stateCalls.read(reader, call),
-      },
+      group,
       started,
       services: () =>
         mounted((error) => {

@@ -14,6 +14,7 @@ import {
   type WriteResponse,
   WriteResponseSchema,
 } from "../../gen/service_pb.js";
+import type { StateCallOptions, StateReadOptions } from "../../machine/replica/replica-port.js";
 import { RaftNodeError } from "../../node/errors.js";
 import type { CallEnding, StateMachine } from "../../node/ports.js";
 import type { RaftNode } from "../../node/raft-node.js";
@@ -26,26 +27,7 @@ import type { Connection } from "../../transport/calls/connection.js";
 import { CLUSTER_HEADER, clusterHeader, FROM_HEADER } from "../../transport/headers.js";
 import { onAbortOf } from "../../util/shared-signal.js";
 
-/** How long a call may take, elections and all attempts together. */
-export interface StateCallOptions {
-  /**
-   * Milliseconds from now. At most `callBudget.maxDeadlineMs`, which is 60,000. Default: `callBudget.defaultDeadlineMs`, which is
-   * 5,000.
-   */
-  readonly deadlineMs?: number | undefined;
-  /** Gives the call up. A write may be applied all the same. */
-  readonly signal?: AbortSignal | undefined;
-}
-
-export interface StateReadOptions extends StateCallOptions {
-  /**
-   * Default `linearizable`: the state contains every write that was acknowledged anywhere before the call. `leaderLease`: the
-   * same, as far as clocks can be trusted; see `leaseReads`. `serializable`: the state as it is here, at once.
-   */
-  readonly consistency?: "linearizable" | "leaderLease" | "serializable" | undefined;
-  /** With `serializable`: not staler than this; 0 is as `linearizable`. Default: any age. */
-  readonly maxStalenessMs?: number | undefined;
-}
+export type { StateCallOptions, StateReadOptions };
 
 export interface WriteResult {
   /** What the state machine returned. */

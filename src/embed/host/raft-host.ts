@@ -1,11 +1,14 @@
 // What a program has of a process that runs many groups, and what it says of them.
 
 import type { GroupId, LogIndex, NodeId, Term } from "../../core/types.js";
+import type { Machine } from "../../machine/machine.js";
+import type { TypedStateMachine } from "../../machine/typed-state-machine.js";
 import type { Impairment } from "../../node/health/impairment.js";
 import type { StateMachine } from "../../node/ports.js";
 import type { RaftGroup, RunningProcess } from "../embedded-node.js";
 import type { GroupOptions } from "../group/group-options.js";
 import type { SnapshotBody } from "../group/group-startup.js";
+import type { MachineGroup, MachineGroupOptions } from "../group/machine-group.js";
 import type { ConsoleMode } from "../http/console-files.js";
 import type { IdOption, MembersOption } from "../node-options.js";
 import type { GroupState } from "./groups/hosted-groups.js";
@@ -33,6 +36,18 @@ export interface RaftHostOptions<M extends StateMachine> extends HostOptions {
   /** The pages that `http` has for browsers: `on`, `read-only` or `off`. They hold no data. Default `on`. */
   readonly console?: ConsoleMode | undefined;
 }
+
+/** The options of `startRaftHost` for groups that run a typed machine. */
+export interface MachineHostOptions<M extends Machine> extends Omit<RaftHostOptions<StateMachine>, "group"> {
+  /** Returns the options of a group, as in `() => ({ machine })`. It is called each time a group is opened. */
+  readonly group: (groupId: GroupId, host: RaftHost<StateMachine>) => MachineGroupOptions<M>;
+}
+
+/** A process whose groups run a typed machine. */
+export type MachineHost<M extends Machine = Machine> = RaftHost<
+  TypedStateMachine<M["types"]>,
+  MachineGroup<M>
+>;
 
 /** The same on each member. */
 export interface CreateGroupOptions {
@@ -76,7 +91,7 @@ export interface GroupView {
   readonly learners: readonly NodeId[];
 }
 
-export interface RaftHost<M extends StateMachine> extends RunningProcess {
+export interface RaftHost<M extends StateMachine, Group = RaftGroup<M>> extends RunningProcess {
   readonly id: NodeId;
   readonly clusterId: string;
   /**
@@ -84,9 +99,9 @@ export interface RaftHost<M extends StateMachine> extends RunningProcess {
    * @throws RaftNodeError `invalidArgument` for members that make no sense; StorageFault: `removed` if the group was removed here,
    *   others when its files are damaged; what `group` and the state machine throw. Nothing is left open.
    */
-  createGroup(options: CreateGroupOptions): Promise<RaftGroup<M>>;
+  createGroup(options: CreateGroupOptions): Promise<Group>;
   /** Undefined: it is not open here. */
-  group(id: IdOption): RaftGroup<M> | undefined;
+  group(id: IdOption): Group | undefined;
   /** All that are here, in the order of their ids. */
   groups(): readonly GroupView[];
   /**

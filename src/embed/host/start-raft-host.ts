@@ -1,11 +1,13 @@
 // One call that starts a process for many groups: one listener, one log, one connection to each peer.
 
 import type { GroupId, NodeId } from "../../core/types.js";
+import type { Machine } from "../../machine/machine.js";
 import { NodeRemoved } from "../../node/errors.js";
 import type { StateMachine } from "../../node/ports.js";
 import type { Routes } from "../../transport/calls/routing.js";
 import type { GroupSettings } from "../group/group-options.js";
 import type { GroupBootstrap } from "../group/group-startup.js";
+import { resolveMachine } from "../group/machine-group.js";
 import { CONSOLE_MODES, type ConsoleMode, consoleFiles } from "../http/console-files.js";
 import { operatorHandler } from "../http/operator-http.js";
 import {
@@ -26,19 +28,34 @@ import { openListeners } from "./listeners.js";
 import { hostMetrics, hostMetricsPage } from "./monitoring/host-metrics.js";
 import { HostReadiness, hostStatus } from "./monitoring/host-pages.js";
 import { peerRoutes } from "./peer-routes.js";
-import type { CreateGroupOptions, GroupView, RaftHost, RaftHostOptions } from "./raft-host.js";
+import type {
+  CreateGroupOptions,
+  GroupView,
+  MachineHost,
+  MachineHostOptions,
+  RaftHost,
+  RaftHostOptions,
+} from "./raft-host.js";
 
+/**
+ * Starts a process whose groups run a machine from `defineMachine` or `defineDurableMachine`, and opens the groups in its folder.
+ * @throws as `embedRaftNode`, for problems that affect all groups. `groups()` reports the problems of single groups.
+ */
+export function startRaftHost<M extends Machine>(options: MachineHostOptions<M>): Promise<MachineHost<M>>;
 /**
  * Starts a process that runs groups, and opens those that are in its folder. One that cannot be opened leaves the others alone;
  * `groups()` says why.
  * @throws as `embedRaftNode`, for what concerns all groups. Nothing is left open.
  */
-export async function startRaftHost<M extends StateMachine>(given: RaftHostOptions<M>): Promise<RaftHost<M>> {
-  const options = checkHostOptions(given);
+export function startRaftHost<M extends StateMachine>(options: RaftHostOptions<M>): Promise<RaftHost<M>>;
+export async function startRaftHost<M extends StateMachine>(
+  given: RaftHostOptions<M> | MachineHostOptions<Machine>,
+): Promise<RaftHost<M>> {
+  const options = checkHostOptions(given as RaftHostOptions<M>);
   checkOwnOptions(options);
   return prepareProcess(options, true, async (host) => {
     const settingsOf = (id: GroupId): GroupSettings<M> => {
-      const settings = options.group(id, raftHost);
+      const settings = resolveMachine(options.group(id, raftHost), host.groupLoggers.of(id));
       checkGroupOptions(settings);
       return settings;
     };

@@ -1,0 +1,80 @@
+// Runs a typed machine as a group: translates the `machine` option, and adds the typed API to the group.
+
+import { randomInt } from "node:crypto";
+import type { ConnectRouter } from "@connectrpc/connect";
+import { Machine } from "../../machine/machine.js";
+import { createReplica, type Replica } from "../../machine/replica/replica.js";
+import type { ReplicaPort } from "../../machine/replica/replica-port.js";
+import { openMachine, type TypedStateMachine } from "../../machine/typed-state-machine.js";
+import { systemClock } from "../../node/loop/system-clock.js";
+import type { Logger } from "../../node/ports.js";
+import { DEFAULT_CALL_BUDGET } from "../../services/leader/call-budget.js";
+import type { RaftGroup } from "../embedded-node.js";
+import { invalid, shown } from "../node-options.js";
+import type { GroupOptions } from "./group-options.js";
+
+/** A group that runs a typed machine: the typed API together with the node, its metrics and the rest of `RaftGroup`. */
+export interface MachineGroup<M extends Machine = Machine>
+  extends RaftGroup<TypedStateMachine<M["types"]>>,
+    Replica<M> {}
+
+export interface MachineGroupOptions<M extends Machine = Machine>
+  extends Omit<GroupOptions<TypedStateMachine<M["types"]>>, "stateMachine" | "routes" | "onOpen"> {
+  /** The result of `defineMachine` or `defineDurableMachine`. */
+  readonly machine: M;
+  /** Your own Connect services, which are served on the node's listeners. */
+  readonly routes?: ((replica: MachineGroup<M>) => (router: ConnectRouter) => void) | undefined;
+  /** Called each time the group has been opened in this process, for example to register `whileLeader` tasks. */
+  readonly onOpen?: ((replica: MachineGroup<M>) => void) | undefined;
+}
+
+const RANDOM_STEPS = 2 ** 32;
+
+/** Returns options with a `stateMachine` in place of `machine`. Other options are returned unchanged. */
+export function resolveMachine<Options extends object>(
+  options: Options,
+  logger: Logger | undefined,
+): Options {
+  if (!hasMachine(options)) return options;
+  const { machine, onOpen, callBudget } = options;
+  if (!(machine instanceof Machine)) {
+    throw invalid(
+      `machine must be the result of defineMachine or defineDurableMachine, but is ${shown(machine)}`,
+    );
+  }
+  if ("stateMachine" in options && options.stateMachine !== undefined) {
+    throw invalid("machine and stateMachine are alternatives: pass only one of them");
+  }
+  const resolved: GroupOptions<TypedStateMachine> = {
+    stateMachine: () => openMachine(machine, { logger }),
+    // `routes` is called later with the same object, so it sees the typed API too.
+    onOpen: (group) => {
+      const replica = Object.assign(group, createReplica(group.stateMachine, portOf(group, callBudget)));
+      onOpen?.(replica);
+    },
+  };
+  return { ...options, ...resolved };
+}
+
+function hasMachine(options: object): options is MachineGroupOptions {
+  return (
+    typeof options === "object" && options !== null && "machine" in options && options.machine !== undefined
+  );
+}
+
+function portOf(
+  group: RaftGroup<TypedStateMachine>,
+  callBudget: MachineGroupOptions["callBudget"],
+): ReplicaPort {
+  return {
+    node: group.node,
+    clock: systemClock,
+    logger: group.logger,
+    defaultDeadlineMs: callBudget?.defaultDeadlineMs ?? DEFAULT_CALL_BUDGET.defaultDeadlineMs,
+    maxDeadlineMs: callBudget?.maxDeadlineMs ?? DEFAULT_CALL_BUDGET.maxDeadlineMs,
+    wallClockMs: () => Date.now(),
+    random: () => randomInt(RANDOM_STEPS) / RANDOM_STEPS,
+    write: group.write,
+    read: group.read,
+  };
+}

@@ -1,0 +1,110 @@
+// The types with which users describe a state machine, and the types that are inferred from that description.
+
+import type { LogIndex } from "../core/types.js";
+import type { Rejection } from "./errors.js";
+import type { InputOf, InputSchema, ParsedInputOf } from "./input.js";
+
+/** The third argument of a command handler. Its values are the same on every node. */
+export interface CommandContext {
+  /**
+   * The time at which the command was submitted, in milliseconds since 1970. Use it instead of `Date.now()`. It does not decrease
+   * from one command to the next, unless a clock is corrected by more than five minutes.
+   */
+  readonly now: number;
+  /** The command's index in the log. It increases with every command, so it can serve as an ID, an epoch or a fencing token. */
+  readonly index: LogIndex;
+  /** The highest version of the machine that all members are known to run. See `MachineOptions.version`. */
+  readonly version: number;
+  /**
+   * Creates a rejection for the handler to return. The handler's changes are rolled back, and the caller gets a `CommandRejected`
+   * with this code, message and details.
+   *
+   * @example
+   * if (state.topics.has(name)) return reject("alreadyExists", `topic ${name} already exists`);
+   */
+  readonly reject: <const Code extends string, Details = undefined>(
+    code: Code,
+    message?: string,
+    details?: Details,
+  ) => Rejection<Code, NoInfer<Details>>;
+}
+
+export interface CommandDefinition<State, Schema> {
+  /**
+   * A protobuf message schema, or a schema of a Standard Schema library such as zod or valibot. Input is validated before it is
+   * proposed. Omit it for a command without input.
+   */
+  readonly input?: Schema & InputSchema;
+  /**
+   * The version of the machine that introduced the command. Default 1. Calls wait until every member runs that version, so a
+   * cluster can be upgraded node by node.
+   */
+  readonly since?: number;
+  /**
+   * Changes the state and returns the caller's result, or a rejection. It runs on every node, so it must be synchronous and
+   * deterministic: it may depend only on its arguments. If it throws, its changes are rolled back and the caller gets a
+   * `CommandFailed`.
+   */
+  readonly apply: (state: State, input: ParsedInputOf<Schema>, context: CommandContext) => unknown;
+}
+
+/** Functions that read the state and do not change it. Each takes at most one further argument. */
+export type QueryDefinitions<State> = Readonly<Record<string, (state: State, input: never) => unknown>>;
+
+/** The options that machines in memory and on disk have in common. */
+export interface MachineOptions<Writable, Readable, Schemas, Commands, Queries> {
+  /** The commands by name. Names are stored in the log: do not rename or remove a command that has been used. */
+  readonly commands: {
+    readonly [Name in keyof Schemas]: CommandDefinition<Writable, Schemas[Name]>;
+  } & Commands;
+  /** The queries by name, as in `{ topic: (state, name: string) => state.topics.get(name) }`. */
+  readonly queries?: Queries & QueryDefinitions<Readable>;
+  /**
+   * The version of this program's machine. Default: the highest `since` of its commands. Raise it to change what an existing
+   * command does, and let the handler check `context.version`.
+   */
+  readonly version?: number;
+  /** How many changes each node retains in memory for `replica.changes()`. Default: 10,000 changes and 8 MiB. */
+  readonly changeHistory?: Partial<ChangeHistoryLimits>;
+}
+
+export interface ChangeHistoryLimits {
+  readonly maxChanges: number;
+  readonly maxBytes: number;
+}
+
+/** The types of one command. */
+export interface CommandTypes {
+  /** What the caller passes. */
+  readonly input: unknown;
+  /** What the handler receives. */
+  readonly parsedInput: unknown;
+  readonly result: unknown;
+  readonly rejection: unknown;
+}
+
+/** The types of a machine. They exist only at compile time. */
+export interface MachineTypes {
+  /** The state as queries see it. */
+  readonly state: unknown;
+  readonly commands: { readonly [name: string]: CommandTypes };
+  readonly queries: unknown;
+}
+
+type ReturnOf<Command> = Command extends { readonly apply: (...args: never) => infer Result }
+  ? Result
+  : never;
+type SchemaOf<Command> = Command extends { readonly input: infer Schema } ? Schema : undefined;
+
+export type InferredTypes<State, Commands, Queries> = {
+  readonly state: State;
+  readonly commands: {
+    readonly [Name in keyof Commands]: {
+      readonly input: InputOf<SchemaOf<Commands[Name]>>;
+      readonly parsedInput: ParsedInputOf<SchemaOf<Commands[Name]>>;
+      readonly result: Exclude<ReturnOf<Commands[Name]>, Rejection>;
+      readonly rejection: Extract<ReturnOf<Commands[Name]>, Rejection>;
+    };
+  };
+  readonly queries: Queries;
+};

@@ -1,0 +1,62 @@
+// Errors of typed commands and of the change feed. Failures of the cluster itself are RaftNodeErrors.
+
+import type { LogIndex } from "../core/types.js";
+
+/** The value that `context.reject` creates. It is not an Error, because every node would pay for a stack trace. */
+export class Rejection<Code extends string = string, Details = unknown> {
+  /** Makes the type nominal, so that a result with the same fields is not inferred as a rejection. */
+  declare private readonly brand: never;
+
+  constructor(
+    readonly code: Code,
+    readonly message: string,
+    readonly details: Details,
+  ) {}
+}
+
+/** A handler rejected the command, and the state is unchanged. `replica.commands.NAME.isRejection(error)` narrows its type. */
+export class CommandRejected<Code extends string = string, Details = unknown> extends Error {
+  override readonly name = "CommandRejected";
+
+  constructor(
+    /** The name of the command. */
+    readonly command: string,
+    /** The code that the handler passed to `reject`. */
+    readonly code: Code,
+    message: string,
+    /** The details that the handler passed to `reject`. */
+    readonly details: Details,
+  ) {
+    super(message);
+  }
+}
+
+/** A handler threw an exception, and the state is unchanged. This is a bug in the handler; the nodes log its stack trace. */
+export class CommandFailed extends Error {
+  override readonly name = "CommandFailed";
+
+  constructor(
+    /** The name of the command. */
+    readonly command: string,
+    problem: string,
+  ) {
+    super(`command ${command} failed and was rolled back: ${problem}`);
+  }
+}
+
+/** The change feed cannot continue, because this node no longer has the changes that come next. */
+export class ChangesCompacted extends Error {
+  override readonly name = "ChangesCompacted";
+
+  constructor(
+    /** The index after which changes were requested. */
+    readonly after: LogIndex,
+    /** The lowest value of `after` from which this node can resume. */
+    readonly compactedIndex: LogIndex,
+  ) {
+    super(
+      `cannot resume after index ${after}: this node retains only the changes after index ${compactedIndex}. ` +
+        "Read the state again, and resume from its appliedIndex",
+    );
+  }
+}

@@ -1,0 +1,13 @@
+// The public API of typed state machines.
+
+export { defineMachine } from "./define-machine.js";
+export type { CommandContext } from "./definition.js";
+export { ChangesCompacted, CommandFailed, CommandRejected, type Rejection } from "./errors.js";
+export type { InputSchema } from "./input.js";
+export type { Machine } from "./machine.js";
+export type { Change, ChangesOptions } from "./replica/change-feed.js";
+export type { CommandOptions } from "./replica/command-sender.js";
+export { createReplica, type Replica } from "./replica/replica.js";
+export type { ReplicaPort } from "./replica/replica-port.js";
+export type { LeaderContext, LeaderTask } from "./replica/while-leader.js";
+export { openMachine, type TypedStateMachine } from "./typed-state-machine.js";

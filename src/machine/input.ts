@@ -1,0 +1,130 @@
+// Validates and encodes the input of a command. The log stores the validated value, so defaults and transforms run once, and a
+// later change to a schema does not affect entries that are replayed.
+
+import {
+  create,
+  type DescMessage,
+  fromBinary,
+  type MessageInitShape,
+  type MessageShape,
+  toBinary,
+} from "@bufbuild/protobuf";
+import { RaftNodeError } from "../node/errors.js";
+import { messageOf } from "../util/thrown.js";
+import { decodeValue, encodeValue } from "./plain-data.js";
+
+/** The part of the Standard Schema interface (https://standardschema.dev) that is used here. */
+export interface StandardSchema<Input = unknown, Output = Input> {
+  readonly "~standard": {
+    readonly version: 1;
+    readonly validate: (value: unknown) => Validation<Output> | Promise<Validation<Output>>;
+    readonly types?: { readonly input: Input; readonly output: Output } | undefined;
+  };
+}
+
+type Validation<Output> =
+  | { readonly value: Output; readonly issues?: undefined }
+  | { readonly issues: readonly Issue[] };
+
+interface Issue {
+  readonly message: string;
+  readonly path?: readonly (PropertyKey | { readonly key: PropertyKey })[] | undefined;
+}
+
+/** A protobuf message schema, or a schema of a Standard Schema library such as zod or valibot. */
+export type InputSchema = DescMessage | StandardSchema;
+
+/** The type that callers pass for a schema. */
+export type InputOf<Schema> = Schema extends DescMessage
+  ? MessageInitShape<Schema>
+  : Schema extends StandardSchema
+    ? NonNullable<Schema["~standard"]["types"]>["input"]
+    : undefined;
+
+/** The type that handlers receive for a schema. */
+export type ParsedInputOf<Schema> = Schema extends DescMessage
+  ? MessageShape<Schema>
+  : Schema extends StandardSchema
+    ? NonNullable<Schema["~standard"]["types"]>["output"]
+    : undefined;
+
+/** Encoded input is text (plain data) or bytes (protobuf). */
+export type Payload = string | Uint8Array;
+
+export interface InputCodec {
+  /** @throws RaftNodeError `invalidArgument` */
+  encode(input: unknown): Payload | Promise<Payload>;
+  decode(payload: Buffer): unknown;
+}
+
+const MAX_REPORTED_ISSUES = 5;
+
+export function isInputSchema(value: unknown): value is InputSchema {
+  if ((typeof value !== "object" && typeof value !== "function") || value === null) return false;
+  return "~standard" in value || ("kind" in value && value.kind === "message");
+}
+
+export function inputCodec(command: string, schema: InputSchema | undefined): InputCodec {
+  if (schema === undefined) return withoutInput(command);
+  return "~standard" in schema ? standardCodec(command, schema) : protobufCodec(command, schema);
+}
+
+function withoutInput(command: string): InputCodec {
+  return {
+    encode(input) {
+      if (input === undefined) return "";
+      throw invalidInput(command, "the command has no input schema. Pass options as the second argument");
+    },
+    decode: () => undefined,
+  };
+}
+
+function protobufCodec(command: string, schema: DescMessage): InputCodec {
+  return {
+    encode(input) {
+      if (typeof input !== "object" || input === null) {
+        throw invalidInput(command, `expected an object with the fields of ${schema.typeName}`);
+      }
+      try {
+        return toBinary(schema, create(schema, input as MessageInitShape<DescMessage>));
+      } catch (error) {
+        throw invalidInput(command, messageOf(error), error);
+      }
+    },
+    // Decoded bytes fields are views, and the payload shares its memory with the log.
+    decode: (payload) => fromBinary(schema, new Uint8Array(payload), { readUnknownFields: false }),
+  };
+}
+
+function standardCodec(command: string, schema: StandardSchema): InputCodec {
+  const encodeValid = (validation: Validation<unknown>): string => {
+    if (validation.issues !== undefined) {
+      throw invalidInput(command, describeIssues(validation.issues), validation.issues);
+    }
+    try {
+      return encodeValue(validation.value);
+    } catch (error) {
+      throw invalidInput(command, messageOf(error), error);
+    }
+  };
+  return {
+    encode(input) {
+      const validation = schema["~standard"].validate(input);
+      return "then" in validation ? validation.then(encodeValid) : encodeValid(validation);
+    },
+    decode: (payload) => decodeValue(payload.toString()),
+  };
+}
+
+function describeIssues(issues: readonly Issue[]): string {
+  const lines = issues.slice(0, MAX_REPORTED_ISSUES).map(({ message, path = [] }) => {
+    const keys = path.map((segment) => String(typeof segment === "object" ? segment.key : segment));
+    return keys.length === 0 ? message : `${keys.join(".")}: ${message}`;
+  });
+  if (issues.length > lines.length) lines.push(`and ${issues.length - lines.length} more`);
+  return lines.join("; ");
+}
+
+function invalidInput(command: string, problem: string, cause?: unknown): RaftNodeError {
+  return new RaftNodeError("invalidArgument", `invalid input for command ${command}: ${problem}`, { cause });
+}

@@ -1,0 +1,76 @@
+// The outcomes of recent commands that had an idempotency key. They are replicated state, so the limits are the same on every node
+// and age is measured with the commands' own timestamps.
+
+import type { LogIndex } from "../../core/types.js";
+
+const MAX_KEYS = 100_000;
+const MAX_BYTES = 32 * 1024 * 1024;
+const MAX_AGE_MS = 24 * 60 * 60 * 1000;
+/** An estimate of the memory that an entry occupies in addition to its key and outcome. */
+const BYTES_PER_KEY = 200;
+
+export interface KeyedOutcome {
+  readonly key: string;
+  readonly index: LogIndex;
+  readonly timeMs: number;
+  /** A hash of the command's name and input. */
+  readonly fingerprint: string;
+  readonly outcome: string;
+}
+
+export class IdempotencyKeys {
+  #byKey = new Map<string, KeyedOutcome>();
+  /** In log order from `#head` on. Finding the first entry of a Map is slow after many deletions. */
+  #queue: (KeyedOutcome | undefined)[] = [];
+  #head = 0;
+  #bytes = 0;
+
+  /** @param onChange is called with each key that is added or forgotten */
+  constructor(private readonly onChange: (key: string) => void) {}
+
+  get(key: string): KeyedOutcome | undefined {
+    return this.#byKey.get(key);
+  }
+
+  keys(): Iterable<string> {
+    return this.#byKey.keys();
+  }
+
+  /** Replaces all entries with stored ones. */
+  load(stored: readonly KeyedOutcome[]): void {
+    const sorted = stored.toSorted((a, b) => (a.index < b.index ? -1 : 1));
+    this.#byKey = new Map(sorted.map((entry) => [entry.key, entry]));
+    this.#queue = sorted;
+    this.#head = 0;
+    this.#bytes = sorted.reduce((sum, entry) => sum + sizeOf(entry), 0);
+  }
+
+  add(entry: KeyedOutcome): void {
+    this.#byKey.set(entry.key, entry);
+    this.#queue.push(entry);
+    this.#bytes += sizeOf(entry);
+    this.onChange(entry.key);
+    this.expire(entry.timeMs);
+  }
+
+  /** Forgets the oldest entries while they are too old or exceed a limit. */
+  expire(nowMs: number): void {
+    for (let oldest = this.#queue[this.#head]; oldest !== undefined; oldest = this.#queue[this.#head]) {
+      const isOverLimit = this.#byKey.size > MAX_KEYS || this.#bytes > MAX_BYTES;
+      if (!isOverLimit && nowMs - oldest.timeMs <= MAX_AGE_MS) break;
+      this.#byKey.delete(oldest.key);
+      this.#bytes -= sizeOf(oldest);
+      this.onChange(oldest.key);
+      this.#queue[this.#head] = undefined;
+      this.#head += 1;
+    }
+    if (this.#head > this.#byKey.size) {
+      this.#queue = this.#queue.slice(this.#head);
+      this.#head = 0;
+    }
+  }
+}
+
+function sizeOf({ key, outcome }: KeyedOutcome): number {
+  return BYTES_PER_KEY + key.length + outcome.length;
+}

@@ -1,0 +1,158 @@
+// The state that the library replicates next to the user's: sessions, idempotency keys, the time and the enabled version.
+
+import { createHash } from "node:crypto";
+import type { LogIndex } from "../../core/types.js";
+import { type CommandEntry, Outcome } from "../entry-format.js";
+import { decodeValue, encodeValue } from "../plain-data.js";
+import { RecordKind, type StateRecord } from "../records.js";
+import { IdempotencyKeys, type KeyedOutcome } from "./idempotency-keys.js";
+import { type Session, type SessionLimits, Sessions } from "./sessions.js";
+
+/** Changing a limit changes which commands are applied, so it would need a new entry format. */
+const SESSION_LIMITS: SessionLimits = {
+  maxSessions: 1_000,
+  maxBytes: 32 * 1024 * 1024,
+  maxIdleEntries: 10_000_000,
+  maxResults: 65_536,
+  maxBytesPerSession: 16 * 1024 * 1024,
+};
+
+/** A larger step back is a corrected clock. Ignoring it would stop time until the wrong value has been reached. */
+const MAX_CLOCK_SKEW_MS = 5 * 60 * 1000;
+
+interface Header {
+  readonly nowMs: number;
+  readonly version: number;
+  readonly forgottenIndex: LogIndex;
+}
+
+export class Ledger {
+  /** The time of the latest command. */
+  nowMs = 0;
+  /** The highest version of the machine that all members are known to run. */
+  version = 1;
+  readonly #sessions = new Sessions<string>(SESSION_LIMITS, (name) =>
+    this.#changed?.add(RecordKind.session + name),
+  );
+  readonly #keys = new IdempotencyKeys((key) =>
+    this.#changed?.add(RecordKind.idempotencyKey + keyBytes(key)),
+  );
+  /** The keys of the records that changed since `takeChanges`. Undefined if the ledger is stored only in snapshots. */
+  #changed: Set<string> | undefined;
+
+  constructor(tracksChanges: boolean) {
+    this.#changed = tracksChanges ? new Set() : undefined;
+  }
+
+  /** Returns the outcome of a command, and calls `apply` for it unless the command is a repetition. */
+  once(entry: CommandEntry, index: LogIndex, apply: () => string): string {
+    this.#sessions.expire(index);
+    const admission = this.#sessions.admit(entry.id);
+    if (admission.kind === "known") return admission.result;
+    if (admission.kind === "expired") return Outcome.expired;
+    if (entry.timeMs > this.nowMs || entry.timeMs < this.nowMs - MAX_CLOCK_SKEW_MS) this.nowMs = entry.timeMs;
+    this.#keys.expire(this.nowMs);
+    const outcome = entry.idempotencyKey === "" ? apply() : this.#oncePerKey(entry, index, apply);
+    this.#sessions.record(entry.id, index, index, outcome);
+    return outcome;
+  }
+
+  #oncePerKey(
+    { idempotencyKey: key, name, payload }: CommandEntry,
+    index: LogIndex,
+    apply: () => string,
+  ): string {
+    const fingerprint = createHash("sha256")
+      .update(`${name}\0`)
+      .update(payload)
+      .digest()
+      .toString("base64", 0, 12);
+    const known = this.#keys.get(key);
+    if (known?.fingerprint === fingerprint) return known.outcome;
+    if (known !== undefined) {
+      return `${Outcome.invalid}idempotencyKey ${JSON.stringify(key)} was already used for a different command or input`;
+    }
+    const outcome = apply();
+    // After a failure, the caller can retry with the same key once the handler is fixed.
+    if (!outcome.startsWith(Outcome.failed))
+      this.#keys.add({ key, index, timeMs: this.nowMs, fingerprint, outcome });
+    return outcome;
+  }
+
+  /** Returns all records. Later commands do not affect the result, although most records are encoded only as it is iterated. */
+  records(): Iterable<StateRecord> {
+    const sessions = [...this.#sessions.names()].map((name) => RecordKind.session + name);
+    const encoded = [RecordKind.header, ...sessions].map(
+      (key): StateRecord => [key, this.#encode(key) ?? ""],
+    );
+    const keyed = [...this.#keys.keys()].flatMap((key) => this.#keys.get(key) ?? []);
+    return (function* (): Generator<StateRecord> {
+      yield* encoded;
+      for (const entry of keyed) yield [RecordKind.idempotencyKey + keyBytes(entry.key), encodeValue(entry)];
+    })();
+  }
+
+  /** Returns the records that changed since the last call. A deleted record has the value undefined. */
+  takeChanges(): (readonly [key: string, value: string | undefined])[] {
+    const keys = [RecordKind.header, ...(this.#changed ?? [])];
+    this.#changed &&= new Set();
+    return keys.map((key) => [key, this.#encode(key)]);
+  }
+
+  /** Replaces the contents of the ledger with stored records. */
+  load(records: Iterable<StateRecord>): void {
+    let header: Header = { nowMs: 0, version: 1, forgottenIndex: 0n };
+    const sessions: [string, Session<string>][] = [];
+    const keyed: KeyedOutcome[] = [];
+    for (const [key, text] of records) {
+      if (key[0] === RecordKind.header) header = decodeValue(text) as Header;
+      else if (key[0] === RecordKind.session) sessions.push([key.slice(1), decodeSession(text)]);
+      else keyed.push(decodeValue(text) as KeyedOutcome);
+    }
+    this.nowMs = header.nowMs;
+    this.version = header.version;
+    this.#sessions.load(sessions, header.forgottenIndex);
+    this.#keys.load(keyed);
+    this.#changed &&= new Set();
+  }
+
+  #encode(key: string): string | undefined {
+    if (key[0] === RecordKind.session) {
+      const session = this.#sessions.get(key.slice(1));
+      return session && encodeSession(session);
+    }
+    if (key[0] === RecordKind.idempotencyKey) {
+      const entry = this.#keys.get(Buffer.from(key.slice(1), "latin1").toString());
+      return entry && encodeValue(entry);
+    }
+    const { nowMs, version } = this;
+    return encodeValue({ nowMs, version, forgottenIndex: this.#sessions.forgottenRevision } satisfies Header);
+  }
+}
+
+/** Record keys have one character for each byte. */
+function keyBytes(key: string): string {
+  return Buffer.from(key).toString("latin1");
+}
+
+/** A list of strings: the three numbers of the session, then the sequence number and the outcome of each result. */
+function encodeSession({ forgottenRevision, finishedBelow, lastIndex, results }: Session<string>): string {
+  const list = [forgottenRevision, finishedBelow, lastIndex].map(String);
+  for (const [sequence, outcome] of results) list.push(sequence.toString(), outcome);
+  return JSON.stringify(list);
+}
+
+function decodeSession(text: string): Session<string> {
+  const list = JSON.parse(text) as string[];
+  const numberAt = (at: number): bigint => BigInt(list[at] ?? 0);
+  const results = new Map<bigint, string>();
+  for (let at = 3; at < list.length; at += 2) results.set(numberAt(at), list[at + 1] ?? "");
+  const lastIndex = numberAt(2);
+  return {
+    results,
+    forgottenRevision: numberAt(0),
+    finishedBelow: numberAt(1),
+    lastIndex,
+    lastRevision: lastIndex,
+  };
+}

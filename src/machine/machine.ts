@@ -1,0 +1,105 @@
+// A checked machine definition. It holds no state, so any number of nodes and groups can share it.
+
+import type { StateBackend } from "./backend.js";
+import type { ChangeHistoryLimits, CommandContext, MachineTypes } from "./definition.js";
+import { decodeEntry, MAX_NAME_BYTES, MAX_VERSION } from "./entry-format.js";
+import { type InputCodec, inputCodec, isInputSchema } from "./input.js";
+
+export interface CompiledCommand {
+  readonly name: string;
+  readonly since: number;
+  readonly input: InputCodec;
+  readonly apply: (state: unknown, input: unknown, context: CommandContext) => unknown;
+}
+
+type Query = (state: unknown, input: unknown) => unknown;
+
+/** Definitions also come from JavaScript, so nothing is assumed about them. */
+interface UncheckedDefinition {
+  readonly commands: unknown;
+  readonly queries?: unknown;
+  readonly version?: number;
+  readonly changeHistory?: Partial<ChangeHistoryLimits>;
+}
+
+/** The result of `defineMachine`. Pass it as the `machine` option of `embedRaftNode`, `testCluster` or `simulate`. */
+export class Machine<Types extends MachineTypes = MachineTypes> {
+  /** Carries the inferred types. It has no value at run time. */
+  declare readonly types: Types;
+  /** The version of the machine in this program. */
+  readonly version: number;
+  readonly commands: ReadonlyMap<string, CompiledCommand>;
+  readonly queries: ReadonlyMap<string, Query>;
+  readonly changeHistory: ChangeHistoryLimits;
+
+  /** @throws TypeError naming what is wrong with the definition */
+  constructor(
+    definition: UncheckedDefinition,
+    readonly openBackend: () => StateBackend<Types["state"]> | Promise<StateBackend<Types["state"]>>,
+  ) {
+    const commands = entriesOf(definition.commands, "commands").map(([name, value]) => compile(name, value));
+    const newest = Math.max(1, ...commands.map(({ since }) => since));
+    const { version = newest, queries = {}, changeHistory = {} } = definition;
+    const { maxChanges = 10_000, maxBytes = 8 * 1024 * 1024 } = changeHistory;
+    this.version = integerIn(version, newest, MAX_VERSION, "version");
+    this.commands = new Map(commands.map((command) => [command.name, command]));
+    this.queries = new Map(
+      entriesOf(queries, "queries").map(([name, query]) => [name, checkQuery(name, query)]),
+    );
+    this.changeHistory = {
+      maxChanges: integerIn(maxChanges, 0, Number.MAX_SAFE_INTEGER, "changeHistory.maxChanges"),
+      maxBytes: integerIn(maxBytes, 0, Number.MAX_SAFE_INTEGER, "changeHistory.maxBytes"),
+    };
+  }
+
+  /** Decodes the data of a log entry, for diagnostics. Returns undefined if it is not a command of this machine. */
+  decodeCommand(data: Uint8Array): { readonly name: string; readonly input: unknown } | undefined {
+    const entry = decodeEntry(data);
+    if (entry?.kind !== "command") return undefined;
+    const command = this.commands.get(entry.name);
+    return command && { name: command.name, input: command.input.decode(entry.payload) };
+  }
+}
+
+function compile(name: string, definition: unknown): CompiledCommand {
+  const path = `commands.${name}`;
+  const { input, since = 1, apply } = Object.fromEntries(entriesOf(definition, path, "{ input, apply }"));
+  if (!name.isWellFormed() || Buffer.byteLength(name) > MAX_NAME_BYTES) {
+    throw new TypeError(`the name of ${path} must be valid Unicode of at most ${MAX_NAME_BYTES} bytes`);
+  }
+  if (typeof apply !== "function") throw new TypeError(`${path}.apply must be a function`);
+  // An async handler would continue to change the state after its command has ended.
+  if (apply.constructor.name === "AsyncFunction") {
+    throw new TypeError(
+      `${path}.apply must not be async: do asynchronous work first, and pass its result as input`,
+    );
+  }
+  if (input !== undefined && !isInputSchema(input)) {
+    throw new TypeError(
+      `${path}.input must be a protobuf message schema or a Standard Schema, such as z.object({ … })`,
+    );
+  }
+  return {
+    name,
+    since: integerIn(since, 1, MAX_VERSION, `${path}.since`),
+    input: inputCodec(name, input),
+    apply: apply as CompiledCommand["apply"],
+  };
+}
+
+function checkQuery(name: string, query: unknown): Query {
+  if (typeof query === "function") return query as Query;
+  throw new TypeError(`queries.${name} must be a function, as in (state, id) => state.items.get(id)`);
+}
+
+export function entriesOf(value: unknown, path: string, shape = "an object"): [string, unknown][] {
+  if (typeof value === "object" && value !== null) return Object.entries(value);
+  throw new TypeError(
+    `${path} must be ${shape}, but is ${typeof value === "function" ? "a function" : String(value)}`,
+  );
+}
+
+function integerIn(value: unknown, min: number, max: number, path: string): number {
+  if (typeof value === "number" && Number.isInteger(value) && value >= min && value <= max) return value;
+  throw new TypeError(`${path} must be an integer from ${min} to ${max}, but is ${String(value)}`);
+}

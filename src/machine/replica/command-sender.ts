@@ -1,0 +1,172 @@
+// Sends typed commands from one node. All attempts of a command carry the same ID, so it can be retried when its outcome is unknown.
+
+import { maxOf } from "../../core/types.js";
+import { RaftNodeError, type RaftNodeErrorCode } from "../../node/errors.js";
+import { type Backoff, backoffMs } from "../../util/backoff.js";
+import { delay } from "../../util/delay.js";
+import { encodeCommand, MAX_NAME_BYTES, Outcome, SESSION_ID_BYTES } from "../entry-format.js";
+import { CommandFailed, CommandRejected } from "../errors.js";
+import type { Payload } from "../input.js";
+import { WriteSequence } from "../ledger/write-sequence.js";
+import type { CompiledCommand } from "../machine.js";
+import { decodeValue } from "../plain-data.js";
+import type { ReplicaPort, StateCallOptions } from "./replica-port.js";
+
+export interface CommandOptions extends StateCallOptions {
+  /**
+   * Makes your own retries safe, on any node and across restarts. A command with a key that was already used is not applied again,
+   * and returns the first result or rejection. Keys have 1 to 255 bytes. The most recent 100,000 keys (up to 32 MiB, with their
+   * results) are retained for 24 hours. Reusing a key with a different input fails with `invalidArgument`.
+   */
+  readonly idempotencyKey?: string | undefined;
+}
+
+const BACKOFF: Backoff = { firstMs: 10, longestMs: 250 };
+
+/** Failures that a new leader resolves. */
+const RETRIED: ReadonlySet<RaftNodeErrorCode> = new Set([
+  "notLeader",
+  "noLeader",
+  "proposalDropped",
+  "outcomeUnknown",
+  "nodeStopped",
+]);
+
+/** The progress of one call. */
+interface Call {
+  readonly name: string;
+  readonly deadlineAtMs: number;
+  readonly signal: AbortSignal | undefined;
+  failures: number;
+  /** True once an attempt has ended with an unknown outcome. */
+  mayBeApplied: boolean;
+}
+
+export class CommandSender {
+  readonly #sequence = new WriteSequence();
+  readonly #session: string;
+  /** The highest index in a response. The commit index of a follower can be lower. */
+  #knownIndex = 0n;
+
+  /** @param enabledVersion returns the highest version that all members are known to run */
+  constructor(
+    private readonly port: ReplicaPort,
+    private readonly enabledVersion: () => number,
+  ) {
+    const bytes = Array.from({ length: SESSION_ID_BYTES }, () => Math.floor(port.random() * 256));
+    this.#session = String.fromCharCode(...bytes);
+  }
+
+  async send(command: CompiledCommand, input: unknown, options: CommandOptions = {}): Promise<unknown> {
+    const { port } = this;
+    const { name } = command;
+    const key = checkKey(options.idempotencyKey);
+    const call = this.#begin(name, options);
+    const encoded = command.input.encode(input);
+    const payload: Payload = encoded instanceof Promise ? await encoded : encoded;
+    while (command.since > this.enabledVersion()) await this.#waitForVersion(call, command.since);
+
+    let sequence = this.#sequence.begin();
+    let knownRevision = maxOf(this.#knownIndex, port.node.commit);
+    try {
+      for (;;) {
+        const id = {
+          session: this.#session,
+          sequence,
+          finishedBelow: this.#sequence.finishedBelow,
+          knownRevision,
+        };
+        const entry = encodeCommand(id, port.wallClockMs(), key, name, payload);
+        const deadlineMs = Math.max(1, call.deadlineAtMs - port.clock.nowMs());
+        let outcome: string;
+        try {
+          const { result, index } = await port.write(entry, { deadlineMs, signal: call.signal });
+          this.#knownIndex = maxOf(this.#knownIndex, index);
+          outcome = Buffer.from(result.buffer, result.byteOffset, result.length).toString();
+        } catch (error) {
+          await this.#waitToRetry(call, error);
+          continue;
+        }
+        if (outcome !== Outcome.expired) return resultOf(name, outcome);
+        const expired = new RaftNodeError("proposalDropped", `the session of command ${name} has expired`);
+        if (call.mayBeApplied) throw finalError(call, expired);
+        // No attempt was applied, so the command can start again under a new ID.
+        this.#sequence.end(sequence);
+        sequence = this.#sequence.begin();
+        knownRevision = this.#knownIndex;
+        await this.#waitToRetry(call, expired);
+      }
+    } finally {
+      this.#sequence.end(sequence);
+    }
+  }
+
+  #begin(name: string, { deadlineMs = this.port.defaultDeadlineMs, signal }: CommandOptions): Call {
+    if (!(deadlineMs > 0)) {
+      throw new RaftNodeError("invalidArgument", `deadlineMs must be greater than 0, but is ${deadlineMs}`);
+    }
+    const deadlineAtMs = this.port.clock.nowMs() + Math.min(deadlineMs, this.port.maxDeadlineMs);
+    return { name, deadlineAtMs, signal, failures: 0, mayBeApplied: false };
+  }
+
+  #waitForVersion(call: Call, version: number): Promise<void> {
+    const problem =
+      `command ${call.name} needs version ${version} of the machine, which is not enabled yet: ` +
+      "every member must be upgraded and reachable first";
+    return this.#waitToRetry(call, new RaftNodeError("proposalDropped", problem));
+  }
+
+  /** @throws the error for the caller if the command is not to be retried */
+  async #waitToRetry(call: Call, error: unknown): Promise<void> {
+    if (!(error instanceof RaftNodeError)) throw error;
+    const { clock, node } = this.port;
+    const delayMs = backoffMs(BACKOFF, call.failures, () => this.port.random());
+    const hasTime = clock.nowMs() + delayMs < call.deadlineAtMs;
+    if (!RETRIED.has(error.code) || !hasTime || node.failure !== undefined) throw finalError(call, error);
+    call.failures += 1;
+    call.mayBeApplied ||= error.mayBeApplied;
+    await delay(clock, delayMs, call.signal);
+    if (call.signal?.aborted === true) {
+      const detail = { cause: call.signal.reason, mayBeApplied: call.mayBeApplied };
+      throw new RaftNodeError("aborted", `command ${call.name} was cancelled`, detail);
+    }
+  }
+}
+
+/** The last attempt may be certain to have failed while an earlier one is not. */
+function finalError({ name, mayBeApplied }: Call, last: RaftNodeError): RaftNodeError {
+  if (!mayBeApplied || last.mayBeApplied) return last;
+  const problem = `an earlier attempt of command ${name} may have been applied, and the retry failed: ${last.message}`;
+  return new RaftNodeError(last.code === "aborted" ? "aborted" : "outcomeUnknown", problem, { cause: last });
+}
+
+function checkKey(key: unknown): string {
+  if (key === undefined) return "";
+  const isText = typeof key === "string" && key !== "" && key.isWellFormed();
+  if (isText && Buffer.byteLength(key) <= MAX_NAME_BYTES) return key;
+  throw new RaftNodeError(
+    "invalidArgument",
+    `idempotencyKey must be a string of 1 to ${MAX_NAME_BYTES} bytes`,
+  );
+}
+
+function resultOf(name: string, outcome: string): unknown {
+  const text = outcome.slice(1);
+  switch (outcome[0]) {
+    case Outcome.applied:
+      return decodeValue(text);
+    case Outcome.rejected: {
+      const [code, message, details] = decodeValue(text) as [string, string, unknown];
+      throw new CommandRejected(name, code, message, details);
+    }
+    case Outcome.failed:
+      throw new CommandFailed(name, text);
+    case Outcome.invalid:
+      throw new RaftNodeError("invalidArgument", text);
+    default:
+      throw new RaftNodeError(
+        "outcomeUnknown",
+        `the leader does not run a typed machine, so it misread command ${name}`,
+      );
+  }
+}

@@ -1,0 +1,52 @@
+// What the typed API needs from its surroundings. It uses no socket, timer or random source of its own, so it runs unchanged in
+// the test cluster and the simulator.
+
+import type { LogIndex } from "../../core/types.js";
+import type { Clock, Logger } from "../../node/ports.js";
+import type { RaftNode } from "../../node/raft-node.js";
+
+export interface StateCallOptions {
+  /**
+   * The time limit in milliseconds for the whole call, including elections and retries. Default: `callBudget.defaultDeadlineMs`
+   * (5,000). At most `callBudget.maxDeadlineMs` (60,000).
+   */
+  readonly deadlineMs?: number | undefined;
+  /** Cancels the call. A write may still be applied. */
+  readonly signal?: AbortSignal | undefined;
+}
+
+export interface StateReadOptions extends StateCallOptions {
+  /**
+   * - `linearizable` (default): the state contains every write that was acknowledged on any node before the call.
+   * - `leaderLease`: the same, provided that clocks run at similar rates. See `leaseReads`.
+   * - `serializable`: this node's current state, without contacting the leader.
+   */
+  readonly consistency?: "linearizable" | "leaderLease" | "serializable" | undefined;
+  /** The maximum age of a `serializable` read. 0 makes it linearizable. Default: any age. */
+  readonly maxStalenessMs?: number | undefined;
+}
+
+export interface ReplicaPort {
+  readonly node: Pick<
+    RaftNode,
+    "isLeader" | "term" | "commit" | "failure" | "fatal" | "stopped" | "readIndex" | "on"
+  >;
+  readonly clock: Clock;
+  readonly logger: Logger;
+  readonly defaultDeadlineMs: number;
+  readonly maxDeadlineMs: number;
+  /** Returns the milliseconds since 1970, like `Date.now`. */
+  wallClockMs(): number;
+  /** Returns a number in [0, 1). Session IDs are drawn from it, so no two nodes or restarts may get the same sequence. */
+  random(): number;
+  /**
+   * Proposes a command on the leader. One attempt is enough: the caller retries while there is no leader or the outcome is unknown.
+   * @throws RaftNodeError
+   */
+  write(
+    command: Uint8Array,
+    options: StateCallOptions,
+  ): Promise<{ readonly result: Uint8Array; readonly index: LogIndex }>;
+  /** Calls `reader` once this node's state is as recent as the options require. @throws RaftNodeError */
+  read<T>(reader: () => T, options: StateReadOptions): Promise<T>;
+}

@@ -1,0 +1,100 @@
+// The typed API of a machine on one node: commands, queries, the change feed and leader-only work.
+
+import { RaftNodeError } from "../../node/errors.js";
+import type { CommandTypes, MachineTypes } from "../definition.js";
+import { CommandRejected, type Rejection } from "../errors.js";
+import type { CompiledCommand, Machine } from "../machine.js";
+import { copyValue } from "../plain-data.js";
+import type { TypedStateMachine } from "../typed-state-machine.js";
+import { type Change, ChangeFeed, type ChangesOptions } from "./change-feed.js";
+import { type CommandOptions, CommandSender } from "./command-sender.js";
+import type { ReplicaPort, StateReadOptions } from "./replica-port.js";
+import { type LeaderTask, type LeaderWork, whileLeader } from "./while-leader.js";
+
+type Arguments<Input, Options> = undefined extends Input
+  ? [input?: Input, options?: Options]
+  : [input: Input, options?: Options];
+
+type ErrorOf<R> = R extends Rejection<infer Code, infer Details> ? CommandRejected<Code, Details> : never;
+
+export interface CommandFunction<Types extends CommandTypes> {
+  /**
+   * Runs the command exactly once, from any node, and retries it across leader changes until its deadline. Resolves with the
+   * handler's result when a majority has stored the command and the leader has applied it.
+   * @throws CommandRejected if the handler rejected the command, CommandFailed if it threw. The state is unchanged in both cases.
+   * @throws RaftNodeError `invalidArgument` for invalid input. For other codes, `mayBeApplied` says whether the command may have
+   *   taken effect; with an `idempotencyKey` it is always safe to call again.
+   */
+  (...args: Arguments<Types["input"], CommandOptions>): Promise<Types["result"]>;
+  /** Checks whether an error is a rejection of this command, and narrows its `code` and `details` to those of the handler. */
+  isRejection(error: unknown): error is ErrorOf<Types["rejection"]> & Error;
+}
+
+type QueryFunction<Query> = Query extends (state: never, ...input: infer Input) => infer Result
+  ? (...args: Arguments<Input extends [] ? undefined : Input[0], StateReadOptions>) => Promise<Result>
+  : never;
+
+/** The typed API of a machine on one node. Write its type as `Replica<typeof machine>`. */
+export interface Replica<M extends Machine = Machine> {
+  /** One function for each command of the machine, as in `await replica.commands.add(5, { idempotencyKey })`. */
+  readonly commands: {
+    readonly [Name in keyof M["types"]["commands"]]: CommandFunction<M["types"]["commands"][Name]>;
+  };
+  /**
+   * One function for each query of the machine. A query runs on this node and is linearizable by default: it sees every command
+   * that was acknowledged on any node before the call. It returns a copy, which later commands do not change.
+   */
+  readonly queries: {
+    readonly [Name in keyof M["types"]["queries"]]: QueryFunction<M["types"]["queries"][Name]>;
+  };
+  /**
+   * Iterates over the commands that this node applies, in log order, with their inputs and results.
+   * @throws ChangesCompacted during iteration, if the next changes are no longer retained (see `changeHistory`)
+   * @throws RaftNodeError `nodeStopped` during iteration, when this node stops
+   */
+  changes(options?: ChangesOptions): AsyncIterableIterator<Change<M["types"]>>;
+  /**
+   * Runs `work` each time this node becomes the leader, once it has applied all earlier entries, and aborts its signal when the
+   * node steps down. If `work` throws, the error is logged and it is restarted with backoff.
+   *
+   * A leader that is cut off needs up to two election timeouts to notice, so two nodes can run `work` at once for a short time.
+   * Let the command handler make the decision, or use `term` as a fencing token.
+   */
+  whileLeader(work: LeaderWork): LeaderTask;
+}
+
+/** Creates the typed API for a running node. `embedRaftNode` and `testCluster` call it; with a bare `RaftNode`, call it yourself. */
+export function createReplica<Types extends MachineTypes>(
+  stateMachine: TypedStateMachine<Types>,
+  port: ReplicaPort,
+): Replica<Machine<Types>>;
+export function createReplica(stateMachine: TypedStateMachine, port: ReplicaPort): Replica {
+  const { machine, commandFormats } = stateMachine;
+  const sender = new CommandSender(port, () => commandFormats?.allowed ?? 1);
+  const stopped = stopSignal(port.node);
+  const commandFunction = (command: CompiledCommand): unknown =>
+    Object.assign((input: unknown, options?: CommandOptions) => sender.send(command, input, options), {
+      isRejection: (error: unknown) => error instanceof CommandRejected && error.command === command.name,
+    });
+  const commands = [...machine.commands].map(([name, command]) => [name, commandFunction(command)]);
+  const queries = [...machine.queries].map(([name, query]) => [
+    name,
+    (input: unknown, options: StateReadOptions = {}) =>
+      port.read(() => copyValue(query(stateMachine.state, input)), options),
+  ]);
+  return {
+    commands: Object.fromEntries(commands),
+    queries: Object.fromEntries(queries),
+    changes: (options = {}) => new ChangeFeed(stateMachine, stopped, options),
+    whileLeader: (work) => whileLeader(port, work),
+  };
+}
+
+function stopSignal(node: ReplicaPort["node"]): AbortSignal {
+  const controller = new AbortController();
+  void Promise.race([node.stopped, node.fatal]).then((cause) => {
+    const problem = "the node has stopped: resume the change feed on another node";
+    controller.abort(new RaftNodeError("nodeStopped", problem, { cause, mayBeApplied: false }));
+  });
+  return controller.signal;
+}

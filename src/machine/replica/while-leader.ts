@@ -1,0 +1,92 @@
+// Runs a task only while this node is the leader.
+
+import type { Term } from "../../core/types.js";
+import { RaftNodeError } from "../../node/errors.js";
+import { type Backoff, fullBackoffMs } from "../../util/backoff.js";
+import { delay } from "../../util/delay.js";
+import type { ReplicaPort } from "./replica-port.js";
+
+/** The argument of a `whileLeader` task. */
+export interface LeaderContext {
+  /** Aborted when this node stops being the leader, or the task is stopped. Pass it to everything that the task awaits. */
+  readonly signal: AbortSignal;
+  /** The Raft term, which is higher for every later leader. External systems can use it as a fencing token. */
+  readonly term: Term;
+  /** Waits on the node's clock, which tests control. Rejects when `signal` is aborted, which ends the task without an error. */
+  readonly sleep: (ms: number) => Promise<void>;
+}
+
+/** A task that `whileLeader` has registered. */
+export interface LeaderTask extends AsyncDisposable {
+  /** Aborts the task and does not start it again. Resolves when the task has returned. */
+  stop(): Promise<void>;
+}
+
+export type LeaderWork = (context: LeaderContext) => unknown;
+
+type Port = Pick<ReplicaPort, "node" | "clock" | "logger">;
+
+const RESTART_BACKOFF: Backoff = { firstMs: 100, longestMs: 10_000 };
+
+export function whileLeader(port: Port, work: LeaderWork): LeaderTask {
+  if (typeof work !== "function") {
+    throw new RaftNodeError(
+      "invalidArgument",
+      "whileLeader needs a function, as in whileLeader(async ({ signal }) => { … })",
+    );
+  }
+  const { node } = port;
+  let current: { readonly term: Term; readonly controller: AbortController } | undefined;
+  let running: Promise<void> = Promise.resolve();
+
+  const abort = (why: string): void => {
+    current?.controller.abort(new RaftNodeError("aborted", why));
+    current = undefined;
+  };
+  const followLeadership = (): void => {
+    if (node.isLeader && current?.term === node.term) return;
+    abort("this node is no longer the leader");
+    if (!node.isLeader) return;
+    const { term } = node;
+    const controller = new AbortController();
+    current = { term, controller };
+    // Two runs never overlap on one node, even if the previous one is slow to end.
+    running = running.then(() => runInTerm(port, work, term, controller.signal));
+  };
+  const unsubscribe = node.on("role", followLeadership);
+  followLeadership();
+
+  const stop = (): Promise<void> => {
+    unsubscribe();
+    abort("the leader task was stopped");
+    return running;
+  };
+  return { stop, [Symbol.asyncDispose]: stop };
+}
+
+async function runInTerm(
+  { node, clock, logger }: Port,
+  work: LeaderWork,
+  term: Term,
+  signal: AbortSignal,
+): Promise<void> {
+  const sleep = async (ms: number): Promise<void> => {
+    await delay(clock, ms, signal);
+    signal.throwIfAborted();
+  };
+  for (let failures = 0; !signal.aborted; failures += 1) {
+    const startedMs = clock.nowMs();
+    try {
+      // A read index is confirmed only after an entry of this term is committed, so all earlier entries are applied by then.
+      await node.readIndex({ signal });
+      if (!signal.aborted) await work({ signal, term, sleep });
+      return;
+    } catch (error) {
+      if (signal.aborted || node.failure !== undefined) return;
+      if (clock.nowMs() - startedMs > RESTART_BACKOFF.longestMs) failures = 0;
+      const delayMs = fullBackoffMs(RESTART_BACKOFF, failures);
+      logger.error({ error, delayMs }, "a whileLeader task failed and will be restarted");
+      await delay(clock, delayMs, signal);
+    }
+  }
+}

@@ -1,0 +1,102 @@
+import * as v from "valibot";
+import { expect, expectTypeOf, test } from "vitest";
+import { z } from "zod";
+import { MemberAddressSchema } from "../../../src/gen/records_pb.js";
+import { defineMachine, embedRaftNode, startRaftHost } from "../../../src/index.js";
+import { temporaryFolder } from "../host.js";
+
+const machine = defineMachine({
+  initial: () => ({ total: 0, addresses: new Map<bigint, string>() }),
+  commands: {
+    add: {
+      input: z.object({ amount: z.number().default(1) }),
+      apply(state, { amount }, { reject }) {
+        state.total += amount;
+        if (state.total < 0) return reject("overdrawn", "the total would be negative", { by: -state.total });
+        if (state.total > 100) return reject("tooHigh");
+        return { total: state.total };
+      },
+    },
+    register: {
+      input: MemberAddressSchema,
+      apply: (state, { id, address }) => state.addresses.set(id, address).size,
+    },
+    set: {
+      input: v.pipe(v.string(), v.transform(Number)),
+      since: 2,
+      apply: (state, total) => (state.total = total),
+    },
+    reset: {
+      apply(state) {
+        state.total = 0;
+      },
+    },
+  },
+  queries: {
+    total: (state) => state.total,
+    address: (state, id: bigint) => state.addresses.get(id),
+  },
+});
+
+const SELF = [{ id: 1, address: "127.0.0.1:7001" }];
+
+function hostOptions(dataDir = temporaryFolder()) {
+  return { id: 1, clusterId: "typed", dataDir, listen: "127.0.0.1:0" };
+}
+
+test("commands and queries have the types of their schemas and handlers", async () => {
+  await using replica = await embedRaftNode({
+    ...hostOptions(),
+    members: SELF,
+    machine,
+    tickIntervalMs: 10,
+    routes:
+      ({ queries }) =>
+      () => {
+        expectTypeOf(queries.total).returns.toEqualTypeOf<Promise<number>>();
+      },
+  });
+  const { commands, queries } = replica;
+
+  expectTypeOf(commands.add).parameter(0).toEqualTypeOf<{ amount?: number | undefined }>();
+  expectTypeOf(commands.add).returns.toEqualTypeOf<Promise<{ total: number }>>();
+  expectTypeOf(commands.set).parameter(0).toEqualTypeOf<string>();
+  expectTypeOf(queries.address).parameter(0).toEqualTypeOf<bigint>();
+  expectTypeOf(commands).not.toHaveProperty("missing");
+  expect(await commands.add({})).toEqual({ total: 1 });
+  expect(await commands.register({ id: 7n, address: "a:1" })).toBe(1);
+  expect(await queries.address(7n)).toBe("a:1");
+  expect(await commands.set("12")).toBe(12);
+
+  const error: unknown = await commands.add({ amount: -20 }).catch((thrown) => thrown);
+  if (!commands.add.isRejection(error)) throw error;
+  expectTypeOf(error.code).toEqualTypeOf<"overdrawn" | "tooHigh">();
+  if (error.code === "overdrawn") expectTypeOf(error.details).toEqualTypeOf<{ by: number }>();
+  expect(error).toMatchObject({ code: "overdrawn", details: { by: 8 } });
+  expect(await queries.total()).toBe(12);
+  await commands.reset();
+  expect(await replica.read(({ state }) => state.total)).toBe(0);
+});
+
+test("each group of a host has its own typed state, also after a restart", async () => {
+  const options = hostOptions();
+  const opened: bigint[] = [];
+  const start = () =>
+    startRaftHost({
+      ...options,
+      group: () => ({ machine, tickIntervalMs: 10, onOpen: ({ groupId }) => void opened.push(groupId) }),
+    });
+  {
+    await using host = await start();
+    for (const id of [1, 2]) {
+      const group = await host.createGroup({ id, members: SELF });
+      await group.commands.add({ amount: id }, { idempotencyKey: "first" });
+      if (id === 1) await group.node.takeSnapshot();
+    }
+  }
+  await using host = await start();
+
+  expect(await host.group(1)?.commands.add({ amount: 1 }, { idempotencyKey: "first" })).toEqual({ total: 1 });
+  expect([await host.group(1)?.queries.total(), await host.group(2)?.queries.total()]).toEqual([1, 2]);
+  expect(opened.toSorted()).toEqual([1n, 1n, 2n, 2n]);
+});
