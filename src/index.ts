@@ -148,6 +148,7 @@ export {
   toConnectError,
 } from "./services/connect-errors.js";
 export type { CallBudgetLimits } from "./services/leader/call-budget.js";
+export { type ForwardingReplica, forwardToLeader } from "./services/leader/forward-to-leader.js";
 export type {
   Forwarding,
   ForwardOptions,

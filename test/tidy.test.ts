@@ -19,7 +19,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
   node: ["core", "gen", "util"],
   storage: ["node", "core", "gen", "util"],
   transport: ["node", "core", "gen", "util"],
-  services: ["node", "core", "gen", "util"],
+  services: ["node", "core", "gen", "util", "machine"],
   machine: ["storage", "node", "core", "gen", "util"],
   embed: ["machine", "storage", "transport", "services", "node", "core", "gen", "util"],
   placement: ["embed", "machine", "storage", "transport", "services", "node", "core", "gen", "util"],

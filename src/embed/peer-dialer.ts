@@ -8,10 +8,11 @@ import { createConnectTransport } from "@connectrpc/connect-node";
 import { systemClock } from "../node/loop/system-clock.js";
 import type { Clock } from "../node/ports.js";
 import { errorDetail } from "../services/connect-errors.js";
-import type { PeerDialer } from "../services/leader/forwarding.js";
+import { NEEDS_RESPONSE_HEADERS, type PeerDialer } from "../services/leader/forwarding.js";
 import { ExchangeBySize } from "../transport/exchange/exchange-by-size.js";
 import { ExchangeClient } from "../transport/exchange/exchange-client.js";
-import { callByExchange } from "../transport/exchange/exchange-transport.js";
+import { MAX_SHARED_BYTES } from "../transport/exchange/exchange-codec.js";
+import { callByExchange, encodeInput } from "../transport/exchange/exchange-transport.js";
 import { maxRequestBytes, type TransportLimits, transportLimits } from "../transport/limits.js";
 import { Http2Session } from "../transport/sessions/http2-session.js";
 import { SessionPool } from "../transport/sessions/session-pool.js";
@@ -53,6 +54,9 @@ interface Dialled {
   readonly transport: Transport;
   readonly rpcs: ReadonlyMap<string, RpcMetrics>;
 }
+
+/** Only calls of these services share a stream: an application's routes may need any feature of Connect. */
+const BUILT_IN = /^(?:raftnode\.v1|etcdserverpb)\./;
 
 export class ConnectDialer implements PeerDialer {
   readonly #options: ConnectDialerOptions;
@@ -134,34 +138,45 @@ export class ConnectDialer implements PeerDialer {
     const exchangeOn = (shared: Http2Session) =>
       new ExchangeClient({ source: sourceOf(shared), clock, maxResponseBytes: maxBytes });
     const exchange = new ExchangeBySize(exchangeOn(session), exchangeOn(uploads));
-    const plain = createConnectTransport({
-      baseUrl,
-      httpVersion: "2",
-      sessionManager: {
-        authority: session.authority,
-        request: (method: string, path: string, headers: OutgoingHttpHeaders, options: object) =>
-          streams.request(method, path, { ...this.#authorization(), ...headers }, options).catch(refused),
-        notifyResponseByteRead: (stream) => streams.notifyResponseByteRead(stream),
-      },
-      // Compression shares the thread pool with the disk.
-      acceptCompression: [],
-      readMaxBytes: maxBytes,
-      writeMaxBytes: maxBytes,
-    });
+    const plain = this.#plainTransport(baseUrl, streams);
+    const plainUploads = this.#plainTransport(baseUrl, uploads);
     const measure = <T>(method: string, call: () => Promise<T>): Promise<T> => {
       const counts = rpcs.get(method) ?? new RpcMetrics(clock, failureReason);
       rpcs.set(method, counts);
       return counts.measure(call);
     };
     const transport: Transport = {
-      unary: (method, signal, timeoutMs, headers, input) =>
+      unary: (method, signal, timeoutMs, headers, input, values) =>
         measure(method.name, () => {
+          if (values?.get(NEEDS_RESPONSE_HEADERS) === true || !BUILT_IN.test(method.parent.typeName)) {
+            // Large requests have their own session, for the reason given in ExchangeBySize.
+            const isLarge = encodeInput(method.input, input).length > MAX_SHARED_BYTES;
+            return (isLarge ? plainUploads : plain).unary(method, signal, timeoutMs, headers, input);
+          }
           const own = { ...this.#authorization(), ...plainHeaders(headers) };
           return callByExchange(exchange, method, { signal, timeoutMs, headers: own, input });
         }),
       stream: (method, ...call) => measure(method.name, () => plain.stream(method, ...call)),
     };
     return { session, streams, exchange, uploads, transport, rpcs };
+  }
+
+  #plainTransport(baseUrl: string, sessions: SessionPool | Http2Session): Transport {
+    const maxBytes = maxRequestBytes(this.#limits);
+    return createConnectTransport({
+      baseUrl,
+      httpVersion: "2",
+      sessionManager: {
+        authority: new URL(baseUrl).origin,
+        request: (method: string, path: string, headers: OutgoingHttpHeaders, options: object) =>
+          sessions.request(method, path, { ...this.#authorization(), ...headers }, options).catch(refused),
+        notifyResponseByteRead: (stream) => sessions.notifyResponseByteRead(stream),
+      },
+      // Compression shares the thread pool with the disk.
+      acceptCompression: [],
+      readMaxBytes: maxBytes,
+      writeMaxBytes: maxBytes,
+    });
   }
 
   /** Before what a call brings itself, which goes first. @throws TransportError: nothing was sent */

@@ -1,12 +1,13 @@
 // Every error that the services answer on purpose: its Connect code, and what a caller may conclude. The only file
 // that knows both RaftNodeError and ConnectError. docs/errors.md lists the same table for people.
 
-import { toBinary } from "@bufbuild/protobuf";
+import { fromBinary, toBinary } from "@bufbuild/protobuf";
 import { Code, ConnectError } from "@connectrpc/connect";
 import type { NodeId } from "../core/types.js";
 import { type ErrorDetail, ErrorDetail_Outcome, ErrorDetailSchema } from "../gen/service_pb.js";
 import { RaftNodeError, type RaftNodeErrorCode } from "../node/errors.js";
 import { messageOf } from "../util/thrown.js";
+import { endToEndHeaders } from "./end-to-end-headers.js";
 
 /**
  * Reasons that the services give by themselves.
@@ -221,15 +222,22 @@ function isBackpressure(error: RaftNodeError): boolean {
   return error.reason === "uncommittedLimit";
 }
 
-/** Made anew, because a received error carries the headers of the answer that it came in. */
+/** A received error carries the protocol headers of the response that it came in, which must not be sent on. */
 function copyOfPeerError(error: ConnectError): ConnectError {
-  const details = error.findDetails(ErrorDetailSchema);
-  return new ConnectError(
-    error.rawMessage,
-    error.code,
-    undefined,
-    details.map((value) => ({ desc: ErrorDetailSchema, value })),
+  const copy = new ConnectError(error.rawMessage, error.code, endToEndHeaders(error.metadata));
+  // With its schema, a detail is also readable in JSON responses.
+  copy.details = error.details.map((detail) =>
+    "type" in detail && detail.type === ErrorDetailSchema.typeName ? decoded(detail) : detail,
   );
+  return copy;
+}
+
+function decoded(detail: { type: string; value: Uint8Array }): ConnectError["details"][number] {
+  try {
+    return { desc: ErrorDetailSchema, value: fromBinary(ErrorDetailSchema, detail.value) };
+  } catch {
+    return detail;
+  }
 }
 
 /** Of what was thrown in this process. */

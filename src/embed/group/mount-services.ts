@@ -10,6 +10,7 @@ import { healthRoutes } from "../../services/monitoring/health-service.js";
 import { metricsRoutes } from "../../services/monitoring/metrics-service.js";
 import { Readiness } from "../../services/monitoring/readiness.js";
 import { reflectionRoutes } from "../../services/reflection-service.js";
+import { withRouteErrors } from "../../services/route-errors.js";
 import type { RaftGroup } from "../embedded-node.js";
 import { clientsAddressAt } from "../host/addresses.js";
 import { loadMessages, usageOf } from "../node-usage.js";
@@ -51,7 +52,8 @@ export function mountServices<M extends StateMachine>(
   ];
   const services = [...servicesOf(mounts)];
   try {
-    const own = options.routes === undefined ? [] : [options.routes(context)];
+    const own =
+      options.routes === undefined ? [] : [withRouteErrors(options.routes(context), node, context.logger)];
     services.push(...servicesOf(own).filter((service) => !services.includes(service)));
     mounts.push(...own);
   } catch (error) {

@@ -1,6 +1,12 @@
 // Sends a call on to the leader, one hop away: what goes along with it, and what may be concluded when it fails.
 
-import { Code, ConnectError, type HandlerContext, type Transport } from "@connectrpc/connect";
+import {
+  Code,
+  ConnectError,
+  createContextKey,
+  type HandlerContext,
+  type Transport,
+} from "@connectrpc/connect";
 import { RaftNodeError } from "../../node/errors.js";
 import type { Clock } from "../../node/ports.js";
 import type { CallOptions } from "../../node/requests/calls.js";
@@ -24,6 +30,12 @@ export type Forwarding = (typeof FORWARDING)[number];
 
 /** Marks a call that a node sends on for a client: the receiver answers it, and never forwards it again. */
 export const FORWARDED_HEADER = "raft-forwarded";
+
+/** Set on a unary call whose response headers are needed. Calls that share a stream have none. */
+export const NEEDS_RESPONSE_HEADERS = createContextKey(false, { description: "needs response headers" });
+
+/** The headers of W3C Trace Context and Baggage. */
+const TRACE_HEADERS = ["traceparent", "tracestate", "baggage"];
 
 /** How other nodes are reached. */
 export interface PeerDialer {
@@ -118,8 +130,13 @@ export function clientHeadersOf(context: HandlerContext): ForwardOptions["header
   const token = context.requestHeader.get("token");
   const authorization = context.requestHeader.get("authorization") ?? (token && bearer(token));
   const requestId = givenRequestId(context);
-  return {
+  const headers: Record<string, string> = {
     ...(authorization !== null && { authorization }),
     ...(requestId !== undefined && { [REQUEST_ID_HEADER]: requestId }),
   };
+  for (const name of TRACE_HEADERS) {
+    const value = context.requestHeader.get(name);
+    if (value !== null) headers[name] = value;
+  }
+  return headers;
 }

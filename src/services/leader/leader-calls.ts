@@ -32,6 +32,7 @@ import {
   type LeaderOperation,
   type PeerDialer,
 } from "./forwarding.js";
+import { markAsHandlerError, withoutMark } from "./handler-errors.js";
 import { requireLeader } from "./leader-only.js";
 import { givenRequestId, newRequestId, REQUEST_ID_HEADER } from "./request-id.js";
 import { asUnknownOutcome, mayBeApplied } from "./unknown-outcome.js";
@@ -255,7 +256,12 @@ export class LeaderCalls {
     } else {
       this.#logger?.debug(call, "a call ended with an error");
     }
-    return answer;
+    // The same interceptors have run on both nodes, and a header must not be sent twice.
+    for (const name of [...answer.metadata.keys()]) {
+      if (context.responseHeader.has(name)) answer.metadata.delete(name);
+    }
+    if (!isForwarded(context)) return withoutMark(answer);
+    return reason === undefined ? markAsHandlerError(answer) : answer;
   }
 
   /** Resolves when the local state may be read. @param requiresLeadership only a leader may confirm it */

@@ -11,7 +11,11 @@ const VALID_ID = /^[!-~]{1,128}$/;
 /** As the client named the call; undefined if it did not, or by what would spoil a log. */
 export function givenRequestId(context: HandlerContext): string | undefined {
   if (lazyContextOf(context)?.hasRequestHeader(REQUEST_ID_HEADER) === false) return undefined;
-  const id = context.requestHeader.get(REQUEST_ID_HEADER);
+  return requestIdIn(context.requestHeader);
+}
+
+export function requestIdIn(headers: Headers): string | undefined {
+  const id = headers.get(REQUEST_ID_HEADER);
   return id !== null && VALID_ID.test(id) ? id : undefined;
 }
 

@@ -1,0 +1,138 @@
+// Translates the errors of an application's routes, so that clients learn why a call failed and whether a retry is safe.
+
+import type { DescMethod, Message } from "@bufbuild/protobuf";
+import { MethodOptions_IdempotencyLevel } from "@bufbuild/protobuf/wkt";
+import {
+  Code,
+  ConnectError,
+  type ConnectRouter,
+  createMethodImplSpec,
+  createServiceImplSpec,
+  type HandlerContext,
+  type Interceptor,
+  type MethodImplSpec,
+} from "@connectrpc/connect";
+import type { UniversalHandlerOptions } from "@connectrpc/connect/protocol";
+import { ChangesCompacted, CommandRejected } from "../machine/errors.js";
+import { RaftNodeError } from "../node/errors.js";
+import type { Logger } from "../node/ports.js";
+import { errorDetail, type LeaderView, ServiceError, toConnectError } from "./connect-errors.js";
+import { FORWARDED_HEADER } from "./leader/forwarding.js";
+import { markAsHandlerError } from "./leader/handler-errors.js";
+import { newRequestId, requestIdIn } from "./leader/request-id.js";
+
+type Routes = (router: ConnectRouter) => void;
+type FailedCall = Pick<HandlerContext, "method" | "requestHeader">;
+type Translate = (error: unknown, call: FailedCall) => unknown;
+
+/** Turns an error of this library into a ConnectError, and returns other errors unchanged. */
+export function withClientError(thrown: unknown, leader: LeaderView, call: FailedCall): unknown {
+  if (thrown instanceof CommandRejected) return new ConnectError(thrown.message, codeOfRejection(thrown));
+  const error = thrown instanceof ChangesCompacted ? new ServiceError("compacted", thrown.message) : thrown;
+  if (!(error instanceof RaftNodeError || error instanceof ServiceError)) return error;
+  const purpose = hasSideEffects(call.method) ? "write" : "read";
+  return toConnectError(error, purpose, leader, requestIdIn(call.requestHeader) ?? newRequestId());
+}
+
+/** Returns the same routes, with the errors of their handlers and interceptors translated. */
+export function withRouteErrors(routes: Routes, leader: LeaderView, logger: Logger): Routes {
+  const translate: Translate = (thrown, call) => {
+    const error = withClientError(thrown, leader, call);
+    if (!call.requestHeader.has(FORWARDED_HEADER) || errorDetail(error) !== undefined) return error;
+    if (error instanceof ConnectError) return markAsHandlerError(error);
+    // The server would do the same, but without the mark the forwarding node would take it for a lost call.
+    const method = `${call.method.parent.name}/${call.method.name}`;
+    logger.warn({ method, error }, "a handler failed unexpectedly");
+    return markAsHandlerError(new ConnectError("internal error", Code.Internal));
+  };
+  return (router) => {
+    const add = (spec: MethodImplSpec, options?: Partial<UniversalHandlerOptions>): void => {
+      if (options?.interceptors === undefined) {
+        router.rpc(spec.method, translatingHandler(spec, translate), options);
+      } else {
+        const interceptors = [translatingInterceptor(translate), ...options.interceptors];
+        const handler = translatingHandler(spec, (error, call) => withClientError(error, leader, call));
+        router.rpc(spec.method, handler, { ...options, interceptors });
+      }
+    };
+    const translating: ConnectRouter = {
+      get handlers() {
+        return router.handlers;
+      },
+      service: (service, implementation, options) => {
+        const { methods } = createServiceImplSpec(service, implementation);
+        for (const spec of Object.values<MethodImplSpec>(methods)) add(spec, options);
+        return translating;
+      },
+      rpc: (method, implementation, options) => {
+        add(createMethodImplSpec(method, implementation), options);
+        return translating;
+      },
+    };
+    routes(translating);
+  };
+}
+
+/** A rejection named like a Connect code, such as `alreadyExists`, gets that code. */
+function codeOfRejection({ code }: CommandRejected): Code {
+  const name = code.charAt(0).toUpperCase() + code.slice(1);
+  const known = Object.entries(Code).find(([key]) => key === name)?.[1];
+  return typeof known === "number" ? known : Code.FailedPrecondition;
+}
+
+function hasSideEffects({ idempotency }: DescMethod): boolean {
+  return idempotency !== MethodOptions_IdempotencyLevel.NO_SIDE_EFFECTS;
+}
+
+function translatingHandler(spec: MethodImplSpec, translate: Translate): MethodImplSpec["impl"] {
+  switch (spec.kind) {
+    case "unary":
+      return translatingCall<Message>(spec.impl, translate);
+    case "client_streaming":
+      return translatingCall<AsyncIterable<Message>>(spec.impl, translate);
+    case "server_streaming":
+      return (request: Message, context: HandlerContext) =>
+        translatingStream(() => spec.impl(request, context), context, translate);
+    case "bidi_streaming":
+      return (requests: AsyncIterable<Message>, context: HandlerContext) =>
+        translatingStream(() => spec.impl(requests, context), context, translate);
+  }
+}
+
+function translatingCall<I>(
+  handle: (input: I, context: HandlerContext) => Partial<Message> | Promise<Partial<Message>>,
+  translate: Translate,
+): (input: I, context: HandlerContext) => Promise<Partial<Message>> {
+  return async (input, context) => {
+    try {
+      return await handle(input, context);
+    } catch (error) {
+      throw translate(error, context);
+    }
+  };
+}
+
+async function* translatingStream<T>(
+  open: () => AsyncIterable<T>,
+  call: FailedCall,
+  translate: Translate,
+): AsyncGenerator<T> {
+  try {
+    yield* open();
+  } catch (error) {
+    throw translate(error, call);
+  }
+}
+
+function translatingInterceptor(translate: Translate): Interceptor {
+  return (next) => async (request) => {
+    const call = { method: request.method, requestHeader: request.header };
+    try {
+      const response = await next(request);
+      if (!response.stream) return response;
+      return { ...response, message: translatingStream(() => response.message, call, translate) };
+    } catch (error) {
+      throw translate(error, call);
+    }
+  };
+}
