@@ -61,6 +61,7 @@ export {
 } from "./gen/service_pb.js";
 export * from "./machine/index.js";
 export {
+  BootstrapMismatch,
   DataLossDetected,
   MemoryLost,
   NodeRemoved,

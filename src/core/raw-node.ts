@@ -34,7 +34,7 @@ import { applyConfChange } from "./raft/membership/membership.js";
 import { applied, createRaft, entriesFetched, entriesPersisted, snapshotPersisted } from "./raft/raft.js";
 import { maybeCommit } from "./raft/replication/commit.js";
 import { broadcastAppend, broadcastHeartbeat } from "./raft/replication/replication.js";
-import { loseState, requestSnapshot, restore } from "./raft/replication/snapshot-restore.js";
+import { distrustLog, loseState, requestSnapshot, restore } from "./raft/replication/snapshot-restore.js";
 import { becomeFollower } from "./raft/roles.js";
 import { emitTrace, hardStateOf, leaderOf, type RaftState, softStateOf } from "./raft/state.js";
 import { step } from "./raft/step.js";
@@ -333,6 +333,14 @@ export class RawNode {
       () => "a lost state must be reported before the first Ready, and only if the log is compacted",
     );
     loseState(this.raft);
+  }
+
+  /**
+   * For a log without entries whose state may differ from the leader's, although index and term match. To be called before each
+   * message of that leader is stepped: this node then appends nothing, and asks for a snapshot. Not in raft-rs.
+   */
+  distrustLog(term: bigint, leader: NodeId): void {
+    distrustLog(this.raft, term, leader);
   }
 
   /** Asks that `to` become leader. The leader refuses proposals meanwhile, for at most one election timeout. */

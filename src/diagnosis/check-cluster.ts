@@ -2,7 +2,13 @@
 
 import { maxOf } from "../core/types.js";
 import type { Member } from "../gen/service_pb.js";
-import { checkAddresses, checkClusterIds, checkDuplicates, checkOrigins } from "./check-identity.js";
+import {
+  checkAddresses,
+  checkBootstrap,
+  checkClusterIds,
+  checkDuplicates,
+  checkOrigins,
+} from "./check-identity.js";
 import { countOf, type Finding, ok, passing, problem, warning } from "./finding.js";
 import { hasAnswered, leadersAmong, type NodeAnswer, type NodeResult, newestTerm } from "./node-result.js";
 
@@ -32,6 +38,7 @@ export function checkCluster(results: readonly NodeResult[]): Finding[] {
     ok("identity", CLUSTER, `${first.metrics.clusterId}, ${countOf(members.length, "member")}`),
     ...checkDuplicates(results),
     ...checkOrigins(answers),
+    ...checkBootstrap(answers),
     ...checkReachability(results, answers, members),
     ...checkAddresses(results, members),
     ...checkMembership(answers, members),

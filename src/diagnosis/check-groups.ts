@@ -12,7 +12,7 @@ import {
   SNAPSHOT_ADVICE,
   START_ADVICE,
 } from "./check-cluster.js";
-import { checkClusterIds, checkDuplicates } from "./check-identity.js";
+import { BOOTSTRAP_ADVICE, bootstrapMismatch, checkClusterIds, checkDuplicates } from "./check-identity.js";
 import { countOf, type Finding, ok, passing, problem, warning } from "./finding.js";
 import { groupBy } from "./group-by.js";
 import { hasAnswered, type NodeResult } from "./node-result.js";
@@ -55,6 +55,7 @@ export function checkGroups({ processes, groups }: HostFacts): Finding[] {
       `${clusterId}, ${countOf(processes.length, "node")}, ${countOf(views.length, "group")}`,
     ),
     ...checkDuplicates(results),
+    ...checkBootstraps(views),
     ...checkProcesses(processes, views),
     ...checkFailures(groups),
     ...checkImpairments(groups),
@@ -121,6 +122,16 @@ export function someOf(ids: readonly bigint[]): string {
 /** The same for all groups that one cause has stopped, although each error names another folder. */
 export function causeOf({ id, problem: why }: GroupReport): string {
   return why.replaceAll(new RegExp(`\\b${id}\\b`, "g"), "…");
+}
+
+function checkBootstraps(views: readonly GroupView[]): Finding[] {
+  const mismatched = views.flatMap(({ id, reports }) => {
+    const says = bootstrapMismatch(reports.map((report) => ({ ...report, id: report.processId })));
+    return says === undefined ? [] : { id, says };
+  });
+  return [...groupBy(mismatched, ({ says }) => says)].map(([says, groups]) =>
+    problem("identity", named(groups), says, BOOTSTRAP_ADVICE),
+  );
 }
 
 function checkProcesses(processes: readonly ProcessReport[], views: readonly GroupView[]): Finding[] {

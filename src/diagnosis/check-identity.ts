@@ -58,6 +58,38 @@ export function checkOrigins(answers: readonly NodeAnswer[]): Finding[] {
   ];
 }
 
+/** What one replica of a group says of its bootstrap. */
+export interface ReplicaBootstrap {
+  readonly id: bigint;
+  /** 0: unknown. */
+  readonly bootstrapId: bigint;
+  readonly mismatchedPeers: readonly bigint[];
+}
+
+export const BOOTSTRAP_ADVICE =
+  "a member that has acknowledged nothing adopts its group's state by itself: check again; otherwise stop all writes, and replace the members of the wrong side (docs/groups.md, Members that began differently)";
+
+/** Says which replicas of a group were bootstrapped differently. Undefined: none. */
+export function bootstrapMismatch(replicas: readonly ReplicaBootstrap[]): string | undefined {
+  const known = replicas.filter(({ bootstrapId }) => bootstrapId !== 0n);
+  const sides = [...groupBy(known, ({ bootstrapId }) => bootstrapId).values()].map((side) =>
+    side.map(({ id }) => id),
+  );
+  // A node that responds knows better than the peers that remember it.
+  const silent = known
+    .flatMap(({ mismatchedPeers }) => mismatchedPeers)
+    .filter((peer) => replicas.every(({ id }) => id !== peer));
+  if (silent.length > 0) sides.push(silent);
+  if (sides.length <= 1) return undefined;
+  const each = sides.map((ids) => [...new Set(ids)].map((id) => `node ${id}`).join(", "));
+  return `the members were bootstrapped with different members or initial states, so their logs are unrelated: ${each.join(" | ")}`;
+}
+
+export function checkBootstrap(answers: readonly NodeAnswer[]): Finding[] {
+  const says = bootstrapMismatch(answers.map(({ metrics }) => metrics));
+  return says === undefined ? [] : [problem("identity", "cluster", says, BOOTSTRAP_ADVICE)];
+}
+
 /**
  * Members that run, and not where the others look for them. Only where that does harm: seen from here, addresses may differ
  * from those inside of the cluster's own network.

@@ -72,6 +72,24 @@ export class DataLossDetected extends Error {
   }
 }
 
+/** Why a node stops that began with other members or another state than most of its group, and has data that it must not discard. */
+export class BootstrapMismatch extends Error {
+  override readonly name = "BootstrapMismatch";
+
+  constructor(
+    readonly id: NodeId,
+    /** The nodes that agree with each other. */
+    readonly majority: readonly NodeId[],
+  ) {
+    super(
+      `node ${id} was bootstrapped with other members or another initial state than nodes ${majority.join(", ")}, ` +
+        "so their logs are unrelated. Its data is unchanged. If the data of those nodes is right, replace this member " +
+        "with an empty one; if this node's is right, stop the others and recover the group from this one " +
+        "(docs/groups.md, Members that began differently)",
+    );
+  }
+}
+
 /** @deprecated the old name of `DataLossDetected` */
 export const MemoryLost = DataLossDetected;
 /** @deprecated the old name of `DataLossDetected` */

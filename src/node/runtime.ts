@@ -20,6 +20,7 @@ import { MessageGate } from "./loop/message-gate.js";
 import { NodeInbox } from "./loop/peer-inbox.js";
 import { ReadyLoop } from "./loop/ready-loop.js";
 import { Ticker } from "./loop/ticker.js";
+import { BootstrapGuard } from "./membership/bootstrap-guard.js";
 import { type Membership, wasRemoved } from "./membership/membership.js";
 import { Peers } from "./membership/peers.js";
 import { NodeMetrics } from "./metrics.js";
@@ -46,6 +47,7 @@ export class Runtime implements NodeContext {
   readonly events: EventHub;
   readonly calls: Calls;
   readonly peers: Peers;
+  readonly bootstrapGuard: BootstrapGuard;
   readonly inbox: Inbox;
   readonly requests: Requests;
   readonly snapshotting: Snapshotting;
@@ -120,6 +122,14 @@ export class Runtime implements NodeContext {
     this.#ticker = this.#makeTicker();
     // Before anything is watched: if it throws, the log is the caller's again.
     this.#transport = options.transport(this.#makePeerInbox());
+    this.bootstrapGuard = new BootstrapGuard(this, {
+      id: options.id,
+      node: this.#node,
+      log: options.log,
+      peers: this.peers,
+      transport: this.#transport,
+      electionTimeoutMs,
+    });
     this.#spaceMonitor = new SpaceMonitor(this, automaticTransfer);
     this.#loop = this.#makeLoop();
     this.#sleep = this.#makeSleep();
@@ -128,6 +138,7 @@ export class Runtime implements NodeContext {
 
   begin(): void {
     this.peers.connect(this.#transport);
+    this.bootstrapGuard.start();
     this.#ticker.start();
     this.wake();
   }
@@ -351,6 +362,7 @@ export class Runtime implements NodeContext {
     return new MessageGate(this, {
       id,
       peers: this.peers,
+      bootstrapGuard: this.bootstrapGuard,
       reads: this.requests.reads,
       lastIndex: () => log.storage.lastIndex(),
       appliedIndex: () => this.#node.raft.log.applied,
@@ -420,7 +432,7 @@ export class Runtime implements NodeContext {
     return new ReadyLoop(this, {
       node: this.#node,
       log,
-      transport: this.#transport,
+      transport: this.bootstrapGuard,
       installBody: (snapshot) => installBody(snapshot, snapshots),
       applier: this.#applier,
       reads: this.requests.reads,
@@ -447,7 +459,7 @@ export class Runtime implements NodeContext {
       ticker: this.#ticker,
       peers: this.peers,
       isRemoved: () => this.isRemoved,
-      send: (messages) => this.#transport.send(messages),
+      send: (messages) => this.bootstrapGuard.send(messages),
     });
   }
 

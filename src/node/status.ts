@@ -44,6 +44,8 @@ export interface NodeStatus {
   readonly membership: Membership;
   /** This node is a member of `membership`. */
   readonly member: boolean;
+  /** Nodes that were bootstrapped with other members or another initial state. */
+  readonly mismatchedPeers: readonly NodeId[];
   /** This node has a vote and may campaign. */
   readonly promotable: boolean;
   /** The target of a leadership transfer under way. */

@@ -356,15 +356,15 @@ function membershipOf(snapshot: Snapshot, before: MembershipRecord): MembershipR
     confState: snapshot.metadata?.confState ?? newConfState(),
     index: described?.index ?? index,
     addresses: described?.addresses ?? before.addresses,
+    ...(described?.bootstrapId !== undefined && { bootstrapId: described.bootstrapId }),
   };
 }
 
 /** What callers keep must not be what is still to be written. */
 function copyMembership(record: MembershipRecord): MembershipRecord {
   return {
-    $typeName: "raftnode.records.v1.MembershipRecord",
+    ...record,
     confState: copyConfState(confStateOf(record)),
-    index: record.index,
     addresses: record.addresses.map((each) => ({ ...each })),
   };
 }

@@ -57,6 +57,8 @@ const views = fc.uniqueArray(view, { selector: ({ id }) => id, maxLength: 20 }).
     .map(
       (each): GroupView => ({
         ...each,
+        bootstrapId: undefined,
+        mismatchedPeers: [],
         ...{ isLeader: each.leaderId === 1n, voters: [1n, 2n], learners: [3n] },
         error: each.state === "failed" ? new Error(`why ${each.id}`) : undefined,
       }),
@@ -110,6 +112,8 @@ test("no page is longer than a message can bear, whatever is asked for", () => {
       isLeader: false,
       leaderId: 2n,
       isAsleep: true,
+      bootstrapId: undefined,
+      mismatchedPeers: [],
     } as const;
     const positions = { term: 1n, commit: 1n, applied: 1n };
     return { id: BigInt(at), ...view, ...positions, voters: [], learners: [], snapshotReceivers: [] };

@@ -521,7 +521,16 @@ test("the pages of a process count its groups, and name those that need somebody
     error: undefined,
     state: "running",
   } as const;
-  const positions = { term: 1n, commit: 1n, applied: 1n, voters: [], learners: [], snapshotReceivers: [] };
+  const positions = {
+    term: 1n,
+    commit: 1n,
+    applied: 1n,
+    voters: [],
+    learners: [],
+    snapshotReceivers: [],
+    bootstrapId: undefined,
+    mismatchedPeers: [],
+  };
   /** So many of each kind. */
   const kinds: readonly (readonly [number, Partial<GroupView>])[] = [
     [1, { state: "opening" }],

@@ -4,6 +4,7 @@
 import { isJoint, isMember, memberIds } from "../../src/node/membership/membership.js";
 import type { KvStateMachine } from "../../src/placement/kv/kv-state-machine.js";
 import { type Backup, BackupKeeper, type Legacy, restore } from "./backups.js";
+import { isOfBootstrap, otherMembers, writeInitialState } from "./bootstraps.js";
 import { Application } from "./client/applications.js";
 import { Connections } from "./client/connections.js";
 import { Client, History, registersOf } from "./clients.js";
@@ -105,9 +106,25 @@ export class Group {
     this.#keeper = new BackupKeeper(backupWorld, legacy, random.fork("keeper"));
   }
 
-  begin(): void {
+  async begin(): Promise<void> {
     const ids = this.#firstIds();
-    for (const _ of ids) this.#addHost(ids);
+    const { oddBootstrap } = this.world.swarm;
+    if (oddBootstrap === "no state") return this.#beginWithState(ids);
+    const isOdd = (id: bigint): boolean => oddBootstrap === "other members" && id === ids.at(-1);
+    for (const id of ids) this.#addHost(isOdd(id) ? this.random.pick(otherMembers(ids, id)) : ids);
+    this.#work();
+  }
+
+  /** As after a split that the last member has missed. */
+  async #beginWithState(ids: readonly bigint[]): Promise<void> {
+    for (const id of ids.slice(0, -1)) {
+      const host = this.#newHost();
+      const machine = await host.prepare((dir) => writeInitialState(dir, host, ids));
+      if (id === ids[0]) this.#takeOver(machine);
+      await machine.close();
+    }
+    this.#newHost(ids);
+    for (const host of this.hosts) host.start();
     this.#work();
   }
 
@@ -315,6 +332,7 @@ export class Group {
   }
 
   #observe(observation: Observation): void {
+    if (this.world.swarm.oddBootstrap !== undefined && isOfBootstrap(observation)) return;
     for (const [name, observer] of this.#observers) {
       const what = observer(observation);
       if (what !== undefined) this.world.violated(name, what);

@@ -1,13 +1,12 @@
 // One member of a group on one machine: a disk that stays, and a process that comes and goes, with the production node in it.
 
-import { create } from "@bufbuild/protobuf";
-import { newConfState } from "../../src/core/messages.js";
 import type { TraceEvent } from "../../src/core/trace.js";
 import { type LogIndex, maxOf, minOf, type NodeId, type Term } from "../../src/core/types.js";
 import { MemberIdentities } from "../../src/embed/member-identities.js";
 import { type ConfState, type Message, MessageType } from "../../src/gen/eraftpb_pb.js";
-import { type MembershipRecord, MembershipRecordSchema } from "../../src/gen/records_pb.js";
+import type { MembershipRecord } from "../../src/gen/records_pb.js";
 import { DataLossDetected, NodeRemoved } from "../../src/node/errors.js";
+import { bootstrapRecord } from "../../src/node/membership/initialize.js";
 import { fromRecord } from "../../src/node/membership/membership.js";
 import { completeLimits, type NodeLimits } from "../../src/node/options.js";
 import type { DurableLog, Logger, LogWrite, PeerTransport } from "../../src/node/ports.js";
@@ -583,9 +582,5 @@ export function addressOf(id: NodeId): string {
 }
 
 export function bootstrapMembership(ids: readonly NodeId[]): MembershipRecord {
-  return create(MembershipRecordSchema, {
-    confState: newConfState({ voters: [...ids] }),
-    index: 1n,
-    addresses: ids.map((id) => ({ id, address: addressOf(id) })),
-  });
+  return bootstrapRecord(ids.map((id) => ({ id, address: addressOf(id) })));
 }

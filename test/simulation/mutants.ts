@@ -22,6 +22,20 @@ export interface Mutant {
 
 export const MUTANTS: readonly Mutant[] = [
   {
+    name: "initial states not compared",
+    why: "a member that missed a split starts empty, and its log matches the leader's",
+    find: "if (own === NO_BOOTSTRAP_ID) return !isIntroduction;",
+    replace: "if (own >= NO_BOOTSTRAP_ID) return !isIntroduction;",
+    theme: "missed initial states",
+  },
+  {
+    name: "initial members not compared",
+    why: "members of one group count different majorities",
+    find: "if (own === NO_BOOTSTRAP_ID) return !isIntroduction;",
+    replace: "if (own >= NO_BOOTSTRAP_ID) return !isIntroduction;",
+    theme: "other initial members",
+  },
+  {
     name: "vote not written",
     why: "a vote that a crash forgets is given twice in one term",
     find: "return newHardState(term, vote, reached);",

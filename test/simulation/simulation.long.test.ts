@@ -15,3 +15,11 @@ test.each(SEEDS)(
   },
   SEED_TIMEOUT_MS,
 );
+
+test.each(["missed initial states", "other initial members"])(
+  "a member that was bootstrapped differently joins its group: %s",
+  async (theme) => {
+    for (const seed of [1, 2, 3]) await expectPromisesKept(simulator(), seed, theme);
+  },
+  SEED_TIMEOUT_MS,
+);

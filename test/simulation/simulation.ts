@@ -108,9 +108,9 @@ class Simulation {
   }
 
   async run(): Promise<void> {
-    for (const group of this.#groups) group.begin();
     process.on("unhandledRejection", this.#thrown);
     try {
+      await this.#prepare(Promise.all(this.#groups.map((group) => group.begin())));
       await this.#breakAndMend(this.#swarm.safetyMs);
       for (let restores = 0; restores < this.#swarm.restores; restores += 1) await this.#restore();
     } finally {
@@ -139,13 +139,17 @@ class Simulation {
     const group = new Group(this.#newWorld(), this.#random.fork("restored"), clusters + 1, this.#legacy);
     this.#groups = [group];
     group.history.count("restored");
+    await this.#prepare(group.beginWith(backup));
+    await this.#breakAndMend(RESTORED_MS);
+  }
+
+  /** Writing a folder also waits for the real event loop, and meanwhile there may be nothing else to do. */
+  async #prepare(beginning: Promise<unknown>): Promise<void> {
     let hasBegun = false;
-    void group.beginWith(backup).then(() => {
+    void beginning.then(() => {
       hasBegun = true;
     });
-    // The command also waits for the real event loop, and meanwhile there may be nothing else to do.
     while (!hasBegun && this.#violation === undefined) await this.#runUntil(this.#scheduler.nowMs + 1);
-    await this.#breakAndMend(RESTORED_MS);
   }
 
   outcome(tailLines: number): Outcome {

@@ -100,6 +100,15 @@ const LONG_LEASES = {
 };
 const LEASES: RaftOptions = { checkQuorum: true, heartbeatTick: 1 };
 const LATE_DISKS = { voters: 3, thinkMs: 40, compaction: SHORT_LOG };
+const BOOTSTRAP_FAULTS: readonly Fault[] = [
+  "crash",
+  "crashInMidCall",
+  "partition",
+  "loss",
+  "slowDisk",
+  "transfer",
+];
+const EARLY_FAULTS = { voters: 3, thinkMs: 100, calmMs: 150, safetyMs: 8_000, restores: 0 };
 
 /** Clients work for a while, and rest for longer than it takes to fall asleep. Who holds a lock, or follows the store, never rests. */
 const AWAKE = { sleeps: false, workMs: Number.POSITIVE_INFINITY, restMs: 0 };
@@ -220,6 +229,15 @@ const DIRECTED_THEMES = {
       failsLeadersDisk: true,
     },
   },
+  // A minority is bootstrapped differently, and crashes while it adopts what its group began with.
+  "missed initial states": {
+    faults: BOOTSTRAP_FAULTS,
+    needs: { ...EARLY_FAULTS, oddBootstrap: "no state" },
+  },
+  "other initial members": {
+    faults: BOOTSTRAP_FAULTS,
+    needs: { ...EARLY_FAULTS, oddBootstrap: "other members" },
+  },
   "late logs": { faults: ["lateLog"], needs: LATE_DISKS },
   "late states": { faults: ["lateState"], needs: LATE_DISKS },
 } satisfies Readonly<Record<string, Theme>>;
@@ -239,6 +257,8 @@ export interface Swarm {
   /** Between two faults, on average. */
   readonly calmMs: number;
   readonly voters: number;
+  /** What the last voter is bootstrapped with, unlike the others. Undefined: the same. */
+  readonly oddBootstrap?: "no state" | "other members";
   readonly safetyMs: number;
   readonly clients: number;
   /** Who only read, from whoever takes itself for the leader, or from the others. */

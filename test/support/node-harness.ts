@@ -84,8 +84,14 @@ export class Group {
   }
 
   /** Starts a node; without a membership it waits to be added. */
-  async add(id: NodeId, membership?: MembershipRecord, options: TestOptions = {}): Promise<Station> {
+  async add(
+    id: NodeId,
+    membership?: MembershipRecord,
+    options: TestOptions = {},
+    prepare?: (snapshots: MemorySnapshots) => Promise<void>,
+  ): Promise<Station> {
     const snapshots = new MemorySnapshots(`s${id}`);
+    if (prepare !== undefined) await prepare(snapshots);
     const log = MemoryLog.bootstrap(this.clock, membership);
     return this.#start(id, log, snapshots, new NotebookMachine(), options);
   }

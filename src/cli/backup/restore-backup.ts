@@ -8,6 +8,7 @@ import { newConfState, newHardState } from "../../core/messages.js";
 import type { NodeId } from "../../core/types.js";
 import { SnapshotMetadataSchema } from "../../gen/eraftpb_pb.js";
 import { MembershipRecordSchema } from "../../gen/records_pb.js";
+import { bootstrapIdOf } from "../../node/membership/bootstrap-id.js";
 import { bodyForNewStore } from "../../placement/kv/disk/kv-snapshot-format.js";
 import { KvStateMachine } from "../../placement/kv/kv-state-machine.js";
 import { LmdbStorage } from "../../storage/lmdb-storage.js";
@@ -77,7 +78,7 @@ export async function fillFolder(
   backup: Pick<BackupFile, "info" | "body">,
   progress: (what: string, doneBytes: number, ofBytes: bigint) => void = () => {},
 ): Promise<void> {
-  const { index, term, sizeBytes } = backup.info;
+  const { index, term, sizeBytes, checksum } = backup.info;
   const newBody = (what: string) =>
     bodyForNewStore(
       backup.body((done) => progress(what, done, sizeBytes)),
@@ -85,10 +86,11 @@ export async function fillFolder(
     );
   const confState = newConfState({ voters: [...members.keys()] });
   const addresses = [...members].map(([id, address]) => ({ id, address }));
+  const bootstrapId = bootstrapIdOf(confState, `backup ${index} ${term} ${checksum} ${restoredBefore ?? 0}`);
   const snapshots = await SnapshotFiles.open(join(folder, "snapshots"));
   const snapshot = await snapshots.create(
     create(SnapshotMetadataSchema, { index, term, confState }),
-    create(MembershipRecordSchema, { confState, index, addresses }),
+    create(MembershipRecordSchema, { confState, index, addresses, bootstrapId }),
     async (sink) => {
       for await (const piece of newBody("copied")) await sink(piece);
     },

@@ -70,7 +70,9 @@ function unhealthyTable(groups: readonly GroupReport[], led: number): string[] {
   ];
 }
 
-function describeProblem({ state, problem }: GroupReport): string {
+function describeProblem({ state, problem, mismatchedPeers }: GroupReport): string {
+  if (state === GroupState.RUNNING && mismatchedPeers.length > 0)
+    return `bootstrapped differently than node ${mismatchedPeers.join(", ")}`;
   if (state === GroupState.RUNNING) return "knows no leader";
   return problem === "" ? stateName(state) : `${stateName(state)}: ${problem}`;
 }

@@ -1,15 +1,17 @@
 // The first step of opening a group: what it keeps on the disk.
 
+import { createHash } from "node:crypto";
 import { join } from "node:path";
 import { create } from "@bufbuild/protobuf";
-import { newHardState } from "../../core/messages.js";
+import { newConfState, newHardState } from "../../core/messages.js";
 import { maxOf } from "../../core/types.js";
 import { SnapshotMetadataSchema } from "../../gen/eraftpb_pb.js";
 import type { MembershipRecord } from "../../gen/records_pb.js";
-import { BOOTSTRAP_TERM, bootstrapRecord, bootstrapSnapshot } from "../../node/membership/initialize.js";
-import { BOOTSTRAP_INDEX } from "../../node/membership/membership.js";
+import { awaitsInitialState, bootstrapIdOf } from "../../node/membership/bootstrap-id.js";
+import { bootstrapRecord, bootstrapSnapshot } from "../../node/membership/initialize.js";
+import { BOOTSTRAP_INDEX, BOOTSTRAP_TERM } from "../../node/membership/membership.js";
 import { completeCompaction } from "../../node/options.js";
-import type { Snapshot, SnapshotSink, SnapshotStore, StateMachine } from "../../node/ports.js";
+import type { Snapshot, SnapshotSink, StateMachine } from "../../node/ports.js";
 import type { GroupLog } from "../../storage/group-log.js";
 import { SnapshotFiles } from "../../storage/snapshots/snapshot-files.js";
 import type { StoreRules } from "../access.js";
@@ -53,7 +55,9 @@ export async function openStorage<M extends StateMachine>({
   const log = await host.logs.openGroup(id, { snapshots, bootstrap: hasState ? undefined : bootstrap });
   const keepLogOpen = cleanup.add(() => log.close());
   // A member of group 0 has not voted before it was started with members, unless it waits to join others.
-  if (bootstrap !== undefined && log.isBlank && (id !== 0n || !hasVoted(log))) {
+  const isNew = log.isBlank && (id !== 0n || !hasVoted(log));
+  const lacksState = hasState && awaitsInitialState(log.membership.bootstrapId, log.storage.lastIndex());
+  if (bootstrap !== undefined && (isNew || lacksState)) {
     await bootstrapLog(log, snapshots, bootstrap, begin.state);
   }
   const stateMachine = await options.stateMachine(join(folder, options.stateDir ?? "state"));
@@ -81,7 +85,7 @@ function hasVoted({ storage }: GroupLog): boolean {
  */
 async function bootstrapLog(
   log: GroupLog,
-  snapshots: SnapshotStore,
+  snapshots: SnapshotFiles,
   record: MembershipRecord,
   state: SnapshotBody | undefined,
 ): Promise<void> {
@@ -94,18 +98,24 @@ async function bootstrapLog(
 
 /** Written anew after a crash: the log has not begun before it is whole. */
 function firstSnapshot(
-  snapshots: SnapshotStore,
+  snapshots: SnapshotFiles,
   record: MembershipRecord,
   state: SnapshotBody,
 ): Promise<Snapshot> {
-  const { confState } = record;
+  const { confState = newConfState() } = record;
   const metadata = create(SnapshotMetadataSchema, {
     index: BOOTSTRAP_INDEX,
     term: BOOTSTRAP_TERM,
-    ...(confState === undefined ? {} : { confState }),
+    confState,
   });
-  return snapshots.create(metadata, record, async (sink: SnapshotSink) => {
-    if (state instanceof Uint8Array) return sink(state);
-    for await (const chunk of state) await sink(chunk);
+  const membership = { ...record };
+  return snapshots.create(metadata, membership, async (sink: SnapshotSink) => {
+    const digest = createHash("sha256");
+    for await (const chunk of state instanceof Uint8Array ? [state] : state) {
+      await sink(chunk);
+      digest.update(chunk);
+    }
+    // A stream can be read only once. The file has its description after the body, so this is in time.
+    membership.bootstrapId = bootstrapIdOf(confState, digest.digest("hex"));
   });
 }

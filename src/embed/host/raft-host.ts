@@ -58,7 +58,10 @@ export interface CreateGroupOptions {
    * the leader of the group adds this process, unless it is here already.
    */
   readonly members?: MembersOption | undefined;
-  /** The body of a snapshot, which the state machine restores before it starts. Default: a blank state. */
+  /**
+   * The body of a snapshot, which the state machine restores before it starts. Members compare it byte for byte; one that is given
+   * none gets it from the leader. Default: a blank state.
+   */
   readonly state?: SnapshotBody | undefined;
 }
 
@@ -89,6 +92,10 @@ export interface GroupView {
   /** The members, as they are known here; none if it could not be opened. */
   readonly voters: readonly NodeId[];
   readonly learners: readonly NodeId[];
+  /** Identifies the members and the state that the group began with here. Undefined: unknown. */
+  readonly bootstrapId: bigint | undefined;
+  /** Processes whose replicas have another bootstrap id. */
+  readonly mismatchedPeers: readonly NodeId[];
 }
 
 export interface RaftHost<M extends StateMachine, Group = RaftGroup<M>> extends RunningProcess {

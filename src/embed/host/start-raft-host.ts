@@ -194,5 +194,7 @@ function viewOf<M extends StateMachine>({ id, state, error, open }: HostedGroup<
     isAsleep: node?.isAsleep === true,
     voters: node?.membership.voters ?? [],
     learners: node?.membership.learners ?? [],
+    bootstrapId: node?.membership.bootstrapId,
+    mismatchedPeers: node?.mismatchedPeers ?? [],
   };
 }

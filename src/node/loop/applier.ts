@@ -1,15 +1,13 @@
 // Takes committed entries into the state machine, in order, one call at a time, beside the disk and the network.
 // A membership change is a barrier: nothing after it is applied before the new membership is durable and in force.
 
-import { fromBinary } from "@bufbuild/protobuf";
 import { decodeConfChange } from "../../core/confchange/conf-change.js";
 import { assertNever, ConfChangeError, InvariantViolation, invariant } from "../../core/errors.js";
 import type { RawNode } from "../../core/raw-node.js";
-import { type LogIndex, maxOf, type NodeId } from "../../core/types.js";
+import { type LogIndex, maxOf } from "../../core/types.js";
 import { type ConfState, type Entry, EntryType, type Snapshot } from "../../gen/eraftpb_pb.js";
-import { MembershipContextSchema } from "../../gen/records_pb.js";
 import type { Operation } from "../health/impairment.js";
-import { addressMap, type Membership, membershipOf, toRecord } from "../membership/membership.js";
+import { type Membership, membershipAfter, toRecord } from "../membership/membership.js";
 import type { NodeContext } from "../node-context.js";
 import type { Command, DurableLog, SnapshotReader, StateMachine } from "../ports.js";
 import type { SlownessMonitor } from "./slowness-monitor.js";
@@ -263,7 +261,7 @@ export class Applier {
       if (error instanceof ConfChangeError) return { kind: "refused", error };
       throw error;
     }
-    const after = membershipOf(confState, entry.index, withNewAddresses(membership(), change.context));
+    const after = membershipAfter(membership(), confState, entry.index, change.context);
     await log.saveMembership(toRecord(after));
     if (!this.#halted) observer.membershipApplied(after);
     return { kind: "changed", membership: after };
@@ -349,17 +347,4 @@ function lastOf(batch: readonly Entry[]): Entry {
   const last = batch.at(-1);
   if (last === undefined) throw new InvariantViolation("an empty batch was passed to apply");
   return last;
-}
-
-function withNewAddresses(before: Membership, context: Uint8Array): ReadonlyMap<NodeId, string> {
-  return new Map([...before.addresses, ...addressesIn(context)]);
-}
-
-/** A change that another program proposed may carry a context of its own; then it names no addresses. */
-function addressesIn(context: Uint8Array): ReadonlyMap<NodeId, string> {
-  try {
-    return addressMap(fromBinary(MembershipContextSchema, context).addresses);
-  } catch {
-    return new Map();
-  }
 }

@@ -3,8 +3,10 @@
 import type { LogIndex, NodeId } from "../../core/types.js";
 import { type Message, MessageType } from "../../gen/eraftpb_pb.js";
 import { DataLossDetected } from "../errors.js";
-import { isMember } from "../membership/membership.js";
+import type { BootstrapGuard } from "../membership/bootstrap-guard.js";
+import { BOOTSTRAP_INDEX, isMember } from "../membership/membership.js";
 import type { Peers } from "../membership/peers.js";
+import { asksForVote } from "../message-kinds.js";
 import type { NodeContext } from "../node-context.js";
 import type { Reads } from "../requests/reads.js";
 import { readOutOfSpaceMark } from "../requests/transfer.js";
@@ -16,6 +18,7 @@ const WARN_EVERY_MS = 10_000;
 export interface MessageGateOptions {
   readonly id: NodeId;
   readonly peers: Pick<Peers, "recordContact" | "membership" | "refuse" | "spaceReported">;
+  readonly bootstrapGuard: Pick<BootstrapGuard, "accepts">;
   readonly reads: Pick<Reads, "forfeitLease">;
   /** Of what the log has taken in: everything that was acknowledged. */
   readonly lastIndex: () => LogIndex;
@@ -34,12 +37,13 @@ export class MessageGate {
 
   /**
    * Whether the core may have it. What is turned away counts as lost on its way: Raft repeats what matters.
-   * @throws DataLossDetected when it shows that this node has acknowledged more than it has
+   * @throws DataLossDetected when it shows that this node has acknowledged more than it has; BootstrapMismatch
    */
   accepts(message: Message): boolean {
     const { metrics } = this.context;
     const { peers, reads } = this.options;
     metrics.count("messagesReceived");
+    if (!this.options.bootstrapGuard.accepts(message)) return false;
     const { msgType, from } = message;
     // Requests that are passed on name the node that asked, not the one that sent them.
     if (message.term !== 0n && msgType !== MessageType.MsgTransferLeader) peers.recordContact(from);
@@ -92,6 +96,8 @@ export class MessageGate {
   #isFromRemoved(message: Message): boolean {
     const { membership } = this.options.peers;
     if (!asksForVote(message) || membership.voters.length === 0) return false;
+    // Its initial members may be wrong, and about to be replaced by those of the candidate's group.
+    if (this.options.lastIndex() === BOOTSTRAP_INDEX) return false;
     return message.index <= this.options.appliedIndex() && !isMember(membership, message.from);
   }
 
@@ -104,8 +110,4 @@ export class MessageGate {
     const bringsEntries = msgType === MessageType.MsgAppend && entries.length > 0;
     return !bringsEntries || this.context.space !== "exhausted";
   }
-}
-
-function asksForVote({ msgType }: Message): boolean {
-  return msgType === MessageType.MsgRequestVote || msgType === MessageType.MsgRequestPreVote;
 }

@@ -16,7 +16,7 @@ import type { SlownessMonitor } from "./slowness-monitor.js";
 export interface ReadyLoopParts {
   readonly node: RawNode;
   readonly log: DurableLog;
-  readonly transport: PeerTransport;
+  readonly transport: Pick<PeerTransport, "send">;
   /** Makes the body of a snapshot that the core has accepted the latest one. */
   readonly installBody: (snapshot: Snapshot) => Promise<void>;
   readonly applier: Applier;

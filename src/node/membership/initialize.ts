@@ -10,8 +10,10 @@ import { RaftNodeError } from "../errors.js";
 import type { Cancel, MembershipRecord, Snapshot } from "../ports.js";
 import type { CallOptions } from "../requests/calls.js";
 import type { Runtime } from "../runtime.js";
+import { bootstrapIdOf } from "./bootstrap-id.js";
 import {
   BOOTSTRAP_INDEX,
+  BOOTSTRAP_TERM,
   canonicalAddress,
   fromRecord,
   isSameAddress,
@@ -30,8 +32,6 @@ export interface InitialMember {
 }
 
 const MAX_MEMBERS = 100;
-/** Of the log that every member begins with. */
-export const BOOTSTRAP_TERM = 1n;
 
 /** What a node is bootstrapped with; the same on every member. @throws RaftNodeError `invalidArgument` */
 export function bootstrapRecord(members: readonly InitialMember[]): MembershipRecord {
@@ -50,8 +50,10 @@ export function bootstrapRecord(members: readonly InitialMember[]): MembershipRe
   }
   const idsOf = (isLearner: boolean) =>
     members.filter(({ learner = false }) => learner === isLearner).map(({ id }) => id);
+  const confState = create(ConfStateSchema, { voters: idsOf(false), learners: idsOf(true) });
   return create(MembershipRecordSchema, {
-    confState: create(ConfStateSchema, { voters: idsOf(false), learners: idsOf(true) }),
+    confState,
+    bootstrapId: bootstrapIdOf(confState),
     index: BOOTSTRAP_INDEX,
     addresses: members.map(({ id, address }) => ({ id, address })),
   });

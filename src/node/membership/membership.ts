@@ -1,13 +1,17 @@
 // Who belongs to the group, in which part, and where each is reached: the ConfState of raft together with the
 // addresses that raft does not know.
 
-import { create } from "@bufbuild/protobuf";
+import { create, fromBinary } from "@bufbuild/protobuf";
 import { withJson } from "../../core/json-view.js";
 import { type LogIndex, type NodeId, sortedIds } from "../../core/types.js";
 import type { ConfState } from "../../gen/eraftpb_pb.js";
 import { ConfStateSchema } from "../../gen/eraftpb_pb.js";
 import type { MemberAddress, MembershipRecord } from "../../gen/records_pb.js";
-import { MemberAddressSchema, MembershipRecordSchema } from "../../gen/records_pb.js";
+import {
+  MemberAddressSchema,
+  MembershipContextSchema,
+  MembershipRecordSchema,
+} from "../../gen/records_pb.js";
 
 /** A membership that was applied. Never changes: a change makes another one. */
 export interface Membership {
@@ -24,10 +28,14 @@ export interface Membership {
   readonly autoLeave: boolean;
   /** `host:port` of each member; a member without a known address is not in here. */
   readonly addresses: ReadonlyMap<NodeId, string>;
+  /** Identifies the members and the state that the group began with. Absent: an older version bootstrapped it. */
+  readonly bootstrapId?: bigint;
 }
 
 /** Where the log of a new cluster begins; there is no snapshot of it, and no state in it. */
 export const BOOTSTRAP_INDEX: LogIndex = 1n;
+/** Of the log that every member begins with. */
+export const BOOTSTRAP_TERM = 1n;
 
 /** Of a node that has not been told of any member yet. */
 export const NO_MEMBERSHIP: Membership = membershipOf(create(ConfStateSchema), 0n, new Map());
@@ -37,6 +45,7 @@ export function membershipOf(
   confState: ConfState,
   index: LogIndex,
   addresses: ReadonlyMap<NodeId, string>,
+  bootstrapId?: bigint,
 ): Membership {
   const membership = {
     index,
@@ -52,12 +61,32 @@ export function membershipOf(
     const address = addresses.get(id);
     if (address !== undefined) known.set(id, address);
   }
-  return withJson({ ...membership, addresses: known });
+  return withJson({ ...membership, addresses: known, ...(bootstrapId !== undefined && { bootstrapId }) });
+}
+
+/** The membership that the change at `index` leads to. @param context of the change */
+export function membershipAfter(
+  before: Membership,
+  confState: ConfState,
+  index: LogIndex,
+  context: Uint8Array,
+): Membership {
+  const addresses = new Map([...before.addresses, ...addressesIn(context)]);
+  return membershipOf(confState, index, addresses, before.bootstrapId);
+}
+
+/** A change that another program proposed may carry a context of its own; then it names no addresses. */
+function addressesIn(context: Uint8Array): ReadonlyMap<NodeId, string> {
+  try {
+    return addressMap(fromBinary(MembershipContextSchema, context).addresses);
+  } catch {
+    return new Map();
+  }
 }
 
 export function fromRecord(record: MembershipRecord): Membership {
   const confState = record.confState ?? create(ConfStateSchema);
-  return membershipOf(confState, record.index, addressMap(record.addresses));
+  return membershipOf(confState, record.index, addressMap(record.addresses), record.bootstrapId);
 }
 
 export function toRecord(membership: Membership): MembershipRecord {
@@ -65,6 +94,7 @@ export function toRecord(membership: Membership): MembershipRecord {
     confState: confStateOf(membership),
     index: membership.index,
     addresses: addressList(membership.addresses),
+    bootstrapId: membership.bootstrapId,
   });
 }
 

@@ -17,6 +17,9 @@ export const READY = Uint8Array.of(1);
  * never will.
  */
 export const WAKE_UP = Uint8Array.of(4);
+/** In a response to no heartbeat: this member announces its bootstrap id. Peers that have another one respond. */
+export const INTRODUCTION = Uint8Array.of(5);
+export const INTRODUCTION_RESPONSE = Uint8Array.of(6);
 
 /** What the leader says with its last heartbeats: sleep, and answer so. */
 export interface SleepRequest {

@@ -14,6 +14,7 @@ import { NO_NODE, type NodeId } from "../../core/types.js";
 import { type Message, MessageType } from "../../gen/eraftpb_pb.js";
 import type { Ticker } from "../loop/ticker.js";
 import type { Peers } from "../membership/peers.js";
+import { isLeaderMessage } from "../message-kinds.js";
 import type { NodeContext } from "../node-context.js";
 import type { Cancel, PeerLiveness } from "../ports.js";
 import { Agreement } from "./agreement.js";
@@ -81,7 +82,7 @@ export class Sleep {
     const { raft } = this.parts.node;
     const isOfTerm = message.term === raft.term;
     if (isOfTerm && message.msgType === MessageType.MsgHeartbeatResponse && this.#isAnswered(message)) return;
-    const isFromLeader = isOfTerm && message.from === leaderOf(raft) && isLeaderMessage(message.msgType);
+    const isFromLeader = isOfTerm && message.from === leaderOf(raft) && isLeaderMessage(message);
     if (isFromLeader) this.#succession.heard();
     if (isFromLeader && this.#sleepsOnRequest(message)) return;
     this.#wakeUp(isFromLeader || says(message, WAKE_UP));
@@ -217,12 +218,4 @@ export class Sleep {
     const fields = { from: self, term, commit: log.committed, context: WAKE_UP };
     send(others.map((id) => newMessage(MessageType.MsgHeartbeatResponse, id, fields)));
   }
-}
-
-function isLeaderMessage(msgType: MessageType): boolean {
-  return (
-    msgType === MessageType.MsgHeartbeat ||
-    msgType === MessageType.MsgAppend ||
-    msgType === MessageType.MsgSnapshot
-  );
 }

@@ -7,7 +7,7 @@ import { type LogIndex, maxOf, type NodeId } from "../../core/types.js";
 import { toError } from "../../util/thrown.js";
 import { BOOTSTRAP_INDEX, fromRecord, type Membership, toRecord } from "../membership/membership.js";
 import type { DurableLog, Logger, Snapshot, SnapshotStore, StateMachine } from "../ports.js";
-import { isBootstrap, openBody, restoreFrom, verifyBody } from "./snapshot-bodies.js";
+import { descriptorOf, isBootstrap, openBody, restoreFrom, verifyBody } from "./snapshot-bodies.js";
 
 export interface RecoveryParts {
   readonly id: NodeId;
@@ -23,6 +23,7 @@ export interface RecoveryParts {
  */
 export async function recover(parts: RecoveryParts): Promise<Membership> {
   const { log, stateMachine } = parts;
+  await finishAdoption(parts);
   if (isStateLost(parts)) await catchUpWithLog(parts, log.storage.firstIndex() - 1n);
   if (stateMachine.appliedIndex > log.storage.lastIndex()) await advanceLog(parts);
   if (!isStateLost(parts)) await parts.snapshots.removeBefore?.(log.storage.firstIndex() - 1n);
@@ -32,6 +33,23 @@ export async function recover(parts: RecoveryParts): Promise<Membership> {
 /** Whether the state machine lacks entries that the log no longer has. */
 export function isStateLost({ log, stateMachine }: Pick<RecoveryParts, "log" | "stateMachine">): boolean {
   return stateMachine.appliedIndex + 1n < log.storage.firstIndex();
+}
+
+/**
+ * A replica that adopts the bootstrap of its group replaces its snapshot, its log and its state, in this order. All three may
+ * stay at the same index, so indexes do not show how far it got before a crash.
+ */
+async function finishAdoption({ log, snapshots, stateMachine }: RecoveryParts): Promise<void> {
+  const snapshot = snapshots.latest();
+  if (snapshot === undefined || stateMachine.appliedIndex > BOOTSTRAP_INDEX) return;
+  const { bootstrapId } = log.membership;
+  const isOther = bootstrapId !== undefined && descriptorOf(snapshot).membership?.bootstrapId !== bootstrapId;
+  if (isOther && log.storage.lastIndex() === BOOTSTRAP_INDEX)
+    await log.append({ snapshot, entries: [], hardState: hardStateFor(log, snapshot), mustSync: true });
+  if (stateMachine.appliedIndex !== BOOTSTRAP_INDEX || snapshotPosition(snapshot).index !== BOOTSTRAP_INDEX)
+    return;
+  if ((await findDamage(snapshot, snapshots)) === undefined)
+    await restoreFrom(snapshot, await openBody(snapshot, snapshots), stateMachine);
 }
 
 async function catchUpWithLog(parts: RecoveryParts, boundary: LogIndex): Promise<void> {

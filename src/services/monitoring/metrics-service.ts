@@ -159,6 +159,8 @@ function metrics(status: NodeStatus, options: MetricsRoutesOptions): MetricsResp
     version,
     commandFormat,
     stateOrigin: stateOrigin?.() ?? 0n,
+    bootstrapId: status.membership.bootstrapId ?? 0n,
+    mismatchedPeers: [...status.mismatchedPeers],
     outOfSpace: status.space !== "ok",
     impairment: status.impairment?.message ?? "",
     incarnation,

@@ -104,6 +104,7 @@ export class MembershipRewrite {
         // Alone, no change of the old membership that the log still holds may be carried out any more.
         index: alone ? lastIndex : membership.index,
         addresses: voters.map((id) => ({ id, address: members.get(id) ?? "" })),
+        bootstrapId: membership.bootstrapId,
       }),
     };
   }

@@ -59,6 +59,9 @@ export function readPlainMessage(bytes: Uint8Array): Message | undefined {
       case (16 << 3) | VARINT:
         message.priority = reader.bigint();
         break;
+      case (100 << 3) | VARINT:
+        message.bootstrapId = reader.bigint();
+        break;
       default:
         return undefined;
     }

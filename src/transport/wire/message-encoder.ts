@@ -11,7 +11,7 @@ const TWO_TO_32 = 2 ** 32;
 const MAX_VARINT_BYTES = 10;
 // A tag of at most two bytes and a length of at most five.
 const MAX_PREFIX_BYTES = 7;
-const MAX_SCALARS_BYTES = 16 * (MAX_VARINT_BYTES + 2);
+const MAX_SCALARS_BYTES = 17 * (MAX_VARINT_BYTES + 2);
 
 /** At least as many bytes as `encodeMessageInto` will write for it, and not many more. */
 export function messageBytesBound(message: Message): number {
@@ -154,6 +154,7 @@ export class BackwardWriter {
 
 /** Fields stand in descending order here, because the writer goes backwards. */
 export function encodeMessageInto(writer: BackwardWriter, message: Message): void {
+  writer.bigint(100, message.bootstrapId ?? 0n);
   writer.bigint(16, message.priority);
   writer.bigint(15, message.commitTerm);
   writer.bigint(14, message.deprecatedPriority);

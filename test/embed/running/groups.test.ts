@@ -6,90 +6,25 @@ import { join } from "node:path";
 import { createClient } from "@connectrpc/connect";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { embedRaftNode } from "../../../src/embed/embed-raft-node.js";
-import type { GroupOptions } from "../../../src/embed/group/group-options.js";
-import type { RaftHost, RaftHostOptions } from "../../../src/embed/host/raft-host.js";
 import { startRaftHost } from "../../../src/embed/host/start-raft-host.js";
 import { GroupState, RaftHostService, RaftMetricsService } from "../../../src/gen/service_pb.js";
 import { SILENT } from "../../../src/node/options.js";
-import type { Command } from "../../../src/node/ports.js";
 import { GROUP_HEADER } from "../../../src/transport/headers.js";
 import { runInProcess } from "../../cli/recorded-output.js";
+import { addressesFor, onceAllAnswer, temporaryFolder, transportTo } from "../../services/nodes.js";
+import { BlockedTextStateMachine } from "../../support/text-state-machine.js";
+
 import {
-  addressesFor,
-  onceAllAnswer,
-  type TestAddress,
-  temporaryFolder,
-  transportTo,
-} from "../../services/nodes.js";
-import { BlockedTextStateMachine, TextStateMachine } from "../../support/text-state-machine.js";
-
-/** Cannot bear one word. */
-class FailingTextStateMachine extends TextStateMachine {
-  override apply(commands: readonly Command[], appliedIndex: bigint): ReturnType<TextStateMachine["apply"]> {
-    if (commands.some(({ data }) => Buffer.from(data).toString() === "poison")) throw new Error("poisoned");
-    return super.apply(commands, appliedIndex);
-  }
-}
-
-/** Elections on a busy machine are waited out. */
-const SHARD: GroupOptions<TextStateMachine> = {
-  stateMachine: () => new FailingTextStateMachine(),
-  callBudget: { defaultDeadlineMs: 20_000 },
-};
-
-interface TestHost {
-  readonly at: TestAddress;
-  readonly dataDir: string;
-  readonly host: RaftHost<TextStateMachine>;
-}
-
-async function start(
-  at: TestAddress,
-  dataDir = temporaryFolder(),
-  group: (groupId: bigint, host: RaftHost<TextStateMachine>) => GroupOptions<TextStateMachine> = () => SHARD,
-  options: Partial<RaftHostOptions<TextStateMachine>> = {},
-): Promise<TestHost> {
-  const common = { dataDir, id: at.id, clusterId: "broker", listen: at.address, group };
-  const host = await startRaftHost({ ...common, ...options });
-  onTestFinished(() => host.close());
-  return { at, dataDir, host };
-}
-
-async function startHosts(count: number) {
-  const addresses = await addressesFor(count);
-  return Promise.all(addresses.map((at) => start(at)));
-}
-
-/** The host with this id. */
-function byId(hosts: readonly TestHost[], id: bigint): TestHost {
-  const found = hosts.find(({ at }) => at.id === id);
-  if (found === undefined) throw new Error(`there is no host ${id}`);
-  return found;
-}
-
-function membersOf(hosts: readonly TestHost[]): TestAddress[] {
-  return hosts.map(({ at }) => at);
-}
-
-function createEverywhere(hosts: readonly TestHost[], id: number, state?: string) {
-  const begin = {
-    id,
-    members: membersOf(hosts),
-    state: state === undefined ? undefined : Buffer.from(state),
-  };
-  return Promise.all(hosts.map(({ host }) => host.createGroup(begin)));
-}
-
-const textOf = ({ text }: TextStateMachine) => text;
-
-/** The member that leads the group. */
-async function leaderOf(hosts: readonly TestHost[], id: number) {
-  const leads = () => hosts.find(({ host }) => host.group(id)?.node.isLeader)?.host.group(id);
-  await expect.poll(() => leads() !== undefined).toBe(true);
-  const leader = leads();
-  if (leader === undefined) throw new Error("it has just led");
-  return leader;
-}
+  byId,
+  createEverywhere,
+  FailingTextStateMachine,
+  leaderOf,
+  membersOf,
+  SHARD,
+  start,
+  startHosts,
+  textOf,
+} from "./hosts.js";
 
 describe("many groups in three processes", () => {
   test("each has its own state, and all are there again after a process was restarted", async () => {

@@ -8,6 +8,7 @@ import { ProgressTracker } from "../../tracker/progress-tracker.js";
 import { ACCEPTED, dropped, NO_NODE, type NodeId, type StepOutcome } from "../../types.js";
 import { refreshPromotable } from "../membership/membership.js";
 import { send } from "../outbox.js";
+import { becomeFollower } from "../roles.js";
 import { emitTrace, leaderOf, type RaftState } from "../state.js";
 
 /** Follower: the leader has sent a snapshot. Answered like an append. raft-rs: `handle_snapshot`. */
@@ -101,6 +102,13 @@ export function requestSnapshot(raft: RaftState): StepOutcome {
   raft.wantsSnapshot = false;
   sendSnapshotRequestWhenCommitted(raft, leader);
   return ACCEPTED;
+}
+
+/** Follows `leader` at once, because a change of term would cancel the request. */
+export function distrustLog(raft: RaftState, term: bigint, leader: NodeId): void {
+  if (term < raft.term) return;
+  if (term > raft.term || raft.role.kind !== "follower") becomeFollower(raft, term, leader);
+  raft.pendingRequestSnapshot = raft.log.lastIndex();
 }
 
 /**

@@ -59,8 +59,8 @@ export function mergePages(pages: readonly GroupPage[], most: number): GroupPage
 }
 
 /** Worth an operator's attention. */
-export function isUnhealthy({ state, leaderId, impairment }: GroupView): boolean {
-  if (impairment !== undefined) return true;
+export function isUnhealthy({ state, leaderId, impairment, mismatchedPeers }: GroupView): boolean {
+  if (impairment !== undefined || mismatchedPeers.length > 0) return true;
   return state === "failed" || state === "removed" || (state === "running" && leaderId === undefined);
 }
 
@@ -76,5 +76,7 @@ function reportOf(processId: NodeId, group: GroupView): GroupReport {
     voters: [...group.voters],
     learners: [...group.learners],
     snapshotReceivers: [...group.snapshotReceivers],
+    bootstrapId: group.bootstrapId ?? 0n,
+    mismatchedPeers: [...group.mismatchedPeers],
   });
 }

@@ -3,6 +3,7 @@
 import { rm } from "node:fs/promises";
 import { type GroupId, sortedIds } from "../../../core/types.js";
 import { RaftNodeError } from "../../../node/errors.js";
+import { awaitsInitialState } from "../../../node/membership/bootstrap-id.js";
 import type { StateMachine } from "../../../node/ports.js";
 import { toError } from "../../../util/thrown.js";
 import type { GroupSettings } from "../../group/group-options.js";
@@ -75,7 +76,7 @@ export class HostedGroups<M extends StateMachine> {
     const known = this.#places.get(id);
     if (known !== undefined && known.state !== "failed") {
       const open = await known.opening;
-      if (begin.members.length === 0 || hasMembers(open)) return open;
+      if (!lacks(open, begin)) return open;
       // A caller that was told at the same time may have been quicker.
       if (this.#isClosing || this.#removing.has(id) || this.#places.get(id) !== known)
         return this.open(id, begin);
@@ -246,6 +247,10 @@ function fail(place: Pick<Place<StateMachine>, "state" | "error">, error: unknow
   place.state = "failed";
 }
 
-function hasMembers<M extends StateMachine>({ started }: OpenGroup<M>): boolean {
-  return started.node.membership.voters.length > 0;
+/** Whether the replica still needs the members or the state that it is given now. */
+function lacks<M extends StateMachine>({ started }: OpenGroup<M>, begin: GroupBootstrap): boolean {
+  if (begin.members.length === 0) return false;
+  const { membership, lastIndex } = started.node.status();
+  if (membership.voters.length === 0) return true;
+  return begin.state !== undefined && awaitsInitialState(membership.bootstrapId, lastIndex);
 }

@@ -1,0 +1,41 @@
+// Names what a group began with: its first members and its initial state. Every log begins at the same index and term, so Raft
+// alone takes any two of them for the same. Members compare this id before they trust each other's logs.
+
+import { createHash } from "node:crypto";
+import { type LogIndex, sortedIds } from "../../core/types.js";
+import type { ConfState } from "../../gen/eraftpb_pb.js";
+import { BOOTSTRAP_INDEX } from "./membership.js";
+
+/** 48 bits of a digest, then a bit that is set if there was an initial state. */
+export type BootstrapId = bigint;
+
+/** Of a replica that waits to be added, or whose group was bootstrapped by an older version or another implementation. */
+export const NO_BOOTSTRAP_ID: BootstrapId = 0n;
+/** In a message: the sender would compare ids, but its group is older than they are. */
+export const UNRECORDED_BOOTSTRAP_ID: BootstrapId = 1n;
+
+const DIGEST_BYTES = 6;
+/** Keeps every id apart from the two constants. */
+const LEADING_BIT = 1n << BigInt(8 * DIGEST_BYTES + 1);
+
+/**
+ * Addresses are left out: members may spell them differently.
+ * @param state identifies the initial state, such as its digest. Undefined: the state is empty
+ */
+export function bootstrapIdOf(
+  { voters, learners }: Pick<ConfState, "voters" | "learners">,
+  state?: string,
+): BootstrapId {
+  const text = `${sortedIds(voters).join()};${sortedIds(learners).join()};${state ?? ""}`;
+  const digest = BigInt(createHash("sha256").update(text).digest().readUIntBE(0, DIGEST_BYTES));
+  return LEADING_BIT | (digest << 1n) | (state === undefined ? 0n : 1n);
+}
+
+export function hasInitialState(id: BootstrapId): boolean {
+  return (id & 1n) === 1n;
+}
+
+/** Whether a replica began empty and has acknowledged nothing, so that it loses nothing by being given an initial state. */
+export function awaitsInitialState(id: BootstrapId | undefined, lastIndex: LogIndex): boolean {
+  return id !== undefined && !hasInitialState(id) && lastIndex === BOOTSTRAP_INDEX;
+}

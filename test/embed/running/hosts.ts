@@ -1,0 +1,77 @@
+// Processes with many groups, on real files and sockets, for tests.
+
+import { expect, onTestFinished } from "vitest";
+import type { GroupOptions } from "../../../src/embed/group/group-options.js";
+import type { RaftHost, RaftHostOptions } from "../../../src/embed/host/raft-host.js";
+import { startRaftHost } from "../../../src/embed/host/start-raft-host.js";
+import type { Command } from "../../../src/node/ports.js";
+import { addressesFor, type TestAddress, temporaryFolder } from "../../services/nodes.js";
+import { TextStateMachine } from "../../support/text-state-machine.js";
+
+/** Cannot bear one word. */
+export class FailingTextStateMachine extends TextStateMachine {
+  override apply(commands: readonly Command[], appliedIndex: bigint): ReturnType<TextStateMachine["apply"]> {
+    if (commands.some(({ data }) => Buffer.from(data).toString() === "poison")) throw new Error("poisoned");
+    return super.apply(commands, appliedIndex);
+  }
+}
+
+/** Elections on a busy machine are waited out. */
+export const SHARD: GroupOptions<TextStateMachine> = {
+  stateMachine: () => new FailingTextStateMachine(),
+  callBudget: { defaultDeadlineMs: 20_000 },
+};
+
+export interface TestHost {
+  readonly at: TestAddress;
+  readonly dataDir: string;
+  readonly host: RaftHost<TextStateMachine>;
+}
+
+export async function start(
+  at: TestAddress,
+  dataDir = temporaryFolder(),
+  group: (groupId: bigint, host: RaftHost<TextStateMachine>) => GroupOptions<TextStateMachine> = () => SHARD,
+  options: Partial<RaftHostOptions<TextStateMachine>> = {},
+): Promise<TestHost> {
+  const common = { dataDir, id: at.id, clusterId: "broker", listen: at.address, group };
+  const host = await startRaftHost({ ...common, ...options });
+  onTestFinished(() => host.close());
+  return { at, dataDir, host };
+}
+
+export async function startHosts(count: number) {
+  const addresses = await addressesFor(count);
+  return Promise.all(addresses.map((at) => start(at)));
+}
+
+/** The host with this id. */
+export function byId(hosts: readonly TestHost[], id: bigint): TestHost {
+  const found = hosts.find(({ at }) => at.id === id);
+  if (found === undefined) throw new Error(`there is no host ${id}`);
+  return found;
+}
+
+export function membersOf(hosts: readonly TestHost[]): TestAddress[] {
+  return hosts.map(({ at }) => at);
+}
+
+export function createEverywhere(hosts: readonly TestHost[], id: number, state?: string) {
+  const begin = {
+    id,
+    members: membersOf(hosts),
+    state: state === undefined ? undefined : Buffer.from(state),
+  };
+  return Promise.all(hosts.map(({ host }) => host.createGroup(begin)));
+}
+
+export const textOf = ({ text }: TextStateMachine) => text;
+
+/** The member that leads the group. */
+export async function leaderOf(hosts: readonly TestHost[], id: number) {
+  const leads = () => hosts.find(({ host }) => host.group(id)?.node.isLeader)?.host.group(id);
+  await expect.poll(() => leads() !== undefined).toBe(true);
+  const leader = leads();
+  if (leader === undefined) throw new Error("it has just led");
+  return leader;
+}
