@@ -1,11 +1,12 @@
-// What embedders test with, as `raft-node/testing`: the contracts that a storage, a store of snapshots and a transport of
-// their own have to keep, for any test runner, a network and a clock that a test controls, and a placement center in memory.
+// `raft-node/testing`: a test cluster and a simulator for state machines, in-memory parts to build other tests from, and contracts
+// for custom logs, snapshot stores and transports. It works with any test runner and loads no native code.
 
 export { MemoryPlacementCenter } from "./placement/memory-center.js";
 export type { MachineContext, MachineFactory } from "./testing/cluster/machine-driver.js";
-export { type TestClusterOptions, testCluster } from "./testing/cluster/start.js";
+export { type NodeOf, type TestClusterOptions, testCluster } from "./testing/cluster/start.js";
 export type { TestCluster } from "./testing/cluster/test-cluster.js";
 export type { TestNode } from "./testing/cluster/test-node.js";
+export type { TestReplica } from "./testing/cluster/test-replica.js";
 export type { ContractCase } from "./testing/contract-case.js";
 export { type DurableLogUnderTest, durableLogContract } from "./testing/durable-log-contract.js";
 export { ManualClock } from "./testing/manual-clock.js";
@@ -15,6 +16,15 @@ export { MemorySnapshots } from "./testing/memory-snapshots.js";
 export { type RawCluster, type RawClusterOptions, rawCluster } from "./testing/raw/raw-cluster.js";
 export type { MessageFilter, RawTestNode } from "./testing/raw/raw-test-node.js";
 export { RecordingInbox } from "./testing/recording-inbox.js";
+export { type FailureKind, SimulationFailure } from "./testing/simulator/failure.js";
+export {
+  type SimulateOptions,
+  type SimulationReport,
+  type SubjectOf,
+  simulate,
+} from "./testing/simulator/simulate.js";
+export type { WorkloadContext } from "./testing/simulator/simulation.js";
 export { type SnapshotStoreUnderTest, snapshotStoreContract } from "./testing/snapshot-store-contract.js";
 export { type StorageUnderTest, storageContract } from "./testing/storage-contract.js";
+export { Random } from "./testing/time/random.js";
 export { type TransportEndpoint, transportContract } from "./testing/transport-contract.js";

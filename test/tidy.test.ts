@@ -37,7 +37,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
     "gen",
     "util",
   ],
-  testing: ["placement", "storage", "node", "core", "gen", "util"],
+  testing: ["placement", "machine", "storage", "node", "core", "gen", "util"],
   console: ["diagnosis", "gen", "util"],
   playground: ["console", "core", "gen", "util"],
   client: [

@@ -2,7 +2,9 @@
 
 import { setTimeout } from "node:timers/promises";
 import { expect, onTestFinished, test, vi } from "vitest";
+import { z } from "zod";
 import { encodeMessage } from "../../src/core/index.js";
+import { defineMachine } from "../../src/machine/index.js";
 import type { MemoryStateMachine } from "../../src/node/memory-state-machine.js";
 import { intercept } from "../../src/testing/cluster/intercept.js";
 import { type MachineFactory, testCluster } from "../../src/testing.js";
@@ -123,7 +125,7 @@ test("a state machine's storage survives a crash, and its timers do not", async 
       storage.set(`start ${storage.size}`, new Uint8Array());
       return list();
     },
-    onStart: ({ clock }) => clock.after(10_000, () => fired++),
+    onOpen: ({ clock }) => clock.after(10_000, () => fired++),
   });
   await cluster.restart(1);
   await cluster.tick(200);
@@ -152,4 +154,71 @@ test("mistakes in a test get an error that says what to do", async () => {
   expect(() => cluster.partition([4])).toThrow("there is no node 4");
   cluster.crash(1);
   expect(() => cluster.node(1)).toThrow("call cluster.restart(1)");
+});
+
+const counter = defineMachine({
+  initial: { total: 0, changedAt: 0 },
+  commands: {
+    add: {
+      input: z.number(),
+      apply(state, amount, { now, reject }) {
+        if (amount < 0) return reject("negative");
+        state.changedAt = now;
+        state.total += amount;
+        return state.total;
+      },
+    },
+    double: { since: 2, apply: (state) => (state.total *= 2) },
+  },
+  queries: { total: (state) => state.total },
+});
+
+test("typed commands, rejections, queries and changes work on every node, in simulated time", async () => {
+  const cluster = await testCluster({ machine: counter });
+  for (const { id, commands, queries, changes } of cluster.nodes) {
+    const next = changes().next();
+    expect(await commands.add(1)).toBe(Number(id));
+    expect((await next).value).toMatchObject({ result: Number(id) });
+    expect(await commands.add(-1).catch(commands.add.isRejection)).toBe(true);
+    expect(await queries.total()).toBe(Number(id));
+  }
+  expect(cluster.node(2).state).toEqual({ total: 3, changedAt: cluster.now });
+  expect(await cluster.node(1).commands.double()).toBe(6);
+});
+
+test("a typed command whose leader crashes before it responds is applied once", async () => {
+  const cluster = await testCluster({ machine: counter });
+  const leader = await cluster.leader();
+  const follower = cluster.node((leader.id % 3n) + 1n);
+  cluster.network.filter = ({ to }) => to !== leader.id;
+  const total = follower.commands.add(5);
+  await cluster.tick();
+  cluster.crash(leader.id);
+  expect([await total, await follower.queries.total()]).toEqual([5, 5]);
+});
+
+test("a node that is cut off serves only serializable queries", async () => {
+  const cluster = await testCluster({ machine: counter });
+  cluster.partition([1]);
+  await cluster.tick(40);
+  await cluster.node(2).commands.add(5);
+  const { queries } = cluster.node(1);
+  expect(await queries.total(undefined, { consistency: "serializable" })).toBe(0);
+  await expect(queries.total()).rejects.toMatchObject({ code: "noLeader" });
+});
+
+test("leader tasks run in simulated time, and continue on the next leader", async () => {
+  const cluster = await testCluster({
+    machine: counter,
+    onOpen: (node) =>
+      node.whileLeader(async ({ sleep }) => {
+        for (;;) await sleep(1_000).then(() => node.commands.add(1));
+      }),
+  });
+  await cluster.tick(35);
+  cluster.crash((await cluster.leader()).id);
+  const next = await cluster.leader();
+  expect(next.state.total).toBe(3);
+  await cluster.tick(25);
+  expect(next.state.total).toBe(5);
 });

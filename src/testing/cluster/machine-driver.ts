@@ -18,24 +18,35 @@ export type MachineFactory<M extends StateMachine = StateMachine> = (
   context: MachineContext,
 ) => M | Promise<M>;
 
-export interface OpenMachine<N> {
+/** One replica. `Subject` is what the user's `invariant` and `compare` receive. */
+export interface OpenMachine<N, Subject = unknown> {
   readonly stateMachine: StateMachine;
-  /** Returns the replicated state, or undefined if only a snapshot reveals it. */
+  /** True if `state` returns all of the state. Otherwise the simulator compares snapshots too. */
+  readonly isStateComplete: boolean;
+  /** Returns the part of the state that is visible without a snapshot. */
   state(): unknown;
+  subject(): Subject;
   /** Creates the object that tests use, once the node has started. */
   connect(process: NodeProcess, raft: RaftNode): N;
 }
 
-export interface MachineDriver<N> {
-  open(context: MachineContext): Promise<OpenMachine<N>>;
+/** Results are latin1 text here, so that they can be compared. */
+export interface MachineDriver<N, Subject = unknown> {
+  readonly open: (context: MachineContext) => Promise<OpenMachine<N, Subject>>;
+  readonly describeCommand: (data: Uint8Array) => string;
+  readonly describeResult: (result: string) => string;
+  /** Returns the message if the result reports that a handler threw. */
+  readonly exceptionIn: (result: string) => string | undefined;
+  /** Returns true for an error with which the machine refuses a command on purpose. */
+  readonly isRejection: (error: unknown) => boolean;
 }
 
 export function factoryDriver<M extends StateMachine>(
   factory: MachineFactory<M>,
-): MachineDriver<TestNode<M>> {
+): MachineDriver<TestNode<M>, M> {
   const seen = new WeakSet<M>();
   return {
-    async open(context) {
+    open: async (context) => {
       const machine = await factory(context);
       if (typeof machine?.appliedIndex !== "bigint") {
         throw new TypeError(
@@ -46,9 +57,22 @@ export function factoryDriver<M extends StateMachine>(
       seen.add(machine);
       return {
         stateMachine: machine,
+        isStateComplete: false,
         state: () => (machine instanceof MemoryStateMachine ? machine.state : undefined),
+        subject: () => machine,
         connect: (process, raft) => new TestNode(process, raft, machine),
       };
     },
+    describeCommand: describeBytes,
+    describeResult: (result) => describeBytes(Buffer.from(result, "latin1")),
+    exceptionIn: () => undefined,
+    isRejection: () => false,
   };
+}
+
+/** Returns printable text as it is, and other bytes in hexadecimal. */
+export function describeBytes(bytes: Uint8Array): string {
+  const text = Buffer.from(bytes).toString();
+  if (text === "") return "(empty)";
+  return /[\p{Cc}\uFFFD]/u.test(text) ? `0x${Buffer.from(bytes).toString("hex")}` : text;
 }

@@ -12,6 +12,7 @@ import { ProcessClock } from "../time/process-clock.js";
 import type { Random } from "../time/random.js";
 import { Process } from "../time/scheduler.js";
 import { heldMachine } from "./held-machine.js";
+import { runUpgradeGate } from "./upgrade-gate.js";
 import type { World } from "./world.js";
 
 /** The options of `RaftNode` that a test can set. */
@@ -37,6 +38,7 @@ export class NodeProcess {
   constructor(
     readonly id: NodeId,
     readonly world: World,
+    readonly options: TestNodeOptions,
     origin?: NodeProcess | readonly InitialMember[],
   ) {
     this.#process = new Process(`node ${id}`, world.time);
@@ -49,10 +51,15 @@ export class NodeProcess {
     this.storage = new Map(isRestart ? origin.#storageAtCrash : undefined);
   }
 
-  async start(stateMachine: StateMachine, options: TestNodeOptions): Promise<RaftNode> {
+  async start(stateMachine: StateMachine): Promise<RaftNode> {
     const { id, world, clock, log, snapshots, random } = this;
+    const { raft: config, limits, compaction, leaseReads, logger } = this.options;
     const raft = await RaftNode.start({
-      ...options,
+      raft: config,
+      limits,
+      compaction,
+      leaseReads,
+      logger,
       id,
       clusterId: "test",
       log,
@@ -69,6 +76,7 @@ export class NodeProcess {
     raft.on("fatal", ({ error }) => {
       if (this.#process.alive) this.failure = error;
     });
+    runUpgradeGate(world, raft, clock, stateMachine.commandFormats);
     this.#raft = raft;
     world.running.set(id, raft);
     this.#note(`started at index ${stateMachine.appliedIndex}`);

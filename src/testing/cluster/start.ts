@@ -1,21 +1,51 @@
 // The entry point of the test cluster.
 
-import type { StateMachine } from "../../node/ports.js";
-import { factoryDriver, type MachineFactory } from "./machine-driver.js";
+import { Machine } from "../../machine/machine.js";
+import type { Logger, StateMachine } from "../../node/ports.js";
+import { factoryDriver, type MachineDriver, type MachineFactory } from "./machine-driver.js";
 import { type ClusterSettings, TestCluster } from "./test-cluster.js";
 import type { TestNode } from "./test-node.js";
+import type { TestReplica } from "./test-replica.js";
+import { typedDriver } from "./typed-driver.js";
 
-export interface TestClusterOptions<Machine, N> extends ClusterSettings<N> {
-  /** A function that creates a `StateMachine`. */
-  readonly machine: Machine;
+export interface TestClusterOptions<M, N> extends ClusterSettings<N> {
+  /** The result of `defineMachine` or `defineDurableMachine`, or a function that creates a `StateMachine`. */
+  readonly machine: M;
 }
+
+/** The type of the nodes of a test cluster, for the type of its `machine` option. */
+export type NodeOf<M> = M extends Machine
+  ? TestReplica<M>
+  : M extends MachineFactory<infer Created>
+    ? TestNode<Created>
+    : never;
 
 /**
  * Starts a cluster of production nodes on an in-memory log, network and clock, and resolves once it has a leader. The same seed
  * gives the same run.
+ *
+ * @example
+ * const cluster = await testCluster({ size: 3, seed: 1, machine });
+ * await cluster.node(1).commands.add(5);
+ * cluster.partition([1], [2, 3]);
+ * await cluster.tick(20);
  */
-export async function testCluster<M extends StateMachine>(
-  options: TestClusterOptions<MachineFactory<M>, TestNode<M>>,
-): Promise<TestCluster<TestNode<M>>> {
-  return TestCluster.start(factoryDriver(options.machine), options);
+export function testCluster<M extends Machine | MachineFactory>(
+  options: TestClusterOptions<M, NodeOf<M>>,
+): Promise<TestCluster<NodeOf<M>>>;
+export async function testCluster(
+  options: TestClusterOptions<Machine | MachineFactory, TestNode>,
+): Promise<TestCluster<TestNode>> {
+  return TestCluster.start(driverOf(options?.machine, options?.logger), options);
+}
+
+export function driverOf(
+  machine: Machine | MachineFactory<StateMachine>,
+  logger: Logger | undefined,
+): MachineDriver<TestNode> {
+  if (machine instanceof Machine) return typedDriver(machine, logger);
+  if (typeof machine === "function") return factoryDriver(machine);
+  throw new TypeError(
+    "machine must be the result of defineMachine, or a function that creates a StateMachine",
+  );
 }

@@ -19,8 +19,8 @@ export interface ClusterSettings<N> extends TestNodeOptions {
   readonly seed?: number | undefined;
   /** The simulated duration of one tick. Default: 100. */
   readonly tickIntervalMs?: number | undefined;
-  /** Called after every start and restart of a node. Start your background work here. */
-  readonly onStart?: ((node: N) => void) | undefined;
+  /** Called after every start and restart of a node. Start your background work here, such as `whileLeader` tasks. */
+  readonly onOpen?: ((node: N) => void) | undefined;
 }
 
 /** A membership change is retried for this many ticks. */
@@ -176,24 +176,16 @@ export class TestCluster<N> implements AsyncDisposable {
   }
 
   async #start(id: NodeId, origin: NodeProcess | readonly InitialMember[] | undefined): Promise<N> {
-    const { raft, limits, compaction, leaseReads, logger, onStart } = this.#settings;
     const world = this.#world;
-    const process = new NodeProcess(id, world, origin);
+    const process = new NodeProcess(id, world, this.#settings, origin);
     this.#processes.set(id, process);
     const start = async (): Promise<N> => {
       const opening = this.#driver.open({ id, storage: process.storage });
       world.time.hold("the state machine's factory", opening);
       const machine = await opening;
-      const started = await process.start(machine.stateMachine, {
-        raft,
-        limits,
-        compaction,
-        leaseReads,
-        logger,
-      });
-      const node = machine.connect(process, started);
+      const node = machine.connect(process, await process.start(machine.stateMachine));
       this.#nodes.set(id, node);
-      onStart?.(node);
+      this.#settings.onOpen?.(node);
       return node;
     };
     try {

@@ -20,6 +20,8 @@ export class World {
   readonly network = new MemoryNetwork(this.clock);
   readonly trace = new Trace();
   readonly running = new Map<NodeId, RaftNode>();
+  /** The newest command format that each node could read when it last started. */
+  readonly newestFormats = new Map<NodeId, number>();
   readonly random: Random;
 
   constructor(

@@ -1,0 +1,67 @@
+// A node of a test cluster that runs a typed machine.
+
+import type { Machine } from "../../machine/machine.js";
+import { createReplica, type Replica } from "../../machine/replica/replica.js";
+import type { ReplicaPort } from "../../machine/replica/replica-port.js";
+import type { TypedStateMachine } from "../../machine/typed-state-machine.js";
+import { DEFAULT_LIMITS, SILENT } from "../../node/options.js";
+import type { RaftNode } from "../../node/raft-node.js";
+import { proposeAtLeader } from "./forwarding.js";
+import type { NodeProcess } from "./node-process.js";
+import { TestNode } from "./test-node.js";
+
+/** The same limit as in production. */
+const MAX_DEADLINE_MS = 60_000;
+
+/** A running node with the typed API of its machine. Commands and queries advance the simulated time as far as they need. */
+export class TestReplica<M extends Machine = Machine>
+  extends TestNode<TypedStateMachine<M["types"]>>
+  implements Replica<M>
+{
+  readonly commands: Replica<M>["commands"];
+  readonly queries: Replica<M>["queries"];
+  readonly changes: Replica<M>["changes"];
+  readonly whileLeader: Replica<M>["whileLeader"];
+
+  constructor(process: NodeProcess, raft: RaftNode, machine: TypedStateMachine<M["types"]>) {
+    super(process, raft, machine);
+    const replica = createReplica<M["types"]>(machine, portOf(process, raft));
+    this.commands = advancingTime(replica.commands, process);
+    this.queries = advancingTime(replica.queries, process);
+    this.changes = replica.changes;
+    this.whileLeader = replica.whileLeader;
+  }
+
+  /** The live state on this node, which may lag behind the leader's. Do not change it. */
+  get state(): M["types"]["state"] {
+    return this.machine.state;
+  }
+}
+
+function advancingTime<Calls extends object>(calls: Calls, process: NodeProcess): Calls {
+  const wrapped = Object.entries(calls).map(([name, call]) => [
+    name,
+    Object.assign((...args: unknown[]) => process.call(() => call(...args)), call),
+  ]);
+  return { ...calls, ...Object.fromEntries(wrapped) };
+}
+
+function portOf({ world, clock, random, options }: NodeProcess, node: RaftNode): ReplicaPort {
+  return {
+    node,
+    clock,
+    logger: options.logger ?? SILENT,
+    defaultDeadlineMs: DEFAULT_LIMITS.defaultDeadlineMs,
+    maxDeadlineMs: MAX_DEADLINE_MS,
+    wallClockMs: () => world.now,
+    random: () => random.float(),
+    write: (command, call) => proposeAtLeader(world, node, command, call),
+    read: async (reader, { consistency, maxStalenessMs, deadlineMs, signal }) => {
+      const call = { deadlineMs, signal };
+      if (consistency !== "serializable")
+        await node.readIndex({ ...call, lease: consistency === "leaderLease" });
+      else if (maxStalenessMs !== undefined) await node.readIndex({ ...call, maxStalenessMs });
+      return reader();
+    },
+  };
+}

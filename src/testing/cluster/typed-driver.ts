@@ -1,0 +1,48 @@
+// Creates and inspects the replicas of a typed machine.
+
+import { inspect } from "node:util";
+import { Outcome } from "../../machine/entry-format.js";
+import { CommandRejected } from "../../machine/errors.js";
+import type { Machine } from "../../machine/machine.js";
+import { decodeValue } from "../../machine/plain-data.js";
+import { openMachine } from "../../machine/typed-state-machine.js";
+import type { Logger } from "../../node/ports.js";
+import { describeBytes, type MachineDriver } from "./machine-driver.js";
+import { TestReplica } from "./test-replica.js";
+
+export function typedDriver(machine: Machine, logger: Logger | undefined): MachineDriver<TestReplica> {
+  return {
+    open: async () => {
+      const stateMachine = await openMachine(machine, { logger });
+      return {
+        stateMachine,
+        isStateComplete: true,
+        state: () => stateMachine.state,
+        subject: () => stateMachine.state,
+        connect: (process, raft) => new TestReplica(process, raft, stateMachine),
+      };
+    },
+    describeCommand: (data) => {
+      const command = machine.decodeCommand(data);
+      if (command === undefined) return describeBytes(data);
+      return `${command.name}(${command.input === undefined ? "" : show(command.input)})`;
+    },
+    describeResult: (result) => {
+      const text = detailOf(result);
+      if (result.startsWith(Outcome.applied)) return show(decodeValue(text));
+      return result.startsWith(Outcome.rejected) ? `rejected ${show(decodeValue(text))}` : `failed: ${text}`;
+    },
+    exceptionIn: (result) => (result.startsWith(Outcome.failed) ? detailOf(result) : undefined),
+    isRejection: (error) => error instanceof CommandRejected,
+  };
+}
+
+function detailOf(result: string): string {
+  return Buffer.from(result.slice(1), "latin1").toString();
+}
+
+/** Shows a value on one line, without the type names of protobuf messages. */
+function show(value: unknown): string {
+  const text = inspect(value, { depth: 4, breakLength: Number.POSITIVE_INFINITY, compact: true });
+  return text.replaceAll(/ '\$typeName': '[\w.]+',?/g, "");
+}

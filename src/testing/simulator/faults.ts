@@ -1,0 +1,118 @@
+// The faults of a simulation. Process faults and network faults run side by side, so they overlap. Each fault repairs its damage,
+// and every run includes each of them at least once.
+
+import { NodeRemoved, RaftNodeError } from "../../node/errors.js";
+import type { TestCluster } from "../cluster/test-cluster.js";
+import type { TestNode } from "../cluster/test-node.js";
+import type { Random } from "../time/random.js";
+
+type Fault = () => Promise<unknown>;
+
+export class Faults {
+  readonly #size: number;
+
+  constructor(
+    private readonly cluster: TestCluster<TestNode>,
+    private readonly random: Random,
+  ) {
+    this.#size = cluster.nodes.length;
+  }
+
+  /** Each list is to be run one fault at a time. */
+  get lanes(): readonly (readonly Fault[])[] {
+    return [
+      [
+        () => this.#crash([this.#victim()]),
+        () => this.#crash(this.random.shuffled(this.cluster.nodes).slice(this.random.int(0, 2))),
+        () => this.#restartFromSnapshot(),
+        () => this.#replaceMember(),
+      ],
+      [
+        () => this.#partition(),
+        () => this.#leaveBehind(),
+        () => this.#loseMessages(),
+        () => this.#transferLeadership(),
+      ],
+    ];
+  }
+
+  /** Runs the faults of one lane in random order, round after round, until `isOver` returns true at the end of a round. */
+  async run(lane: readonly Fault[], isOver: () => boolean): Promise<void> {
+    do {
+      for (const fault of this.random.shuffled(lane)) {
+        await this.#wait(15, 40);
+        if (this.cluster.nodes.length > 0) await unlessUnavailable(fault());
+      }
+    } while (!isOver());
+  }
+
+  async #crash(nodes: readonly TestNode[]): Promise<void> {
+    // A slow disk leaves writes for the crash to lose.
+    for (const { log } of nodes) log.held = true;
+    await this.#wait(0, 3);
+    for (const { id } of nodes) this.cluster.crash(id);
+    await this.#wait(0, 20);
+    for (const { id } of nodes) await unlessUnavailable(this.cluster.restart(id));
+  }
+
+  async #restartFromSnapshot(): Promise<void> {
+    const node = this.#victim();
+    await node.compact();
+    await this.cluster.restart(node.id);
+  }
+
+  async #replaceMember(): Promise<void> {
+    const { voters } = (await this.cluster.add()).raft.membership;
+    await this.#wait(0, 10);
+    if (voters.length > this.#size) await this.cluster.remove(this.random.pick(voters));
+  }
+
+  async #partition(): Promise<void> {
+    const others = this.cluster.nodes.filter(() => this.random.chance(0.2));
+    this.cluster.partition([...new Set([this.#victim(), ...others])].map(({ id }) => id));
+    await this.#wait(5, 30);
+    this.cluster.heal();
+  }
+
+  /** The isolated node needs a snapshot afterwards, which replaces a state that is not empty. */
+  async #leaveBehind(): Promise<void> {
+    const { id } = this.random.pick(this.cluster.nodes);
+    this.cluster.partition([id]);
+    await this.#wait(15, 30);
+    const others = this.cluster.nodes.filter((node) => node.id !== id);
+    await Promise.all(others.map((node) => unlessUnavailable(node.compact())));
+    this.cluster.heal();
+  }
+
+  async #loseMessages(): Promise<void> {
+    const loss = this.random.between(0.05, 0.4);
+    this.cluster.network.filter = () => !this.random.chance(loss);
+    await this.#wait(5, 30);
+    this.cluster.heal();
+  }
+
+  #transferLeadership(): Promise<unknown> {
+    const { raft } = this.#victim();
+    return this.cluster.run(raft.transferLeadership(undefined, { deadlineMs: 1_000 }));
+  }
+
+  /** Prefers the leader, whose loss disturbs the most. */
+  #victim(): TestNode {
+    const { nodes } = this.cluster;
+    const leader = nodes.find(({ raft }) => raft.isLeader);
+    return leader !== undefined && this.random.chance(0.6) ? leader : this.random.pick(nodes);
+  }
+
+  #wait(minTicks: number, maxTicks: number): Promise<void> {
+    return this.cluster.tick(this.random.int(minTicks, maxTicks + 1));
+  }
+}
+
+/** An operation may fail because of a fault in the other lane. */
+async function unlessUnavailable(operation: Promise<unknown>): Promise<void> {
+  try {
+    await operation;
+  } catch (error) {
+    if (!(error instanceof RaftNodeError || error instanceof NodeRemoved)) throw error;
+  }
+}

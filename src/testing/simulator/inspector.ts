@@ -1,0 +1,31 @@
+// Reads the snapshot and the comparable state of a replica.
+
+import type { OpenMachine } from "../cluster/machine-driver.js";
+import { START_TIME_MS } from "../cluster/world.js";
+import { collectBody } from "../memory-snapshots.js";
+import { Ambient } from "./ambient.js";
+import { decodeSnapshot, type StateView, viewOf } from "./state-view.js";
+
+export type Inspector<Subject> = (replica: OpenMachine<unknown, Subject>) => Promise<StateView>;
+
+/** @param compare the user's selection of what replicas must agree on */
+export function inspector<Subject>(compare: ((subject: Subject) => unknown) | undefined): Inspector<Subject> {
+  return async (replica) => {
+    if (compare !== undefined) return viewOf({ state: await compare(replica.subject()) });
+    const state = replica.state();
+    if (replica.isStateComplete) return viewOf({ state });
+    return viewOf({ state, snapshot: decodeSnapshot(await snapshotOf(replica)) });
+  };
+}
+
+/** All replicas see the same clock here, so a snapshot may contain the time at which it was taken. */
+export function snapshotOf({ stateMachine }: OpenMachine<unknown, unknown>): Promise<Buffer> {
+  return new Ambient(START_TIME_MS, 0).run(async () => {
+    const snapshot = await stateMachine.snapshot();
+    try {
+      return await collectBody((sink) => snapshot.write(sink));
+    } finally {
+      snapshot.release();
+    }
+  });
+}

@@ -1,0 +1,114 @@
+// Records the committed commands of a run, and what every node made of them.
+
+import type { LogIndex, NodeId } from "../../core/types.js";
+import type { Command } from "../../node/ports.js";
+import { intercept } from "../cluster/intercept.js";
+import type { MachineDriver, OpenMachine } from "../cluster/machine-driver.js";
+import type { World } from "../cluster/world.js";
+import { Ambient } from "./ambient.js";
+import type { Inspector } from "./inspector.js";
+import type { StateView } from "./state-view.js";
+
+/** The first node that had a certain state or result. */
+export interface Witness {
+  readonly id: NodeId;
+  /** Where the node's state came from, before the commands that it has applied since. */
+  readonly origin: "log" | "snapshot" | "storage";
+  readonly reads: ReadonlySet<string>;
+}
+
+/** What the nodes did at one log index. */
+export interface Step {
+  readonly index: LogIndex;
+  /** The wall-clock time at which the first node reached the index. */
+  readonly nowMs: number;
+  command: Command | undefined;
+  /** The distinct results of the command, as latin1 text. */
+  readonly results: Map<string, Witness>;
+  /** The distinct states after this index. A node that applies a batch reports only its last index. */
+  readonly views: Map<StateView, Witness>;
+}
+
+export function resultText(result: Uint8Array | undefined): string {
+  return result === undefined ? "" : Buffer.from(result).toString("latin1");
+}
+
+export class Recording<Subject> {
+  readonly #steps = new Map<LogIndex, Step>();
+
+  constructor(
+    private readonly world: World,
+    private readonly inspect: Inspector<Subject>,
+  ) {
+    this.#step(0n);
+  }
+
+  /** The steps in log order, starting with the initial state at index 0. */
+  get steps(): Step[] {
+    return [...this.#steps.values()].sort((a, b) => Number(a.index - b.index));
+  }
+
+  /** Returns a driver whose state machines report to this recording. */
+  observe<N>(driver: MachineDriver<N, Subject>): MachineDriver<N, Subject> {
+    return {
+      ...driver,
+      open: async (context) => {
+        const ambient = this.#ambient(context.id);
+        const replica = await ambient.run(() => driver.open(context));
+        return this.#observed(context.id, replica, ambient);
+      },
+    };
+  }
+
+  async #observed<N>(
+    id: NodeId,
+    replica: OpenMachine<N, Subject>,
+    opening: Ambient,
+  ): Promise<OpenMachine<N, Subject>> {
+    const { stateMachine: machine } = replica;
+    let origin: Witness["origin"] = machine.appliedIndex === 0n ? "log" : "storage";
+    const recordState = async ({ reads }: Ambient): Promise<void> => {
+      const { views } = this.#step(machine.appliedIndex);
+      const view = await this.inspect(replica);
+      if (!views.has(view)) views.set(view, { id, origin, reads });
+    };
+    await recordState(opening);
+    const stateMachine = intercept(machine, {
+      apply: async (commands, appliedIndex) => {
+        // Recorded first, so that the replay reaches a command that throws.
+        for (const { index, term, data } of commands) {
+          this.#step(index).command ??= { index, term, data: Uint8Array.from(data) };
+        }
+        const ambient = this.#ambient(id);
+        const results = await ambient.run(() => machine.apply(commands, appliedIndex));
+        for (const [at, { index }] of commands.entries()) {
+          const seen = this.#step(index).results;
+          const result = resultText(results[at]);
+          if (!seen.has(result)) seen.set(result, { id, origin, reads: ambient.reads });
+        }
+        await recordState(ambient);
+        return results;
+      },
+      restore: async (appliedIndex, body) => {
+        const ambient = this.#ambient(id);
+        await ambient.run(() => machine.restore(appliedIndex, body));
+        origin = "snapshot";
+        await recordState(ambient);
+      },
+    });
+    return { ...replica, stateMachine };
+  }
+
+  #ambient(id: NodeId): Ambient {
+    return new Ambient(this.world.now + Number(id), this.world.random.int(0, 2 ** 31));
+  }
+
+  #step(index: LogIndex): Step {
+    let step = this.#steps.get(index);
+    if (step === undefined) {
+      step = { index, nowMs: this.world.now, command: undefined, results: new Map(), views: new Map() };
+      this.#steps.set(index, step);
+    }
+    return step;
+  }
+}

@@ -1,0 +1,70 @@
+// The entry point of the simulator for users' state machines.
+
+import type { Machine } from "../../machine/machine.js";
+import { requireInteger } from "../arguments.js";
+import type { MachineFactory } from "../cluster/machine-driver.js";
+import { driverOf, type NodeOf } from "../cluster/start.js";
+import type { TestNode } from "../cluster/test-node.js";
+import { Simulation, type SimulationSettings } from "./simulation.js";
+
+/** What `invariant` and `compare` receive: the state of a typed machine, or the `StateMachine` that a factory created. */
+export type SubjectOf<M> = M extends Machine
+  ? M["types"]["state"]
+  : M extends MachineFactory<infer Created>
+    ? Created
+    : never;
+
+export interface SimulateOptions<M, N = NodeOf<M>, Subject = SubjectOf<M>>
+  extends SimulationSettings<N, Subject> {
+  /** The result of `defineMachine` or `defineDurableMachine`, or a function that creates a `StateMachine`. */
+  readonly machine: M;
+}
+
+export interface SimulationReport {
+  /** The number of seeds that were run. */
+  readonly seeds: number;
+  /** The number of commands that were applied and checked, over all seeds. */
+  readonly commands: number;
+}
+
+/**
+ * Runs a workload against a cluster with crashes, partitions, message loss, snapshots and membership changes, once for each seed.
+ * It checks that `apply` is deterministic, that snapshots contain the whole state, and that the invariant holds after every command.
+ *
+ * @example
+ * await simulate({
+ *   machine,
+ *   workload: ({ node, random }) => node.commands.add(random.int(1, 10)),
+ *   invariant: (state) => state.total >= 0,
+ * });
+ *
+ * @throws SimulationFailure for the first seed that finds a bug
+ */
+export function simulate<M extends Machine | MachineFactory>(
+  options: SimulateOptions<M>,
+): Promise<SimulationReport>;
+export async function simulate(
+  options: SimulateOptions<Machine | MachineFactory, TestNode, unknown>,
+): Promise<SimulationReport> {
+  const driver = driverOf(options?.machine, options?.logger);
+  if (typeof options.workload !== "function") {
+    throw new TypeError("workload must be a function, as in ({ node }) => node.commands.add(1)");
+  }
+  const settings = {
+    ...options,
+    steps: requireInteger("steps", options.steps ?? 100, 1),
+    size: requireInteger("size", options.size ?? 3, 3, 9),
+  };
+  const seeds = seedsOf(options.seeds ?? 10);
+  let commands = 0;
+  for (const seed of seeds) commands += await new Simulation(driver, settings, seed).run();
+  return { seeds: seeds.length, commands };
+}
+
+function seedsOf(seeds: number | readonly number[]): readonly number[] {
+  if (typeof seeds !== "object") {
+    return Array.from({ length: requireInteger("seeds", seeds, 1, 10_000_000) }, (_, at) => at + 1);
+  }
+  if (seeds.length === 0) throw new RangeError("seeds must not be empty");
+  return seeds.map((seed) => requireInteger("a seed", seed, 0));
+}
