@@ -36,6 +36,8 @@ export { startRaftHost } from "./embed/host/start-raft-host.js";
 export type { ConsoleMode } from "./embed/http/console-files.js";
 export type { ProbePages } from "./embed/http/operator-http.js";
 export type { WebFiles } from "./embed/http/web-files.js";
+export type { AdapterOptions, MountOptions } from "./embed/mount/adapter-options.js";
+export { raftContextValues, type ServerRequest } from "./embed/mount/context-values.js";
 export type { AddressOption, IdOption, MembersOption } from "./embed/node-options.js";
 export { ConnectDialer, type ConnectDialerOptions, type DialledRpcView } from "./embed/peer-dialer.js";
 export type { TlsOptions } from "./embed/tls.js";
@@ -169,6 +171,7 @@ export {
   type ReadinessReport,
 } from "./services/monitoring/readiness.js";
 export { type ReflectionRoutesOptions, reflectionRoutes } from "./services/reflection-service.js";
+export { type ErrorContext, translateErrors } from "./services/route-errors.js";
 export type { GroupLogStats } from "./storage/group-log.js";
 export type { GroupLogsStats } from "./storage/group-logs.js";
 export { LmdbStorage, type LmdbStorageOptions } from "./storage/lmdb-storage.js";

@@ -16,6 +16,7 @@ import type { TransportMetricsView } from "../transport/transport-metrics.js";
 import type { CertificateExpiry } from "./certificate-expiry.js";
 import type { StateCallOptions, StateReadOptions, WriteResult } from "./group/state-calls.js";
 import type { OpenFilesView } from "./host/monitoring/open-files.js";
+import type { AdapterOptions, MountOptions } from "./mount/adapter-options.js";
 import type { DialledRpcView } from "./peer-dialer.js";
 
 /** What the process counts, whatever runs in it. */
@@ -85,10 +86,15 @@ export interface RaftGroup<M extends StateMachine> extends EmbedContext<M> {
 
 /** What a program has of the process that runs its groups. */
 export interface RunningProcess extends AsyncDisposable {
-  /** Where the listeners are bound. */
+  /** Where the listeners are bound. With `listen: false`, `address` is the advertised address. */
   readonly address: HostAndPort;
   readonly httpAddress: HostAndPort | undefined;
   readonly clientsAddress: HostAndPort | undefined;
+  /**
+   * Returns the options with which your own HTTP/2 server serves this node, as in
+   * `http2.createServer(connectNodeAdapter(replica.adapterOptions()))`. Use it with `listen: false`.
+   */
+  adapterOptions(options?: MountOptions): AdapterOptions;
   /**
    * Reads the certificates again now; it happens by itself every `tls.reloadIntervalMs`. Resolves with
    * whether they were renewed; files that do not fit together are logged and change nothing.

@@ -139,7 +139,7 @@ export interface GivenHostOptions {
   readonly id: IdOption;
   readonly clusterId: string;
   readonly dataDir: string;
-  readonly listen: AddressOption;
+  readonly listen: AddressOption | false;
   readonly http?: AddressOption | undefined;
   readonly clients?: AddressOption | undefined;
   readonly advertise?: string | undefined;
@@ -166,7 +166,7 @@ export interface GivenNodeOptions extends GivenHostOptions, GivenGroupOptions {
 
 export type CheckedOptions<O extends GivenHostOptions> = Omit<O, "id" | "listen" | "http" | "clients"> & {
   readonly id: NodeId;
-  readonly listen: HostAndPort;
+  readonly listen: HostAndPort | undefined;
   readonly http: HostAndPort | undefined;
   readonly clients: HostAndPort | undefined;
 };
@@ -199,7 +199,7 @@ export function checkHostOptions<O extends GivenHostOptions>(options: O): Checke
   return {
     ...options,
     id,
-    listen: readAddress(options.listen, "listen", invalid),
+    listen: options.listen === false ? undefined : readAddress(options.listen, "listen", invalid),
     http: http === undefined ? undefined : readAddress(http, "http", invalid),
     clients: clients === undefined ? undefined : readAddress(clients, "clients", invalid),
   };

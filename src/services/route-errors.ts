@@ -6,17 +6,15 @@ import {
   Code,
   ConnectError,
   type ConnectRouter,
-  createMethodImplSpec,
-  createServiceImplSpec,
   type HandlerContext,
   type Interceptor,
   type MethodImplSpec,
 } from "@connectrpc/connect";
-import type { UniversalHandlerOptions } from "@connectrpc/connect/protocol";
 import { ChangesCompacted, CommandRejected } from "../machine/errors.js";
 import { RaftNodeError } from "../node/errors.js";
 import type { Logger } from "../node/ports.js";
 import { errorDetail, type LeaderView, ServiceError, toConnectError } from "./connect-errors.js";
+import { eachRoute, type RouteOptions } from "./each-route.js";
 import { FORWARDED_HEADER } from "./leader/forwarding.js";
 import { markAsHandlerError } from "./leader/handler-errors.js";
 import { newRequestId, requestIdIn } from "./leader/request-id.js";
@@ -34,43 +32,56 @@ export function withClientError(thrown: unknown, leader: LeaderView, call: Faile
   return toConnectError(error, purpose, leader, requestIdIn(call.requestHeader) ?? newRequestId());
 }
 
-/** Returns the same routes, with the errors of their handlers and interceptors translated. */
-export function withRouteErrors(routes: Routes, leader: LeaderView, logger: Logger): Routes {
-  const translate: Translate = (thrown, call) => {
-    const error = withClientError(thrown, leader, call);
-    if (!call.requestHeader.has(FORWARDED_HEADER) || errorDetail(error) !== undefined) return error;
-    if (error instanceof ConnectError) return markAsHandlerError(error);
-    // The server would do the same, but without the mark the forwarding node would take it for a lost call.
-    const method = `${call.method.parent.name}/${call.method.name}`;
-    logger.warn({ method, error }, "a handler failed unexpectedly");
-    return markAsHandlerError(new ConnectError("internal error", Code.Internal));
+/** The part of a replica that the translation of errors uses. An embedded node and a group both fit. */
+export interface ErrorContext {
+  readonly node: LeaderView;
+  readonly logger: Logger;
+}
+
+/**
+ * An interceptor for services that you register on your own server's router. It translates errors as for the services of the
+ * option `routes`: a RaftNodeError gets its code and an ErrorDetail, and errors survive forwarding. List it first.
+ */
+export function translateErrors(replica: ErrorContext): Interceptor {
+  return (next) => async (request) => {
+    const call = { method: request.method, requestHeader: request.header };
+    const translate: Translate = (error) => responseError(error, replica, call);
+    try {
+      const response = await next(request);
+      if (!response.stream) return response;
+      return { ...response, message: translatingStream(() => response.message, call, translate) };
+    } catch (error) {
+      throw translate(error, call);
+    }
   };
+}
+
+/** Returns the same routes, with the errors of their handlers and interceptors translated. */
+export function withRouteErrors(routes: Routes, replica: ErrorContext): Routes {
+  const forResponse: Translate = (error, call) => responseError(error, replica, call);
+  const forInterceptors: Translate = (error, call) => withClientError(error, replica.node, call);
   return (router) => {
-    const add = (spec: MethodImplSpec, options?: Partial<UniversalHandlerOptions>): void => {
+    const add = (spec: MethodImplSpec, options: RouteOptions): void => {
       if (options?.interceptors === undefined) {
-        router.rpc(spec.method, translatingHandler(spec, translate), options);
+        router.rpc(spec.method, translatingHandler(spec, forResponse), options);
       } else {
-        const interceptors = [translatingInterceptor(translate), ...options.interceptors];
-        const handler = translatingHandler(spec, (error, call) => withClientError(error, leader, call));
-        router.rpc(spec.method, handler, { ...options, interceptors });
+        const interceptors = [translateErrors(replica), ...options.interceptors];
+        router.rpc(spec.method, translatingHandler(spec, forInterceptors), { ...options, interceptors });
       }
     };
-    const translating: ConnectRouter = {
-      get handlers() {
-        return router.handlers;
-      },
-      service: (service, implementation, options) => {
-        const { methods } = createServiceImplSpec(service, implementation);
-        for (const spec of Object.values<MethodImplSpec>(methods)) add(spec, options);
-        return translating;
-      },
-      rpc: (method, implementation, options) => {
-        add(createMethodImplSpec(method, implementation), options);
-        return translating;
-      },
-    };
-    routes(translating);
+    eachRoute(routes, add, router);
   };
+}
+
+/** The last step before the server responds with an error. */
+function responseError(thrown: unknown, { node, logger }: ErrorContext, call: FailedCall): unknown {
+  const error = withClientError(thrown, node, call);
+  if (!call.requestHeader.has(FORWARDED_HEADER) || errorDetail(error) !== undefined) return error;
+  if (error instanceof ConnectError) return markAsHandlerError(error);
+  // The server would do the same, but without the mark the forwarding node would take it for a lost call.
+  const method = `${call.method.parent.name}/${call.method.name}`;
+  logger.warn({ method, error }, "a handler failed unexpectedly");
+  return markAsHandlerError(new ConnectError("internal error", Code.Internal));
 }
 
 /** A rejection named like a Connect code, such as `alreadyExists`, gets that code. */
@@ -122,17 +133,4 @@ async function* translatingStream<T>(
   } catch (error) {
     throw translate(error, call);
   }
-}
-
-function translatingInterceptor(translate: Translate): Interceptor {
-  return (next) => async (request) => {
-    const call = { method: request.method, requestHeader: request.header };
-    try {
-      const response = await next(request);
-      if (!response.stream) return response;
-      return { ...response, message: translatingStream(() => response.message, call, translate) };
-    } catch (error) {
-      throw translate(error, call);
-    }
-  };
 }

@@ -1,22 +1,42 @@
 // Both transports of this project keep the contract that the runtime relies on: the same cases over the network in
 // memory that embedders test with, and over real HTTP/2 on the loopback.
 
+import type { ConnectRouter } from "@connectrpc/connect";
 import { describe, test } from "vitest";
+import { raftContextValues } from "../../src/embed/mount/context-values.js";
 import type { PeerInbox, SnapshotStore } from "../../src/node/ports.js";
 import { MemoryNetwork } from "../../src/testing/memory-network.js";
 import { type TransportEndpoint, transportContract } from "../../src/testing/transport-contract.js";
 import { createConnectTransport } from "../../src/transport/connect-transport.js";
 import { listenHttp2 } from "../../src/transport/listeners/http2-server.js";
 import { raftRoutes } from "../../src/transport/raft-service.js";
+import { type OwnServer, SERVERS, type StartServer } from "../support/own-servers.js";
 import { RecordingLogger, systemClock } from "./support/doubles.js";
 
 describe("the network in memory", () => {
   for (const { name, run } of transportContract(overMemory())) test(name, run);
 });
 
-describe("HTTP/2", () => {
-  for (const { name, run } of transportContract(overHttp2)) test(name, run);
+describe.each([
+  ["the built-in HTTP/2 server", builtInServer],
+  ["connectNodeAdapter", stockServer(SERVERS.connectNodeAdapter)],
+  ["Fastify", stockServer(SERVERS.Fastify)],
+])("%s", (_, listen) => {
+  const contract = transportContract((inbox, snapshots) => overHttp2(listen, inbox, snapshots));
+  for (const { name, run } of contract) test(name, run);
 });
+
+type Listen = (routes: (router: ConnectRouter) => void) => Promise<OwnServer>;
+
+async function builtInServer(routes: (router: ConnectRouter) => void): Promise<OwnServer> {
+  const logger = new RecordingLogger();
+  const listener = await listenHttp2({ host: "127.0.0.1", port: 0, routes, logger, shutdownGraceMs: 100 });
+  return { port: listener.address.port, close: () => listener.close() };
+}
+
+function stockServer(start: StartServer): Listen {
+  return (routes) => start({ routes, contextValues: raftContextValues }, 0);
+}
 
 /** Nodes of all cases have the same ids: each begins with node 1, on a network of its own. */
 function overMemory() {
@@ -30,7 +50,11 @@ function overMemory() {
 
 let starts = 0;
 
-async function overHttp2(inbox: PeerInbox, snapshots: SnapshotStore): Promise<TransportEndpoint> {
+async function overHttp2(
+  listen: Listen,
+  inbox: PeerInbox,
+  snapshots: SnapshotStore,
+): Promise<TransportEndpoint> {
   starts += 1;
   const common = {
     id: inbox.id,
@@ -43,15 +67,8 @@ async function overHttp2(inbox: PeerInbox, snapshots: SnapshotStore): Promise<Tr
     limits: { backoffMinMs: 5, backoffMaxMs: 20, closeGraceMs: 100 },
   };
   let learn: (id: bigint, address: string) => void = () => {};
-  const listener = await listenHttp2({
-    host: "127.0.0.1",
-    port: 0,
-    routes: raftRoutes({ ...common, learnAddress: (id, address) => learn(id, address) }),
-    logger: common.logger,
-    limits: common.limits,
-    shutdownGraceMs: 100,
-  });
-  const address = `127.0.0.1:${listener.address.port}`;
+  const listener = await listen(raftRoutes({ ...common, learnAddress: (id, address) => learn(id, address) }));
+  const address = `127.0.0.1:${listener.port}`;
   const transport = createConnectTransport({ ...common, advertisedAddress: address });
   learn = (id, at) => transport.learnAddress(id, at);
   return {

@@ -52,8 +52,7 @@ export function mountServices<M extends StateMachine>(
   ];
   const services = [...servicesOf(mounts)];
   try {
-    const own =
-      options.routes === undefined ? [] : [withRouteErrors(options.routes(context), node, context.logger)];
+    const own = options.routes === undefined ? [] : [withRouteErrors(options.routes(context), context)];
     services.push(...servicesOf(own).filter((service) => !services.includes(service)));
     mounts.push(...own);
   } catch (error) {

@@ -2,6 +2,7 @@
 
 import { hostname } from "node:os";
 import { formatAddress, type HostAndPort, splitAddress } from "../../services/address.js";
+import { invalid } from "../node-options.js";
 import { isLoopbackHost } from "../tls.js";
 import type { CheckedHostOptions } from "./host-options.js";
 
@@ -9,6 +10,9 @@ type AddressOptions = Pick<CheckedHostOptions, "advertise" | "listen" | "http" |
 
 export function advertisedAddress({ advertise, listen }: AddressOptions): string {
   if (advertise !== undefined) return advertise;
+  if (listen === undefined) {
+    throw invalid("with `listen: false`, advertise must be the host:port at which peers reach your server");
+  }
   return formatAddress({ host: isWildcard(listen.host) ? hostname() : listen.host, port: listen.port });
 }
 

@@ -17,8 +17,11 @@ export interface HostOptions {
   /** 1 or higher, unique in the cluster, for ever: a removed node's id is not used again. */
   readonly id: IdOption;
   readonly clusterId: string;
-  /** Peers and clients, HTTP/2: `127.0.0.1:7001`, or `{ host, port }`. Port 0: any free one. */
-  readonly listen: AddressOption;
+  /**
+   * The HTTP/2 address for peers and clients: `127.0.0.1:7001`, or `{ host, port }`. Port 0 selects a free port. With `false`, the
+   * node does not listen: pass its `adapterOptions()` to your own server.
+   */
+  readonly listen: AddressOption | false;
   /** `host:port` where others reach `listen`. Default: this node's address in `members`, else made from `listen`. */
   readonly advertise?: string | undefined;
   /** HTTP/1.1 for JSON. Default: none. */
@@ -55,14 +58,15 @@ export type CheckedHostOptions = Omit<HostOptions, "id" | "listen" | "http" | "c
   /** After which a silent process counts as lost; only where there are many groups. */
   readonly electionTimeoutMs?: number | undefined;
   readonly id: NodeId;
-  readonly listen: HostAndPort;
+  /** Undefined if the application's server serves the node. `advertise` is set then. */
+  readonly listen: HostAndPort | undefined;
   readonly http: HostAndPort | undefined;
   readonly clients: HostAndPort | undefined;
 };
 
 /** With the addresses that are held for this process. */
 export type ListeningOptions = CheckedHostOptions & {
-  readonly listen: ListenTarget;
+  readonly listen: ListenTarget | undefined;
   readonly http: ListenTarget | undefined;
   readonly clients: ListenTarget | undefined;
 };

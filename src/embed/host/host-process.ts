@@ -245,7 +245,7 @@ async function reserveAddresses(options: CheckedHostOptions, cleanup: Cleanup): 
     cleanup.add(async () => void reserved.reservation.close());
     return reserved;
   };
-  const listen = await reserve(options.listen);
+  const listen = options.listen && (await reserve(options.listen));
   const http = options.http && (await reserve(options.http));
   const clients = options.clients && (await reserve(options.clients));
   return { ...options, listen, http, clients };

@@ -1,18 +1,23 @@
 // From here on the process can be reached.
 
 import { MAX_DELAY_MS } from "../../node/loop/system-clock.js";
-import type { HostAndPort } from "../../services/address.js";
 import type { GatewayPaths } from "../../transport/calls/json-gateway.js";
 import type { NodeHandler } from "../../transport/calls/request-handler.js";
 import type { Routes, RoutesOfGroup } from "../../transport/calls/routing.js";
+import { maxRequestBytes, transportLimits } from "../../transport/limits.js";
 import {
   type Http1Listener,
   http1OnSharedPort,
   listenHttp1,
 } from "../../transport/listeners/http1-server.js";
 import { type Http2Listener, listenHttp2 } from "../../transport/listeners/http2-server.js";
+import type { RunningProcess } from "../embedded-node.js";
 import { type WebFiles, webFileHandler } from "../http/web-files.js";
+import { adapterOptions, GROUP_SERVICES } from "../mount/adapter-options.js";
+import { MountedRoutes } from "../mount/mounted-routes.js";
+import { invalid, readAddress } from "../node-options.js";
 import { serverTls, type TlsMaterial } from "../tls.js";
+import { advertisedAddress } from "./addresses.js";
 import type { HostProcess } from "./host-process.js";
 
 const DEFAULT_SHUTDOWN_GRACE_MS = 2_000;
@@ -32,11 +37,10 @@ export interface ListenerServices {
   readonly files?: WebFiles | undefined;
 }
 
-export interface HostListeners {
-  readonly address: HostAndPort;
-  readonly httpAddress: HostAndPort | undefined;
-  readonly clientsAddress: HostAndPort | undefined;
-}
+export type HostListeners = Pick<
+  RunningProcess,
+  "address" | "httpAddress" | "clientsAddress" | "adapterOptions"
+>;
 
 /** @throws ListenError */
 export async function openListeners(
@@ -56,8 +60,9 @@ export async function openListeners(
     shutdownGraceMs: shutdownGraceMs(options),
     fallback: pages,
   };
-  const main = await listenHttp2({ ...options.listen, ...common, tls, routes, routesOfGroup });
-  listeners.push(main);
+  const main =
+    options.listen && (await listenHttp2({ ...options.listen, ...common, tls, routes, routesOfGroup }));
+  if (main !== undefined) listeners.push(main);
   const forClients = {
     ...{ ...common, routes: clientRoutes, routesOfGroup: clientRoutesOfGroup },
     gateway,
@@ -73,7 +78,22 @@ export async function openListeners(
   certificates?.onRenewed((material) => {
     for (const listener of listeners) listener.reloadTls(tlsOf(material));
   });
-  return { address: main.address, httpAddress: http?.address, clientsAddress: clients?.address };
+  const maxBytes = maxRequestBytes(transportLimits(options.transportLimits));
+  const mounted = new MountedRoutes({
+    routes,
+    routesOfGroup,
+    guard: access.guard,
+    tls: options.tls,
+    maxBytes,
+  });
+  cleanup.add(async () => mounted.close());
+  return {
+    address: main?.address ?? readAddress(advertisedAddress(options), "advertise", invalid),
+    httpAddress: http?.address,
+    clientsAddress: clients?.address,
+    adapterOptions: ({ services = [] } = {}) =>
+      adapterOptions(mounted, routesOfGroup === undefined ? [] : [...GROUP_SERVICES, ...services], pages),
+  };
 }
 
 /** How long open calls may take to end. */

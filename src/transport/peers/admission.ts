@@ -5,7 +5,7 @@ import { Code, ConnectError } from "@connectrpc/connect";
 import type { NodeId } from "../../core/types.js";
 import { ErrorDetailSchema } from "../../gen/service_pb.js";
 import type { PeerInbox } from "../../node/ports.js";
-import { type Connection, isLoopback } from "../calls/connection.js";
+import { type Connection, connectionKey, isLoopback } from "../calls/connection.js";
 import {
   ADDRESS_HEADER,
   CLUSTER_HEADER,
@@ -32,7 +32,9 @@ export function checkConnection(connection: Connection, rules: ConnectionRules):
   const { allowedPeerNames, requireTlsOffLoopback = true } = rules;
   if (requireTlsOffLoopback && !connection.isEncrypted && !isLoopback(connection.remoteAddress)) {
     throw new ConnectError(
-      "peers on other machines must use TLS: give every node certificates, or allow peers in the clear on a network that you trust",
+      connection === connectionKey.defaultValue
+        ? "the peer's connection is unknown: pass `contextValues: raftContextValues` to the server's Connect adapter"
+        : "peers on other machines must use TLS: give every node certificates, or allow peers in the clear on a network that you trust",
       Code.PermissionDenied,
     );
   }

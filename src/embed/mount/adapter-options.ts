@@ -1,0 +1,64 @@
+// What an application passes to `connectNodeAdapter` or `fastifyConnectPlugin` to serve a node from its own server.
+
+import type { ServerResponse } from "node:http";
+import type { Http2ServerResponse } from "node:http2";
+import type { DescService } from "@bufbuild/protobuf";
+import type { ConnectRouter, ContextValues } from "@connectrpc/connect";
+import type { ConnectNodeAdapterOptions } from "@connectrpc/connect-node";
+import { Health } from "../../gen/grpc/health/v1/health_pb.js";
+import { ServerReflection } from "../../gen/grpc/reflection/v1/reflection_pb.js";
+import { ServerReflection as AlphaReflection } from "../../gen/grpc/reflection/v1alpha/reflection_pb.js";
+import {
+  AccessService,
+  PlacementCenterService,
+  RaftAdminService,
+  RaftClientService,
+  RaftMetricsService,
+} from "../../gen/service_pb.js";
+import { type NodeRequest, raftContextValues, type ServerRequest } from "./context-values.js";
+import type { MountedRoutes } from "./mounted-routes.js";
+
+type NodeResponse = ServerResponse | Http2ServerResponse;
+
+export interface MountOptions {
+  /**
+   * For `startRaftHost`: the services that the `routes` of its groups register. The server needs their paths at the start, when
+   * the groups may not exist yet.
+   */
+  readonly services?: readonly DescService[] | undefined;
+}
+
+/** Options for `connectNodeAdapter` and `fastifyConnectPlugin`. */
+export interface AdapterOptions {
+  /** Registers the routes for peers, the built-in services and the services of the option `routes`. */
+  readonly routes: (router: ConnectRouter) => void;
+  /** The same function as `raftContextValues`. */
+  readonly contextValues: (request: ServerRequest, values?: ContextValues) => ContextValues;
+  /** Serves `/livez`, `/readyz`, `/status` and `/metrics`, and responds with 404 to other paths. */
+  readonly fallback: NonNullable<ConnectNodeAdapterOptions["fallback"]>;
+}
+
+/** The built-in services that a group may have. */
+export const GROUP_SERVICES: readonly DescService[] = [
+  PlacementCenterService,
+  RaftAdminService,
+  RaftClientService,
+  RaftMetricsService,
+  AccessService,
+  Health,
+  ServerReflection,
+  AlphaReflection,
+];
+
+export function adapterOptions(
+  mounted: MountedRoutes,
+  services: readonly DescService[],
+  pages: (request: NodeRequest, response: NodeResponse) => void,
+): AdapterOptions {
+  return {
+    routes: (router) => mounted.mount(router, services),
+    contextValues: raftContextValues,
+    // connect-node passes Node's own response, but declares `write` differently.
+    fallback: (request, response) => pages(request, response as NodeResponse),
+  };
+}
