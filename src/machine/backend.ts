@@ -23,10 +23,13 @@ export interface StateBackend<State> {
   whenWritable(): Promise<void> | undefined;
   /** Ends a batch of commands. */
   advance(appliedIndex: LogIndex): void;
+  /** Reports that a batch ended halfway, so the state must not be stored any more. */
+  fail?(error: unknown): void;
 
   /** Pins the ledger and the state as they are now. */
   pin(): Promise<PinnedRecords>;
   restore(appliedIndex: LogIndex, batches: AsyncIterable<readonly StateRecord[]>): Promise<void>;
+  compactFile?(): Promise<void>;
   close(): Promise<void>;
 }
 

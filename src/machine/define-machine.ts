@@ -1,7 +1,9 @@
 // The functions with which users define a typed state machine.
 
 import type { InferredTypes, MachineOptions } from "./definition.js";
-import { Machine } from "./machine.js";
+import { DurableBackend } from "./durable/durable-backend.js";
+import type { ReadTransaction, TableDefinition, Transaction } from "./durable/table.js";
+import { entriesOf, Machine } from "./machine.js";
 import { MemoryBackend, type MemoryStateOptions } from "./memory/memory-backend.js";
 
 /**
@@ -30,5 +32,52 @@ export function defineMachine<State extends object, Schemas, Commands, Queries, 
       "defineMachine needs an initial state, as in { initial: () => ({ count: 0 }), commands }",
     );
   }
-  return new Machine(definition, () => new MemoryBackend(definition));
+  return new Machine(definition, async () => new MemoryBackend(definition));
+}
+
+const TABLE_NAME = /^[\w$-]{1,64}$/;
+
+/**
+ * Defines a state machine whose state is a set of ordered tables in an LMDB file, so it can be larger than memory. Each handler
+ * gets a transaction. Crash recovery, snapshots and log compaction are automatic, and the API is that of `defineMachine`.
+ *
+ * @example
+ * const machine = defineDurableMachine({
+ *   tables: { balances: table<string, number>() },
+ *   commands: {
+ *     deposit: {
+ *       input: z.object({ account: z.string(), amount: z.number() }),
+ *       apply: ({ balances }, { account, amount }) => balances.put(account, (balances.get(account) ?? 0) + amount),
+ *     },
+ *   },
+ *   queries: { balance: ({ balances }, account: string) => balances.get(account) },
+ * });
+ *
+ * @throws TypeError naming what is wrong with the definition
+ */
+export function defineDurableMachine<
+  Tables extends Record<string, TableDefinition>,
+  Schemas,
+  Commands,
+  Queries,
+>(
+  definition: {
+    /** The tables by name, each declared with `table<Key, Value>()`. Names are stored: a renamed table starts empty. */
+    readonly tables: Tables;
+  } & MachineOptions<
+    Transaction<NoInfer<Tables>>,
+    ReadTransaction<NoInfer<Tables>>,
+    Schemas,
+    Commands,
+    Queries
+  >,
+): Machine<InferredTypes<ReadTransaction<Tables>, Commands, Queries>> {
+  const names = entriesOf(definition?.tables, "tables", "an object such as { topics: table() }").map(
+    ([name]) => name,
+  );
+  const invalid = names.find((name) => !TABLE_NAME.test(name));
+  if (invalid !== undefined) {
+    throw new TypeError(`the name of tables.${invalid} must have 1 to 64 ASCII letters, digits, _, $ or -`);
+  }
+  return new Machine(definition, async (openStore) => new DurableBackend(names, await openStore()));
 }

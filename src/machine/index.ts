@@ -1,7 +1,15 @@
 // The public API of typed state machines.
 
-export { defineMachine } from "./define-machine.js";
+export { defineDurableMachine, defineMachine } from "./define-machine.js";
 export type { CommandContext } from "./definition.js";
+export {
+  type ReadonlyTable,
+  type ReadTransaction,
+  type Table,
+  type TableRangeOptions,
+  type Transaction,
+  table,
+} from "./durable/table.js";
 export { ChangesCompacted, CommandFailed, CommandRejected, type Rejection } from "./errors.js";
 export type { InputSchema } from "./input.js";
 export type { Machine } from "./machine.js";

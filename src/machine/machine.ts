@@ -2,6 +2,7 @@
 
 import type { StateBackend } from "./backend.js";
 import type { ChangeHistoryLimits, CommandContext, MachineTypes } from "./definition.js";
+import type { RecordStore } from "./durable/record-store.js";
 import { decodeEntry, MAX_NAME_BYTES, MAX_VERSION } from "./entry-format.js";
 import { type InputCodec, inputCodec, isInputSchema } from "./input.js";
 
@@ -22,7 +23,7 @@ interface UncheckedDefinition {
   readonly changeHistory?: Partial<ChangeHistoryLimits>;
 }
 
-/** The result of `defineMachine`. Pass it as the `machine` option of `embedRaftNode`, `testCluster` or `simulate`. */
+/** The result of `defineMachine` or `defineDurableMachine`. Pass it as the `machine` option of `embedRaftNode`, `testCluster` or `simulate`. */
 export class Machine<Types extends MachineTypes = MachineTypes> {
   /** Carries the inferred types. It has no value at run time. */
   declare readonly types: Types;
@@ -35,7 +36,7 @@ export class Machine<Types extends MachineTypes = MachineTypes> {
   /** @throws TypeError naming what is wrong with the definition */
   constructor(
     definition: UncheckedDefinition,
-    readonly openBackend: () => StateBackend<Types["state"]> | Promise<StateBackend<Types["state"]>>,
+    readonly openBackend: (openStore: () => Promise<RecordStore>) => Promise<StateBackend<Types["state"]>>,
   ) {
     const commands = entriesOf(definition.commands, "commands").map(([name, value]) => compile(name, value));
     const newest = Math.max(1, ...commands.map(({ since }) => since));

@@ -8,6 +8,8 @@ import { messageOf } from "../util/thrown.js";
 import type { StateBackend } from "./backend.js";
 import { ChangeHistory } from "./change-history.js";
 import type { CommandContext, MachineTypes } from "./definition.js";
+import { MemoryRecordStore } from "./durable/memory-record-store.js";
+import type { RecordStore } from "./durable/record-store.js";
 import { decodeEntry, encodeEnableVersion, Outcome } from "./entry-format.js";
 import { Rejection } from "./errors.js";
 import type { CompiledCommand, Machine } from "./machine.js";
@@ -15,6 +17,8 @@ import { encodeValue } from "./plain-data.js";
 import { readRecords, writeRecords } from "./records.js";
 
 export interface OpenMachineOptions {
+  /** The folder for the LMDB file of a durable machine. Without it, the tables are kept in memory, as in tests. */
+  readonly dir?: string | undefined;
   /** Receives the exceptions of handlers. */
   readonly logger?: Logger | undefined;
 }
@@ -22,9 +26,22 @@ export interface OpenMachineOptions {
 /** Opens the state of a machine for one node. `embedRaftNode` and `testCluster` call it; with a bare `RaftNode`, call it yourself. */
 export async function openMachine<Types extends MachineTypes>(
   machine: Machine<Types>,
-  { logger = SILENT }: OpenMachineOptions = {},
+  { dir, logger = SILENT }: OpenMachineOptions = {},
 ): Promise<TypedStateMachine<Types>> {
-  return new TypedStateMachine(machine, await machine.openBackend(), safeLogger(logger));
+  const backend = await machine.openBackend(() => openStore(dir));
+  try {
+    return new TypedStateMachine(machine, backend, safeLogger(logger));
+  } catch (error) {
+    await backend.close();
+    throw error;
+  }
+}
+
+async function openStore(dir: string | undefined): Promise<RecordStore> {
+  if (dir === undefined) return new MemoryRecordStore();
+  // The import is dynamic so that raft-node/testing loads no native code.
+  const { LmdbRecordStore } = await import("./durable/lmdb-record-store.js");
+  return LmdbRecordStore.open(dir);
 }
 
 const NOT_A_COMMAND = `${Outcome.invalid}the bytes are not a typed command: use replica.commands instead of write`;
@@ -52,6 +69,7 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
   ) {
     this.#backend = backend;
     this.#logger = logger;
+    this.#requireVersion(backend.ledger.version);
     this.history = new ChangeHistory(machine.changeHistory, backend.appliedIndex);
     const formats: CommandFormats = {
       newest: machine.version,
@@ -91,10 +109,15 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
   ): readonly Uint8Array[] | Promise<readonly Uint8Array[]> {
     const writable = this.#backend.whenWritable();
     if (writable !== undefined) return writable.then(() => this.apply(commands, appliedIndex));
-    const outcomes = commands.map((command) => Buffer.from(this.#applyEntry(command)));
-    this.#backend.advance(appliedIndex);
-    this.history.notify();
-    return outcomes;
+    try {
+      const outcomes = commands.map((command) => Buffer.from(this.#applyEntry(command)));
+      this.#backend.advance(appliedIndex);
+      this.history.notify();
+      return outcomes;
+    } catch (error) {
+      this.#backend.fail?.(error);
+      throw error;
+    }
   }
 
   async snapshot(): Promise<StateMachineSnapshot> {
@@ -108,6 +131,10 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
     this.#requireVersion(this.#backend.ledger.version);
     this.history.reset(appliedIndex);
     this.history.notify();
+  }
+
+  async compactFile(): Promise<void> {
+    await this.#backend.compactFile?.();
   }
 
   close(): Promise<void> {

@@ -46,7 +46,7 @@ export function resolveMachine<Options extends object>(
     throw invalid("machine and stateMachine are alternatives: pass only one of them");
   }
   const resolved: GroupOptions<TypedStateMachine> = {
-    stateMachine: () => openMachine(machine, { logger }),
+    stateMachine: (dir) => openMachine(machine, { dir, logger }),
     // `routes` is called later with the same object, so it sees the typed API too.
     onOpen: (group) => {
       const replica = Object.assign(group, createReplica(group.stateMachine, portOf(group, callBudget)));

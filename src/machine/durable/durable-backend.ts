@@ -1,0 +1,243 @@
+// Keeps the state of a typed machine in an ordered store. Commands change a buffer in memory, which is written a little later
+// together with the ledger and the applied index. After a crash, the log supplies the commands that the store lacks.
+
+import type { LogIndex } from "../../core/types.js";
+import { systemClock } from "../../node/loop/system-clock.js";
+import type { Cancel } from "../../node/ports.js";
+import type { Bounds } from "../../util/sorted-rows.js";
+import { toError } from "../../util/thrown.js";
+import type { PinnedRecords, StateBackend } from "../backend.js";
+import { Ledger } from "../ledger/ledger.js";
+import { RecordKind, type StateRecord } from "../records.js";
+import { BufferedRecords } from "./buffered-records.js";
+import type { RecordBatches, RecordChange, RecordStore } from "./record-store.js";
+import { type RecordAccess, RecordTable } from "./table.js";
+import { WriteBuffer } from "./write-buffer.js";
+
+const MIB = 1024 * 1024;
+const FLUSH_DELAY_MS = 100;
+const FLUSH_BYTES = 2 * MIB;
+/** Beyond this, commands wait for the disk. */
+const MAX_PENDING_BYTES = 8 * MIB;
+const COPY_BATCH_BYTES = MIB / 4;
+const LEDGER_BOUNDS: Bounds = { start: RecordKind.header, end: RecordKind.state };
+
+export class DurableBackend<State> implements StateBackend<State> {
+  readonly ledger = new Ledger(true);
+  readonly state: State;
+  appliedIndex: LogIndex;
+  readonly #records: BufferedRecords;
+  /** The previous values of the records that the current command has changed. Undefined between commands. */
+  #undo: RecordChange[] | undefined;
+  /** Flushes, pins and rebuilds run one at a time, in this chain. */
+  #tasks: Promise<unknown> = Promise.resolve();
+  #queuedFlush: Promise<void> | undefined;
+  #cancelTimer: Cancel | undefined;
+  /** Replaced stores from which a snapshot is still being read. */
+  readonly #retired = new Set<RecordStore>();
+  /** The first storage error. The state cannot be trusted after it. */
+  #fault: Error | undefined;
+  #closing: Promise<void> | undefined;
+
+  constructor(tables: readonly string[], store: RecordStore) {
+    this.#records = new BufferedRecords(store);
+    this.appliedIndex = store.appliedIndex;
+    this.ledger.load(this.#records.range(LEDGER_BOUNDS));
+    const access: RecordAccess = {
+      get: (key) => this.#get(key),
+      set: (key, value) => this.#set(key, value),
+      range: (bounds) => this.#range(bounds),
+    };
+    this.state = Object.freeze(
+      Object.fromEntries(tables.map((name) => [name, new RecordTable(name, access)])),
+    ) as State;
+  }
+
+  get inMemory(): boolean {
+    return this.#records.store.inMemory;
+  }
+
+  get durableIndex(): LogIndex {
+    return this.inMemory ? 0n : this.#records.store.appliedIndex;
+  }
+
+  begin(): unknown {
+    this.#undo = [];
+    return this.state;
+  }
+
+  commit(): void {
+    // A handler may have caught the error.
+    this.#requireIntact();
+    this.#undo = undefined;
+  }
+
+  rollback(): void {
+    this.#requireIntact();
+    for (const [key, value] of this.#undo?.reverse() ?? []) this.#records.pending.set(key, value);
+    this.#undo = undefined;
+  }
+
+  whenWritable(): Promise<void> | undefined {
+    this.#requireIntact();
+    return this.#records.pending.bytes < MAX_PENDING_BYTES ? undefined : this.#flush();
+  }
+
+  advance(appliedIndex: LogIndex): void {
+    this.appliedIndex = appliedIndex;
+    // A failure is kept in `#fault`, and the next batch of commands throws it.
+    const flush = (): void => void this.#flush().catch(() => {});
+    if (this.inMemory || this.#records.pending.bytes >= FLUSH_BYTES) flush();
+    else this.#cancelTimer ??= systemClock.after(FLUSH_DELAY_MS, flush);
+  }
+
+  pin(): Promise<PinnedRecords> {
+    return this.#enqueue(async () => {
+      await this.#writePending();
+      return this.#records.store.pin();
+    });
+  }
+
+  restore(appliedIndex: LogIndex, batches: RecordBatches): Promise<void> {
+    return this.#enqueue(async () => {
+      const store = await this.#records.store.rebuild(appliedIndex, requireTables(batches));
+      this.#replaceStore(store, new WriteBuffer());
+      this.ledger.load(this.#records.range(LEDGER_BOUNDS));
+      this.appliedIndex = appliedIndex;
+    });
+  }
+
+  /** Commands continue during the copy, until their changes fill the buffer. */
+  compactFile(): Promise<void> {
+    return this.#enqueue(async () => {
+      if (this.#closing !== undefined) return;
+      await this.#writePending();
+      const { store } = this.#records;
+      if (!(await store.isWorthRebuilding())) return;
+      const { records, release } = store.pin();
+      try {
+        this.#replaceStore(
+          await store.rebuild(store.appliedIndex, this.#inBatches(records)),
+          this.#records.pending,
+        );
+      } finally {
+        release();
+      }
+    });
+  }
+
+  close(): Promise<void> {
+    this.#closing ??= this.#enqueue(async () => {
+      this.#cancelTimer?.();
+      try {
+        if (this.#fault === undefined) await this.#writePending();
+      } finally {
+        this.#fault ??= new Error("the state machine is closed");
+        const stores = [this.#records.store, ...this.#retired];
+        this.#retired.clear();
+        await Promise.all(stores.map((store) => store.close()));
+      }
+    });
+    return this.#closing;
+  }
+
+  fail(error: unknown): void {
+    this.#fault ??= toError(error);
+  }
+
+  #get(key: string): string | undefined {
+    this.#requireIntact();
+    try {
+      return this.#records.get(key);
+    } catch (error) {
+      this.fail(error);
+      throw error;
+    }
+  }
+
+  *#range(bounds: Bounds): Generator<StateRecord> {
+    this.#requireIntact();
+    try {
+      yield* this.#records.range(bounds);
+    } catch (error) {
+      this.fail(error);
+      throw error;
+    }
+  }
+
+  #set(key: string, value: string | undefined): void {
+    if (this.#undo === undefined) throw new TypeError("a table can be changed only inside a command handler");
+    this.#undo.push([key, this.#get(key)]);
+    this.#records.pending.set(key, value);
+  }
+
+  #requireIntact(): void {
+    if (this.#fault !== undefined) throw this.#fault;
+  }
+
+  #enqueue<T>(task: () => Promise<T>): Promise<T> {
+    const result = this.#tasks.then(task);
+    this.#tasks = result.catch(() => {});
+    return result;
+  }
+
+  #flush(): Promise<void> {
+    this.#queuedFlush ??= this.#enqueue(() => {
+      this.#queuedFlush = undefined;
+      return this.#writePending();
+    });
+    return this.#queuedFlush;
+  }
+
+  async #writePending(): Promise<void> {
+    this.#cancelTimer?.();
+    this.#cancelTimer = undefined;
+    this.#requireIntact();
+    const { store } = this.#records;
+    if (store.appliedIndex === this.appliedIndex) return;
+    for (const [key, value] of this.ledger.takeChanges()) this.#records.pending.set(key, value);
+    try {
+      await store.write(this.#records.beginFlush().changes(), this.appliedIndex);
+    } catch (error) {
+      this.fail(error);
+      throw error;
+    }
+    this.#records.endFlush();
+  }
+
+  #replaceStore(store: RecordStore, pending: WriteBuffer): void {
+    const previous = this.#records.store;
+    this.#records.replaceStore(store, pending);
+    this.#retired.add(previous);
+    previous
+      .whenUnpinned()
+      .then(() => this.#enqueue(async () => this.#retired.delete(previous) && previous.close()))
+      .catch((error: unknown) => this.fail(error));
+  }
+
+  async *#inBatches(records: Iterable<StateRecord>): RecordBatches {
+    let batch: StateRecord[] = [];
+    let bytes = 0;
+    for (const record of records) {
+      batch.push(record);
+      bytes += record[0].length + record[1].length;
+      if (bytes < COPY_BATCH_BYTES) continue;
+      if (this.#closing !== undefined) throw new Error("the state machine was closed during a compaction");
+      yield batch;
+      batch = [];
+      bytes = 0;
+    }
+    yield batch;
+  }
+}
+
+async function* requireTables(batches: RecordBatches): RecordBatches {
+  for await (const batch of batches) {
+    if (batch.some(([key]) => key === RecordKind.state)) {
+      throw new Error(
+        "the snapshot was written by a machine that keeps its state in memory, but this machine is durable",
+      );
+    }
+    yield batch;
+  }
+}

@@ -1,0 +1,93 @@
+// Encodes the keys of tables so that their bytes sort as the keys do. Encoded keys are strings with one character for each byte.
+
+/** Numbers sort before bigints, and bigints before strings. Strings sort by code point. */
+export type KeyPart = string | number | bigint;
+
+/** A single value, or a tuple that sorts element by element. */
+export type TableKey = KeyPart | readonly KeyPart[];
+
+/** LMDB allows 1,978 bytes, which must also hold the name of the table. */
+export const MAX_KEY_BYTES = 1_024;
+
+const NUMBER = "\x01";
+const BIGINT = "\x02";
+const STRING = "\x03";
+const TUPLE = "\x04";
+const END_OF_STRING = "\0";
+/** It precedes the bytes 0 and 1 in a string, which are stored as 1 and 2. */
+const ESCAPE = "\x01";
+
+const BIGINT_OFFSET = 2n ** 64n;
+const BIGINT_BYTES = 9;
+const SIGN_BIT = 2n ** 63n;
+const PRINTABLE_ASCII = /^[ -~]*$/;
+
+const scratch = Buffer.alloc(BIGINT_BYTES);
+
+/** @throws TypeError if the key is invalid or too long */
+export function encodeKey(key: unknown): string {
+  const encoded = Array.isArray(key) ? TUPLE + key.map(encodePart).join("") : encodePart(key);
+  if (encoded.length <= MAX_KEY_BYTES) return encoded;
+  throw new TypeError(
+    `a key may have at most ${MAX_KEY_BYTES} bytes when encoded, but this one has ${encoded.length}`,
+  );
+}
+
+/** Returns the bytes with which all keys begin that start with this string, or with the elements of this tuple. */
+export function encodePrefix(prefix: unknown): string {
+  const encoded = encodeKey(prefix);
+  return typeof prefix === "string" ? encoded.slice(0, -END_OF_STRING.length) : encoded;
+}
+
+export function decodeKey(encoded: string): TableKey {
+  const isTuple = encoded[0] === TUPLE;
+  const parts: KeyPart[] = [];
+  for (let at = isTuple ? 1 : 0; at < encoded.length; ) {
+    const kind = encoded[at];
+    const end =
+      kind === STRING ? encoded.indexOf(END_OF_STRING, at) : at + 1 + (kind === NUMBER ? 8 : BIGINT_BYTES);
+    parts.push(decodePart(kind, encoded.slice(at + 1, end)));
+    at = kind === STRING ? end + 1 : end;
+  }
+  return isTuple ? parts : (parts[0] ?? "");
+}
+
+function encodePart(part: unknown): string {
+  if (typeof part === "string" && part.isWellFormed()) {
+    if (PRINTABLE_ASCII.test(part)) return STRING + part + END_OF_STRING;
+    const bytes = Buffer.from(part).toString("latin1");
+    return (
+      STRING + bytes.replaceAll(ESCAPE, `${ESCAPE}\x02`).replaceAll("\0", `${ESCAPE}\x01`) + END_OF_STRING
+    );
+  }
+  if (typeof part === "number" && !Number.isNaN(part)) {
+    // Adding 0 turns -0 into 0. Flipping the sign bit, or all bits of a negative number, makes the bytes sort numerically.
+    scratch.writeDoubleBE(part + 0);
+    const bits = scratch.readBigUInt64BE();
+    scratch.writeBigUInt64BE(part < 0 ? BIGINT_OFFSET - 1n - bits : bits + SIGN_BIT);
+    return NUMBER + scratch.toString("latin1", 0, 8);
+  }
+  if (typeof part === "bigint" && part >= -BIGINT_OFFSET && part < BIGINT_OFFSET) {
+    scratch.writeUInt8(part < 0n ? 0 : 1);
+    scratch.writeBigUInt64BE(BigInt.asUintN(64, part), 1);
+    return BIGINT + scratch.toString("latin1");
+  }
+  throw new TypeError(
+    `a key must be a valid Unicode string, a number, a bigint of up to 64 bits, or an array of those, but contains ${String(part)}`,
+  );
+}
+
+function decodePart(kind: string | undefined, bytes: string): KeyPart {
+  if (kind === STRING) {
+    if (PRINTABLE_ASCII.test(bytes)) return bytes;
+    return Buffer.from(
+      bytes.replaceAll(`${ESCAPE}\x01`, "\0").replaceAll(`${ESCAPE}\x02`, ESCAPE),
+      "latin1",
+    ).toString();
+  }
+  scratch.write(bytes, "latin1");
+  if (kind === BIGINT) return scratch.readBigUInt64BE(1) - (scratch[0] === 0 ? BIGINT_OFFSET : 0n);
+  const bits = scratch.readBigUInt64BE();
+  scratch.writeBigUInt64BE(bits < SIGN_BIT ? BIGINT_OFFSET - 1n - bits : bits - SIGN_BIT);
+  return scratch.readDoubleBE();
+}

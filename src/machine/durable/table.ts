@@ -1,0 +1,129 @@
+// The typed tables through which handlers and queries use a durable state.
+
+import type { Bounds } from "../../util/sorted-rows.js";
+import { decodeValue, encodeValue } from "../plain-data.js";
+import { RecordKind, type StateRecord } from "../records.js";
+import { decodeKey, encodeKey, encodePrefix, type TableKey } from "./table-keys.js";
+
+/** The result of `table()`. */
+export interface TableDefinition<Key extends TableKey = TableKey, Value = unknown> {
+  readonly kind: "table";
+  /** Carries the types. It has no value at run time. */
+  readonly types?: { readonly key: Key; readonly value: Value };
+}
+
+/**
+ * Declares a table of a durable machine. A key is a string, a number, a bigint or a tuple of those, of at most 1,024 bytes. A value
+ * is plain data, which includes protobuf messages.
+ *
+ * @example
+ * tables: { topics: table<string, Topic>(), offsets: table<[topic: string, partition: number], bigint>() }
+ */
+export function table<Key extends TableKey, Value>(): TableDefinition<Key, Value> {
+  return { kind: "table" };
+}
+
+/** A tuple or its leading elements. */
+type Leading<Key> = Key extends readonly [...infer Head, unknown] ? Readonly<Key> | Leading<Head> : Key;
+
+export interface TableRangeOptions<Key> {
+  /** Selects the string keys that begin with this string, or the tuple keys that begin with these elements. */
+  readonly prefix?: (Key extends string ? string : Leading<Key>) | undefined;
+  /** The lower bound, inclusive. */
+  readonly start?: Leading<Key> | undefined;
+  /** The upper bound, exclusive. */
+  readonly end?: Leading<Key> | undefined;
+  /** Returns the same entries in descending order. */
+  readonly reverse?: boolean | undefined;
+  /** The maximum number of entries. */
+  readonly limit?: number | undefined;
+}
+
+/** A table as queries see it. */
+export interface ReadonlyTable<Key, Value> {
+  /** Returns a copy of the value. To change the stored value, `put` it. */
+  get(key: Key): Value | undefined;
+  has(key: Key): boolean;
+  /** Iterates lazily over `[key, value]` pairs in key order. The table may be changed during the iteration. */
+  range(options?: TableRangeOptions<Key>): IterableIterator<[Key, Value]>;
+}
+
+/** A table as handlers see it. Reads include the handler's own writes. */
+export interface Table<Key, Value> extends ReadonlyTable<Key, Value> {
+  put(key: Key, value: Value): void;
+  /** Returns whether the key existed. */
+  delete(key: Key): boolean;
+}
+
+type KeyOf<Definition> = Definition extends TableDefinition<infer Key, unknown> ? Key : never;
+type ValueOf<Definition> = Definition extends TableDefinition<TableKey, infer Value> ? Value : never;
+
+/** The first argument of the handlers of a durable machine. */
+export type Transaction<Tables> = {
+  readonly [Name in keyof Tables]: Table<KeyOf<Tables[Name]>, ValueOf<Tables[Name]>>;
+};
+
+/** The first argument of the queries of a durable machine. */
+export type ReadTransaction<Tables> = {
+  readonly [Name in keyof Tables]: ReadonlyTable<KeyOf<Tables[Name]>, ValueOf<Tables[Name]>>;
+};
+
+export interface RecordAccess {
+  get(key: string): string | undefined;
+  set(key: string, value: string | undefined): void;
+  range(bounds: Bounds): Iterable<StateRecord>;
+}
+
+/** No encoded key continues with this byte, so it ends the range of a prefix. */
+const AFTER_PREFIX = "\xff";
+
+export class RecordTable implements Table<unknown, unknown> {
+  readonly #prefix: string;
+  readonly #records: RecordAccess;
+
+  constructor(name: string, records: RecordAccess) {
+    this.#prefix = `${RecordKind.table}${name}\0`;
+    this.#records = records;
+  }
+
+  get(key: unknown): unknown {
+    return decodeValue(this.#records.get(this.#recordKey(key)) ?? "");
+  }
+
+  has(key: unknown): boolean {
+    return this.#records.get(this.#recordKey(key)) !== undefined;
+  }
+
+  put(key: unknown, value: unknown): void {
+    this.#records.set(this.#recordKey(key), encodeValue(value));
+  }
+
+  delete(key: unknown): boolean {
+    const existed = this.has(key);
+    if (existed) this.#records.set(this.#recordKey(key), undefined);
+    return existed;
+  }
+
+  *range(options: TableRangeOptions<unknown> = {}): IterableIterator<[unknown, unknown]> {
+    let remaining = options.limit ?? Number.POSITIVE_INFINITY;
+    if (!(remaining >= 0)) throw new TypeError(`limit must be 0 or more, but is ${remaining}`);
+    if (remaining < 1) return;
+    for (const [key, value] of this.#records.range(this.#boundsOf(options))) {
+      yield [decodeKey(key.slice(this.#prefix.length)), decodeValue(value)];
+      remaining -= 1;
+      if (remaining < 1) return;
+    }
+  }
+
+  #recordKey(key: unknown): string {
+    return this.#prefix + encodeKey(key);
+  }
+
+  #boundsOf({ prefix, start, end, reverse }: TableRangeOptions<unknown>): Bounds {
+    let low = prefix === undefined ? this.#prefix : this.#prefix + encodePrefix(prefix);
+    let high = low + AFTER_PREFIX;
+    if (start !== undefined && this.#recordKey(start) > low) low = this.#recordKey(start);
+    if (end !== undefined && this.#recordKey(end) < high) high = this.#recordKey(end);
+    return { start: low, end: high, reverse };
+  }
+}

@@ -1,0 +1,53 @@
+// Commits one batch to the LMDB file of a state machine, and turns every way in which that can fail into a StorageFault.
+
+import type { RootDatabase } from "lmdb";
+import type { Clock } from "../../node/ports.js";
+import { messageOf } from "../../util/thrown.js";
+import { WriteWatchdog } from "../log/write-watchdog.js";
+import { StorageFault } from "../storage-fault.js";
+import { commitCause } from "./commit-cause.js";
+
+const STALL_MS = 30_000;
+
+/** The watchdog must not keep an idle process alive. */
+const clock: Pick<Clock, "nowMs" | "after"> = {
+  nowMs: () => performance.now(),
+  after: (delayMs, run) => {
+    const timer = setTimeout(run, delayMs).unref();
+    return () => clearTimeout(timer);
+  },
+};
+
+/**
+ * Resolves when the writes of `change` are on disk and visible to reads.
+ * @throws StorageFault `writeFailed` or `writeStalled`. The file must not be written again: LMDB would report later writes as
+ *   successful, or never respond.
+ */
+export async function commitBatch(
+  root: Pick<RootDatabase, "batch" | "resetReadTxn">,
+  file: string,
+  change: () => void,
+  stallMs: number = STALL_MS,
+): Promise<void> {
+  const fault = (code: "writeFailed" | "writeStalled", problem: string, cause?: unknown): StorageFault => {
+    const remedy =
+      "free space or repair the disk, then start the node again: the log still holds what is missing here";
+    return new StorageFault(code, { file, problem, remedy, cause });
+  };
+  let watchdog: WriteWatchdog | undefined;
+  await new Promise<void>((resolve, reject) => {
+    watchdog = new WriteWatchdog(clock, stallMs, () =>
+      reject(fault("writeStalled", `a write has not finished within ${stallMs} ms`)),
+    );
+    watchdog.begin();
+    root.batch(change).then(
+      (isAccepted) => (isAccepted ? resolve() : reject(fault("writeFailed", "LMDB refused a transaction"))),
+      async (error: unknown) => {
+        const cause = await commitCause(error);
+        reject(fault("writeFailed", `a write failed (${messageOf(cause)})`, cause));
+      },
+    );
+  }).finally(() => watchdog?.stop());
+  // A read earlier in this turn of the event loop may have opened a transaction on the previous contents.
+  root.resetReadTxn();
+}

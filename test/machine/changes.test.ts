@@ -1,0 +1,74 @@
+import { expect, expectTypeOf, test } from "vitest";
+import { z } from "zod";
+import { defineMachine } from "../../src/machine/index.js";
+import { copyState, standalone } from "./support.js";
+
+const machine = defineMachine({
+  initial: { total: 0 },
+  changeHistory: { maxChanges: 3, maxBytes: 1_000 },
+  commands: {
+    add: {
+      input: z.number(),
+      apply: (state, amount, { reject }) => {
+        state.total += amount;
+        return amount < 0 ? reject("negative") : state.total;
+      },
+    },
+    note: { input: z.string(), apply() {} },
+  },
+});
+
+const DONE = { done: true, value: undefined };
+
+test("the feed yields applied commands from the call on, without rejections and repetitions", async () => {
+  const { commands, changes } = await standalone(machine);
+  await commands.add(1);
+  const feed = changes();
+  const first = feed.next();
+  await commands.add(2, { idempotencyKey: "k" });
+  await commands.add(2, { idempotencyKey: "k" });
+  await expect(commands.add(-1)).rejects.toThrow("negative");
+  await commands.note("größe");
+
+  expect((await first).value).toEqual({ index: 2n, now: 1_000, command: "add", input: 2, result: 3 });
+  for await (const change of feed) {
+    if (change.command === "add") expectTypeOf(change.result).toEqualTypeOf<number>();
+    expect(change).toEqual({ index: 5n, now: 1_000, command: "note", input: "größe", result: undefined });
+    break;
+  }
+});
+
+test("the feed resumes from a retained or future index, and reports an index that is too old", async () => {
+  const { commands, changes } = await standalone(machine);
+  const [slow, ahead] = [changes(), changes({ after: 4n }).next()];
+  for (let count = 0; count < 5; count += 1) await commands.add(1);
+
+  expect((await changes({ after: 2n }).next()).value?.index).toBe(3n);
+  expect((await ahead).value?.index).toBe(5n);
+  await expect(slow.next()).rejects.toMatchObject({
+    name: "ChangesCompacted",
+    after: 0n,
+    compactedIndex: 2n,
+  });
+  await commands.note("x".repeat(800));
+  await expect(changes({ after: 4n }).next()).rejects.toMatchObject({ compactedIndex: 5n });
+});
+
+test("a waiting feed reports the changes that a snapshot skipped", async () => {
+  const [leader, follower] = [await standalone(machine), await standalone(machine)];
+  const waiting = expect(follower.changes().next()).rejects.toMatchObject({ compactedIndex: 1n });
+  await leader.commands.add(1);
+  await copyState(leader.stateMachine, follower.stateMachine);
+  await waiting;
+});
+
+test("a waiting feed ends on abort or return, and stops watching", async () => {
+  const { changes, stateMachine } = await standalone(machine);
+  const controller = new AbortController();
+  const [aborted, returned] = [changes({ signal: controller.signal }), changes()];
+  const waiting = Promise.all([aborted.next(), returned.next()]);
+  expect(stateMachine.isWatched).toBe(true);
+  controller.abort();
+  await returned.return?.();
+  expect([await waiting, stateMachine.isWatched]).toEqual([[DONE, DONE], false]);
+});

@@ -1,0 +1,306 @@
+import { describe, expect, test, vi } from "vitest";
+import { z } from "zod";
+import { MemberAddressSchema } from "../../src/gen/records_pb.js";
+import {
+  type CommandContext,
+  defineDurableMachine,
+  defineMachine,
+  type Machine,
+  table,
+} from "../../src/machine/index.js";
+import { RaftNodeError } from "../../src/node/errors.js";
+import { SILENT } from "../../src/node/options.js";
+import { applyEntry, copyState, standalone, temporaryFolder } from "./support.js";
+
+function check(total: number, { reject }: CommandContext) {
+  if (total === 13) throw new Error("unlucky");
+  return total < 0 ? reject("overdrawn", "the total would be negative", { total }) : total;
+}
+
+const inMemory = defineMachine({
+  initial: { total: 0 },
+  commands: {
+    add: {
+      input: z.number(),
+      apply: (state, amount, context) => {
+        state.total += amount;
+        return check(state.total, context);
+      },
+    },
+  },
+  queries: { total: (state) => state.total },
+});
+
+const durable = defineDurableMachine({
+  tables: { totals: table<string, number>() },
+  commands: {
+    add: {
+      input: z.number(),
+      apply({ totals }, amount, context) {
+        totals.put("all", (totals.get("all") ?? 0) + amount);
+        return check(totals.get("all") ?? 0, context);
+      },
+    },
+  },
+  queries: { total: ({ totals }) => totals.get("all") ?? 0 },
+});
+
+type Counter = Machine<
+  Omit<(typeof inMemory)["types"], "state" | "queries"> & {
+    state: unknown;
+    queries: { total: (state: never) => number };
+  }
+>;
+
+const lost = () => new RaftNodeError("outcomeUnknown", "the leader was lost");
+
+describe.each<[string, Counter, () => string | undefined]>([
+  ["in memory", inMemory, () => undefined],
+  ["on LMDB", durable, temporaryFolder],
+])("a machine %s", (_, machine, folder) => {
+  const start = () => standalone(machine, { dir: folder() });
+
+  test("rolls back a rejected command", async () => {
+    const { commands, queries } = await start();
+    await commands.add(5);
+    await expect(commands.add(-7)).rejects.toMatchObject({
+      name: "CommandRejected",
+      command: "add",
+      code: "overdrawn",
+      details: { total: -2 },
+    });
+    expect(await queries.total()).toBe(5);
+  });
+
+  test("rolls back and logs a handler that throws, and continues", async () => {
+    const error = vi.fn();
+    const { commands } = await standalone(machine, { dir: folder(), logger: { ...SILENT, error } });
+    await expect(commands.add(13, { idempotencyKey: "k" })).rejects.toThrow(
+      "command add failed and was rolled back: unlucky",
+    );
+    expect(error.mock.calls[0]?.[0]).toMatchObject({ command: "add", error: { message: "unlucky" } });
+    expect(await commands.add(1)).toBe(1);
+    expect(await commands.add(13, { idempotencyKey: "k" })).toBe(14);
+  });
+
+  test("returns the first result when a lost response causes a retry", async () => {
+    const { commands, queries, connect, world, log } = await start();
+    world.write = async (data) => {
+      await world.apply(data);
+      world.write = world.apply;
+      await connect().commands.add(100);
+      throw lost();
+    };
+    expect(await commands.add(1)).toBe(1);
+    expect([log.length, await queries.total()]).toEqual([3, 101]);
+  });
+
+  test("ignores a late copy of a command that has finished", async () => {
+    const { commands, queries, world, log } = await start();
+    await commands.add(1);
+    await commands.add(2);
+    for (const data of [...log]) await world.apply(data);
+    expect(await queries.total()).toBe(3);
+  });
+
+  test("keeps sessions and idempotency keys in its snapshot", async () => {
+    const [leader, follower] = [await start(), await start()];
+    await leader.commands.add(1, { idempotencyKey: "größe" });
+    await leader.commands.add(2);
+    await copyState(leader.stateMachine, follower.stateMachine);
+    for (const data of leader.log) await follower.world.apply(data);
+    expect(await follower.commands.add(1, { idempotencyKey: "größe" })).toBe(1);
+    expect(await follower.queries.total()).toBe(3);
+  });
+
+  test("repeats the first rejection for an idempotency key, and refuses the key with other input", async () => {
+    const { commands } = await start();
+    const key = { idempotencyKey: "k" };
+    await expect(commands.add(-1, key)).rejects.toMatchObject({ code: "overdrawn" });
+    await commands.add(5);
+    await expect(commands.add(-1, key)).rejects.toMatchObject({ code: "overdrawn" });
+    await expect(commands.add(1, key)).rejects.toMatchObject({
+      code: "invalidArgument",
+      mayBeApplied: false,
+    });
+  });
+
+  test("forgets an idempotency key after 24 hours", async () => {
+    const { commands, world } = await start();
+    const results = [];
+    for (const hours of [0, 24, 1]) {
+      world.timeMs += hours * 3_600_000;
+      results.push(await commands.add(1, { idempotencyKey: "k" }));
+    }
+    expect(results).toEqual([1, 1, 2]);
+  });
+});
+
+describe("a command", () => {
+  const machine = defineMachine({
+    initial: () => ({ items: [] as unknown[] }),
+    commands: {
+      user: { input: z.object({ name: z.string(), tags: z.array(z.string()) }), apply: () => {} },
+      member: { input: MemberAddressSchema, apply: (_, member) => member },
+      checked: {
+        input: z.string().refine(async (text) => text !== "taken", "is taken"),
+        apply: (_, text) => text,
+      },
+      anything: { input: z.unknown(), apply: (state, item) => state.items.push(item) },
+      context: { apply: (_, __, { now, index, version }) => ({ now, index, version }) },
+      large: { input: z.number(), apply: (_, length) => "x".repeat(length) },
+      newer: { since: 2, apply: () => "ran" },
+    },
+    queries: { items: (state) => state.items },
+  });
+
+  test.each<[string, unknown, object, string]>([
+    ["user", { name: 1, tags: ["a", 2] }, {}, "tags.1: Invalid input"],
+    ["member", { id: -1n }, {}, "invalid input for command member"],
+    ["member", undefined, {}, "expected an object with the fields of"],
+    ["checked", "taken", {}, "is taken"],
+    ["anything", new URL("http://127.0.0.1/"), {}, "an instance of URL cannot be replicated"],
+    ["context", { deadlineMs: 1 }, {}, "Pass options as the second argument"],
+    ["context", undefined, { idempotencyKey: "" }, "idempotencyKey must be"],
+    ["context", undefined, { idempotencyKey: "ü".repeat(128) }, "idempotencyKey must be"],
+    ["context", undefined, { deadlineMs: 0 }, "deadlineMs must be"],
+  ])(
+    "%s with invalid arguments (case %#) is refused before it is proposed",
+    async (name, input, options, message) => {
+      const { commands, log } = await standalone(machine);
+      const call: Promise<unknown> = Reflect.get(commands, name)(input, options);
+      await expect(call).rejects.toMatchObject({
+        code: "invalidArgument",
+        message: expect.stringContaining(message),
+      });
+      expect(log).toEqual([]);
+    },
+  );
+
+  test("can return a protobuf message and have an async validator", async () => {
+    const { commands } = await standalone(machine);
+    expect(await commands.member({ id: 7n })).toEqual({
+      $typeName: MemberAddressSchema.typeName,
+      id: 7n,
+      address: "",
+    });
+    expect(await commands.checked("free")).toBe("free");
+  });
+
+  test("sees a time that ignores clock skew but follows a corrected clock", async () => {
+    const { commands, world } = await standalone(machine);
+    const times = [];
+    for (const timeMs of [900_000, 899_000, 901_000, 5_000]) {
+      world.timeMs = timeMs;
+      times.push((await commands.context()).now);
+    }
+    expect(times).toEqual([900_000, 900_000, 901_000, 5_000]);
+  });
+
+  test("does not change the result of an earlier query", async () => {
+    const { commands, queries } = await standalone(machine);
+    const before = await queries.items();
+    await commands.anything(1);
+    before.push("local");
+    expect([before, await queries.items()]).toEqual([["local"], [1]]);
+  });
+
+  test("waits until its version is enabled", async () => {
+    const { commands, stateMachine, world, log } = await standalone(machine);
+    await expect(commands.newer()).rejects.toMatchObject({
+      code: "proposalDropped",
+      mayBeApplied: false,
+      message: expect.stringContaining("needs version 2"),
+    });
+    expect(log).toEqual([]);
+    const waiting = commands.newer();
+    await world.apply(stateMachine.commandFormats?.allow(2) ?? new Uint8Array());
+    expect([await waiting, (await commands.context()).version]).toEqual(["ran", 2]);
+  });
+
+  test("stops a node that does not know it or its version", async () => {
+    const newer = await standalone(machine);
+    const { stateMachine: older } = await standalone(inMemory);
+    await newer.commands.context();
+    await newer.world.apply(newer.stateMachine.commandFormats?.allow(2) ?? new Uint8Array());
+    const [command = Buffer.of(), enable = Buffer.of()] = newer.log;
+    await expect(applyEntry(older, command)).rejects.toThrow(
+      "command context at index 1, which this program does not define",
+    );
+    await expect(applyEntry(older, enable)).rejects.toThrow("upgrade this node");
+    await expect(copyState(newer.stateMachine, older)).rejects.toThrow("upgrade this node");
+  });
+
+  test("that is cut short or is not a typed command changes nothing", async () => {
+    const { commands, queries, world, log } = await standalone(machine);
+    await commands.anything({ a: 1 });
+    const follower = await standalone(machine);
+    const [entry = Buffer.of()] = log;
+    for (let length = 1; length < entry.length - '{"a":1}'.length; length += 1)
+      await follower.world.apply(entry.subarray(0, length));
+    await world.apply(Buffer.from("raw text"));
+    expect([await queries.items(), await follower.queries.items()]).toEqual([[{ a: 1 }], []]);
+  });
+
+  test.each([
+    ["no leader", [new RaftNodeError("noLeader", "none")], "noLeader", false],
+    [
+      "a lost attempt, then no leader",
+      [lost(), new RaftNodeError("noLeader", "none")],
+      "outcomeUnknown",
+      true,
+    ],
+    [
+      "a lost attempt, then a full disk",
+      [lost(), new RaftNodeError("noSpace", "full")],
+      "outcomeUnknown",
+      true,
+    ],
+  ])("reports whether it may be applied after %s", async (_, errors, code, mayBeApplied) => {
+    const { commands, world } = await standalone(machine);
+    let attempts = 0;
+    world.write = () => Promise.reject(errors[attempts++] ?? errors.at(-1));
+    await expect(commands.context()).rejects.toMatchObject({ code, mayBeApplied });
+  });
+
+  test("is not applied again after its session was evicted, and the next command starts a new session", async () => {
+    const { commands, queries, connect, world } = await standalone(machine);
+    world.write = async (data) => {
+      await world.apply(data);
+      world.write = world.apply;
+      for (let session = 0; session < 1_001; session += 1) await connect().commands.context();
+      throw lost();
+    };
+    const idle = connect();
+    await expect(commands.anything("once")).rejects.toMatchObject({ code: "outcomeUnknown" });
+    await idle.commands.anything("next");
+    expect(await queries.items()).toEqual(["once", "next"]);
+  });
+
+  test("evicts the oldest idempotency keys when their results exceed the memory limit", async () => {
+    const { commands } = await standalone(machine);
+    const first = await commands.context(undefined, { idempotencyKey: "first" });
+    for (let key = 0; key < 4; key += 1) await commands.large(8 * 1024 ** 2, { idempotencyKey: `${key}` });
+    expect(await commands.context(undefined, { idempotencyKey: "first" })).not.toEqual(first);
+  });
+});
+
+test.each<[object, string]>([
+  [{ commands: {} }, "needs an initial state"],
+  [{ initial: {} }, "commands must be an object"],
+  [{ initial: {}, commands: { a: () => {} } }, "commands.a must be { input, apply }"],
+  [{ initial: {}, commands: { a: {} } }, "commands.a.apply must be a function"],
+  [{ initial: {}, commands: { a: { apply: async () => {} } } }, "commands.a.apply must not be async"],
+  [{ initial: {}, commands: { a: { input: String, apply() {} } } }, "commands.a.input must be"],
+  [{ initial: {}, commands: { a: { since: 0, apply() {} } } }, "commands.a.since must be"],
+  [
+    { initial: {}, version: 1, commands: { a: { since: 2, apply() {} } } },
+    "version must be an integer from 2",
+  ],
+  [{ initial: {}, commands: {}, queries: { a: {} } }, "queries.a must be a function"],
+  [{ initial: 0, commands: {} }, "the state must be an object"],
+  [{ initial: new (class Seats {})(), commands: {} }, "an instance of Seats cannot be replicated"],
+])("the definition %o is refused", async (definition, message) => {
+  const start = async () => standalone(Reflect.apply(defineMachine, undefined, [definition]));
+  await expect(start()).rejects.toThrow(message);
+});

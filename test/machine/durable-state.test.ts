@@ -1,0 +1,271 @@
+import { copyFileSync, readdirSync, readFileSync, statSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import fc from "fast-check";
+import { expect, expectTypeOf, test } from "vitest";
+import { z } from "zod";
+import type { KeyPart } from "../../src/machine/durable/table-keys.js";
+import {
+  defineDurableMachine,
+  defineMachine,
+  openMachine,
+  type TableRangeOptions,
+  table,
+} from "../../src/machine/index.js";
+import { propertyRuns } from "../support/property.js";
+import { applyEntry, copyState, inChunks, snapshotOf, standalone, temporaryFolder } from "./support.js";
+
+const FILE = "machine.mdb";
+
+const machine = defineDurableMachine({
+  tables: {
+    items: table<number, string>(),
+    item: table<readonly KeyPart[], null>(),
+    names: table<string, null>(),
+    offsets: table<[string, number], bigint>(),
+  },
+  commands: {
+    write: {
+      input: z.object({
+        changes: z.array(z.tuple([z.number(), z.string().nullable()])),
+        undo: z.boolean().default(false),
+      }),
+      apply({ items }, { changes, undo }, { reject }) {
+        for (const [key, value] of changes) value === null ? items.delete(key) : items.put(key, value);
+        return undo ? reject("undone") : undefined;
+      },
+    },
+    fill: {
+      input: z.number(),
+      apply({ items }, count) {
+        for (let key = 0; key < count; key += 1) items.put(key, `value ${key}`.padEnd(1_000));
+      },
+    },
+    clear: {
+      input: z.number(),
+      apply({ items }, start) {
+        for (const [key] of items.range({ start })) items.delete(key);
+      },
+    },
+    shift: {
+      apply({ items }) {
+        const seen = [];
+        for (const [key] of items.range()) {
+          seen.push(key);
+          items.delete(key + 1);
+          if (key === 0) items.put(2.5, "added");
+        }
+        return seen;
+      },
+    },
+    sort: {
+      input: z.custom<KeyPart[][]>(),
+      apply({ item }, keys, { reject }) {
+        for (const key of keys) item.put(key, null);
+        return reject(
+          "sorted",
+          "",
+          [...item.range()].map(([key]) => key),
+        );
+      },
+    },
+    name: { input: z.string(), apply: ({ names }, name) => names.put(name, null) },
+    offset: { input: z.tuple([z.string(), z.number()]), apply: ({ offsets }, key) => offsets.put(key, 1n) },
+  },
+  queries: {
+    get: ({ items }, key: number) => items.get(key),
+    range: ({ items }, options: TableRangeOptions<number> | undefined) => [...items.range(options)],
+    names: ({ names }, prefix: string) => [...names.range({ prefix })].map(([name]) => name),
+    offsets: ({ offsets }, topic: string) => [...offsets.range({ prefix: [topic] })].map(([key]) => key),
+    cheat: ({ items }) => Reflect.get(items, "put").call(items, 1, "x"),
+  },
+});
+
+const key = fc.integer({ min: -8, max: 8 });
+const step = fc.record({
+  changes: fc.array(fc.tuple(key, fc.option(fc.string({ maxLength: 2 }), { freq: 3 })), { maxLength: 8 }),
+  undo: fc.boolean(),
+  after: fc.constantFrom("nothing", "nothing", "flushing", "flushed", "restore"),
+  range: fc.record({ start: key, end: key, reverse: fc.boolean(), limit: fc.nat(9) }, { requiredKeys: [] }),
+});
+
+test.each([
+  ["LMDB", temporaryFolder, 25],
+  ["memory", () => undefined, 100],
+])("tables in %s behave like a sorted map, whether or not changes are flushed", async (_, folder, runs) => {
+  const { commands, queries, stateMachine } = await standalone(machine, { dir: folder() });
+  const model = new Map<number, string>();
+  await fc.assert(
+    fc.asyncProperty(fc.array(step, { maxLength: 6 }), async (steps) => {
+      for (const { changes, undo, after, range } of steps) {
+        await commands.write({ changes, undo }).catch((error) => expect(error.code).toBe("undone"));
+        for (const [at, value] of undo ? [] : changes)
+          value === null ? model.delete(at) : model.set(at, value);
+        const flushed = after === "nothing" ? undefined : snapshotOf(stateMachine);
+        if (after === "flushed" || after === "restore") await flushed;
+        if (after === "restore") await copyState(stateMachine, stateMachine);
+        await Promise.resolve();
+        const { start = -99, end = 99, reverse, limit } = range;
+        const expected = [...model]
+          .filter(([at]) => at >= start && at < end)
+          .sort(([a], [b]) => (reverse ? b - a : a - b));
+        expect(await queries.range(range)).toEqual(expected.slice(0, limit));
+        expect(await queries.get(start)).toBe(model.get(start));
+        await flushed;
+      }
+    }),
+    { ...propertyRuns(runs), endOnFailure: true },
+  );
+});
+
+function compareKeys(a: readonly KeyPart[], b: readonly KeyPart[]): number {
+  const rank = (part: KeyPart) => ["number", "bigint", "string"].indexOf(typeof part);
+  for (const [at, x] of a.entries()) {
+    const y = b[at];
+    if (y === undefined) return 1;
+    const isText = typeof x === "string" && typeof y === "string";
+    const order =
+      rank(x) - rank(y) || (isText ? Buffer.from(x).compare(Buffer.from(y)) : Number(x > y) - Number(x < y));
+    if (order !== 0) return order;
+  }
+  return a.length - b.length;
+}
+
+test("keys come back unchanged and in order", async () => {
+  const { commands } = await standalone(machine);
+  const text = fc.string({
+    unit: fc.constantFrom("\0", "\x01", "\x02", "a", "é", "\uffff", "😀"),
+    maxLength: 4,
+  });
+  const part = fc.oneof(
+    text,
+    fc.double({ noNaN: true }).map((n) => n + 0),
+    fc.bigInt({ min: -(2n ** 64n), max: 2n ** 64n - 1n }),
+  );
+  const keys = fc.uniqueArray(fc.array(part, { maxLength: 3 }), {
+    comparator: (a, b) => compareKeys(a, b) === 0,
+    maxLength: 12,
+  });
+  await fc.assert(
+    fc.asyncProperty(keys, async (given) => {
+      await expect(commands.sort(given)).rejects.toMatchObject({ details: given.toSorted(compareKeys) });
+    }),
+    propertyRuns(200),
+  );
+});
+
+test("a prefix selects the beginning of a string, or whole elements of a tuple", async () => {
+  const { commands, queries } = await standalone(machine);
+  for (const name of ["a", "ab", "a\0", "b"]) {
+    await commands.name(name);
+    await commands.offset([name, 1]);
+  }
+  expect(await queries.names("a")).toEqual(["a", "a\0", "ab"]);
+  expect(await queries.offsets("a")).toEqual([["a", 1]]);
+  expectTypeOf(queries.offsets).returns.toEqualTypeOf<Promise<[string, number][]>>();
+});
+
+test("a range sees changes that are made while it is iterated", async () => {
+  const { commands, stateMachine } = await standalone(machine, { dir: temporaryFolder() });
+  await commands.fill(6);
+  await snapshotOf(stateMachine);
+  expect(await commands.shift()).toEqual([0, 2, 2.5, 4]);
+});
+
+test("an invalid key fails only its command, and a query cannot write", async () => {
+  const { commands, queries } = await standalone(machine, { dir: temporaryFolder() });
+  await expect(commands.name("x".repeat(2_000))).rejects.toThrow("at most 1024 bytes");
+  await expect(commands.name("\ud800")).rejects.toThrow("valid Unicode");
+  await expect(queries.cheat()).rejects.toThrow("only inside a command handler");
+  await commands.name("x".repeat(1_022));
+});
+
+test("after a crash, the log brings the stored state to where it was, and no command is applied twice", async () => {
+  const [dir, crashed] = [temporaryFolder(), temporaryFolder()];
+  const { commands, stateMachine, world, log } = await standalone(machine, { dir });
+  await commands.fill(3, { idempotencyKey: "fill" });
+  await commands.clear(2);
+  await expect.poll(() => stateMachine.durableIndex).toBe(2n);
+  copyFileSync(join(dir, FILE), join(crashed, FILE));
+  writeFileSync(join(crashed, "incoming-1.mdb"), "half a snapshot");
+  await commands.clear(1);
+  await world.apply(log[0] ?? Buffer.of());
+
+  const restarted = await standalone(machine, { dir: crashed });
+  expect(restarted.stateMachine.appliedIndex).toBe(2n);
+  for (const data of log.slice(2)) await applyEntry(restarted.stateMachine, data);
+  expect(await snapshotOf(restarted.stateMachine)).toEqual(await snapshotOf(stateMachine));
+  await restarted.commands.fill(3, { idempotencyKey: "fill" });
+  expect((await restarted.queries.range()).length).toBe(1);
+  expect(readdirSync(crashed).filter((name) => name.startsWith("incoming"))).toEqual([]);
+});
+
+test("a batch that ends in a fatal error is not stored", async () => {
+  const dir = temporaryFolder();
+  const other = await standalone(defineMachine({ initial: {}, commands: { unknown: { apply() {} } } }));
+  const source = await standalone(machine);
+  await other.commands.unknown();
+  await source.commands.name("first");
+  await source.commands.name("second");
+  const [first = Buffer.of(), ...rest] = [...source.log, ...other.log];
+  const stateMachine = await openMachine(machine, { dir });
+  await applyEntry(stateMachine, first);
+  expect(() =>
+    stateMachine.apply(
+      rest.map((data, at) => ({ index: BigInt(at + 2), term: 1n, data })),
+      3n,
+    ),
+  ).toThrow("does not define");
+  await stateMachine.close();
+  expect(await (await standalone(machine, { dir })).queries.names("s")).toEqual([]);
+});
+
+test("a snapshot keeps its contents while commands, a compaction and a restore follow", async () => {
+  const dir = temporaryFolder();
+  const { commands, queries, stateMachine } = await standalone(machine, { dir });
+  await commands.fill(1_500);
+  const expected = await snapshotOf(stateMachine);
+  const snapshot = await stateMachine.snapshot();
+  const { size } = statSync(join(dir, FILE));
+  await commands.clear(10);
+  await Promise.all([stateMachine.compactFile(), commands.name("during")]);
+  expect(statSync(join(dir, FILE)).size).toBeLessThan(size / 10);
+  await copyState(stateMachine, stateMachine);
+
+  const chunks: Uint8Array[] = [];
+  await snapshot.write(async (chunk) => void chunks.push(chunk));
+  snapshot.release();
+  expect(Buffer.concat(chunks).equals(expected)).toBe(true);
+  expect([(await queries.range()).length, await queries.names("")]).toEqual([10, ["during"]]);
+  await stateMachine.close();
+  expect(await (await standalone(machine, { dir })).queries.names("")).toEqual(["during"]);
+});
+
+test("a restore that fails leaves the previous state and no temporary file", async () => {
+  const dir = temporaryFolder();
+  const { commands, queries, stateMachine } = await standalone(machine, { dir });
+  const truncated = (await snapshotOf(stateMachine)).subarray(0, -1);
+  const inMemory = await standalone(defineMachine({ initial: {}, commands: {} }));
+  await commands.name("kept");
+  await expect(stateMachine.restore(9n, inChunks(truncated))).rejects.toThrow("truncated");
+  await expect(copyState(inMemory.stateMachine, stateMachine)).rejects.toThrow("this machine is durable");
+  await expect(copyState(stateMachine, inMemory.stateMachine)).rejects.toThrow(
+    "written by a durable machine",
+  );
+  expect([await queries.names(""), readdirSync(dir)]).toEqual([["kept"], [FILE]]);
+});
+
+test("a damaged record stops a running node, and is found at the next start", async () => {
+  const dir = temporaryFolder();
+  const { commands, stateMachine } = await standalone(machine, { dir });
+  await commands.fill(3);
+  await snapshotOf(stateMachine);
+  const bytes = readFileSync(join(dir, FILE));
+  bytes.write("X", bytes.indexOf("value 1"));
+  writeFileSync(join(dir, FILE), bytes, { flag: "r+" });
+  await expect(commands.clear(0)).rejects.toMatchObject({ name: "StorageFault", code: "checksum" });
+  await stateMachine.close();
+  await expect(openMachine(machine, { dir })).rejects.toMatchObject({
+    name: "StorageFault",
+    code: "checksum",
+  });
+});
