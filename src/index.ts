@@ -31,6 +31,7 @@ export type {
   MachineHostOptions,
   RaftHost,
   RaftHostOptions,
+  SplitGroupOptions,
 } from "./embed/host/raft-host.js";
 export { startRaftHost } from "./embed/host/start-raft-host.js";
 export type { ConsoleMode } from "./embed/http/console-files.js";

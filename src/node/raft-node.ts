@@ -333,6 +333,20 @@ export class RaftNode implements AsyncDisposable {
   }
 
   /**
+   * For side effects of commands, from inside the state machine's `apply`: starts `task`. Until it has finished, the commands get no
+   * response, no others are applied and no snapshot is taken. If it rejects, the node fails, as if `apply` had thrown.
+   * @throws RaftNodeError `invalidArgument`, at once, outside of `apply`.
+   */
+  extendApply(task: () => Promise<void>): Promise<void> {
+    const extension = this.#runtime.extendApply(task);
+    if (extension !== undefined) return extension;
+    throw new RaftNodeError(
+      "invalidArgument",
+      "this call must be made while the group's state machine applies a command",
+    );
+  }
+
+  /**
    * Asks the leader for a snapshot in place of the log; resolves when the wish is on its way. Only on a follower.
    * @throws RaftNodeError `proposalDropped` when it cannot be asked for now.
    */

@@ -252,6 +252,10 @@ export class Runtime implements NodeContext {
     return this.#transport.addressProblem?.(address);
   }
 
+  extendApply(task: () => Promise<void>): Promise<void> | undefined {
+    return this.#applier.extend(task);
+  }
+
   requestSnapshot(): StepOutcome {
     const outcome = this.#node.requestSnapshot();
     this.wake();

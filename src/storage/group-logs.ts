@@ -89,6 +89,12 @@ export class GroupLogs {
     }
   }
 
+  /** Whether the log of a group has a snapshot or entries on disk, damaged or not. */
+  hasBegun(groupId: GroupId): boolean {
+    const known = this.#groups.get(groupId);
+    return known !== undefined && (known.loaded instanceof StorageFault || known.writer.extent.last > 0n);
+  }
+
   /** Its id is never used again in this folder. */
   isRemoved(groupId: GroupId): boolean {
     return this.#removed.has(groupId);

@@ -1,6 +1,7 @@
 // What every step of opening a group has at hand.
 
-import type { GroupId, NodeId } from "../../core/types.js";
+import type { GroupId } from "../../core/types.js";
+import type { InitialMember } from "../../node/membership/initialize.js";
 import type { Logger, StateMachine } from "../../node/ports.js";
 import type { Cleanup } from "../cleanup.js";
 import type { HostProcess } from "../host/host-process.js";
@@ -19,9 +20,11 @@ export interface GroupStartup<M extends StateMachine> {
 /** What a group begins with, the same on each of its members. Only looked at while its log is blank. */
 export interface GroupBootstrap {
   /** Empty: it waits until the leader brings it in. */
-  readonly members: readonly { readonly id: NodeId; readonly address: string }[];
+  readonly members: readonly InitialMember[];
   /** The body of a snapshot, as the state machine restores it. Default: a blank state. */
   readonly state?: SnapshotBody | undefined;
+  /** What members compare to know that they have the same `state`. Default: its digest. */
+  readonly stateId?: string | undefined;
 }
 
 export type SnapshotBody = Uint8Array | Iterable<Uint8Array> | AsyncIterable<Uint8Array>;

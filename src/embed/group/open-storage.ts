@@ -17,7 +17,7 @@ import { SnapshotFiles } from "../../storage/snapshots/snapshot-files.js";
 import type { StoreRules } from "../access.js";
 import { groupFolder } from "../host/host-folder.js";
 import { invalid } from "../node-options.js";
-import type { GroupStartup, SnapshotBody } from "./group-startup.js";
+import type { GroupBootstrap, GroupStartup, SnapshotBody } from "./group-startup.js";
 
 export interface GroupStorage<M extends StateMachine> {
   readonly log: GroupLog;
@@ -58,7 +58,7 @@ export async function openStorage<M extends StateMachine>({
   const isNew = log.isBlank && (id !== 0n || !hasVoted(log));
   const lacksState = hasState && awaitsInitialState(log.membership.bootstrapId, log.storage.lastIndex());
   if (bootstrap !== undefined && (isNew || lacksState)) {
-    await bootstrapLog(log, snapshots, bootstrap, begin.state);
+    await bootstrapLog(log, snapshots, bootstrap, begin);
   }
   const stateMachine = await options.stateMachine(join(folder, options.stateDir ?? "state"));
   if (typeof stateMachine?.appliedIndex !== "bigint") {
@@ -87,10 +87,10 @@ async function bootstrapLog(
   log: GroupLog,
   snapshots: SnapshotFiles,
   record: MembershipRecord,
-  state: SnapshotBody | undefined,
+  { state, stateId }: GroupBootstrap,
 ): Promise<void> {
   const snapshot =
-    state === undefined ? bootstrapSnapshot(record) : await firstSnapshot(snapshots, record, state);
+    state === undefined ? bootstrapSnapshot(record) : await firstSnapshot(snapshots, record, state, stateId);
   const { term, vote, commit } = log.storage.initialState().hardState;
   const hardState = newHardState(maxOf(term, BOOTSTRAP_TERM), vote, maxOf(commit, BOOTSTRAP_INDEX));
   await log.append({ snapshot, entries: [], hardState, mustSync: true });
@@ -101,6 +101,7 @@ function firstSnapshot(
   snapshots: SnapshotFiles,
   record: MembershipRecord,
   state: SnapshotBody,
+  stateId: string | undefined,
 ): Promise<Snapshot> {
   const { confState = newConfState() } = record;
   const metadata = create(SnapshotMetadataSchema, {
@@ -113,9 +114,9 @@ function firstSnapshot(
     const digest = createHash("sha256");
     for await (const chunk of state instanceof Uint8Array ? [state] : state) {
       await sink(chunk);
-      digest.update(chunk);
+      if (stateId === undefined) digest.update(chunk);
     }
     // A stream can be read only once. The file has its description after the body, so this is in time.
-    membership.bootstrapId = bootstrapIdOf(confState, digest.digest("hex"));
+    membership.bootstrapId = bootstrapIdOf(confState, stateId ?? digest.digest("hex"));
   });
 }

@@ -65,6 +65,15 @@ export interface CreateGroupOptions {
   readonly state?: SnapshotBody | undefined;
 }
 
+export interface SplitGroupOptions {
+  /** The group whose command is being applied. */
+  readonly parent: IdOption;
+  /** Of the new group: unique in the cluster, and the same on each member. Put it into the command. */
+  readonly id: IdOption;
+  /** The part of the parent's state that moves, as the body of a snapshot. */
+  readonly state: SnapshotBody;
+}
+
 export interface GroupView {
   readonly id: GroupId;
   /**
@@ -107,6 +116,13 @@ export interface RaftHost<M extends StateMachine, Group = RaftGroup<M>> extends 
    *   others when its files are damaged; what `group` and the state machine throw. Nothing is left open.
    */
   createGroup(options: CreateGroupOptions): Promise<Group>;
+  /**
+   * Creates a group with the voters and learners of `parent`, from inside the parent's `apply`. The command is not acknowledged
+   * before the new group is durable here, even if the promise is not awaited. A state machine that writes to disk must await it
+   * before it deletes the part that moves. If the command is applied again, the new group stays as it is.
+   * @throws RaftNodeError `invalidArgument` outside of the parent's `apply`. If the promise rejects, the parent fails here.
+   */
+  splitGroup(options: SplitGroupOptions): Promise<void>;
   /** Undefined: it is not open here. */
   group(id: IdOption): Group | undefined;
   /** All that are here, in the order of their ids. */

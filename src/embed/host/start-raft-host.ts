@@ -22,6 +22,7 @@ import {
 } from "../node-options.js";
 import { type HostedGroup, HostedGroups } from "./groups/hosted-groups.js";
 import { LeaderBalance } from "./groups/leader-balance.js";
+import { splitGroup } from "./groups/split.js";
 import { type HostProcess, prepareProcess, reloads } from "./host-process.js";
 import { hostServiceRoutes, routesWithoutGroup } from "./host-services.js";
 import { openListeners } from "./listeners.js";
@@ -73,6 +74,15 @@ export async function startRaftHost<M extends StateMachine>(
         const isHere = (known: GroupId) => groups.find(known) !== undefined;
         const { id, begin } = bootstrapOf(host.options.id, group, isHere);
         return (await groups.open(id, begin)).group;
+      },
+      splitGroup: ({ parent, id, state }) => {
+        if (state === undefined)
+          throw invalid("state is missing: give the part of the parent's state that moves");
+        return splitGroup(host, groups, {
+          parent: readGroupId(parent, invalid),
+          id: readGroupId(id, invalid),
+          state,
+        });
       },
       group: (id) => groups.find(readGroupId(id, invalid))?.open?.group,
       groups: views,
@@ -167,7 +177,9 @@ function bootstrapOf(
   const id = readGroupId(given, invalid);
   const members = readMembers(named, invalid);
   // Later they are not looked at any more, and the group may have other members.
-  if (!isHere(id)) checkMembers(self, members, invalid);
+  // A command that splits a group this way is also applied by the parent's other members, which must not fail.
+  const isBystander = state !== undefined && !members.has(self);
+  if (!isHere(id) && !isBystander) checkMembers(self, members, invalid);
   if (state !== undefined && members.size === 0) {
     throw invalid(`group ${id} has a state to begin with, but no members: name them`);
   }

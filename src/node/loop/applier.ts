@@ -70,6 +70,8 @@ export class Applier {
   #commandMs = 0;
   #batchEntries: number;
   #operation: Operation | undefined;
+  /** What the call of `apply` that is in progress has to wait for. */
+  #extensions: Promise<void>[] | undefined;
 
   constructor(
     private readonly context: Pick<NodeContext, "clock" | "metrics" | "fail">,
@@ -101,6 +103,16 @@ export class Applier {
   restore(snapshot: Snapshot, durable: Promise<void>): void {
     this.#snapshotIndex = snapshot.metadata?.index ?? 0n;
     this.#take({ kind: "snapshot", snapshot, durable });
+  }
+
+  /** Starts `task`, and has the call of `apply` that is in progress wait for it. Undefined: there is no such call. */
+  extend(task: () => Promise<void>): Promise<void> | undefined {
+    if (this.#operation?.hangsAs !== "applyHangs") return undefined;
+    const extension = task();
+    // It may fail before it is awaited.
+    extension.catch(() => {});
+    this.#extensions = [...(this.#extensions ?? []), extension];
+    return extension;
   }
 
   /** Runs between two calls of the state machine, after everything that was taken in before; or is abandoned. */
@@ -206,6 +218,8 @@ export class Applier {
     if (commands.length > 0)
       this.#limitBatch(commands.length, this.context.clock.nowMs() - measurement.startedMs);
     const results = await answer;
+    for (const extension of this.#extensions ?? []) await extension;
+    this.#extensions = undefined;
     this.#operation = undefined;
     metrics.count("applyCalls");
     const durationMs = applyMonitor.end(measurement);

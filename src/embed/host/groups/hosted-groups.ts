@@ -3,7 +3,7 @@
 import { rm } from "node:fs/promises";
 import { type GroupId, sortedIds } from "../../../core/types.js";
 import { RaftNodeError } from "../../../node/errors.js";
-import { awaitsInitialState } from "../../../node/membership/bootstrap-id.js";
+import { awaitsInitialState, hasInitialState } from "../../../node/membership/bootstrap-id.js";
 import type { StateMachine } from "../../../node/ports.js";
 import { toError } from "../../../util/thrown.js";
 import type { GroupSettings } from "../../group/group-options.js";
@@ -70,6 +70,16 @@ export class HostedGroups<M extends StateMachine> {
    * @throws as `embedRaftNode`; StorageFault `removed`; why no group can go on
    */
   async open(id: GroupId, begin: GroupBootstrap): Promise<OpenGroup<M>> {
+    const open = await this.#openOnce(id, begin);
+    const { bootstrapId } = open.started.node.membership;
+    if (begin.state === undefined || bootstrapId === undefined || hasInitialState(bootstrapId)) return open;
+    throw new RaftNodeError(
+      "invalidArgument",
+      `group ${id} has already begun without an initial state, so the given state would be lost: use an id that is not in use`,
+    );
+  }
+
+  async #openOnce(id: GroupId, begin: GroupBootstrap): Promise<OpenGroup<M>> {
     this.#requireOpen();
     await this.#removing.get(id);
     this.#requireOpen();
@@ -79,7 +89,7 @@ export class HostedGroups<M extends StateMachine> {
       if (!lacks(open, begin)) return open;
       // A caller that was told at the same time may have been quicker.
       if (this.#isClosing || this.#removing.has(id) || this.#places.get(id) !== known)
-        return this.open(id, begin);
+        return this.#openOnce(id, begin);
     }
     const opening = this.#open(id, begin, known);
     const place: Place<M> = { id, state: "opening", error: undefined, open: undefined, opening };
