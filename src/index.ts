@@ -187,7 +187,6 @@ export {
 } from "./storage/snapshots/snapshot-space.js";
 export type { SpaceLimits } from "./storage/space-guard.js";
 export { StorageFault, type StorageFaultCode } from "./storage/storage-fault.js";
-export type { GatewayPaths } from "./transport/calls/json-gateway.js";
 export {
   type ConnectPeerTransport,
   type ConnectTransportOptions,
@@ -206,6 +205,7 @@ export {
 } from "./transport/listeners/http2-server.js";
 export { ListenError } from "./transport/listeners/listen.js";
 export type { Listener } from "./transport/listeners/listener.js";
+export type { GatewayPaths } from "./transport/protocols/json-gateway.js";
 export { type RaftServiceOptions, raftRoutes } from "./transport/raft-service.js";
 export type { FailureClass } from "./transport/transport-errors.js";
 export {

@@ -6,7 +6,7 @@ import type { Message } from "@bufbuild/protobuf";
 import type { HandlerContext } from "@connectrpc/connect";
 import type { Clock, Logger } from "../node/ports.js";
 import { AccessControl, type ErrorTranslator, type RequestFilter } from "../services/access/access.js";
-import type { ServiceRoles } from "../services/access/access-policy.js";
+import { needsNoAuthentication, type ServiceRoles } from "../services/access/access-policy.js";
 import {
   AccessConfigInvalid,
   bearer,
@@ -19,9 +19,9 @@ import type { KeyUses } from "../services/access/key-limits.js";
 import { formatAddress, type HostAndPort } from "../services/address.js";
 import type { ServiceError } from "../services/connect-errors.js";
 import type { PrometheusText } from "../services/monitoring/prometheus-text.js";
-import { type CallGuard, guardedCall, shownWith } from "../transport/calls/call-guard.js";
+import { connectionOfRequest, type NodeRequest } from "../transport/adapters/pages.js";
+import { type CallGuard, guardedCall, shownWith, UNAUTHENTICATED } from "../transport/calls/call-guard.js";
 import { type Connection, isLoopback } from "../transport/calls/connection.js";
-import { connectionOfRequest, type NodeRequest } from "../transport/calls/request-handler.js";
 import { messageOf } from "../util/thrown.js";
 import { WatchedFile } from "./files/watched-file.js";
 import { isLoopbackHost, type TlsOptions } from "./tls.js";
@@ -152,7 +152,9 @@ export class NodeAccess {
 
   /** For the listeners. */
   readonly guard: CallGuard = (call, requestBytes) =>
-    this.#control.admitCall(call.method, this.#caller(call.connection, call), requestBytes);
+    needsNoAuthentication(call.method)
+      ? UNAUTHENTICATED
+      : this.#control.admitCall(call.method, this.#caller(call.connection, call), requestBytes);
 
   /** Authorizes a unary call once more that was accepted. @throws ConnectError as the guard does */
   reauthorize({ method, values, requestHeader }: HandlerContext, request: Message): void {

@@ -68,7 +68,7 @@ class HostService {
   mount(router: ConnectRouter): void {
     const { sendRaftMessage, installSnapshot } = PlacementCenterService.method;
     const maxBytes = maxRequestBytes(this.#limits);
-    const limits = { readMaxBytes: maxBytes, writeMaxBytes: maxBytes };
+    const limits = { readMaxBytes: maxBytes, writeMaxBytes: maxBytes, isPeerTraffic: true };
     router.rpc(sendRaftMessage, (request, context) => this.#sendRaftMessage(request, context), limits);
     router.rpc(
       installSnapshot,

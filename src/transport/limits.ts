@@ -37,10 +37,10 @@ export interface TransportLimits {
   readonly sessionWindowBytes: number;
   /** On one connection. Clients of other makes keep to one, with a stream for each watch; more than `streamResetBurst` cannot be ended at once. */
   readonly maxConcurrentStreams: number;
-  /** Memory of requests that have not arrived in full, of each listener; above it the one that takes longest is given up. */
-  readonly maxRequestBufferBytes: number;
-  /** Memory of responses that clients have not read yet, of each listener; above it the largest are given up. */
-  readonly maxResponseBufferBytes: number;
+  /** Maximum memory that callers can make the listeners hold: headers, requests and unread responses. See docs/security.md. */
+  readonly maxCallMemoryBytes: number;
+  /** Maximum size of a response message, unless its route has a limit of its own. */
+  readonly maxResponseBytes: number;
   /** Of each listener; more are refused. */
   readonly maxConnections: number;
   /** How long a connection may take until it has shown that it speaks the listener's protocol, TLS handshake included. */
@@ -69,6 +69,10 @@ export interface TransportLimits {
   readonly logIntervalMs: number;
   /** `close()` waits this long for what is under way. */
   readonly closeGraceMs: number;
+  /** @deprecated Use `maxCallMemoryBytes`, which defaults to the sum of this (128 MiB) and `maxResponseBufferBytes` if either is set. */
+  readonly maxRequestBufferBytes?: number;
+  /** @deprecated Use `maxCallMemoryBytes`, which defaults to the sum of this (512 MiB) and `maxRequestBufferBytes` if either is set. */
+  readonly maxResponseBufferBytes?: number;
   /** @deprecated the old name of `maxRequestBufferBytes` */
   readonly maxArrivingBytes?: number;
   /** @deprecated the old name of `maxResponseBufferBytes` */
@@ -107,8 +111,8 @@ export const DEFAULT_TRANSPORT_LIMITS: TransportLimits = Object.freeze({
   streamWindowBytes: 4 * MiB,
   sessionWindowBytes: 16 * MiB,
   maxConcurrentStreams: 10_000,
-  maxRequestBufferBytes: 128 * MiB,
-  maxResponseBufferBytes: 512 * MiB,
+  maxCallMemoryBytes: 768 * MiB,
+  maxResponseBytes: 128 * MiB,
   maxConnections: 10_000,
   handshakeTimeoutMs: 10_000,
   maxPendingHandshakes: 1_000,
@@ -144,11 +148,16 @@ export function transportLimits(changes: Partial<TransportLimits> = {}): Transpo
   const byOldNames = Object.entries(given).flatMap(([name, value]) =>
     isOldName(name) ? [[NEW_NAMES[name], value] as const] : [],
   );
-  const limits = { ...DEFAULT_TRANSPORT_LIMITS, ...Object.fromEntries(byOldNames), ...given };
+  const renamed: Partial<TransportLimits> = { ...Object.fromEntries(byOldNames), ...given };
+  const limits = { ...DEFAULT_TRANSPORT_LIMITS, ...renamed };
   for (const [name, value] of Object.entries(limits)) {
     if (typeof value !== "number" || !(value > 0)) {
       throw new RangeError(`transport limit ${name} must be a number above 0, not ${String(value)}`);
     }
+  }
+  const { maxRequestBufferBytes: requests, maxResponseBufferBytes: responses } = renamed;
+  if (renamed.maxCallMemoryBytes === undefined && (requests ?? responses) !== undefined) {
+    limits.maxCallMemoryBytes = (requests ?? 128 * MiB) + (responses ?? 512 * MiB);
   }
   if (limits.maxEnvelopeBytes > limits.maxMessageBytes) {
     throw new RangeError(

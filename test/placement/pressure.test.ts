@@ -36,7 +36,7 @@ const STREAMS = 8;
 /** Of a kind: a response or two for each stream. All that they do not read would be 100 or more. */
 const BOUND_MIB = 60;
 const KEY = "p/1";
-/** Whose answers nobody reads: more are a matter of `maxResponseBufferBytes`. */
+/** Whose answers nobody reads: more are a matter of `maxCallMemoryBytes`. */
 const CALLS = 5;
 
 /** Encoded requests, each as a message of gRPC or Connect. */

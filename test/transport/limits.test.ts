@@ -66,7 +66,7 @@ test("no default gets in the way of another one", () => {
   expect(limits.backoffMinMs).toBeLessThan(limits.backoffMaxMs);
   // One stream that is not read leaves room for the others.
   expect(limits.streamWindowBytes).toBeLessThan(limits.sessionWindowBytes);
-  expect(maxRequestBytes(limits)).toBeLessThan(limits.maxRequestBufferBytes);
+  expect(maxRequestBytes(limits)).toBeLessThan(limits.maxCallMemoryBytes);
   // No state is too large for its snapshot to arrive.
   expect(limits.maxSnapshotBytes).toBeGreaterThanOrEqual(2 ** 40);
   expect(limits.maxSnapshotSends).toBeLessThanOrEqual(limits.maxSnapshotReceives);

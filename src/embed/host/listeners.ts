@@ -1,8 +1,7 @@
 // From here on the process can be reached.
 
 import { MAX_DELAY_MS } from "../../node/loop/system-clock.js";
-import type { GatewayPaths } from "../../transport/calls/json-gateway.js";
-import type { NodeHandler } from "../../transport/calls/request-handler.js";
+import type { NodeHandler } from "../../transport/adapters/pages.js";
 import type { Routes, RoutesOfGroup } from "../../transport/calls/routing.js";
 import { maxRequestBytes, transportLimits } from "../../transport/limits.js";
 import {
@@ -11,6 +10,8 @@ import {
   listenHttp1,
 } from "../../transport/listeners/http1-server.js";
 import { type Http2Listener, listenHttp2 } from "../../transport/listeners/http2-server.js";
+import { createMemoryBudget } from "../../transport/listeners/listener.js";
+import type { GatewayPaths } from "../../transport/protocols/json-gateway.js";
 import type { RunningProcess } from "../embedded-node.js";
 import { type WebFiles, webFileHandler } from "../http/web-files.js";
 import { adapterOptions, GROUP_SERVICES } from "../mount/adapter-options.js";
@@ -56,6 +57,7 @@ export async function openListeners(
   const common = {
     logger,
     limits: options.transportLimits,
+    budget: createMemoryBudget({ limits: options.transportLimits, logger }),
     guard: access.guard,
     shutdownGraceMs: shutdownGraceMs(options),
     fallback: pages,

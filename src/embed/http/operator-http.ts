@@ -9,7 +9,7 @@ import {
   type Page,
 } from "../../services/monitoring/operator-pages.js";
 import type { Readiness } from "../../services/monitoring/readiness.js";
-import type { NodeHandler, NodeRequest, NodeResponse } from "../../transport/calls/request-handler.js";
+import type { NodeHandler, NodeRequest, NodeResponse } from "../../transport/adapters/pages.js";
 
 export interface OperatorHandlerOptions extends OperatorPagesOptions {
   readonly logger: Logger;

@@ -4,7 +4,7 @@ import { createHash } from "node:crypto";
 import { promisify } from "node:util";
 import { gzip } from "node:zlib";
 import type { Logger } from "../../node/ports.js";
-import type { NodeHandler, NodeRequest, NodeResponse } from "../../transport/calls/request-handler.js";
+import type { NodeHandler, NodeRequest, NodeResponse } from "../../transport/adapters/pages.js";
 import { describeError } from "../../transport/transport-errors.js";
 
 export interface WebFile {

@@ -12,10 +12,11 @@ import { type Connection, valuesOf } from "./connection.js";
 
 /** One for all calls: a reason that is made anew for each, stack trace included, costs more than the rest of ending it. */
 const CALL_OVER = new ConnectError("the call has ended", Code.Canceled);
+export const CLIENT_LEFT = new ConnectError("the client ended the call", Code.Canceled);
 
 export interface CallContextInit {
   readonly method: DescMethod;
-  readonly protocolName: "connect" | "grpc";
+  readonly protocolName: "connect" | "grpc" | "grpc-web";
   /** Ends when the call is given up. */
   readonly caller: CallEnding;
   readonly headers: IncomingHttpHeaders;
@@ -27,7 +28,6 @@ export interface CallContextInit {
 }
 
 export class CallContext implements HandlerContext, LazyCallContext, CallEnding {
-  readonly requestMethod = "POST";
   readonly method: DescMethod;
   readonly service: DescService;
   readonly protocolName: string;
@@ -54,9 +54,13 @@ export class CallContext implements HandlerContext, LazyCallContext, CallEnding 
     return deadlineMs === undefined ? undefined : deadlineMs - (performance.now() - this.#startedAtMs);
   };
 
+  get requestMethod(): string {
+    return this.#init.headers[":method"] ?? "POST";
+  }
+
   get url(): string {
     const { headers } = this.#init;
-    return `${headers[":scheme"] ?? "http"}://${headers[":authority"] ?? ""}${headers[":path"] ?? ""}`;
+    return `${headers[":scheme"] ?? "http"}://${headers[":authority"] ?? headers.host ?? ""}${headers[":path"] ?? ""}`;
   }
 
   get requestHeader(): Headers {
@@ -104,6 +108,19 @@ export class CallContext implements HandlerContext, LazyCallContext, CallEnding 
     };
   }
 
+  /** connect-es copies a context with the spread operator, which skips getters. */
+  toPlainObject(): HandlerContext {
+    const { method, service, protocolName, requestMethod, url, signal, timeoutMs, values } = this;
+    const { requestHeader, responseHeader, responseTrailer } = this;
+    const headers = { requestHeader, responseHeader, responseTrailer };
+    return { method, service, protocolName, requestMethod, url, signal, timeoutMs, values, ...headers };
+  }
+
+  /** Whether the caller no longer waits for a response. */
+  get isAbandoned(): boolean {
+    return this.#init.caller.hasEnded;
+  }
+
   hasRequestHeader(name: string): boolean {
     return this.#init.headers[name] !== undefined;
   }
@@ -143,7 +160,7 @@ export class CallContext implements HandlerContext, LazyCallContext, CallEnding 
     }
     const { caller, shutdownSignal } = this.#init;
     const onShutdown = (): void => controller.abort(shutdownSignal.reason);
-    const onEnd = (): void => controller.abort(new ConnectError("the client ended the call", Code.Canceled));
+    const onEnd = (): void => controller.abort(CLIENT_LEFT);
     const onTimeout = (): void =>
       controller.abort(new ConnectError("the operation timed out", Code.DeadlineExceeded));
     if (shutdownSignal.aborted) onShutdown();

@@ -1,5 +1,5 @@
-// The hook for authorization: the embedder decides who may call what. Every call passes here before its handler, whatever its
-// protocol: unary ones in `UnaryMethod`, streams in the outermost interceptor of connect-es.
+// The hook for authorization: the embedder decides who may call what. The pipeline asks the guard before it decodes a request. On
+// other servers, the guard is the outermost interceptor.
 
 import type { DescMethod, Message } from "@bufbuild/protobuf";
 import {
@@ -21,11 +21,16 @@ export interface GuardedCall {
 
 /** A call that was accepted. */
 export interface Admission {
+  /** The method needs no credentials, as a login does. Its requests must be small. Default false. */
+  readonly isUnauthenticated?: boolean;
   /** Authorizes each message of the request, before it is served. Absent: all are accepted. @throws ConnectError */
   readonly authorizeRequest?: (request: Message) => void;
   /** Tells once, with what the caller is to get, when the permission is withdrawn. Returns how to stop that. */
   onWithdrawn(listener: (error: ConnectError) => void): () => void;
 }
+
+/** Admits a call to a method that needs no credentials. */
+export const UNAUTHENTICATED: Admission = { isUnauthenticated: true, onWithdrawn: () => () => {} };
 
 /**
  * Accepts a call, or throws the ConnectError that the caller is to get. Undefined: nothing can withdraw it. A promise, which is rare:

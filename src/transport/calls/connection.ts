@@ -36,16 +36,6 @@ export function connectionOf(owner: object, socketOf: () => Socket | undefined):
   return connection;
 }
 
-/** For an owner that only stands for the connection which a request really came by. */
-export function rememberConnection(owner: object, connection: Connection): void {
-  known.set(owner, connection);
-}
-
-/** For the context of a call that came through this connection. */
-export function connectionValues(owner: object, socketOf: () => Socket | undefined): ContextValues {
-  return valuesOf(connectionOf(owner, socketOf));
-}
-
 export function valuesOf(connection: Connection): ContextValues {
   return createContextValues().set(connectionKey, connection);
 }

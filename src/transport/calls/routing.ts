@@ -1,62 +1,74 @@
-// Finds what serves a call: by its path and, where a process has many groups, by the group that its headers name.
+// Finds the route of a call by its path and, in a process with many groups, by the group that its headers name.
 
 import type { IncomingHttpHeaders } from "node:http";
 import { Code, ConnectError, type ConnectRouter } from "@connectrpc/connect";
 import type { GroupId } from "../../core/types.js";
+import type { Logger } from "../../node/ports.js";
 import { GROUP_HEADER, parseGroupId } from "../headers.js";
 import { unknownGroup } from "../wire/call-error.js";
 import type { CallGuard } from "./call-guard.js";
-import { RouteTable, type RouteTableOptions } from "./route-table.js";
+import { type Route, type RouteTable, routeTable } from "./route-table.js";
 
 export type Routes = (router: ConnectRouter) => void;
 
-/** What a group serves; undefined: it is not open here. The same function as long as that is the same. */
+/** Returns the routes of a group, or undefined if it is not open here. It must return the same function while they stay the same. */
 export type RoutesOfGroup = (id: GroupId) => Routes | undefined;
 
-export interface RoutingOptions extends RouteTableOptions {
-  /** For calls that name no group, or group 0. */
+/** The settings that apply to all routes of a listener. */
+export interface CallSettings {
+  readonly shutdownSignal: AbortSignal;
+  /** The largest request message of a route that sets no limit of its own. */
+  readonly maxBytes: number;
+  /** The largest response message of such a route. Default: `maxBytes`, which always applies on an exchange. */
+  readonly maxResponseBytes?: number | undefined;
+  /** Authorizes every call. Default: all are accepted. */
+  readonly guard?: CallGuard | undefined;
+  readonly logger: Logger;
+}
+
+export interface RoutingOptions extends CallSettings {
+  /** Serves calls that name no group, or group 0. */
   readonly routes: Routes;
-  /** For the others, and for group 0 what `routes` has not. Asked for every call, called when one comes. Default: there are no groups. */
+  /** Serves other groups, and the paths of group 0 that `routes` lacks. Default: there are no groups. */
   readonly routesOfGroup?: RoutesOfGroup | undefined;
 }
 
-export interface Routing {
-  /** An error: the headers name a group that is not open here. */
-  tableOf(path: string, headers: IncomingHttpHeaders): RouteTable | ConnectError;
-  readonly shutdownSignal: AbortSignal;
-  readonly maxBytes: number;
-  /** To be asked before a request is read; it is asked again before that is served. */
-  readonly guard: CallGuard | undefined;
+export interface Routing extends CallSettings {
+  /** Returns undefined for an unknown path. @throws ConnectError if the headers name a group that is not open here */
+  find(path: string, headers: IncomingHttpHeaders): Route | undefined;
 }
 
-export function buildRouting(options: RoutingOptions): Routing {
-  const { routes, routesOfGroup, shutdownSignal, maxBytes, guard } = options;
-  const own = new RouteTable(routes, options);
-  /** They go when their group does. */
+export function buildRouting({ routes, routesOfGroup, ...settings }: RoutingOptions): Routing {
+  const own = routeTable(routes);
+  // A table is built on the first call, since there may be thousands of groups, and is collected with its group.
   const ofGroups = new WeakMap<Routes, RouteTable>();
-  const tableOf = (path: string, headers: IncomingHttpHeaders): RouteTable | ConnectError => {
-    const group = headers[GROUP_HEADER];
-    if (group === undefined && (routesOfGroup === undefined || own.has(path))) return own;
-    const id = group === undefined ? 0n : readGroup(group);
-    if (id === undefined) return malformedGroup(group);
-    if (id === 0n && own.has(path)) return own;
-    const routesOf = routesOfGroup?.(id);
-    if (routesOf === undefined) return id === 0n ? own : unknownGroup(id);
-    let table = ofGroups.get(routesOf);
-    if (table === undefined) {
-      table = new RouteTable(routesOf, options);
-      ofGroups.set(routesOf, table);
+  const find = (path: string, headers: IncomingHttpHeaders): Route | undefined => {
+    const id = groupOf(headers);
+    const route = id === 0n ? own.get(path) : undefined;
+    if (route !== undefined) return route;
+    const groupRoutes = routesOfGroup?.(id);
+    if (groupRoutes === undefined) {
+      if (id !== 0n) throw unknownGroup(id);
+      return undefined;
     }
-    return table;
+    let table = ofGroups.get(groupRoutes);
+    if (table === undefined) {
+      table = routeTable(groupRoutes);
+      ofGroups.set(groupRoutes, table);
+    }
+    return table.get(path);
   };
-  return { tableOf, shutdownSignal, maxBytes, guard };
+  return { ...settings, find };
 }
 
-function readGroup(header: string | readonly string[]): GroupId | undefined {
-  return typeof header === "string" ? parseGroupId(header) : undefined;
+export function unknownMethod(path: string): ConnectError {
+  return new ConnectError(`unknown method ${path.slice(0, 200)}`, Code.Unimplemented);
 }
 
-function malformedGroup(header: string | readonly string[] | undefined): ConnectError {
-  const problem = `the header ${GROUP_HEADER} must be a group's id in decimal, not ${JSON.stringify(header)}`;
-  return new ConnectError(problem, Code.InvalidArgument);
+function groupOf({ [GROUP_HEADER]: header }: IncomingHttpHeaders): GroupId {
+  if (header === undefined) return 0n;
+  const id = typeof header === "string" ? parseGroupId(header) : undefined;
+  if (id !== undefined) return id;
+  const problem = `the header ${GROUP_HEADER} must be a group's id in decimal, not ${JSON.stringify(header.slice(0, 40))}`;
+  throw new ConnectError(problem, Code.InvalidArgument);
 }

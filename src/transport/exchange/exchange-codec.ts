@@ -46,6 +46,8 @@ export interface Answer {
 export const MAX_SHARED_BYTES = 64 * 1024;
 /** Path, headers and numbers of a call. */
 const USUAL_OVERHEAD_BYTES = 128;
+/** Limits what is read of a call before it is authenticated. HTTP/2 has the same limit for headers. */
+const MAX_CALL_HEAD_BYTES = 64 * 1024;
 const NOTHING = new Uint8Array(0);
 /** Of the numbers, tags and lengths of one call or answer. */
 const SCALARS_BYTES = 48;
@@ -153,6 +155,7 @@ export function encodeResponse(answers: readonly Answer[]): Uint8Array {
 /** What an ExchangeRequest holds, in order. @throws when the bytes are none, at the place where that shows */
 export function* readRequest(bytes: Uint8Array): Generator<IncomingCall | Cancellation> {
   const reader = new BinaryReader(bytes);
+  let unknownFields = 0;
   while (reader.pos < reader.len) {
     const tag = reader.uint32();
     if (tag === bytesField(1)) yield readCall(reader.bytes());
@@ -160,8 +163,20 @@ export function* readRequest(bytes: Uint8Array): Generator<IncomingCall | Cancel
     else if (tag === bytesField(2)) {
       const end = reader.uint32() + reader.pos;
       while (reader.pos < end) yield { kind: "cancelled", id: reader.uint32() };
-    } else skip(reader, tag);
+    } else {
+      skip(reader, tag);
+      unknownFields += 1;
+      if (unknownFields > MAX_CALL_HEAD_BYTES) throw new Error("it has too many unknown fields");
+    }
   }
+}
+
+/** Reads the first call of an incomplete ExchangeRequest up to its body, which clients put last. @throws if the bytes end before that */
+export function readFirstCall(beginning: Uint8Array): IncomingCall {
+  const reader = new BinaryReader(beginning);
+  if (reader.uint32() !== bytesField(1)) throw new Error("the request does not begin with a call");
+  reader.uint32();
+  return readCall(beginning.subarray(reader.pos), true);
 }
 
 /** What an ExchangeResponse holds. @throws when the bytes are none */
@@ -174,7 +189,7 @@ export function* readResponse(bytes: Uint8Array): Generator<Answer> {
   }
 }
 
-function readCall(bytes: Uint8Array): IncomingCall {
+function readCall(bytes: Uint8Array, stopsAtBody = false): IncomingCall {
   const reader = new BinaryReader(bytes);
   let id = 0;
   let path = "";
@@ -182,15 +197,26 @@ function readCall(bytes: Uint8Array): IncomingCall {
   let timeoutMs = 0;
   let deferrable = false;
   let headers: Record<string, string> | undefined;
+  const requireSmallHead = (): void => {
+    if (reader.pos - body.length <= MAX_CALL_HEAD_BYTES) return;
+    throw new Error(`the path and headers of a call exceed ${MAX_CALL_HEAD_BYTES} bytes`);
+  };
+  const head = (): Uint8Array => {
+    const field = reader.bytes();
+    requireSmallHead();
+    return field;
+  };
   while (reader.pos < reader.len) {
+    requireSmallHead();
     const tag = reader.uint32();
+    if (stopsAtBody && tag === bytesField(3)) break;
     if (tag === varintField(1)) id = reader.uint32();
-    else if (tag === bytesField(2)) path = textOf(reader.bytes());
+    else if (tag === bytesField(2)) path = textOf(head());
     else if (tag === bytesField(3)) body = reader.bytes();
     else if (tag === varintField(4)) timeoutMs = reader.uint32();
     else if (tag === bytesField(5)) {
       headers ??= {};
-      const [name, value] = readHeader(reader.bytes());
+      const [name, value] = readHeader(head());
       headers[name.toLowerCase()] = value;
     } else if (tag === varintField(6)) deferrable = reader.bool();
     else skip(reader, tag);

@@ -1,8 +1,6 @@
 // CallService.Exchange on an HTTP/2 stream: messages of the Connect protocol, without compression, to an Exchange and back.
 
-import { constants } from "node:http2";
 import { Code, ConnectError } from "@connectrpc/connect";
-import { endStreamFlag, endStreamToJson } from "@connectrpc/connect/protocol-connect";
 import type { Cancel } from "../../node/ports.js";
 import { onAbortOf } from "../../util/shared-signal.js";
 import type { Connection } from "../calls/connection.js";
@@ -10,15 +8,10 @@ import type { Routing } from "../calls/routing.js";
 import { encodeHeaders } from "../http2/header-encoder.js";
 import type { RequestHeaders } from "../http2/request-headers.js";
 import type { ServerStream, StreamReceiver } from "../http2/server-stream.js";
-import type { BufferedRequest, RequestBufferLimit } from "../listeners/request-buffer-limit.js";
-import { FRAME_PREFIX_BYTES, FrameReader, FrameTooLarge, writeFramePrefix } from "../wire/message-frames.js";
+import { endStreamFrame } from "../protocols/connect.js";
+import { FRAME_PREFIX_BYTES, FrameReader, FrameTooLarge } from "../wire/message-frames.js";
 import { Exchange } from "./exchange.js";
 import { EXCHANGE_PATH, MAX_SHARED_BYTES } from "./exchange-codec.js";
-
-export interface ExchangeServices {
-  readonly routing: Routing;
-  readonly requestBuffers: RequestBufferLimit;
-}
 
 const HEADERS = encodeHeaders(200, [["content-type", "application/connect+proto"]]);
 
@@ -41,25 +34,27 @@ const ERROR_GRACE_MS = 1_000;
  */
 export class ExchangeStream implements StreamReceiver {
   readonly #stream: ServerStream;
-  readonly #requestBuffers: RequestBufferLimit;
   readonly #reader: FrameReader;
   readonly #exchange: Exchange;
   readonly #cancelShutdown: Cancel;
   /** Nothing is taken in any more. */
   #isLast = false;
+  #hasData = false;
   #hasEnded = false;
   /** Why, if the client is to blame. Then the calls under way have only a moment. */
   #error: ConnectError | undefined;
   #graceTimer: NodeJS.Timeout | undefined;
-  /** Of a message that has begun to arrive. */
-  #buffered: BufferedRequest | undefined;
+  /** The memory of the incomplete message. */
+  #heldBytes = 0;
 
-  constructor(stream: ServerStream, connection: Connection, { routing, requestBuffers }: ExchangeServices) {
+  constructor(stream: ServerStream, connection: Connection, routing: Routing) {
     this.#stream = stream;
-    this.#requestBuffers = requestBuffers;
     this.#reader = new FrameReader(routing.maxBytes + MAX_SHARED_BYTES);
     this.#exchange = new Exchange({
-      ...{ routing, connection, headers: stream.headers },
+      routing,
+      connection,
+      headers: stream.headers,
+      memory: stream.memory,
       send: (response) => stream.write(response),
       onRoom: () => stream.resume(),
       onIdle: () => {
@@ -75,12 +70,17 @@ export class ExchangeStream implements StreamReceiver {
   data(piece: Buffer): void {
     if (this.#isLast) return;
     try {
+      let hasMessage = false;
       for (const { flags, body } of this.#reader.push(piece)) {
-        this.#releaseBuffer();
+        hasMessage = true;
+        this.#hold(0);
         if (flags !== 0) throw new Error("a message with flags: this stream was opened without compression");
         this.#exchange.take(body);
         if (this.#isLast) return;
       }
+      const beginsStream = !this.#hasData;
+      this.#hasData = true;
+      if (beginsStream && !hasMessage) this.#exchange.authenticateEarly(piece.subarray(FRAME_PREFIX_BYTES));
       this.#hold(this.#reader.heldBytes);
     } catch (error) {
       const code = error instanceof FrameTooLarge ? Code.ResourceExhausted : Code.InvalidArgument;
@@ -101,26 +101,17 @@ export class ExchangeStream implements StreamReceiver {
   close(): void {
     clearTimeout(this.#graceTimer);
     this.#cancelShutdown();
-    this.#releaseBuffer();
+    this.#isLast = true;
     this.#exchange.abandon();
   }
 
   #hold(bytes: number): void {
-    if (bytes === 0) return;
-    this.#buffered ??= this.#requestBuffers.begin(() =>
-      this.#stream.reset(constants.NGHTTP2_ENHANCE_YOUR_CALM),
-    );
-    this.#requestBuffers.hold(this.#buffered, bytes);
-  }
-
-  #releaseBuffer(): void {
-    if (this.#buffered !== undefined) this.#requestBuffers.end(this.#buffered);
-    this.#buffered = undefined;
+    this.#stream.memory.add(bytes - this.#heldBytes);
+    this.#heldBytes = bytes;
   }
 
   #endWith(error: ConnectError): void {
     this.#error = error;
-    this.#releaseBuffer();
     this.#graceTimer ??= setTimeout(() => this.#end(), ERROR_GRACE_MS);
     this.end();
   }
@@ -129,14 +120,6 @@ export class ExchangeStream implements StreamReceiver {
     clearTimeout(this.#graceTimer);
     if (this.#hasEnded) return;
     this.#hasEnded = true;
-    this.#stream.end(endFrame(this.#error));
+    this.#stream.end(endStreamFrame(this.#error));
   }
-}
-
-function endFrame(error: ConnectError | undefined): Buffer {
-  const json = JSON.stringify(endStreamToJson(new Headers(), error, undefined));
-  const frame = Buffer.alloc(FRAME_PREFIX_BYTES + Buffer.byteLength(json));
-  writeFramePrefix(frame, frame.length - FRAME_PREFIX_BYTES, endStreamFlag);
-  frame.write(json, FRAME_PREFIX_BYTES);
-  return frame;
 }

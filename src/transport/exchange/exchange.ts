@@ -6,10 +6,12 @@ import { Code, ConnectError } from "@connectrpc/connect";
 import { CallErrorSchema } from "../../gen/service_pb.js";
 import type { CallEnding, Cancel } from "../../node/ports.js";
 import { RingMap } from "../../util/ring-map.js";
+import { Call } from "../calls/call.js";
 import { CallContext, type CallContextInit, webHeaders } from "../calls/call-context.js";
 import type { Connection } from "../calls/connection.js";
-import { RouteTable } from "../calls/route-table.js";
 import type { Routing } from "../calls/routing.js";
+import { headerBytes, type MemoryAccount } from "../memory-budget.js";
+import { BINARY } from "../protocols/codecs.js";
 import { describeError } from "../transport-errors.js";
 import { callErrorOf } from "../wire/call-error.js";
 import {
@@ -18,6 +20,7 @@ import {
   encodeResponse,
   type IncomingCall,
   inMessages,
+  readFirstCall,
   readRequest,
 } from "./exchange-codec.js";
 
@@ -40,10 +43,13 @@ const SLOTS = 256;
 const MAX_STEPS_PER_TURN = 2 * MAX_CONCURRENT_CALLS;
 /** How long an answer waits for others if its caller has time. */
 const DEFERRAL_MS = 25;
+/** The objects of a queued request or response, beside its bytes. */
+const PART_BYTES = 256;
 
 export interface ExchangeOptions {
   readonly routing: Routing;
   readonly connection: Connection;
+  readonly memory: MemoryAccount;
   /** Of the stream; they hold for each of its calls. */
   readonly headers: CallContextInit["headers"];
   /** Takes an encoded ExchangeResponse, prefix included. False: no more for now, until `resume` is called. */
@@ -58,10 +64,12 @@ export interface ExchangeOptions {
 
 export class Exchange {
   readonly #options: ExchangeOptions;
+  readonly #streamHeaderBytes: number;
   readonly #underWay = new RingMap<Caller>(SLOTS);
   /** What was received and has not begun, message by message. */
-  #unread: Generator<IncomingCall | Cancellation>[] = [];
+  #unread: { readonly parts: Generator<IncomingCall | Cancellation>; readonly bytes: number }[] = [];
   #answers: Answer[] = [];
+  #answerBytes = 0;
   #flushes = false;
   #flushesLater: NodeJS.Timeout | undefined;
   #requestHeader: Headers | undefined;
@@ -78,6 +86,7 @@ export class Exchange {
 
   constructor(options: ExchangeOptions) {
     this.#options = options;
+    this.#streamHeaderBytes = headerBytes(options.headers);
   }
 
   get hasRoom(): boolean {
@@ -91,8 +100,24 @@ export class Exchange {
 
   /** Takes an encoded ExchangeRequest in, and begins what it holds as soon as there is room for that. */
   take(request: Uint8Array): void {
-    this.#unread.push(readRequest(request));
+    const bytes = request.length + PART_BYTES;
+    this.#options.memory.add(bytes);
+    this.#unread.push({ parts: readRequest(request), bytes });
     this.#begin();
+  }
+
+  /**
+   * Asks the guard about the first call of an incomplete ExchangeRequest. Otherwise a large first request would have to fit into the
+   * memory that is left for unauthenticated callers.
+   */
+  authenticateEarly(beginning: Uint8Array): void {
+    try {
+      this.#callOf(readFirstCall(beginning), new Caller(0))
+        .admit()
+        ?.catch(() => {});
+    } catch {
+      // The call is refused when it is complete.
+    }
   }
 
   /** The client has read some of its answers. */
@@ -104,6 +129,7 @@ export class Exchange {
   /** The client is gone: calls under way are told, others do not begin. */
   abandon(): void {
     this.#unread = [];
+    this.#answers = [];
     clearTimeout(this.#flushesLater);
     clearTimeout(this.#waitTimer);
     for (const caller of this.#underWay.values()) caller.end();
@@ -122,10 +148,10 @@ export class Exchange {
           this.#flushSoon();
           return;
         }
-        const next = this.#unread[0]?.next();
+        const next = this.#unread[0]?.parts.next();
         if (next === undefined) return;
         this.#steps += 1;
-        if (next.done === true) this.#unread.shift();
+        if (next.done === true) this.#options.memory.add(-(this.#unread.shift()?.bytes ?? 0));
         else if (next.value.kind === "cancelled") this.#underWay.get(next.value.id)?.end();
         else this.#perform(next.value);
       }
@@ -159,33 +185,41 @@ export class Exchange {
     this.#ended = 0;
   }
 
-  #perform({ id, path, body, headers, timeoutMs, deferrable }: IncomingCall): void {
+  #perform(incoming: IncomingCall): void {
+    const { id, body, deferrable } = incoming;
     if (this.#underWay.get(id) !== undefined) throw new Error(`call ${id} is under way already`);
-    const { routing, connection } = this.#options;
     const caller = new Caller(body.length);
     this.#underWay.set(id, caller);
     this.#bytes += body.length;
+    try {
+      void this.#callOf(incoming, caller)
+        .serve(body)
+        .then((answer) => this.#answer(id, answer, deferrable));
+    } catch (error) {
+      this.#answer(id, ConnectError.from(error));
+    }
+  }
+
+  /** @throws ConnectError if there is no such method */
+  #callOf({ path, headers, timeoutMs }: IncomingCall, caller: Caller): Call {
+    const { routing, connection, memory } = this.#options;
     const own = headers === undefined ? this.#options.headers : { ...this.#options.headers, ...headers };
-    const table = routing.tableOf(path, own);
-    // Not the other way round: to find out whether something is a ConnectError costs more than the rest of this.
-    const isOpen = table instanceof RouteTable;
-    const unary = isOpen ? table.unary(path) : undefined;
-    if (unary === undefined) {
-      const unserved = new ConnectError(`${path} is no unary call of this node`, Code.Unimplemented);
-      this.#answer(id, isOpen ? unserved : table);
-      return;
+    const route = routing.find(path, own);
+    if (route?.spec.kind !== "unary") {
+      throw new ConnectError(`${path.slice(0, 200)} is not a unary method of this node`, Code.Unimplemented);
     }
     const context = new CallContext({
-      method: unary.method,
+      method: route.spec.method,
       protocolName: "connect",
       caller,
       connection,
       headers: own,
       requestHeader: headers === undefined ? this.#sharedHeader : undefined,
       deadlineMs: timeoutMs === 0 ? undefined : timeoutMs,
-      shutdownSignal: routing.shutdownSignal,
+      shutdownSignal: route.options.shutdownSignal ?? routing.shutdownSignal,
     });
-    void unary.answer(body, context).then((answer) => this.#answer(id, answer, deferrable));
+    const ownHeaderBytes = headers === undefined ? 0 : this.#streamHeaderBytes + headerBytes(headers);
+    return new Call(route, context, BINARY, memory, routing, ownHeaderBytes);
   }
 
   /** Made once for all calls that have none of their own. */
@@ -200,8 +234,13 @@ export class Exchange {
     this.#underWay.delete(id);
     this.#bytes -= caller?.requestBytes ?? 0;
     this.#ended += 1;
-    if (caller?.hasEnded === false)
-      this.#answers.push({ id, failed, body: failed ? encodeError(outcome) : outcome });
+    if (caller?.hasEnded === false) {
+      const body = failed ? encodeError(outcome) : outcome;
+      this.#answers.push({ id, failed, body });
+      this.#answerBytes += body.length + PART_BYTES;
+      this.#options.memory.add(body.length + PART_BYTES);
+      if (!this.#options.memory.enforce()) return;
+    }
     if (!deferrable || failed || !this.hasRoom) this.#flushSoon();
     else if (!this.#flushes) this.#flushesLater ??= setTimeout(() => this.#flush(), DEFERRAL_MS);
   }
@@ -220,6 +259,8 @@ export class Exchange {
     this.#lowerLimit();
     const answers = this.#answers;
     this.#answers = [];
+    this.#options.memory.add(-this.#answerBytes);
+    this.#answerBytes = 0;
     for (const shared of inMessages(answers)) {
       if (!this.#options.send(encodeResponse(shared))) this.#congested = true;
     }

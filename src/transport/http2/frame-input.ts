@@ -1,7 +1,7 @@
 // Takes what a client sends apart into frames, and checks what can be told from one frame by itself.
 
 import { constants } from "node:http2";
-import { compacted } from "../wire/pieces.js";
+import { compacted, Pieces } from "../wire/pieces.js";
 import {
   ConnectionError,
   DEFAULT_MAX_FRAME_BYTES,
@@ -46,7 +46,7 @@ const RULES: ReadonlyMap<number, Rule> = new Map<number, Rule>([
 interface HeaderBlock {
   readonly streamId: number;
   readonly isLast: boolean;
-  readonly pieces: Buffer[];
+  readonly pieces: Pieces;
   /** With the headers of its frames: there could be any number of empty ones. */
   bytes: number;
 }
@@ -64,10 +64,19 @@ export class FrameInput {
 
   constructor(private readonly receiver: FrameReceiver) {}
 
+  /** The memory of the incomplete frame and header block. */
+  get heldBytes(): number {
+    return (
+      (this.#unread.length === 0 ? 0 : this.#unread.buffer.byteLength) +
+      (this.#block?.pieces.memoryBytes ?? 0)
+    );
+  }
+
   /** @throws ConnectionError, and what the receiver throws: then nothing that follows can be read */
   push(bytes: Buffer): void {
     const all = this.#unread.length === 0 ? bytes : Buffer.concat([this.#unread, bytes]);
-    this.#unread = compacted(all.subarray(this.#readFrames(all)));
+    const end = this.#readFrames(all);
+    this.#unread = end === all.length ? NO_BYTES : compacted(all.subarray(end));
   }
 
   /** Returns where the first frame begins that is not whole yet. */
@@ -120,7 +129,7 @@ export class FrameInput {
         return;
       }
       case FrameType.headers:
-        this.#block = { streamId, isLast, pieces: [], bytes: 0 };
+        this.#block = { streamId, isLast, pieces: new Pieces(), bytes: 0 };
         this.#addToBlock(
           this.#block,
           flags,
@@ -140,15 +149,16 @@ export class FrameInput {
   }
 
   #addToBlock(block: HeaderBlock, flags: number, piece: Buffer): void {
-    block.pieces.push(piece);
     block.bytes += FRAME_HEADER_BYTES + piece.length;
     if (block.bytes > MAX_HEADER_BLOCK_BYTES) {
       throw new ConnectionError(constants.NGHTTP2_ENHANCE_YOUR_CALM, "a header block is too large");
     }
-    if ((flags & Flag.endHeaders) === 0) return;
+    if ((flags & Flag.endHeaders) === 0) {
+      block.pieces.add(piece);
+      return;
+    }
     this.#block = undefined;
-    const whole = block.pieces.length === 1 ? piece : Buffer.concat(block.pieces);
-    this.receiver.headers(block.streamId, block.isLast, whole);
+    this.receiver.headers(block.streamId, block.isLast, block.pieces.take(piece));
   }
 }
 

@@ -1,6 +1,7 @@
 // Frames on their way into a socket. All that are made in one turn of the event loop leave in one write: that costs more than they do.
 
 import type { Socket } from "node:net";
+import type { MemoryAccount } from "../memory-budget.js";
 import { FRAME_HEADER_BYTES } from "./protocol.js";
 
 const FIRST_CHUNK_BYTES = 1_024;
@@ -9,12 +10,16 @@ const MAX_CHUNK_BYTES = 64 * 1_024;
 const MAX_COPIED_BYTES = 2_048;
 /** With so much under way, it is time to see whether the socket takes it. */
 const FLUSH_BYTES = 64 * 1_024;
+/** The entry of a piece in the write queue of the socket. */
+const PIECE_BYTES = 256;
 const NO_BYTES = Buffer.alloc(0);
 
 export class FrameOutput {
   readonly #socket: Socket;
   readonly #pieces: Uint8Array[] = [];
   #pieceBytes = 0;
+  /** The memory that the next write keeps alive until the socket has taken it. */
+  #keptBytes = 0;
   /** Where small frames are put together; given up with every write, for most connections are idle. */
   #chunk = NO_BYTES;
   #begin = 0;
@@ -23,7 +28,11 @@ export class FrameOutput {
   #isBlocked = false;
 
   /** @param drained the socket has taken what it had not before */
-  constructor(socket: Socket, drained: () => void) {
+  constructor(
+    socket: Socket,
+    private readonly memory: MemoryAccount,
+    drained: () => void,
+  ) {
     this.#socket = socket;
     socket.on("drain", () => {
       this.#isBlocked = false;
@@ -58,11 +67,14 @@ export class FrameOutput {
       this.#addPiece(payload);
     }
     if (this.#pieceBytes + this.#end - this.#begin >= FLUSH_BYTES) this.flush();
-    else if (!this.#isScheduled) {
-      this.#isScheduled = true;
-      // After all promises that are settled in this turn, which may have answers too.
-      process.nextTick(this.flush);
-    }
+    else this.#flushSoon();
+  }
+
+  /** Charges a buffer to the connection for as long as the frames written so far may refer to it. */
+  keepUntilSent(bytes: number): void {
+    this.#keptBytes += bytes;
+    this.memory.add(bytes);
+    this.#flushSoon();
   }
 
   readonly flush = (): void => {
@@ -73,20 +85,38 @@ export class FrameOutput {
     this.#chunk = NO_BYTES;
     this.#begin = 0;
     this.#end = 0;
+    let keptBytes = this.#keptBytes;
+    this.#keptBytes = 0;
+    const release = (): void => {
+      this.memory.add(-keptBytes);
+      keptBytes = 0;
+    };
     const socket = this.#socket;
-    if (pieces.length === 0 || !socket.writable) return;
-    if (pieces.length > 1) socket.cork();
-    let isTaken = true;
-    for (const piece of pieces) isTaken = socket.write(piece);
-    if (pieces.length > 1) socket.uncork();
-    this.#isBlocked = !isTaken;
+    const last = pieces.pop();
+    if (!socket.writable || (last === undefined && socket.writableLength === 0)) {
+      release();
+      return;
+    }
+    if (pieces.length > 0) socket.cork();
+    for (const piece of pieces) socket.write(piece);
+    this.#isBlocked = !socket.write(last ?? NO_BYTES, release);
+    if (pieces.length > 0) socket.uncork();
+    if (socket.writableLength === 0) release();
   };
+
+  #flushSoon(): void {
+    if (this.#isScheduled) return;
+    this.#isScheduled = true;
+    // After the promises that settle in this turn, which may have responses too.
+    process.nextTick(this.flush);
+  }
 
   #reserve(bytes: number): void {
     if (this.#chunk.length - this.#end >= bytes) return;
     this.#closePiece();
     const wanted = Math.min(MAX_CHUNK_BYTES, Math.max(FIRST_CHUNK_BYTES, this.#chunk.length * 8));
     this.#chunk = Buffer.allocUnsafe(Math.max(wanted, bytes));
+    this.keepUntilSent(this.#chunk.length);
     this.#begin = 0;
     this.#end = 0;
   }
@@ -98,6 +128,8 @@ export class FrameOutput {
 
   #addPiece(piece: Uint8Array): void {
     this.#pieces.push(piece);
+    this.#keptBytes += PIECE_BYTES;
+    this.memory.add(PIECE_BYTES);
     this.#pieceBytes += piece.length;
   }
 }

@@ -3,6 +3,7 @@
 
 import { constants } from "node:http2";
 import type { Socket } from "node:net";
+import type { ConnectionMemory, MemoryBudget } from "../memory-budget.js";
 import { FrameInput, type FrameReceiver } from "./frame-input.js";
 import { FrameOutput } from "./frame-output.js";
 import {
@@ -32,6 +33,7 @@ export interface ServerConnectionLimits extends ResetLimits {
 export interface ServerConnectionOptions {
   readonly socket: Socket;
   readonly limits: ServerConnectionLimits;
+  readonly budget: MemoryBudget;
   /** The client has shown that it speaks HTTP/2. */
   readonly ready: () => void;
   /** Serves a request, which may have begun only. Must not throw. */
@@ -60,6 +62,7 @@ const NO_TABLE = Buffer.from([0x20]);
 
 export class ServerConnection implements StreamConnection, FrameReceiver {
   readonly socket: Socket;
+  readonly memory: ConnectionMemory;
   readonly #options: ServerConnectionOptions;
   readonly #input = new FrameInput(this);
   readonly #output: FrameOutput;
@@ -74,6 +77,7 @@ export class ServerConnection implements StreamConnection, FrameReceiver {
   #sendWindow = DEFAULT_WINDOW_BYTES;
   #initialSendWindow = DEFAULT_WINDOW_BYTES;
   #unreadAcks = 0;
+  #inputBytes = 0;
   #isReady = false;
   #isSending = false;
   #hasSentHeaders = false;
@@ -81,25 +85,27 @@ export class ServerConnection implements StreamConnection, FrameReceiver {
   #hasFailed = false;
 
   constructor(options: ServerConnectionOptions) {
-    const { socket, limits } = options;
+    const { socket, limits, budget } = options;
     this.#options = options;
     this.socket = socket;
+    this.memory = budget.connect(socket.remoteAddress ?? "", () => {
+      this.#hasFailed = true;
+      socket.destroy();
+    });
     this.#glitches = new ResetLimiter(limits);
     this.#window = new ReceiveWindow(Math.max(limits.sessionWindowBytes, DEFAULT_WINDOW_BYTES));
-    this.#output = new FrameOutput(socket, () => {
+    this.#output = new FrameOutput(socket, this.memory.own, () => {
       this.#unreadAcks = 0;
       this.#send();
     });
     this.#sendSettings();
     socket.on("data", (bytes: Buffer) => this.#read(bytes));
-    socket.on("close", () => this.#closeStreams());
+    socket.on("close", () => {
+      this.#closeStreams();
+      this.memory.close();
+    });
     socket.setTimeout(IDLE_MS);
     socket.on("timeout", () => this.#probeClient());
-  }
-
-  /** That are not over yet. */
-  get streams(): Iterable<ServerStream> {
-    return this.#streams.values();
   }
 
   /** Takes no more requests, and ends when those that are here are answered. */
@@ -121,6 +127,8 @@ export class ServerConnection implements StreamConnection, FrameReceiver {
   // What comes.
 
   headers(streamId: number, isLast: boolean, block: Buffer): void {
+    // The connection may have been evicted in the middle of a read.
+    if (this.#hasFailed) return;
     const open = this.#streams.get(streamId);
     if (open !== undefined) {
       // What follows a body: it is not needed.
@@ -212,6 +220,10 @@ export class ServerConnection implements StreamConnection, FrameReceiver {
     this.#sendNumber(FrameType.rstStream, id, code);
   }
 
+  keepUntilSent(bytes: number): void {
+    this.#output.keepUntilSent(bytes);
+  }
+
   enqueue(stream: ServerStream): void {
     this.#queue.add(stream);
     this.#send();
@@ -237,6 +249,9 @@ export class ServerConnection implements StreamConnection, FrameReceiver {
     } catch (error) {
       this.#fail(error);
     }
+    this.memory.own.add(this.#input.heldBytes - this.#inputBytes);
+    this.#inputBytes = this.#input.heldBytes;
+    this.memory.own.enforce();
   }
 
   /**
@@ -276,6 +291,7 @@ export class ServerConnection implements StreamConnection, FrameReceiver {
     const window = new ReceiveWindow(this.#options.limits.streamWindowBytes);
     const stream = new ServerStream(this, id, headers, window, this.#initialSendWindow);
     this.#streams.set(id, stream);
+    if (!stream.memory.enforce()) return;
     this.#options.serve(stream);
     if (isLast) this.#endRequest(stream);
   }
@@ -372,18 +388,16 @@ export class ServerConnection implements StreamConnection, FrameReceiver {
     throw new ConnectionError(constants.NGHTTP2_ENHANCE_YOUR_CALM, "the client does not read the responses");
   }
 
-  /** One frame of each stream in turn, as long as the client takes them. */
+  /** Sends one frame of each stream in turn, for as long as the socket and the window of the connection allow. */
   #send(): void {
-    if (this.#isSending) return;
+    if (this.#isSending || this.#sendWindow <= 0 || this.#output.isBlocked) return;
     this.#isSending = true;
     for (const stream of this.#queue) {
-      if (this.#output.isBlocked) break;
-      const hasSent = stream.sendFrame(Math.min(this.#sendWindow, DEFAULT_MAX_FRAME_BYTES));
-      const hasMoreToSend = stream.hasMore && stream.sendWindow > 0;
-      // Without room on the connection it keeps its place; without room of its own it comes back when it has some.
-      if (hasMoreToSend && !hasSent) continue;
       this.#queue.delete(stream);
-      if (hasMoreToSend) this.#queue.add(stream);
+      stream.sendFrame(Math.min(this.#sendWindow, DEFAULT_MAX_FRAME_BYTES));
+      // A stream whose own window is used up returns to the queue with its WINDOW_UPDATE.
+      if (stream.hasMore && stream.sendWindow > 0) this.#queue.add(stream);
+      if (this.#sendWindow <= 0 || this.#output.isBlocked) break;
     }
     this.#isSending = false;
   }

@@ -2,6 +2,7 @@
 
 import { constants } from "node:http2";
 import type { CallEnding, Cancel } from "../../node/ports.js";
+import { type ConnectionMemory, type MemoryAccount, requestBytes } from "../memory-budget.js";
 import { addPiece } from "../wire/pieces.js";
 import type { ReceiveWindow } from "./receive-window.js";
 import type { RequestHeaders } from "./request-headers.js";
@@ -19,6 +20,9 @@ export interface StreamReceiver {
 
 /** What a stream needs of its connection. */
 export interface StreamConnection {
+  readonly memory: ConnectionMemory;
+  /** Takes over the charge for a buffer that sent frames may still refer to. */
+  keepUntilSent(bytes: number): void;
   sendHeaders(stream: ServerStream, block: Buffer, isLast: boolean): void;
   sendData(stream: ServerStream, data: Uint8Array, isLast: boolean): void;
   sendReset(stream: ServerStream, code: number): void;
@@ -36,18 +40,21 @@ const NO_BYTES = Buffer.alloc(0);
 const DISCARD_MS = 2_000;
 
 export class ServerStream implements CallEnding {
+  readonly memory: MemoryAccount;
   readonly #connection: StreamConnection;
 
   #receiver = NO_RECEIVER;
   #isPaused = false;
   /** What came while it was paused. */
   readonly #held: Buffer[] = [];
+  #heldBytes = 0;
   #received = 0;
   #hasRequestEnded = false;
   #hasNotifiedRequestEnd = false;
 
   readonly #queue: Uint8Array[] = [];
-  #queuedBytes = 0;
+  /** How much of the first piece in the queue has been sent. */
+  #sentBytes = 0;
   #wantsDrain = false;
   #isAnswered = false;
   #trailers: Buffer | undefined;
@@ -66,6 +73,9 @@ export class ServerStream implements CallEnding {
     public sendWindow: number,
   ) {
     this.#connection = connection;
+    this.memory = connection.memory.open(requestBytes(headers), () =>
+      this.reset(constants.NGHTTP2_ENHANCE_YOUR_CALM),
+    );
   }
 
   /** To be called in the turn in which the request came. */
@@ -85,6 +95,7 @@ export class ServerStream implements CallEnding {
       if (piece === undefined) break;
       this.#handOut(piece);
     }
+    if (this.#held.length === 0) this.#chargeHeld(-this.#heldBytes);
     if (this.#hasRequestEnded && !this.#isPaused) this.#notifyRequestEnd();
   }
 
@@ -100,7 +111,7 @@ export class ServerStream implements CallEnding {
   write(data: Uint8Array): boolean {
     if (this.#isAnswered) return true;
     this.#add(data);
-    this.#wantsDrain = this.#queuedBytes > 0;
+    this.#wantsDrain = this.hasMore;
     return !this.#wantsDrain;
   }
 
@@ -109,7 +120,10 @@ export class ServerStream implements CallEnding {
     if (this.#isAnswered) return;
     this.#isAnswered = true;
     this.#trailers = trailers;
-    this.#add(data);
+    if (data.length > 0) this.#add(data);
+    // The end needs no flow-control window, so it does not wait in the send queue.
+    else if (!this.hasMore) this.#sendLast(NO_BYTES);
+    else this.memory.add(trailers?.length ?? 0);
   }
 
   /** Gives the call up. */
@@ -122,11 +136,6 @@ export class ServerStream implements CallEnding {
   /** Nothing can be added to the answer: it is complete, or the client has given the call up. */
   get isAnswered(): boolean {
     return this.#isAnswered;
-  }
-
-  /** What of the answer the client has not taken yet. */
-  get writableLength(): number {
-    return this.#queuedBytes;
   }
 
   /** Request and answer are through, or one of both sides has given the call up. */
@@ -159,7 +168,7 @@ export class ServerStream implements CallEnding {
 
   take(piece: Buffer): void {
     this.#received += piece.length;
-    if (this.#isPaused && !this.#isAnswered) addPiece(this.#held, piece);
+    if (this.#isPaused && !this.#isAnswered) this.#chargeHeld(addPiece(this.#held, piece));
     else this.#handOut(piece);
   }
 
@@ -172,21 +181,23 @@ export class ServerStream implements CallEnding {
   /** Sends one frame if there may be one, and returns whether. */
   sendFrame(maxBytes: number): boolean {
     const [first] = this.#queue;
-    if (first === undefined) return false;
-    // A client that makes its windows smaller can owe some: what has no bytes needs none.
-    const room = Math.max(0, Math.min(maxBytes, this.sendWindow));
-    if (room === 0 && first.length > 0) return false;
-    const isWhole = first.length <= room;
-    const data = isWhole ? first : first.subarray(0, room);
-    if (isWhole) this.#queue.shift();
-    else this.#queue[0] = first.subarray(room);
-    this.#queuedBytes -= data.length;
-    const isLast = this.#isAnswered && this.#queue.length === 0;
-    const endsStream = isLast && this.#trailers === undefined;
-    if (data.length > 0 || endsStream) this.#connection.sendData(this, data, endsStream);
-    if (isLast && this.#trailers !== undefined) this.#connection.sendHeaders(this, this.#trailers, true);
-    if (isLast) this.#sentAll();
-    else if (this.#queue.length === 0) this.#notifyDrained();
+    const capacity = Math.min(maxBytes, this.sendWindow);
+    if (first === undefined || capacity <= 0) return false;
+    const data =
+      first.length <= capacity && this.#sentBytes === 0
+        ? first
+        : first.subarray(this.#sentBytes, this.#sentBytes + capacity);
+    this.#sentBytes += data.length;
+    const isComplete = this.#sentBytes === first.length;
+    if (isComplete) {
+      this.#queue.shift();
+      this.#sentBytes = 0;
+      this.memory.add(-queuedBytes(first));
+    }
+    if (this.#isAnswered && !this.hasMore) this.#sendLast(data);
+    else this.#connection.sendData(this, data, false);
+    if (isComplete) this.#connection.keepUntilSent(first.length);
+    if (!this.#isAnswered && !this.hasMore) this.#notifyDrained();
     return true;
   }
 
@@ -196,8 +207,9 @@ export class ServerStream implements CallEnding {
     this.#hasEnded = true;
     this.#isAnswered = true;
     clearTimeout(this.#discardTimer);
+    this.memory.close();
+    if (this.#sentBytes > 0) this.#connection.keepUntilSent(this.#queue[0]?.length ?? 0);
     this.#queue.length = 0;
-    this.#queuedBytes = 0;
     for (const { length } of this.#held.splice(0)) this.#connection.release(this, length);
     this.#connection.forget(this);
     const listeners = this.#endListeners;
@@ -217,10 +229,25 @@ export class ServerStream implements CallEnding {
     this.#receiver.end();
   }
 
+  #chargeHeld(bytes: number): void {
+    this.#heldBytes += bytes;
+    this.memory.add(bytes);
+  }
+
   #add(data: Uint8Array): void {
+    if (data.length === 0) return;
+    // A buffer stays charged in full until its last byte is sent.
     this.#queue.push(data);
-    this.#queuedBytes += data.length;
-    this.#connection.enqueue(this);
+    this.memory.add(queuedBytes(data));
+    if (this.memory.enforce()) this.#connection.enqueue(this);
+  }
+
+  #sendLast(data: Uint8Array): void {
+    const trailers = this.#trailers;
+    if (data.length > 0 || trailers === undefined)
+      this.#connection.sendData(this, data, trailers === undefined);
+    if (trailers !== undefined) this.#connection.sendHeaders(this, trailers, true);
+    this.#sentAll();
   }
 
   #notifyDrained(): void {
@@ -234,4 +261,9 @@ export class ServerStream implements CallEnding {
     if (this.#hasRequestEnded) this.close();
     else this.#discardTimer = setTimeout(() => this.reset(constants.NGHTTP2_NO_ERROR), DISCARD_MS);
   }
+}
+
+/** The bytes and their Buffer object. */
+function queuedBytes(data: Uint8Array): number {
+  return data.length + 128;
 }

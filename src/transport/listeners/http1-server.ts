@@ -1,16 +1,14 @@
 // The plain HTTP/1.1 listener: Connect JSON for curl, probes, metrics and the status page.
 
-import { createServer, type IncomingMessage, type RequestListener, type ServerResponse } from "node:http";
+import { createServer, type IncomingMessage, type ServerResponse } from "node:http";
 import { createServer as createTlsServer, type ServerOptions } from "node:https";
 import type { Socket } from "node:net";
-import { requestHandler } from "../calls/request-handler.js";
+import { http1Adapter } from "../adapters/http1-adapter.js";
 import { MAX_31_BITS } from "../limits.js";
 import { describeError } from "../transport-errors.js";
 import { ConnectionLimiter } from "./connection-limiter.js";
-import { isCrossSiteWrite } from "./cross-site.js";
 import { type ListenTarget, listenOn } from "./listen.js";
 import { callServices, closeServer, type Listener, type ListenerOptions, reloadTlsOf } from "./listener.js";
-import { limitResponseBuffers } from "./response-buffer-limit.js";
 
 export interface Http1ServerOptions extends ListenerOptions {
   /**
@@ -69,18 +67,11 @@ export function http1OnSharedPort(
 }
 
 function serve(options: Omit<Http1ServerOptions, keyof ListenTarget>) {
-  const { logger, tls, gateway, fallback } = options;
-  const { limits, routing, requestBuffers, shutdown } = callServices(options);
-  const serveRequest = requestHandler({
-    ...{ routing, logger, requestBuffers, gateway, fallback },
-    routesNeedCertificate: tls?.requestCert === true && tls.rejectUnauthorized === true,
-  });
-  const handler: RequestListener = (request, response) => {
-    if (!isCrossSiteWrite(request)) return serveRequest(request, response);
-    response.writeHead(403, { "content-type": "text/plain; charset=utf-8", connection: "close" });
-    response.end("a web page of another site sent this request without an access token\n");
-  };
-  const timeouts = {
+  const { logger, tls } = options;
+  const { limits, pipeline, budget, shutdown } = callServices(options);
+  const routesNeedCertificate = tls?.requestCert === true && tls.rejectUnauthorized === true;
+  const handler = http1Adapter({ ...pipeline, routesNeedCertificate }, budget);
+  const settings = {
     headersTimeout: HEADERS_TIMEOUT_MS,
     requestTimeout: REQUEST_TIMEOUT_MS,
     // Node adds a second to it.
@@ -89,22 +80,14 @@ function serve(options: Omit<Http1ServerOptions, keyof ListenTarget>) {
   const secureServer =
     tls === undefined
       ? undefined
-      : createTlsServer({ ...timeouts, ...tls, rejectUnauthorized: false }, handler);
-  const server = secureServer ?? createServer(timeouts, handler);
+      : createTlsServer({ ...settings, ...tls, rejectUnauthorized: false }, handler);
+  const server = secureServer ?? createServer(settings, handler);
   const connections = new ConnectionLimiter(server, { limits, logger });
   // A connection was refused because of the limit: idle ones are closed to make room.
   server.on("drop", () => server.closeIdleConnections());
-  const responses = new Set<ServerResponse>();
-  limitResponseBuffers(server, {
-    maxBytes: limits.maxResponseBufferBytes,
-    open: () => responses,
-    giveUp: (response) => response.destroy(),
-  });
   server.on("request", ({ socket }: IncomingMessage, response: ServerResponse) => {
     connections.handshakeDone(socket);
-    responses.add(response);
     response.once("close", () => {
-      responses.delete(response);
       // Its client would keep the connection for a next request, which would not be served.
       if (shutdown.signal.aborted) server.closeIdleConnections();
     });

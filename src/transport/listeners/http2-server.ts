@@ -1,21 +1,20 @@
 // The listener for peers and for gRPC and Connect clients: HTTP/2, in the clear or over TLS. Whatever arrives, the
 // process lives on, and closing takes a bounded time.
 
-import { constants, type SecureServerOptions } from "node:http2";
+import type { SecureServerOptions } from "node:http2";
 import { createServer, type Server, type Socket } from "node:net";
 import { createServer as createTlsServer, type TLSSocket, type Server as TlsServer } from "node:tls";
 import type { Logger } from "../../node/ports.js";
-import { requestHandler } from "../calls/request-handler.js";
-import { type StreamHandler, streamHandler } from "../calls/stream-handler.js";
+import { serveHttp2 } from "../adapters/http2-adapter.js";
 import { ServerConnection } from "../http2/server-connection.js";
 import type { ServerStream } from "../http2/server-stream.js";
 import type { TransportLimits } from "../limits.js";
+import type { MemoryBudget } from "../memory-budget.js";
 import { describeError } from "../transport-errors.js";
 import { ConnectionLimiter } from "./connection-limiter.js";
 import type { SharedPortHttp1 } from "./http1-server.js";
 import { listenOn } from "./listen.js";
 import { callServices, closeServer, type Listener, type ListenerOptions, reloadTlsOf } from "./listener.js";
-import { limitResponseBuffers } from "./response-buffer-limit.js";
 import { divideByProtocol } from "./shared-port.js";
 
 export interface Http2ServerOptions extends ListenerOptions {
@@ -38,17 +37,13 @@ const SOCKET_OPTIONS = { noDelay: true, highWaterMark: 128 * 1_024 };
  * @throws ListenError when the address cannot be had.
  */
 export async function listenHttp2(options: Http2ServerOptions): Promise<Http2Listener> {
-  const { logger, gateway, fallback, http1 } = options;
-  const { limits, routing, requestBuffers, shutdown } = callServices(options);
+  const { logger, http1 } = options;
+  const { limits, pipeline, budget, shutdown } = callServices(options);
   const sessions = new Http2Sessions({
     limits,
     logger,
-    serve: streamHandler({
-      routing,
-      logger,
-      requestBuffers,
-      otherwise: requestHandler({ routing, logger, requestBuffers, gateway, fallback }),
-    }),
+    budget,
+    serve: (stream, socket) => serveHttp2(stream, socket, pipeline),
     ready: (socket) => connections.handshakeDone(socket),
   });
   const speakHttp1 =
@@ -73,11 +68,6 @@ export async function listenHttp2(options: Http2ServerOptions): Promise<Http2Lis
     sockets.add(socket);
     socket.once("close", () => sockets.delete(socket));
   });
-  limitResponseBuffers(server, {
-    maxBytes: limits.maxResponseBufferBytes,
-    open: () => sessions.streams(),
-    giveUp: (stream) => stream.reset(constants.NGHTTP2_ENHANCE_YOUR_CALM),
-  });
   const address = await listenOn(server, options);
   server.on("error", (error) => logger.error({ error: describeError(error) }, "the HTTP/2 listener failed"));
   const close = () =>
@@ -101,7 +91,9 @@ export async function listenHttp2(options: Http2ServerOptions): Promise<Http2Lis
 interface Http2SessionsOptions {
   readonly limits: TransportLimits;
   readonly logger: Logger;
-  readonly serve: StreamHandler;
+  readonly budget: MemoryBudget;
+  /** Must not throw. */
+  readonly serve: (stream: ServerStream, socket: Socket) => void;
   /** The other side has shown that it speaks HTTP/2. */
   readonly ready: (socket: Socket) => void;
 }
@@ -113,13 +105,14 @@ class Http2Sessions {
   constructor(private readonly options: Http2SessionsOptions) {}
 
   accept(socket: Socket): void {
-    const { limits, logger, serve, ready } = this.options;
+    const { limits, logger, budget, serve, ready } = this.options;
     const failed = (error: unknown): void =>
       logger.debug({ error: describeError(error) }, "an HTTP/2 connection failed");
     socket.on("error", failed);
     const session = new ServerConnection({
       socket,
       limits,
+      budget,
       ready: () => ready(socket),
       serve: (stream) => {
         if (this.#open.delete(session)) this.#open.add(session);
@@ -129,10 +122,6 @@ class Http2Sessions {
     });
     this.#open.add(session);
     socket.once("close", () => this.#open.delete(session));
-  }
-
-  streams(): readonly ServerStream[] {
-    return [...this.#open].flatMap(({ streams }) => [...streams]);
   }
 
   /** The one that has been without a request for longest. */

@@ -5,13 +5,14 @@ import type { Server } from "node:net";
 import type { SecureContextOptions, Server as TlsServer } from "node:tls";
 import { Code, ConnectError } from "@connectrpc/connect";
 import type { Logger } from "../../node/ports.js";
+import type { NodeHandler } from "../adapters/pages.js";
 import type { CallGuard } from "../calls/call-guard.js";
-import type { GatewayPaths } from "../calls/json-gateway.js";
-import type { NodeHandler } from "../calls/request-handler.js";
-import { buildRouting, type Routes, type RoutesOfGroup, type Routing } from "../calls/routing.js";
+import type { Pipeline } from "../calls/pipeline.js";
+import { buildRouting, type Routes, type RoutesOfGroup } from "../calls/routing.js";
 import { MAX_31_BITS, maxRequestBytes, type TransportLimits, transportLimits } from "../limits.js";
+import { MemoryBudget } from "../memory-budget.js";
+import type { GatewayPaths } from "../protocols/json-gateway.js";
 import type { ListenAddress, ListenTarget } from "./listen.js";
-import { RequestBufferLimit } from "./request-buffer-limit.js";
 
 /** Port 0: any free one; see the answer's `address`. */
 export interface ListenerOptions extends ListenTarget {
@@ -26,6 +27,8 @@ export interface ListenerOptions extends ListenTarget {
   readonly fallback?: NodeHandler | undefined;
   readonly logger: Logger;
   readonly limits?: Partial<TransportLimits> | undefined;
+  /** Lets several listeners share `maxCallMemoryBytes`. Default: this listener has the whole limit to itself. */
+  readonly budget?: MemoryBudget | undefined;
   /** How long open calls may take to end after `close`. */
   readonly shutdownGraceMs: number;
 }
@@ -39,24 +42,49 @@ export interface Listener {
 /** What a listener serves calls with. */
 export interface CallServices {
   readonly limits: TransportLimits;
-  readonly routing: Routing;
-  readonly requestBuffers: RequestBufferLimit;
+  readonly pipeline: Pipeline;
+  readonly budget: MemoryBudget;
   /** Ends the calls under way. */
   readonly shutdown: AbortController;
 }
 
 export function callServices(options: Omit<ListenerOptions, keyof ListenTarget>): CallServices {
-  const { routes, routesOfGroup, guard, logger } = options;
+  const {
+    routes,
+    routesOfGroup,
+    guard,
+    logger,
+    gateway,
+    fallback,
+    budget = createMemoryBudget(options),
+  } = options;
   const limits = transportLimits(options.limits);
   const shutdown = new AbortController();
   // Every call under way listens to it; that many are no leak.
   setMaxListeners(0, shutdown.signal);
   const routing = buildRouting({
-    ...{ routes, routesOfGroup, guard, logger },
+    routes,
+    routesOfGroup,
+    guard,
+    logger,
     shutdownSignal: shutdown.signal,
     maxBytes: maxRequestBytes(limits),
+    maxResponseBytes: limits.maxResponseBytes,
   });
-  return { limits, routing, shutdown, requestBuffers: new RequestBufferLimit(limits.maxRequestBufferBytes) };
+  return { limits, pipeline: { routing, logger, gateway, fallback }, budget, shutdown };
+}
+
+export function createMemoryBudget({
+  limits: given,
+  logger,
+}: Pick<ListenerOptions, "limits" | "logger">): MemoryBudget {
+  const limits = transportLimits(given);
+  // While the largest request is decoded, its pieces and its decoded form are both charged.
+  return new MemoryBudget({
+    maxBytes: limits.maxCallMemoryBytes,
+    minShareBytes: 3 * maxRequestBytes(limits),
+    logger,
+  });
 }
 
 /** See `Listener.close`. */

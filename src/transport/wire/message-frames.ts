@@ -1,10 +1,10 @@
-// Messages on a stream, as the Connect and the gRPC protocol set them: each behind five bytes, flags and its length.
+// The framing that gRPC and Connect use on streams: each message follows a five-byte prefix with its flags and length.
 
-import { addPiece, compacted } from "./pieces.js";
+import { Pieces } from "./pieces.js";
 
 export interface Frame {
   readonly flags: number;
-  /** A view of what was received, unless the frame came in several pieces. */
+  /** A view of the received bytes, unless the frame arrived in several pieces. */
   readonly body: Uint8Array;
 }
 
@@ -12,59 +12,62 @@ export const FRAME_PREFIX_BYTES = 5;
 
 export class FrameTooLarge extends Error {
   override readonly name = "FrameTooLarge";
+
+  constructor(bytes: number, maxBytes: number) {
+    super(`a message of ${bytes} bytes exceeds the limit of ${maxBytes}`);
+  }
 }
 
-/** Writes the five bytes of a message that is this long. */
+/** Writes the prefix of a message of the given length. */
 export function writeFramePrefix(target: Buffer, length: number, flags = 0): void {
   target[0] = flags;
   target.writeUInt32BE(length, 1);
 }
 
-/** Cuts what arrives into frames. */
+/** Returns a copy of the message with its prefix. */
+export function framed(message: Uint8Array, flags = 0): Buffer {
+  const frame = Buffer.allocUnsafe(FRAME_PREFIX_BYTES + message.length);
+  writeFramePrefix(frame, message.length, flags);
+  frame.set(message, FRAME_PREFIX_BYTES);
+  return frame;
+}
+
+/** Splits a byte stream into frames. */
 export class FrameReader {
-  #pieces: Buffer[] = [];
-  #received = 0;
-  /** How much must be there before anything can be done. */
+  readonly #pieces = new Pieces();
+  /** How many bytes must be buffered before the reader can proceed. */
   #needed = FRAME_PREFIX_BYTES;
 
   constructor(private readonly maxBytes: number) {}
 
-  /** What has arrived of the next frame. */
+  /** The memory of the incomplete frame. */
   get heldBytes(): number {
-    return this.#received;
+    return this.#pieces.memoryBytes;
   }
 
   /**
-   * The frames that are complete with this piece, one after the other.
-   * @throws FrameTooLarge as soon as a length is read that exceeds the limit; nothing can be read after that.
+   * Yields the frames that this piece completes. Consume all of them before the next call.
+   * @throws FrameTooLarge as soon as a prefix exceeds the limit. The reader is unusable after that.
    */
   *push(piece: Buffer): Generator<Frame> {
-    addPiece(this.#pieces, piece);
-    this.#received += piece.length;
-    while (this.#received >= this.#needed) {
-      const bytes = this.#joined();
-      const length = bytes.readUInt32BE(1);
-      if (length > this.maxBytes) {
-        throw new FrameTooLarge(`a message of ${length} bytes exceeds the limit of ${this.maxBytes}`);
-      }
-      const end = FRAME_PREFIX_BYTES + length;
-      this.#needed = end;
-      if (bytes.length < end) break;
-      this.#pieces = end === bytes.length ? [] : [bytes.subarray(end)];
-      this.#received = bytes.length - end;
-      this.#needed = FRAME_PREFIX_BYTES;
-      yield { flags: bytes[0] ?? 0, body: bytes.subarray(FRAME_PREFIX_BYTES, end) };
+    if (this.#pieces.length + piece.length < this.#needed) {
+      this.#pieces.add(piece);
+      return;
     }
-    // The next frame may take its time, and would keep the last one in memory.
-    const [rest] = this.#pieces;
-    if (rest !== undefined && this.#pieces.length === 1) this.#pieces = [compacted(rest)];
-  }
-
-  #joined(): Buffer {
-    const [first] = this.#pieces;
-    if (first !== undefined && this.#pieces.length === 1) return first;
-    const joined = Buffer.concat(this.#pieces, this.#received);
-    this.#pieces = [joined];
-    return joined;
+    const bytes = this.#pieces.take(piece);
+    let start = 0;
+    this.#needed = FRAME_PREFIX_BYTES;
+    while (bytes.length - start >= FRAME_PREFIX_BYTES) {
+      const length = bytes.readUInt32BE(start + 1);
+      if (length > this.maxBytes) throw new FrameTooLarge(length, this.maxBytes);
+      const end = start + FRAME_PREFIX_BYTES + length;
+      if (bytes.length < end) {
+        this.#needed = FRAME_PREFIX_BYTES + length;
+        break;
+      }
+      yield { flags: bytes[start] ?? 0, body: bytes.subarray(start + FRAME_PREFIX_BYTES, end) };
+      start = end;
+    }
+    if (start < bytes.length) this.#pieces.add(bytes.subarray(start));
   }
 }

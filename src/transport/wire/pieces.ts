@@ -1,24 +1,63 @@
-// Bytes that wait until more of them are here. A client decides into how many pieces it cuts them, and each piece takes memory of its
-// own, and may keep a whole buffer that was read from a socket.
+// Buffers the pieces of an incomplete message. The client chooses their number and size, each piece has an overhead, and a small piece
+// can keep a whole socket read in memory.
 
-/** Larger ones are kept as they came. */
+/** Pieces below this size are merged. */
 const SMALL_BYTES = 1_024;
-/** Of the memory that a piece keeps, so much at least should be its own. */
+/** A piece is copied if it uses less than this fraction of the memory that it keeps alive. */
 const USED_SHARE = 0.25;
+/** The size of a Buffer object. */
+const PIECE_BYTES = 128;
 
-/** The same bytes, in memory of their own where they would keep much more. */
-export function compacted(piece: Buffer): Buffer {
-  return piece.length < piece.buffer.byteLength * USED_SHARE ? Buffer.from(piece) : piece;
+/** Returns the same bytes, copied if they would keep a much larger buffer alive. */
+export function compacted(piece: Buffer): Buffer;
+export function compacted(piece: Uint8Array): Uint8Array;
+export function compacted(piece: Uint8Array): Uint8Array {
+  const { byteLength } = piece.buffer;
+  // A copy of a small piece would only move to another of Node's pooled buffers.
+  return byteLength > Buffer.poolSize && piece.length < byteLength * USED_SHARE ? Buffer.from(piece) : piece;
 }
 
-/** Adds a piece at the end; small ones become one, in time that grows hardly faster than the bytes. */
-export function addPiece(pieces: Buffer[], piece: Buffer): void {
+/** Appends a piece, and merges small ones in nearly linear time. Returns by how much the memory of the list has grown. */
+export function addPiece(pieces: Buffer[], piece: Buffer): number {
   let last = compacted(piece);
+  let freed = 0;
   for (;;) {
     const before = pieces.at(-1);
     if (before === undefined || before.length >= SMALL_BYTES || before.length > last.length) break;
+    freed += memoryOfLast(pieces);
     pieces.pop();
     if (before.length > 0) last = Buffer.concat([before, last]);
   }
   pieces.push(last);
+  return memoryOfLast(pieces) - freed;
+}
+
+function memoryOfLast(pieces: readonly Buffer[]): number {
+  const buffer = pieces.at(-1)?.buffer;
+  return PIECE_BYTES + (buffer === pieces.at(-2)?.buffer ? 0 : (buffer?.byteLength ?? 0));
+}
+
+/** The pieces of a message that is not complete yet. */
+export class Pieces {
+  #pieces: Buffer[] = [];
+  length = 0;
+  /** The memory that the pieces keep alive, which can be more than their length. */
+  memoryBytes = 0;
+
+  add(piece: Buffer): void {
+    if (piece.length === 0) return;
+    this.memoryBytes += addPiece(this.#pieces, piece);
+    this.length += piece.length;
+  }
+
+  /** Removes all pieces, and returns them joined with `last`. */
+  take(last?: Buffer): Buffer {
+    if (last !== undefined && this.length === 0) return last;
+    const pieces = this.#pieces;
+    if (last !== undefined) pieces.push(last);
+    this.#pieces = [];
+    this.length = 0;
+    this.memoryBytes = 0;
+    return pieces.length === 1 && pieces[0] !== undefined ? pieces[0] : Buffer.concat(pieces);
+  }
 }

@@ -56,7 +56,7 @@ test("the pages are there on the HTTP/2 listener too, and what is no page is no 
   expect(JSON.parse((await ask("GET", "/status")).body)).toMatchObject({ id: "1", role: "leader" });
   expect(await ask("POST", "/readyz")).toMatchObject({ status: 405 });
   expect(await ask("GET", "/elsewhere")).toMatchObject({ status: 404 });
-  expect(await ask("POST", "/raftnode.v1.Nothing/AtAll", "application/grpc+proto")).toMatchObject({
+  expect(await ask("POST", "/raftnode.v1.Nothing/AtAll", "application/proto")).toMatchObject({
     status: 404,
   });
 });

@@ -3,6 +3,7 @@
 
 import { once } from "node:events";
 import { constants } from "node:http2";
+import { setTimeout } from "node:timers/promises";
 import { Code, ConnectError, type HandlerContext } from "@connectrpc/connect";
 import { describe, expect, test } from "vitest";
 import { KvService } from "../../../src/gen/service_pb.js";
@@ -38,8 +39,7 @@ function nodeThat(work: (context: HandlerContext) => unknown, options: NearNodeO
 
 const answers = (): void => undefined;
 const waits = async ({ signal }: HandlerContext): Promise<void> => {
-  await once(signal, "abort");
-  throw ConnectError.from(signal.reason);
+  await setTimeout(DAY_MS, undefined, { signal });
 };
 const refuse = (): never => {
   throw new ConnectError("no entry", Code.PermissionDenied);
@@ -82,7 +82,7 @@ describe.each(WAYS)("by %s", (_, way) => {
     const isRefused = /no entry/.test(wordsOf(await ended));
     expect({ begun: begun.length, isRefused }).toEqual({ begun: isServed ? 1 : 0, isRefused: !isServed });
     await settle();
-    expect(held()).toEqual([]);
+    expect(held()).toBe(0);
   });
 
   test("the words of an unexpected error are not for the caller", async () => {
@@ -90,8 +90,7 @@ describe.each(WAYS)("by %s", (_, way) => {
     const words = wordsOf(await open(way).finish(way.body(0)));
     expect(words).toContain("internal error");
     expect(words).not.toContain("secret");
-    if (way.isStream) return;
-    const fields = { path: "/raftnode.v1.KvService/Get", error: "secret" };
+    const fields = { path: `/raftnode.v1.KvService/${way.isStream ? "Watch" : "Get"}`, error: "secret" };
     expect(logger.lines).toEqual([{ level: "warn", fields, message: "a handler failed unexpectedly" }]);
   });
 
@@ -106,7 +105,7 @@ describe.each(WAYS)("by %s", (_, way) => {
       stream.close();
       await settle();
       expect(begun.map(({ signal }) => signal.aborted)).toEqual(when === "before" ? [] : [true]);
-      expect({ held: held(), log: logger.lines }).toEqual({ held: [], log: [] });
+      expect({ held: held(), log: logger.lines }).toEqual({ held: 0, log: [] });
     },
   );
 });
@@ -137,29 +136,24 @@ describe.each(UNARY)("a single request by %s", (_, way) => {
   const BEGINNING = way.type === "application/json" ? Buffer.from('{"key') : Buffer.from([0, 0, 1, 0, 0]);
   const MORE = Buffer.alloc(1_000, "y");
 
-  test("takes up room for all that has arrived of it, and ends when others need that", async () => {
-    const { open, held, crowd } = nodeThat(answers);
-    const { stream, heard } = open(way);
-    for (const piece of [BEGINNING, MORE, MORE]) {
-      stream.take(piece);
-      await settle();
-    }
-    // The prefix of an exchange's message is not kept.
-    expect(held()).toEqual([expect.closeTo(2_000, -2)]);
-    crowd();
+  test("is charged for all that has arrived of it", async () => {
+    const { open, held } = nodeThat(answers);
+    const { stream } = open(way);
+    stream.take(BEGINNING);
     await settle();
-    expect(heard.ends).toEqual([{ reset: expect.any(Number) }]);
+    const before = held();
+    for (const _ of [1, 2]) stream.take(Buffer.alloc(20_000, "y"));
+    await settle();
+    expect(held() - before).toBeGreaterThan(30_000);
   });
 
-  test("takes up none while it is served, nor when it was too large", async () => {
-    const { open, held, begun } = nodeThat(waits, { maxBytes: 500 });
-    void open(way).finish(way.body(0));
+  test("that is too large is refused before it is complete", async () => {
+    const { open, begun } = nodeThat(waits, { maxBytes: 500 });
     const { stream, ended } = open(way);
     stream.take(way.path === EXCHANGE_PATH ? Buffer.from([0, 1, 0, 0, 0]) : BEGINNING);
     stream.take(MORE);
     expect(wordsOf(await ended)).toMatch(/resource_exhausted|(grpc-status|code)\W+8/);
-    await settle();
-    expect({ begun: begun.length, held: held() }).toEqual({ begun: 1, held: [] });
+    expect(begun).toEqual([]);
   });
 });
 

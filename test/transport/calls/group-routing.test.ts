@@ -131,7 +131,7 @@ describe("a unary call", () => {
 it("a group's routes have the guard and the limits of the process, whose own routes come first for group 0", async () => {
   const ofGroup = storeOf("the group's");
   const { open } = nearNode({
-    ...{ routes: storeOf("own"), routesOfGroup: () => ofGroup, maxBytes: 20 },
+    ...{ routes: storeOf("own"), routesOfGroup: () => ofGroup, maxBytes: 20, maxResponseBytes: 100 },
     guard: ({ authorization }) => {
       if (authorization === undefined) throw new ConnectError("who are you?", Code.Unauthenticated);
       return undefined;
@@ -201,7 +201,6 @@ describe("whichever groups are opened and closed between calls", () => {
     const property = fc.property(fc.array(step, { maxLength: 30, size: "max" }), (steps) => {
       const open = new Map<GroupId, Routes>();
       const made: Routes[] = [];
-      const routesOfTable = new Map<unknown, Routes | undefined>();
       const routing = buildRouting({
         ...{ routes: () => undefined, routesOfGroup: (id) => open.get(id), maxBytes: 1_000 },
         ...{ logger: new RecordingLogger(), shutdownSignal: new AbortController().signal },
@@ -209,16 +208,17 @@ describe("whichever groups are opened and closed between calls", () => {
       for (const { id, does } of steps) {
         if (does === "close") open.delete(id);
         if (does === "open") {
-          const routes: Routes = () => void made.push(routes);
+          const routes: Routes = (router) => {
+            made.push(routes);
+            router.rpc(KvService.method.get, () => ({}), { readMaxBytes: made.length });
+          };
           open.set(id, routes);
         }
         if (does !== "call") continue;
-        const table = routing.tableOf("/any", { "raft-group": `${id}` });
-        const [madeNow] = made.splice(0);
-        if (!routesOfTable.has(table)) routesOfTable.set(table, madeNow);
-        else expect(madeNow).toBeUndefined();
-        expect(routesOfTable.get(table)).toBe(open.get(id));
-        expect(table instanceof ConnectError).toBe(id !== 0n && !open.has(id));
+        const find = () => routing.find("/raftnode.v1.KvService/Get", { "raft-group": `${id}` });
+        if (id !== 0n && !open.has(id)) expect(find).toThrow(ConnectError);
+        else expect(made[(find()?.options.readMaxBytes ?? 0) - 1]).toBe(open.get(id));
+        expect(new Set(made).size).toBe(made.length);
       }
     });
     fc.assert(property, propertyRuns(60));

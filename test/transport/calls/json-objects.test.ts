@@ -3,7 +3,7 @@
 import { Code } from "@connectrpc/connect";
 import fc from "fast-check";
 import { expect, test } from "vitest";
-import { jsonObjects } from "../../../src/transport/calls/json-gateway.js";
+import { JsonObjects } from "../../../src/transport/protocols/json-gateway.js";
 import { propertyRuns } from "../../support/property.js";
 
 /** Cuts bytes into pieces of these sizes, and the rest. */
@@ -17,8 +17,11 @@ async function* inPieces(bytes: Buffer, sizes: readonly number[]) {
 
 async function read(text: string, sizes: readonly number[], maxBytes: number): Promise<unknown[]> {
   const objects: unknown[] = [];
-  for await (const object of jsonObjects(inPieces(Buffer.from(text), sizes), maxBytes))
-    objects.push(JSON.parse(object));
+  const reader = new JsonObjects(maxBytes);
+  for await (const piece of inPieces(Buffer.from(text), sizes)) {
+    for (const { body } of reader.push(piece)) objects.push(JSON.parse(Buffer.from(body).toString()));
+  }
+  reader.end();
   return objects;
 }
 
@@ -47,24 +50,17 @@ test("an object may have as many bytes as the limit, and no more, wherever it is
   for (let cut = 0; cut <= text.length; cut += 1) {
     expect(await read(text, [cut], text.length)).toHaveLength(1);
     await expect(read(text, [cut], text.length - 1), `cut at ${cut}`).rejects.toMatchObject({
-      code: Code.ResourceExhausted,
+      name: "FrameTooLarge",
     });
   }
 });
 
-test("what waits to be whole is counted, and nothing that was handed out", async () => {
-  const held: number[] = [];
-  const pieces = inPieces(Buffer.from('{"a":1}{"b":2}'), [3, 3, 3]);
-  for await (const _ of jsonObjects(pieces, 100, (bytes) => held.push(bytes)));
-  expect(held).toEqual([3, 6, 2, 0]);
-});
-
 test.each([
-  ["too large a one without an end", `{"a":"${"x".repeat(100)}`, Code.ResourceExhausted],
-  ["an object that is too large", `{"a":"${"x".repeat(100)}"}`, Code.ResourceExhausted],
-  ["too large a one after others", `{}{}{"a":"${"x".repeat(100)}"}`, Code.ResourceExhausted],
-  ["an object without an end", '{"a":1}{"b":', Code.InvalidArgument],
-  ["something else", "[1]", Code.InvalidArgument],
-])("%s is refused", async (_, text, code) => {
-  await expect(read(text, [20, 20, 20, 20], 50)).rejects.toMatchObject({ code });
+  ["too large a one without an end", `{"a":"${"x".repeat(100)}`, { name: "FrameTooLarge" }],
+  ["an object that is too large", `{"a":"${"x".repeat(100)}"}`, { name: "FrameTooLarge" }],
+  ["too large a one after others", `{}{}{"a":"${"x".repeat(100)}"}`, { name: "FrameTooLarge" }],
+  ["an object without an end", '{"a":1}{"b":', { code: Code.InvalidArgument }],
+  ["something else", "[1]", { code: Code.InvalidArgument }],
+])("%s is refused", async (_, text, error) => {
+  await expect(read(text, [20, 20, 20, 20], 50)).rejects.toMatchObject(error);
 });

@@ -1,17 +1,14 @@
 // All that a listener serves calls with, without the listener: requests come on streams that the test holds.
 
 import { Socket } from "node:net";
-import { connectionOf } from "../../../src/transport/calls/connection.js";
-import { bridgeToHttp1 } from "../../../src/transport/calls/http1-bridge.js";
-import { type RequestHandlerOptions, requestHandler } from "../../../src/transport/calls/request-handler.js";
+import { http1Adapter } from "../../../src/transport/adapters/http1-adapter.js";
+import { serveHttp2 } from "../../../src/transport/adapters/http2-adapter.js";
+import type { Pipeline } from "../../../src/transport/calls/pipeline.js";
 import { buildRouting, type RoutingOptions } from "../../../src/transport/calls/routing.js";
-import { streamHandler } from "../../../src/transport/calls/stream-handler.js";
 import type { RequestHeaders } from "../../../src/transport/http2/request-headers.js";
-import {
-  type BufferedRequest,
-  RequestBufferLimit,
-} from "../../../src/transport/listeners/request-buffer-limit.js";
 import { RecordingLogger } from "../support/doubles.js";
+import { budgetOf, connectionMemory } from "../support/memory.js";
+import { nearHttp1 } from "../support/near-http1.js";
 import { type Heard, nearStream } from "../support/streams.js";
 import { GATEWAY, type Way } from "../support/ways.js";
 
@@ -27,24 +24,7 @@ export function wordsOf({ headers, body }: Heard): string {
   return `${JSON.stringify(headers)} ${body}`;
 }
 
-class WatchedBuffers extends RequestBufferLimit {
-  /** What has arrived of each request that takes up room. */
-  readonly held = new Map<BufferedRequest, number>();
-  readonly #ended = new Set<BufferedRequest>();
-
-  override hold(buffered: BufferedRequest, received: number): void {
-    if (!this.#ended.has(buffered)) this.held.set(buffered, received);
-    super.hold(buffered, received);
-  }
-
-  override end(buffered: BufferedRequest): void {
-    this.#ended.add(buffered);
-    this.held.delete(buffered);
-    super.end(buffered);
-  }
-}
-
-export type NearNodeOptions = Partial<RoutingOptions & Pick<RequestHandlerOptions, "gateway" | "fallback">>;
+export type NearNodeOptions = Partial<RoutingOptions & Pick<Pipeline, "gateway" | "fallback">>;
 
 export function nearNode(options: NearNodeOptions = {}) {
   const logger = new RecordingLogger();
@@ -52,33 +32,31 @@ export function nearNode(options: NearNodeOptions = {}) {
     ...{ routes: () => undefined, maxBytes: 100_000, shutdownSignal: new AbortController().signal, logger },
     ...options,
   });
-  const requestBuffers = new WatchedBuffers(1_000_000);
-  const otherwise = requestHandler({ gateway: GATEWAY, ...options, routing, logger, requestBuffers });
-  const onHttp2 = streamHandler({ routing, logger, requestBuffers, otherwise });
-  const onHttp1 = bridgeToHttp1(otherwise);
+  const budget = budgetOf(24_000_000);
+  const pipeline = { gateway: GATEWAY, ...options, routing, logger };
+  const onHttp1 = nearHttp1(http1Adapter(pipeline, budget));
   const socket = Object.defineProperties(new Socket(), {
     remoteAddress: { value: CALLER.remoteAddress },
     remotePort: { value: CALLER.remotePort },
   });
-  const connection = connectionOf(socket, () => socket);
   return {
     logger,
-    /** The bytes of each request that is counted as arriving. */
-    held: (): number[] => [...requestBuffers.held.values()],
-    /** Another request needs all the room. */
-    crowd: (): void => {
-      const large = requestBuffers.begin(() => undefined);
-      requestBuffers.hold(large, 1_000_000);
-    },
+    /** The bytes that are charged to the memory budget. */
+    held: (): number => budget.usedBytes,
     /** @param room for the answer */
     open: (
       { http = "2", path, type }: Pick<Way, "path" | "type"> & Partial<Way>,
       headers: RequestHeaders = {},
       room?: number,
     ) => {
-      const call = nearStream({ ":path": path, "content-type": type, te: "trailers", ...headers }, room);
-      if (http === "2") onHttp2(call.stream, socket);
-      else onHttp1(call.stream, connection, socket);
+      const memory = connectionMemory(http === "2" ? budget : undefined);
+      const call = nearStream(
+        { ":path": path, "content-type": type, te: "trailers", ...headers },
+        room,
+        memory,
+      );
+      if (http === "2") serveHttp2(call.stream, socket, pipeline);
+      else onHttp1(call.stream, socket);
       return call;
     },
   };

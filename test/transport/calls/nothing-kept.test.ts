@@ -1,7 +1,6 @@
 // What is over is forgotten by whatever lives longer: signals, other groups and their watches keep nothing of it in memory.
 
 import { getEventListeners } from "node:events";
-import { Socket } from "node:net";
 import { create, toBinary } from "@bufbuild/protobuf";
 import { afterAll, expect, onTestFinished, test } from "vitest";
 import { GetRequestSchema, KvService } from "../../../src/gen/service_pb.js";
@@ -9,19 +8,18 @@ import type { CallEnding, PeerInbox } from "../../../src/node/ports.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { CallContext } from "../../../src/transport/calls/call-context.js";
 import { connectionOf } from "../../../src/transport/calls/connection.js";
-import { bridgeToHttp1 } from "../../../src/transport/calls/http1-bridge.js";
 import { buildRouting, type Routes } from "../../../src/transport/calls/routing.js";
 import { EXCHANGE_PATH, encodeRequest } from "../../../src/transport/exchange/exchange-codec.js";
 import { ExchangeStream } from "../../../src/transport/exchange/exchange-server.js";
 import { ReceiveWindow } from "../../../src/transport/http2/receive-window.js";
 import { ServerStream, type StreamConnection } from "../../../src/transport/http2/server-stream.js";
 import { listenHttp1 } from "../../../src/transport/listeners/http1-server.js";
-import { RequestBufferLimit } from "../../../src/transport/listeners/request-buffer-limit.js";
 import { ProcessLiveness } from "../../../src/transport/liveness/process-liveness.js";
 import { StallWatch } from "../../../src/transport/sessions/stall-watch.js";
 import { kept } from "../../support/garbage.js";
 import { append, heartbeat, RecordingLogger } from "../support/doubles.js";
 import { startTestHost, type TestHost } from "../support/hosts.js";
+import { connectionMemory } from "../support/memory.js";
 import { GATEWAY } from "../support/ways.js";
 import { nearNode } from "./near-node.js";
 
@@ -30,6 +28,8 @@ const HEADERS = { ":method": "POST", ":path": EXCHANGE_PATH, ":scheme": "http", 
 
 /** Sends all that it can at once. */
 const connection: StreamConnection = {
+  memory: connectionMemory(),
+  keepUntilSent: () => undefined,
   sendHeaders: () => undefined,
   sendData: () => undefined,
   sendReset: () => undefined,
@@ -42,7 +42,6 @@ const connection: StreamConnection = {
 
 test("a node keeps no exchange that is over, however it ended, and nothing of its calls", async () => {
   const shutdown = new AbortController();
-  const requestBuffers = new RequestBufferLimit(1_000_000);
   const answers: (() => void)[] = [];
   const routing = buildRouting({
     routes: (router) =>
@@ -87,7 +86,7 @@ test("a node keeps no exchange that is over, however it ended, and nothing of it
   const open = (end: (stream: ServerStream) => void): WeakRef<object> => {
     const stream = new ServerStream(connection, 1, { ...HEADERS }, new ReceiveWindow(1_000_000), 1_000_000);
     const peer = connectionOf({}, () => undefined);
-    stream.receive(new ExchangeStream(stream, peer, { routing, requestBuffers }));
+    stream.receive(new ExchangeStream(stream, peer, routing));
     end(stream);
     return new WeakRef(stream);
   };
@@ -146,7 +145,7 @@ test("signals, watches and routes keep nothing of what came and went", async () 
     "the routes of a closed group": () => {
       const routes: Routes = (router) => void router.service(KvService, {});
       groups.set(7n, routes);
-      routing.tableOf(GET, { "raft-group": "7" });
+      routing.find(GET, { "raft-group": "7" });
       groups.delete(7n);
       return routes;
     },
@@ -155,7 +154,7 @@ test("signals, watches and routes keep nothing of what came and went", async () 
   expect(await kept(all)).toEqual([]);
   // These live on, and so does what holds them.
   expect(liveness.isAlive(2n)).toBe(true);
-  expect(routing.tableOf(GET, {})).toBeDefined();
+  expect(routing.find(GET, {})).toBeUndefined();
   stopWatching();
   expect([clock.timerCount, liveness.isWatched]).toEqual([0, false]);
   expect([getEventListeners(outer.signal, "abort"), [...ofCaller]]).toEqual([[], []]);
@@ -184,25 +183,6 @@ test("a stream in JSON keeps nothing of the times at which its client was slower
   const answer = await fetch(url, { method: "POST", headers, body: "{}" });
   expect((await answer.text()).match(/\n/g)).toHaveLength(PIECES);
   expect(warnings).toEqual([]);
-});
-
-test("a request that HTTP/1.1 cannot say leaves no connection behind", async () => {
-  const bridge = bridgeToHttp1(() => undefined);
-  const open = (path: string): WeakRef<object> => {
-    const socket = new Socket();
-    const headers = { ...HEADERS, ":path": path };
-    const stream = new ServerStream(connection, 1, headers, new ReceiveWindow(1_000_000), 1_000_000);
-    expect(() =>
-      bridge(
-        stream,
-        connectionOf(socket, () => socket),
-        socket,
-      ),
-    ).toThrow();
-    return new WeakRef(socket);
-  };
-  expect(await kept(new Map([["its connection", open("/a b")]]))).toEqual([]);
-  expect(bridge).toBeInstanceOf(Function);
 });
 
 test("a request that waits for its rest does not keep what was read together with its beginning", async () => {

@@ -7,7 +7,7 @@ import { text } from "node:stream/consumers";
 import { endStreamFlag, endStreamFromJson } from "@connectrpc/connect/protocol-connect";
 import { describe, expect, test } from "vitest";
 import { KvService } from "../../../src/gen/service_pb.js";
-import { connectionOfRequest } from "../../../src/transport/calls/request-handler.js";
+import { connectionOfRequest } from "../../../src/transport/adapters/pages.js";
 import { FrameReader } from "../../../src/transport/wire/message-frames.js";
 import { CALLER, nearNode, wordsOf } from "./near-node.js";
 
@@ -125,7 +125,7 @@ describe.each(["2", "1.1"] as const)("on HTTP/%s", (http) => {
     ["application/grpc", { ":status": "200", "content-type": "application/grpc", ...inHeaders }, /^$/],
     [
       "application/grpc-web+json",
-      { ":status": "200", "content-type": "application/grpc-web+json", ...inHeaders },
+      { ":status": "200", "content-type": "application/grpc-web", ...inHeaders },
       /^$/,
     ],
     [

@@ -6,9 +6,7 @@ import type { UniversalHandlerOptions } from "@connectrpc/connect/protocol";
 import { describe, expect, test, vi } from "vitest";
 import { GetRequestSchema, KvService } from "../../../src/gen/service_pb.js";
 import type { CallGuard } from "../../../src/transport/calls/call-guard.js";
-import { RouteTable } from "../../../src/transport/calls/route-table.js";
 import type { Routes } from "../../../src/transport/calls/routing.js";
-import { RecordingLogger } from "../support/doubles.js";
 import { nearNode, wordsOf } from "./near-node.js";
 
 type Own = Partial<UniversalHandlerOptions>;
@@ -72,7 +70,7 @@ describe.each(Object.entries(REGISTERED))("a route that is registered %s", (_, r
     expect(passed).toEqual(["guard", "first", "second", "handler"]);
   });
 
-  test("has its other options, which only connect-es knows", async () => {
+  test("can require the version header of Connect", async () => {
     const { open } = nearNode({ routes: routesOf(() => ({}), { requireConnectProtocolHeader: true }) });
     expect(wordsOf(await open(BINARY).finish())).toContain("missing required header");
   });
@@ -113,24 +111,12 @@ test("an answer by Connect says how long it is", async () => {
   ]);
 });
 
-test("a table makes what serves a path once, and a unary method only of what is one", () => {
-  const table = new RouteTable(
-    (router) => router.service(KvService, {}, { readMaxBytes: 1, writeMaxBytes: 1 }),
-    {
-      ...{ maxBytes: 100, shutdownSignal: new AbortController().signal, logger: new RecordingLogger() },
-    },
-  );
-  expect(table.handler(path)).toBe(table.handler(path));
-  expect(table.unary(path)).toBe(table.unary(path) ?? "a method");
-  expect(table.unary("/raftnode.v1.KvService/Watch")).toBeUndefined();
-});
-
-test("a guard hears how many bytes wait for it, and sees the message that the handler gets", async () => {
+test("a guard is asked once about a request that arrives whole, and sees the message that the handler gets", async () => {
   const authorizeRequest = vi.fn();
   const guard = vi.fn<CallGuard>(() => ({ authorizeRequest, onWithdrawn: () => () => undefined }));
   const { open } = nearNode({ routes: (router) => router.rpc(get, () => ({})), guard });
   await open(BINARY).finish(requestOf(5));
-  expect(guard.mock.calls.map(([{ method }, bytes]) => [method.name, bytes])).toEqual([["Get", 5]]);
+  expect(guard.mock.calls.map(([{ method }]) => method.name)).toEqual(["Get"]);
   expect(authorizeRequest.mock.calls).toMatchObject([[{ key: "kkk" }]]);
 });
 

@@ -18,9 +18,9 @@ function open(handler: MethodImpl<typeof watch>, room?: number) {
   return { ...node, ...node.open(way, { ":scheme": "https" }, room) };
 }
 
-test("requests wait with their client until the handler reads them, and are not given up for others meanwhile", async () => {
+test("requests wait with their client until the handler reads them", async () => {
   const go = new AbortController();
-  const { stream, heard, finish, crowd } = open(async function* (requests) {
+  const { stream, heard, finish } = open(async function* (requests) {
     for await (const _ of requests) {
       if (!go.signal.aborted) await once(go.signal, "abort");
       yield {};
@@ -31,7 +31,6 @@ test("requests wait with their client until the handler reads them, and are not 
     await settle();
   }
   expect(heard.releasedBytes).toBe(MESSAGE.length);
-  crowd();
   go.abort();
   expect((await finish()).body).toHaveLength(10 * MESSAGE.length);
 });

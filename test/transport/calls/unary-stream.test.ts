@@ -110,7 +110,7 @@ interface Answer {
 
 function plain(headers: IncomingHttpHeaders): Record<string, unknown> {
   const result: Record<string, unknown> = { ...headers };
-  for (const name of ["date", "content-length", "accept-encoding", "grpc-accept-encoding"])
+  for (const name of ["date", "content-length", "accept-encoding", "grpc-accept-encoding", "grpc-encoding"])
     delete result[name];
   // Escaped as gRPC asks for here, as for a URL there: grpc-message.test.ts.
   if (typeof result["grpc-message"] === "string") {
@@ -321,7 +321,7 @@ describe("a unary call on a stream of its own", () => {
     const none = new Uint8Array([0xff, 0xff]);
     const connect = await exchange(sessions.ours, CONNECT, none);
     expect(connect.headers[":status"]).toBe(400);
-    expect(connect.body).toMatch(/invalid_argument.*2 bytes are no raftnode\.v1\.GetRequest/);
+    expect(connect.body).toMatch(/invalid_argument.*not a valid raftnode\.v1\.GetRequest/);
     const grpc = await exchange(sessions.ours, GRPC, frame(none));
     expect(grpc.trailers).toMatchObject({ "grpc-status": "3" });
   });

@@ -199,14 +199,14 @@ test("a client that reads nothing can send no more than one message that waits, 
 });
 
 test.each([
-  [0, [], 1],
-  [1, [{ end: Code.ResourceExhausted }], 0],
-])("a message may be as large as one call and all that shares it: %i more", (more, expected, arriving) => {
+  [0, []],
+  [1, [{ end: Code.ResourceExhausted }]],
+])("a message may be as large as one call and all that shares it: %i more", (more, expected) => {
   const scene = open();
   const beginning = Buffer.alloc(6);
   writeFramePrefix(beginning, MAX_BYTES + MAX_SHARED_BYTES + more);
   for (const piece of [beginning.subarray(0, 2), beginning.subarray(2)]) scene.stream.take(piece);
-  expect([scene.messages(), scene.held().length]).toEqual([expected, arriving]);
+  expect(scene.messages()).toEqual(expected);
 });
 
 test("a client that has sent nonsense and leaves is waited for no longer", () => {

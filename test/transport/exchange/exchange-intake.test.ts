@@ -17,9 +17,9 @@ import {
 import { ExchangeStream } from "../../../src/transport/exchange/exchange-server.js";
 import { ReceiveWindow } from "../../../src/transport/http2/receive-window.js";
 import { ServerStream, type StreamConnection } from "../../../src/transport/http2/server-stream.js";
-import { RequestBufferLimit } from "../../../src/transport/listeners/request-buffer-limit.js";
 import { FrameReader } from "../../../src/transport/wire/message-frames.js";
 import { RecordingLogger } from "../support/doubles.js";
+import { connectionMemory } from "../support/memory.js";
 
 beforeEach(() => void vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] }));
 afterEach(() => void vi.useRealTimers());
@@ -47,6 +47,8 @@ function open() {
   const ends: (Code | undefined)[] = [];
   const reader = new FrameReader(1_000_000);
   const connection: StreamConnection = {
+    memory: connectionMemory(),
+    keepUntilSent: () => undefined,
     sendData: (_, data) => {
       for (const { flags, body } of reader.push(Buffer.from(data))) {
         if (flags === endStreamFlag) ends.push(endStreamFromJson(body).error?.code);
@@ -73,12 +75,11 @@ function open() {
         }),
       ...{ maxBytes: 100_000, shutdownSignal: shutdown.signal, logger: new RecordingLogger() },
     });
-    const services = { routing, requestBuffers: new RequestBufferLimit(1_000_000) };
     stream.receive(
       new ExchangeStream(
         stream,
         connectionOf({}, () => undefined),
-        services,
+        routing,
       ),
     );
     return stream;

@@ -11,6 +11,7 @@ import { Exchange } from "../../../src/transport/exchange/exchange.js";
 import { encodeRequest, readResponse } from "../../../src/transport/exchange/exchange-codec.js";
 import { FRAME_PREFIX_BYTES, FrameReader } from "../../../src/transport/wire/message-frames.js";
 import { RecordingLogger } from "../support/doubles.js";
+import { connectionMemory } from "../support/memory.js";
 
 const { get, set } = KvService.method;
 const PLACES = 1_024;
@@ -29,6 +30,7 @@ function open() {
   let disk = Promise.resolve();
   const client = { reads: true };
   const exchange = new Exchange({
+    memory: connectionMemory().own,
     routing: buildRouting({
       routes: (router) =>
         router.service(KvService, {

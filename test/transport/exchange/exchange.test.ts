@@ -36,6 +36,7 @@ import { classifyFailure } from "../../../src/transport/transport-errors.js";
 import { FRAME_PREFIX_BYTES, type Frame, FrameReader } from "../../../src/transport/wire/message-frames.js";
 import { propertyRuns } from "../../support/property.js";
 import { RecordingLogger, systemClock } from "../support/doubles.js";
+import { connectionMemory } from "../support/memory.js";
 
 const GET = "/raftnode.v1.KvService/Get";
 const cleanups: (() => Promise<void>)[] = [];
@@ -362,14 +363,13 @@ describe("a client that sends a great many calls in one message", () => {
     const shutdown = new AbortController();
     await new Promise<void>((resolve) => {
       const exchange = new Exchange({
+        memory: connectionMemory().own,
         routing: buildRouting({
           ...{ routes: () => undefined, maxBytes: 1_000_000, shutdownSignal: shutdown.signal },
           logger: new RecordingLogger(),
         }),
-        ...{
-          headers: {},
-          connection: connectionOf(shutdown, () => undefined),
-        },
+        headers: {},
+        connection: connectionOf(shutdown, () => undefined),
         ...{ send: () => true, onRoom: () => undefined, onIdle: resolve, onMalformed: () => undefined },
       });
       exchange.take(Buffer.alloc(20_000, Buffer.from(one)));
@@ -380,11 +380,11 @@ describe("a client that sends a great many calls in one message", () => {
 
 describe("answers that may take their time", () => {
   const turn = () => new Promise<void>((resolve) => setImmediate(resolve));
-
   /** Every list is a message of answers. */
   function served(): { readonly exchange: Exchange; readonly sent: number[][] } {
     const sent: number[][] = [];
     const exchange = new Exchange({
+      memory: connectionMemory().own,
       routing: buildRouting({
         routes: (router) => router.service(KvService, { get: ({ key }) => ({ value: Buffer.from(key) }) }),
         maxBytes: 1_000_000,

@@ -7,6 +7,7 @@ import { FrameOutput } from "../../../src/transport/http2/frame-output.js";
 import { HeaderDecoder } from "../../../src/transport/http2/header-decoder.js";
 import { kept } from "../../support/garbage.js";
 import { propertyRuns } from "../../support/property.js";
+import { connectionMemory } from "../support/memory.js";
 import { bytesAt, NearSocket } from "./counting-client.js";
 import {
   END_HEADERS,
@@ -127,7 +128,7 @@ describe("what leaves", () => {
     const writes: Buffer[] = [];
     const socket = new NearSocket((bytes) => writes.push(Buffer.from(bytes)));
     const drained = vi.fn();
-    return { writes, socket, drained, output: new FrameOutput(socket, drained) };
+    return { writes, socket, drained, output: new FrameOutput(socket, connectionMemory().own, drained) };
   }
   const turn = () => new Promise((resolve) => setImmediate(resolve));
 

@@ -5,6 +5,7 @@ import { expect, test } from "vitest";
 import { encodeHeaders } from "../../../src/transport/http2/header-encoder.js";
 import { ServerConnection } from "../../../src/transport/http2/server-connection.js";
 import type { ServerStream } from "../../../src/transport/http2/server-stream.js";
+import { budgetOf } from "../support/memory.js";
 import { CountingClient } from "./counting-client.js";
 import { PREFACE, SETTINGS } from "./raw-client.js";
 
@@ -12,6 +13,7 @@ test("a connection gives its place up when it has shown what it speaks, and noth
   const client = new CountingClient();
   const served: ServerStream[] = [];
   const connection = new ServerConnection({
+    budget: budgetOf(),
     socket: client.socket,
     limits: {
       ...{ maxConcurrentStreams: 10, streamWindowBytes: 100_000, sessionWindowBytes: 200_000 },

@@ -7,6 +7,7 @@ import {
   type ServerConnectionLimits,
 } from "../../../src/transport/http2/server-connection.js";
 import type { ServerStream } from "../../../src/transport/http2/server-stream.js";
+import { budgetOf } from "../support/memory.js";
 import { NearSocket } from "./counting-client.js";
 import {
   ACK,
@@ -80,6 +81,7 @@ export function newConnection(limits: Partial<ServerConnectionLimits> = {}) {
   const served = new Map<number, ServerStream>();
   const events: string[] = [];
   const connection = new ServerConnection({
+    budget: budgetOf(),
     socket,
     limits: { ...LIMITS, streamResetsPerSecond: 1e-9, ...limits },
     serve: (stream) => served.set(stream.id, stream),

@@ -8,6 +8,7 @@ import {
   type ServerConnectionLimits,
 } from "../../../src/transport/http2/server-connection.js";
 import type { ServerStream } from "../../../src/transport/http2/server-stream.js";
+import { budgetOf } from "../support/memory.js";
 
 export const PREFACE = Buffer.from("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n");
 export const Type = {
@@ -106,6 +107,7 @@ export async function serverOf(
     sockets.add(socket);
     socket.on("error", () => undefined);
     new ServerConnection({
+      budget: budgetOf(),
       ...{ socket, serve, limits: { ...LIMITS, ...limits } },
       ready: () => undefined,
       failed: () => undefined,

@@ -131,7 +131,7 @@ describe("a connection that fails", () => {
     const { hears, connection, socket, served, stream, events } = await readyConnection();
     await hears(post(1));
     socket.emit("data", Buffer.concat([get(3), FORBIDDEN, get(5)]));
-    expect([...connection.streams]).toEqual([]);
+    expect([stream(1).hasEnded, stream(3).hasEnded]).toEqual([true, true]);
     connection.close();
     expect(await hears(get(7))).toEqual([`GOAWAY after 3: PROTOCOL_ERROR ${COMPLAINT}`]);
     expect([...served.keys()]).toEqual([1, 3]);

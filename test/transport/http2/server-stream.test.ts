@@ -64,7 +64,7 @@ test("a stream that is given up drops what waits either way, and tells of its en
   stream.resume();
   widen(100);
   expect(heard).toEqual({ headers: [], body: "", ends: [{ reset: 2 }], releasedBytes: 4 });
-  expect([stream.writableLength, events]).toEqual([0, ["close", "listener"]]);
+  expect([stream.hasMore, events]).toEqual([false, ["close", "listener"]]);
 });
 
 test("the end of a request is told once, however often it is resumed", () => {

@@ -3,6 +3,7 @@
 
 import { expect, test } from "vitest";
 import { ServerConnection } from "../../../src/transport/http2/server-connection.js";
+import { budgetOf } from "../support/memory.js";
 import { NearSocket } from "./counting-client.js";
 import { ACK, FrameSplitter, frame, PREFACE, SETTINGS, Type } from "./raw-client.js";
 
@@ -13,6 +14,7 @@ function open() {
   const socket = new NearSocket((bytes) => frames.push(bytes));
   const failures: unknown[] = [];
   new ServerConnection({
+    budget: budgetOf(),
     ...{ socket, serve: () => undefined, ready: () => undefined, failed: (error) => failures.push(error) },
     limits: {
       ...{ maxConcurrentStreams: 10, streamWindowBytes: 100_000, sessionWindowBytes: 200_000 },

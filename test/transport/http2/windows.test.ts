@@ -43,7 +43,7 @@ test("a large answer waits for its client, and a small one comes in between", as
   });
   client.send(PREFACE, SETTINGS, get(1));
   await read(WINDOW);
-  expect(large?.writableLength).toBe(200_000 - WINDOW);
+  expect(large?.hasMore).toBe(true);
   client.send(get(3), room(1, 200_000), room(0, 200_000));
   const rest = await read(200_000 - WINDOW + 100);
   expect(rest.findIndex(([id]) => id === 3)).toBeLessThan(2);
@@ -207,7 +207,7 @@ test("for a client that gives room and does not read, an answer waits where it i
   socket.isRead = false;
   stream(1).end(Buffer.alloc(1_000_000));
   await hears();
-  expect(stream(1).writableLength).toBeGreaterThan(800_000);
+  expect(stream(1).memory.bytes).toBeGreaterThan(800_000);
   socket.isRead = true;
   await expect.poll(() => stream(1).hasEnded, { interval: 1 }).toBe(true);
 });

@@ -22,7 +22,8 @@ const OPTIONS = {
 };
 
 test("calls may be as large as a message with its envelope, and any number of them may wait for the end", () => {
-  const { routing, limits } = callServices({ ...OPTIONS, limits: { maxMessageBytes: 1_000_000 } });
+  const { pipeline, limits } = callServices({ ...OPTIONS, limits: { maxMessageBytes: 1_000_000 } });
+  const { routing } = pipeline;
   expect([limits.maxMessageBytes, routing.maxBytes]).toEqual([1_000_000, maxRequestBytes(limits)]);
   const warn = vi.spyOn(process, "emitWarning");
   onTestFinished(() => warn.mockRestore());

@@ -2,7 +2,7 @@
 
 import { Server } from "node:net";
 import { vi } from "vitest";
-import type { NodeHandler } from "../../../src/transport/calls/request-handler.js";
+import type { NodeHandler } from "../../../src/transport/adapters/pages.js";
 import type { TransportLimits } from "../../../src/transport/limits.js";
 import { http1OnSharedPort, listenHttp1 } from "../../../src/transport/listeners/http1-server.js";
 import { listenHttp2 } from "../../../src/transport/listeners/http2-server.js";

@@ -5,6 +5,7 @@ import { HeaderDecoder } from "../../../src/transport/http2/header-decoder.js";
 import { ReceiveWindow } from "../../../src/transport/http2/receive-window.js";
 import type { RequestHeaders } from "../../../src/transport/http2/request-headers.js";
 import { ServerStream } from "../../../src/transport/http2/server-stream.js";
+import { connectionMemory } from "./memory.js";
 
 export interface Heard {
   /** Before the body, and after it. */
@@ -18,7 +19,11 @@ export interface Heard {
 }
 
 /** @param room for the answer, until `widen` gives more */
-export function nearStream(headers: RequestHeaders = {}, room = Number.POSITIVE_INFINITY) {
+export function nearStream(
+  headers: RequestHeaders = {},
+  room = Number.POSITIVE_INFINITY,
+  memory = connectionMemory(),
+) {
   const heard: Heard = { headers: [], body: "", ends: [], releasedBytes: 0 };
   const decoder = new HeaderDecoder(100_000);
   let end = (): void => undefined;
@@ -47,7 +52,10 @@ export function nearStream(headers: RequestHeaders = {}, room = Number.POSITIVE_
       release: (_, bytes) => {
         heard.releasedBytes += bytes;
       },
-      ...{ enqueue: send, forget: () => undefined },
+      memory,
+      keepUntilSent: () => undefined,
+      enqueue: send,
+      forget: () => undefined,
     },
     1,
     { ":method": "POST", ":scheme": "http", ":authority": "node", ":path": "/", ...headers },

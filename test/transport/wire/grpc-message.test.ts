@@ -3,7 +3,6 @@
 
 import { once } from "node:events";
 import { connect } from "node:http2";
-import { Readable } from "node:stream";
 import { gzipSync } from "node:zlib";
 import { create, toBinary } from "@bufbuild/protobuf";
 import { Code, ConnectError, createClient, type Transport } from "@connectrpc/connect";
@@ -17,7 +16,6 @@ import { Client, credentials, type ServiceError } from "@grpc/grpc-js";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { GetRequestSchema, KvService, WatchRequestSchema } from "../../../src/gen/service_pb.js";
 import { type Http2Listener, listenHttp2 } from "../../../src/transport/listeners/http2-server.js";
-import { withGrpcMessage } from "../../../src/transport/wire/grpc-message.js";
 import { FRAME_PREFIX_BYTES, writeFramePrefix } from "../../../src/transport/wire/message-frames.js";
 import { RecordingLogger } from "../support/doubles.js";
 
@@ -125,11 +123,4 @@ test.each(CALLS)("only what gRPC asks for is escaped: %s", async (_name, headers
   expect(await sent("5 %: größer\n")).toBe("5 %25: gr%C3%B6%C3%9Fer%0A");
   expect(await sent("\x1f ~\x7f🚀")).toBe("%1F ~%7F%F0%9F%9A%80");
   session.close();
-});
-
-test("frames of gRPC-web that are no plain trailer are passed on as they are", async () => {
-  const frames = [0x00, 0x01, 0x81].map((flags) => Buffer.from([flags, 0, 0, 0, 1, 0x25]));
-  const header = new Headers({ "content-type": "application/grpc-web+proto" });
-  const { body } = withGrpcMessage({ status: 200, header, body: Readable.from(frames) });
-  expect(await Readable.from(body ?? []).toArray()).toEqual(frames);
 });

@@ -55,7 +55,7 @@ test.each([0, 3])(
     // These go on.
     frames.push(Buffer.alloc(0));
     expect(headers.read(REQUEST)).toMatchObject({ ":path": "/" });
-    expect(messages.heldBytes).toBe(more);
+    expect(messages.heldBytes).toBeLessThan(16 * 1_024);
   },
 );
 

@@ -1,33 +1,26 @@
-// Requests on HTTP/2 for handlers of Node's kind: pages, probes, calls in plain JSON. They are rare, and such handlers want Node's
-// own request and response. So each goes through a server of HTTP/1.1 that only this process can reach.
+// Sends the request of a `nearStream` to a real HTTP/1.1 server over an in-memory socket, so that one test covers both HTTP versions.
 
 import {
   type ClientRequest,
   createServer,
   type IncomingMessage,
   type OutgoingHttpHeaders,
+  type RequestListener,
   request as sendRequest,
 } from "node:http";
 import { constants } from "node:http2";
 import type { Socket } from "node:net";
 import { Duplex } from "node:stream";
-import { encodeHeaders } from "../http2/header-encoder.js";
-import { isPlainField, type RequestHeaders } from "../http2/request-headers.js";
-import type { ServerStream, StreamReceiver } from "../http2/server-stream.js";
-import { type Connection, rememberConnection } from "./connection.js";
-import type { NodeHandler } from "./request-handler.js";
+import { encodeHeaders } from "../../../src/transport/http2/header-encoder.js";
+import { isPlainField, type RequestHeaders } from "../../../src/transport/http2/request-headers.js";
+import type { ServerStream, StreamReceiver } from "../../../src/transport/http2/server-stream.js";
 
-export type Http1Bridge = (stream: ServerStream, connection: Connection, socket: Socket) => void;
-
-export function bridgeToHttp1(handler: NodeHandler): Http1Bridge {
+export function nearHttp1(handler: RequestListener): (stream: ServerStream, socket: Socket) => void {
   const server = createServer(handler);
-  return (stream, connection, socket) => {
+  return (stream, socket) => {
     const near = new BridgeSocket(socket);
-    // Throws where HTTP/1.1 cannot say what the request does: the server would keep a connection on which nothing ever comes.
     const request = new BridgedRequest(stream, near);
-    const far = new BridgeSocket(socket, near);
-    rememberConnection(far, connection);
-    server.emit("connection", far);
+    server.emit("connection", new BridgeSocket(socket, near));
     stream.receive(request);
   };
 }
@@ -93,14 +86,6 @@ class BridgeSocket extends Duplex {
 
   get remoteAddress(): string | undefined {
     return this.outer.remoteAddress;
-  }
-
-  get remotePort(): number | undefined {
-    return this.outer.remotePort;
-  }
-
-  get encrypted(): boolean {
-    return "encrypted" in this.outer;
   }
 
   override _read(): void {

@@ -2,18 +2,15 @@
 
 import { EventEmitter, once } from "node:events";
 import { type ClientHttp2Stream, connect as connectHttp2, constants } from "node:http2";
-import { connect, createServer } from "node:net";
+import { connect } from "node:net";
 import type { Writable } from "node:stream";
 import { create, toBinary } from "@bufbuild/protobuf";
 import type { ConnectRouter } from "@connectrpc/connect";
-import fc from "fast-check";
-import { afterEach, describe, expect, it, onTestFinished, vi } from "vitest";
+import { afterEach, describe, expect, it } from "vitest";
 import { GetRequestSchema, KvService } from "../../../src/gen/service_pb.js";
 import { EXCHANGE_PATH, encodeRequest } from "../../../src/transport/exchange/exchange-codec.js";
 import { http1OnSharedPort, listenHttp1 } from "../../../src/transport/listeners/http1-server.js";
 import { listenHttp2 } from "../../../src/transport/listeners/http2-server.js";
-import { limitResponseBuffers } from "../../../src/transport/listeners/response-buffer-limit.js";
-import { propertyRuns } from "../../support/property.js";
 import { RecordingLogger } from "../support/doubles.js";
 import { GATEWAY, openOnHttp1, openOnHttp2, WAYS } from "../support/ways.js";
 
@@ -28,61 +25,17 @@ afterEach(async () => {
 const options = () => ({
   ...{ host: "127.0.0.1", port: 0, logger: new RecordingLogger(), shutdownGraceMs: 20 },
   routes: (router: ConnectRouter) =>
-    router.service(KvService, {
-      get: ({ key }) => ({ value: Buffer.alloc(key === "small" ? 1_000 : ANSWER_BYTES) }),
-    }),
-  limits: { maxResponseBufferBytes: 2.5 * ANSWER_BYTES },
+    router.service(
+      KvService,
+      {
+        get: ({ key }) => ({ value: Buffer.alloc(key === "small" ? 1_000 : ANSWER_BYTES) }),
+      },
+      { writeMaxBytes: 2 * ANSWER_BYTES },
+    ),
+  limits: { maxCallMemoryBytes: 4 * ANSWER_BYTES, maxMessageBytes: 1_000, maxEnvelopeBytes: 1_000 },
 });
 
 describe("answers that nobody reads", () => {
-  it("go while they are too much together, the largest first, and no others", () => {
-    vi.useFakeTimers({ toFake: ["setInterval", "clearInterval"] });
-    onTestFinished(() => void vi.useRealTimers());
-    const maxBytes = 100;
-    const sizes = fc.uniqueArray(fc.nat(80), { maxLength: 8 });
-    fc.assert(
-      fc.property(fc.array(sizes, { minLength: 1, maxLength: 3 }), (looks) => {
-        vi.clearAllTimers();
-        let open: { writableLength: number }[] = [];
-        let givenUp: number[] = [];
-        const server = createServer();
-        limitResponseBuffers(server, {
-          maxBytes,
-          open: () => open,
-          giveUp: (response) => {
-            givenUp.push(response.writableLength);
-            // As a stream does: nothing of it waits any more, and it is no longer open.
-            response.writableLength = 0;
-            open = open.filter((other) => other !== response);
-          },
-        });
-        server.emit("listening");
-        for (const waiting of looks) {
-          open = waiting.map((writableLength) => ({ writableLength }));
-          givenUp = [];
-          vi.advanceTimersByTime(500);
-          const left = [...waiting].sort((a, b) => a - b);
-          const expected: number[] = [];
-          while (left.reduce((sum, bytes) => sum + bytes, 0) > maxBytes) expected.push(left.pop() ?? 0);
-          expect(givenUp).toEqual(expected);
-        }
-        server.emit("close");
-        expect(vi.getTimerCount()).toBe(0);
-      }),
-      // Just as much as may be, at once and after the largest has gone.
-      { ...propertyRuns(100), examples: [[[[60, 40]]], [[[70, 60, 40]]]] },
-    );
-  });
-
-  it("are looked after without keeping the process alive", () => {
-    const timers = () => process.getActiveResourcesInfo().filter((kind) => kind === "Timeout").length;
-    const [server, before] = [createServer(), timers()];
-    limitResponseBuffers(server, { maxBytes: 1, open: () => [], giveUp: () => undefined });
-    server.emit("listening");
-    onTestFinished(() => void server.emit("close"));
-    expect(timers()).toBe(before);
-  });
-
   it.each(["application/json", "application/proto", "application/connect+proto"])(
     "go over HTTP/2 when they are too many: %s",
     async (type) => {
@@ -148,7 +101,7 @@ describe("answers that nobody reads", () => {
   );
 });
 
-const STREAMS = WAYS.filter(([, { isStream, path }]) => isStream && !path.startsWith("/json/"));
+const STREAMS = WAYS.filter(([, { isStream }]) => isStream);
 
 describe("answers without an end", () => {
   it.each(STREAMS)("wait for who reads them: %s", async (_, way) => {

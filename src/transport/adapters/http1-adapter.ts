@@ -1,0 +1,165 @@
+// Passes the requests of Node's HTTP/1.1 server to the call pipeline, or to the handler of pages.
+
+import type { IncomingMessage, ServerResponse } from "node:http";
+import type { Socket } from "node:net";
+import { Code, ConnectError } from "@connectrpc/connect";
+import type { CallEnding, Cancel } from "../../node/ports.js";
+import { type Connection, connectionOf } from "../calls/connection.js";
+import { type Pipeline, refuse, serveCall } from "../calls/pipeline.js";
+import type { RequestHeaders } from "../http2/request-headers.js";
+import type { StreamReceiver } from "../http2/server-stream.js";
+import { isCrossSiteWrite } from "../listeners/cross-site.js";
+import {
+  type ConnectionMemory,
+  type MemoryAccount,
+  type MemoryBudget,
+  requestBytes,
+} from "../memory-budget.js";
+import type { HeaderList, HttpStream } from "./http-stream.js";
+import { servePage } from "./pages.js";
+
+type Done = () => void;
+
+/** The part of a body that Node has read from the socket while the request is paused. */
+const READ_AHEAD_BYTES = 128 * 1024;
+
+/** Returns the request listener for a server. It never throws. */
+export function http1Adapter(
+  pipeline: Pipeline,
+  budget: MemoryBudget,
+): (request: IncomingMessage, response: ServerResponse) => void {
+  const memories = new WeakMap<Socket, ConnectionMemory>();
+  const memoryOf = (socket: Socket): ConnectionMemory => {
+    const known = memories.get(socket);
+    if (known !== undefined) return known;
+    const memory = budget.connect(socket.remoteAddress ?? "", () => socket.destroy());
+    memories.set(socket, memory);
+    socket.once("close", () => memory.close());
+    return memory;
+  };
+  return (request, response) => {
+    if (request.socket.destroyed) return;
+    const stream = new Http1Stream(request, response, memoryOf(request.socket));
+    if (!stream.memory.enforce()) return;
+    if (isCrossSiteWrite(request)) {
+      response.setHeader("connection", "close");
+      const problem = "a web page of another site sent this request without an access token";
+      refuse(stream, pipeline, new ConnectError(problem, Code.PermissionDenied));
+    } else if (!serveCall(stream, pipeline)) servePage(request, response, pipeline);
+  };
+}
+
+class Http1Stream implements HttpStream, CallEnding {
+  readonly httpVersion = 1;
+  readonly headers: RequestHeaders;
+  readonly connection: Connection;
+  readonly memory: MemoryAccount;
+  hasEnded = false;
+  #endListeners: readonly Done[] = [];
+  #unsentBytes = 0;
+  #hasPaused = false;
+
+  constructor(
+    private readonly request: IncomingMessage,
+    private readonly response: ServerResponse,
+    memory: ConnectionMemory,
+  ) {
+    const { socket, headers, method = "", url = "" } = request;
+    this.connection = connectionOf(socket, () => socket);
+    const scheme = this.connection.isEncrypted ? "https" : "http";
+    this.headers = {
+      ...headers,
+      ":method": method,
+      ":scheme": scheme,
+      ":authority": headers.host,
+      ":path": url,
+    };
+    // Node keeps the headers twice: as they came, and by name.
+    this.memory = memory.open(2 * requestBytes(this.headers), () => this.abort());
+    // Node has no event for writes, and those of pages have to be charged too.
+    response.write = followedBy(response.write, this.#chargeUnsent);
+    response.end = followedBy(response.end, this.#chargeUnsent);
+    response.on("drain", this.#chargeUnsent);
+    response.once("close", () => this.#close());
+  }
+
+  get ending(): CallEnding {
+    return this;
+  }
+
+  onEnd(listener: Done): Cancel {
+    this.#endListeners = [...this.#endListeners, listener];
+    return () => {
+      this.#endListeners = this.#endListeners.filter((other) => other !== listener);
+    };
+  }
+
+  receive(receiver: StreamReceiver): void {
+    const { request, response } = this;
+    const isOpen = (): boolean => !this.hasEnded && !response.writableEnded;
+    request.on("data", (piece: Buffer) => isOpen() && receiver.data(piece));
+    request.once("end", () => isOpen() && receiver.end());
+    response.on("drain", () => receiver.drain?.());
+    this.onEnd(() => receiver.close?.());
+  }
+
+  pause(): void {
+    this.request.pause();
+    if (!this.#hasPaused) this.memory.add(READ_AHEAD_BYTES);
+    this.#hasPaused = true;
+  }
+
+  resume(): void {
+    this.request.resume();
+  }
+
+  respond({ status, fields }: HeaderList, isAll = false): void {
+    if (this.hasEnded) return;
+    for (const [name, value] of fields) this.response.appendHeader(name, value);
+    this.response.statusCode = status;
+    if (isAll) this.end();
+  }
+
+  write(data: Uint8Array): boolean {
+    return this.hasEnded || this.response.write(data);
+  }
+
+  end(data?: Uint8Array, trailers?: HeaderList): void {
+    if (this.hasEnded) return;
+    if (trailers !== undefined) {
+      // Trailers need chunked encoding, which Node uses only if the body is written before the end.
+      this.response.write(data ?? "");
+      this.response.addTrailers([...trailers.fields].map(([name, value]): [string, string] => [name, value]));
+    }
+    this.response.end(trailers === undefined ? data : undefined);
+    // Discards the rest of the body: many clients read nothing until they have sent it.
+    this.request.resume();
+  }
+
+  abort(): void {
+    this.request.socket.destroy();
+    this.#close();
+  }
+
+  readonly #chargeUnsent = (): void => {
+    const { writableLength } = this.response;
+    this.memory.add(writableLength - this.#unsentBytes);
+    this.#unsentBytes = writableLength;
+    this.memory.enforce();
+  };
+
+  #close(): void {
+    if (this.hasEnded) return;
+    this.hasEnded = true;
+    this.memory.close();
+    for (const listener of this.#endListeners) listener();
+  }
+}
+
+function followedBy<Result>(method: (...args: never[]) => Result, after: Done): () => Result {
+  return function (this: unknown, ...args: never[]): Result {
+    const result = method.apply(this, args);
+    after();
+    return result;
+  };
+}

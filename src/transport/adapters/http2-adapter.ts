@@ -1,0 +1,73 @@
+// Passes the streams of an HTTP/2 connection to the call pipeline, to an exchange, or to the handler of pages.
+
+import { constants } from "node:http2";
+import type { Socket } from "node:net";
+import type { CallEnding } from "../../node/ports.js";
+import { type Connection, connectionOf } from "../calls/connection.js";
+import { type Pipeline, serveCall } from "../calls/pipeline.js";
+import { ExchangeStream, isExchange } from "../exchange/exchange-server.js";
+import { encodeHeaders, encodeTrailers } from "../http2/header-encoder.js";
+import type { RequestHeaders } from "../http2/request-headers.js";
+import type { ServerStream, StreamReceiver } from "../http2/server-stream.js";
+import type { MemoryAccount } from "../memory-budget.js";
+import type { HeaderList, HttpStream } from "./http-stream.js";
+import { nodeObjectsOf } from "./http2-pages.js";
+import { servePage } from "./pages.js";
+
+/** Never throws. */
+export function serveHttp2(stream: ServerStream, socket: Socket, pipeline: Pipeline): void {
+  const connection = connectionOf(socket, () => socket);
+  if (isExchange(stream.headers)) stream.receive(new ExchangeStream(stream, connection, pipeline.routing));
+  else if (!serveCall(new Http2Stream(stream, connection), pipeline)) {
+    const { request, response } = nodeObjectsOf(stream, socket);
+    servePage(request, response, pipeline);
+  }
+}
+
+class Http2Stream implements HttpStream {
+  readonly httpVersion = 2;
+  readonly headers: RequestHeaders;
+  readonly memory: MemoryAccount;
+
+  constructor(
+    private readonly stream: ServerStream,
+    readonly connection: Connection,
+  ) {
+    this.headers = stream.headers;
+    this.memory = stream.memory;
+  }
+
+  get ending(): CallEnding {
+    return this.stream;
+  }
+
+  receive(receiver: StreamReceiver): void {
+    this.stream.receive(receiver);
+  }
+
+  pause(): void {
+    this.stream.pause();
+  }
+
+  resume(): void {
+    this.stream.resume();
+  }
+
+  respond(headers: HeaderList, isAll?: boolean): void {
+    headers.encoded ??= encodeHeaders(headers.status, headers.fields);
+    this.stream.respond(headers.encoded, isAll);
+  }
+
+  write(data: Uint8Array): boolean {
+    return this.stream.write(data);
+  }
+
+  end(data?: Uint8Array, trailers?: HeaderList): void {
+    if (trailers !== undefined) trailers.encoded ??= encodeTrailers(trailers.fields);
+    this.stream.end(data, trailers?.encoded);
+  }
+
+  abort(): void {
+    this.stream.reset(constants.NGHTTP2_INTERNAL_ERROR);
+  }
+}

@@ -1,0 +1,34 @@
+// Requests that are not calls, such as probes and the console, go to a handler with the interface of `node:http`.
+
+import type { IncomingMessage, ServerResponse } from "node:http";
+import type { Http2ServerRequest, Http2ServerResponse } from "node:http2";
+import { type Connection, connectionOf } from "../calls/connection.js";
+import type { Pipeline } from "../calls/pipeline.js";
+import { describeError } from "../transport-errors.js";
+
+export type NodeRequest = IncomingMessage | Http2ServerRequest;
+export type NodeResponse = ServerResponse | Http2ServerResponse;
+export type NodeHandler = (request: NodeRequest, response: NodeResponse) => void;
+
+/** Never throws. */
+export function servePage(request: IncomingMessage, response: ServerResponse, pipeline: Pipeline): void {
+  const { fallback, logger } = pipeline;
+  try {
+    if (fallback === undefined) sendText(response, 404, "no such path");
+    else fallback(request, response);
+  } catch (error) {
+    logger.debug({ error: describeError(error) }, "refused a malformed request");
+    if (!response.headersSent) sendText(response, 400, "malformed request");
+  }
+}
+
+/** Returns the connection of a request, for handlers that authorize by it. */
+export function connectionOfRequest(request: NodeRequest): Connection {
+  const owner = "stream" in request ? (request.stream.session ?? request.stream) : request.socket;
+  return connectionOf(owner, () => request.socket);
+}
+
+function sendText(response: ServerResponse, status: number, text: string): void {
+  response.writeHead(status, { "content-type": "text/plain; charset=utf-8" });
+  response.end(`${text}\n`);
+}

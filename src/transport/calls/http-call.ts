@@ -1,0 +1,262 @@
+// A call that has an HTTP request to itself, unary or streaming, from its headers to the end of its response.
+
+import type { Message } from "@bufbuild/protobuf";
+import type { ConnectError } from "@connectrpc/connect";
+import { type Compression, compressionNegotiate } from "@connectrpc/connect/protocol";
+import type { Cancel } from "../../node/ports.js";
+import type { HttpStream } from "../adapters/http-stream.js";
+import type { RequestHeaders } from "../http2/request-headers.js";
+import type { StreamReceiver } from "../http2/server-stream.js";
+import { MAX_31_BITS } from "../limits.js";
+import { DEFAULT_COMPRESSIONS } from "../protocols/compression.js";
+import { requireConnectVersion } from "../protocols/connect.js";
+import type { Protocol } from "../protocols/protocol.js";
+import type { Frame } from "../wire/message-frames.js";
+import { Call, type Output } from "./call.js";
+import { CallContext, CLIENT_LEFT } from "./call-context.js";
+import { CallResponse } from "./call-response.js";
+import { RequestBody } from "./request-body.js";
+import type { Route } from "./route-table.js";
+import type { CallSettings } from "./routing.js";
+
+/** The generators and promises of a streaming handler. */
+const STREAM_BYTES = 2 * 1024;
+
+export function takesRequestStream({ spec }: Route): boolean {
+  return spec.kind === "client_streaming" || spec.kind === "bidi_streaming";
+}
+
+export class HttpCall implements StreamReceiver {
+  readonly #call: Call;
+  readonly #response: CallResponse;
+  readonly #timeoutError: ConnectError | undefined;
+  /** Undefined until the call is admitted, and after it has ended. */
+  #body: RequestBody | undefined;
+  #hasRequestEnded = false;
+  #admittedInTurn = 0;
+  #stopWatchingPermission: Cancel | undefined;
+  #wakeReader: (() => void) | undefined;
+  /** Set when the call has ended: the error for a handler that still reads requests. */
+  #endedWith: ConnectError | undefined;
+
+  constructor(
+    private readonly stream: HttpStream,
+    private readonly headers: RequestHeaders,
+    private readonly protocol: Protocol,
+    private readonly route: Route,
+    private readonly settings: CallSettings,
+  ) {
+    const { maxTimeoutMs = Number.MAX_SAFE_INTEGER, shutdownSignal = settings.shutdownSignal } =
+      route.options;
+    const { timeoutMs, error } = protocol.parseTimeout(this.#header(protocol.timeoutHeader), maxTimeoutMs);
+    this.#timeoutError = error;
+    const context = new CallContext({
+      method: route.spec.method,
+      protocolName: protocol.name,
+      caller: stream.ending,
+      connection: stream.connection,
+      headers,
+      deadlineMs: timeoutMs !== undefined && timeoutMs <= MAX_31_BITS ? timeoutMs : undefined,
+      shutdownSignal,
+    });
+    this.#call = new Call(route, context, protocol.codec, stream.memory, settings);
+    this.#response = new CallResponse(stream, protocol, context, settings.logger);
+  }
+
+  /** Authenticates the caller. No byte of the body is read before that. */
+  start(): void {
+    this.stream.receive(this);
+    try {
+      const compression = this.#negotiate();
+      const pending = this.#call.admit();
+      if (pending === undefined) this.#admitted(compression);
+      else void this.#awaitAdmission(pending, compression);
+    } catch (error) {
+      this.#fail(error);
+    }
+  }
+
+  data(piece: Buffer): void {
+    if (takesRequestStream(this.route)) {
+      this.#body?.push(piece);
+      this.stream.pause();
+      this.#wakeReader?.();
+    } else {
+      try {
+        this.#body?.pushSingle(piece, this.route.spec.kind);
+      } catch (error) {
+        this.#fail(error);
+      }
+    }
+    this.stream.memory.enforce();
+  }
+
+  end(): void {
+    this.#hasRequestEnded = true;
+    if (takesRequestStream(this.route)) this.#wakeReader?.();
+    else if (this.#body !== undefined) void this.#serveSingle(this.#body);
+  }
+
+  drain(): void {
+    this.#response.drain();
+  }
+
+  close(): void {
+    this.#response.close();
+    this.#end(CLIENT_LEFT);
+  }
+
+  /** Checks the headers of the protocol, and returns the compression of the request. @throws ConnectError */
+  #negotiate(): Compression | undefined {
+    const { protocol, headers } = this;
+    const { acceptCompression, compressMinBytes, requireConnectProtocolHeader } = this.route.options;
+    if (this.#timeoutError !== undefined) throw this.#timeoutError;
+    if (protocol.compression === undefined) return undefined;
+    if (requireConnectProtocolHeader === true && protocol.name === "connect") requireConnectVersion(headers);
+    const { header, acceptHeader } = protocol.compression;
+    const { request, response, error } = compressionNegotiate(
+      acceptCompression ?? DEFAULT_COMPRESSIONS,
+      this.#header(header),
+      compressMinBytes === undefined ? null : this.#header(acceptHeader),
+      acceptHeader,
+    );
+    if (error !== undefined) throw error;
+    // Compression shares the thread pool with the disk, so a route has to ask for it.
+    if (compressMinBytes !== undefined && response !== null)
+      this.#response.compressWith(response, compressMinBytes);
+    return request ?? undefined;
+  }
+
+  async #awaitAdmission(pending: Promise<void>, compression: Compression | undefined): Promise<void> {
+    this.stream.pause();
+    try {
+      await pending;
+      if (this.#endedWith !== undefined) return;
+      this.#admitted(compression);
+      // HTTP/1.1 reports the end of an empty body even while it is paused.
+      if (this.#hasRequestEnded) this.end();
+      // A handler that takes a stream resumes it by reading.
+      else if (!takesRequestStream(this.route)) this.stream.resume();
+    } catch (error) {
+      this.#fail(error);
+    }
+  }
+
+  #admitted(compression: Compression | undefined): void {
+    const { admission, readMaxBytes } = this.#call;
+    this.#body = new RequestBody(this.protocol, compression, readMaxBytes, this.stream.memory);
+    if (this.route.spec.kind === "unary") this.#admittedInTurn = currentTurn();
+    else this.#stopWatchingPermission = admission?.onWithdrawn((error) => this.#end(error));
+    if (takesRequestStream(this.route)) void this.#serveStream(this.#requests());
+  }
+
+  async #serveSingle(body: RequestBody): Promise<void> {
+    const call = this.#call;
+    const isUnary = this.route.spec.kind === "unary";
+    try {
+      const plain = body.decompress(body.takeSingle(this.route.spec.kind));
+      const bytes = plain instanceof Promise ? await plain : plain;
+      // The permission may have been withdrawn while the request arrived.
+      const pending =
+        isUnary && this.#admittedInTurn !== currentTurn() ? call.admit(bytes.length) : undefined;
+      if (pending !== undefined) await call.holding(bytes.length, pending);
+      if (this.#endedWith !== undefined) return;
+      const input = call.decode(bytes);
+      if (!isUnary) return await this.#serveStream(input);
+      const output = await call.handle(input);
+      if (this.#endedWith !== undefined) return;
+      const frame = this.#encode(output);
+      this.#end(frame instanceof Promise ? await frame : frame);
+    } catch (error) {
+      this.#fail(error);
+    } finally {
+      call.release();
+    }
+  }
+
+  async #serveStream(input: Message | AsyncIterable<Message>): Promise<void> {
+    const call = this.#call;
+    try {
+      call.reserve(STREAM_BYTES);
+      for await (const output of call.handleStream(input)) {
+        // Errors are caught here, so that the signal aborts before the loop waits for the handler to clean up.
+        try {
+          const writing =
+            this.#endedWith === undefined ? this.#response.write(this.#encode(output)) : undefined;
+          if (writing !== undefined) await writing;
+        } catch (error) {
+          this.#fail(error);
+        }
+        if (this.#endedWith !== undefined) return;
+      }
+      this.#end(undefined);
+    } catch (error) {
+      this.#fail(error);
+    } finally {
+      call.release();
+    }
+  }
+
+  async *#requests(): AsyncGenerator<Message> {
+    for (;;) {
+      const body = this.#body;
+      if (body === undefined) throw this.#endedWith;
+      this.#call.releaseMessage();
+      const frame = body.read(this.#hasRequestEnded);
+      if (frame !== undefined) {
+        const plain = body.decompress(frame);
+        const bytes = plain instanceof Promise ? await plain : plain;
+        if (this.#endedWith === undefined) yield this.#call.decode(bytes);
+      } else if (this.#hasRequestEnded) break;
+      else {
+        await new Promise<void>((resolve) => {
+          this.#wakeReader = resolve;
+          this.stream.resume();
+        });
+      }
+    }
+    // The single response says what became of the complete request. Withholding it would suggest that nothing was applied.
+    if (this.route.spec.kind === "client_streaming") this.#stopWatchingPermission?.();
+  }
+
+  #encode(output: Output): Frame | Promise<Frame> {
+    const { maxBytes, maxResponseBytes = maxBytes } = this.settings;
+    return this.#response.frameOf(this.#call.encode(output, maxResponseBytes));
+  }
+
+  #fail(thrown: unknown): void {
+    this.#end(this.#call.errorOf(thrown));
+  }
+
+  #end(outcome: Frame | ConnectError | undefined): void {
+    if (this.#endedWith !== undefined) return;
+    const error = outcome instanceof Error ? outcome : undefined;
+    this.#endedWith = error ?? CLIENT_LEFT;
+    this.#body?.discard();
+    this.#body = undefined;
+    this.#stopWatchingPermission?.();
+    this.#call.context.finish(error);
+    this.#wakeReader?.();
+    this.#response.end(outcome);
+  }
+
+  #header(name: string): string | null {
+    const value = this.headers[name];
+    return typeof value === "string" ? value : null;
+  }
+}
+
+let turn = 0;
+let isTurnEnding = false;
+
+/** Returns a number that changes when the current synchronous run has ended. Until then, no permission can have changed. */
+function currentTurn(): number {
+  if (!isTurnEnding) {
+    isTurnEnding = true;
+    queueMicrotask(() => {
+      isTurnEnding = false;
+      turn += 1;
+    });
+  }
+  return turn;
+}

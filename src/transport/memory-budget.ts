@@ -1,0 +1,275 @@
+// One limit for the memory that callers can make the server hold: headers, request bodies, decoded messages and queued responses.
+//
+// The budget is divided into three shares, so that unauthenticated callers cannot displace clients, and clients cannot displace peers.
+// When a share is exceeded, the connections that hold the most lose their largest calls.
+
+import type { Logger } from "../node/ports.js";
+
+/** The share that a connection uses. It starts in the first one, and moves up when one of its calls is authorized. */
+export type Trust = "unauthenticated" | "client" | "peer";
+
+const FRACTIONS: Readonly<Record<Trust, number>> = { unauthenticated: 1 / 12, client: 3 / 4, peer: 1 / 6 };
+/** The part of a share that is left for handlers that still run after their call was closed. */
+const LINGERING_FRACTION = 1 / 8;
+/** Eviction frees more than it has to, so that its cost is spread over many calls. */
+const EVICTION_TARGET = 15 / 16;
+const LOG_INTERVAL_MS = 10_000;
+
+export interface MemoryBudgetOptions {
+  readonly maxBytes: number;
+  /** No share is smaller than this, so that the largest message always fits. */
+  readonly minShareBytes: number;
+  readonly logger: Logger;
+}
+
+export class MemoryBudget {
+  readonly #shares: Readonly<Record<Trust, Share>>;
+
+  constructor({ maxBytes, minShareBytes, logger }: MemoryBudgetOptions) {
+    const share = (trust: Trust): Share =>
+      new Share(trust, Math.max(minShareBytes, maxBytes * FRACTIONS[trust]), logger);
+    this.#shares = {
+      unauthenticated: share("unauthenticated"),
+      client: share("client"),
+      peer: share("peer"),
+    };
+  }
+
+  get usedBytes(): number {
+    return Object.values(this.#shares).reduce(
+      (sum, share) => sum + share.openBytes + share.lingeringBytes,
+      0,
+    );
+  }
+
+  /** @param destroy closes the connection when its own buffers have to be freed */
+  connect(remoteAddress: string, destroy: () => void): ConnectionMemory {
+    return new ConnectionMemory(this.#shares, remoteAddress, destroy);
+  }
+}
+
+class Share {
+  readonly connections = new Set<ConnectionMemory>();
+  /** Held by open calls and connections. Eviction frees these bytes. */
+  openBytes = 0;
+  /** Held by the handlers of closed calls. These bytes are free only when the handlers return. */
+  lingeringBytes = 0;
+  #isEvicting = false;
+  #loggedAtMs = Number.NEGATIVE_INFINITY;
+
+  constructor(
+    readonly trust: Trust,
+    private readonly maxBytes: number,
+    private readonly logger: Logger,
+  ) {}
+
+  /** Whether handlers of closed calls hold so much that no further handler may start. */
+  get isClogged(): boolean {
+    return this.lingeringBytes > this.maxBytes * (1 - 2 * LINGERING_FRACTION);
+  }
+
+  enforce(): void {
+    const reserved = this.maxBytes * LINGERING_FRACTION;
+    const allowed = Math.max(reserved, this.maxBytes - Math.max(reserved, this.lingeringBytes));
+    if (!(this.openBytes > allowed) || this.#isEvicting) return;
+    this.#isEvicting = true;
+    try {
+      this.#evictDownTo(allowed * EVICTION_TARGET);
+    } finally {
+      this.#isEvicting = false;
+    }
+  }
+
+  #evictDownTo(targetBytes: number): void {
+    const ranked = [...this.connections].sort((a, b) => b.bytes - a.bytes);
+    const level = fairLevel(ranked, this.openBytes - targetBytes);
+    this.#log(ranked[0]);
+    for (const connection of ranked) {
+      if (connection.bytes <= level || this.openBytes <= targetBytes) return;
+      connection.evictDownTo(level);
+    }
+  }
+
+  #log(largest: ConnectionMemory | undefined): void {
+    if (performance.now() - this.#loggedAtMs < LOG_INTERVAL_MS) return;
+    this.#loggedAtMs = performance.now();
+    this.logger.warn(
+      { share: this.trust, shareBytes: Math.round(this.maxBytes), from: largest?.remoteAddress },
+      "calls are cancelled because they hold too much memory: see the limit maxCallMemoryBytes",
+    );
+  }
+}
+
+/** Returns the size to which the largest connections must shrink to free `excessBytes` together. */
+function fairLevel(ranked: readonly ConnectionMemory[], excessBytes: number): number {
+  let sum = 0;
+  for (const [index, { bytes }] of ranked.entries()) {
+    sum += bytes;
+    const level = (sum - excessBytes) / (index + 1);
+    if (level >= (ranked[index + 1]?.bytes ?? 0)) return level;
+  }
+  return 0;
+}
+
+/** The memory of one connection and its calls. */
+export class ConnectionMemory {
+  /** The buffers of the connection itself. */
+  readonly own: MemoryAccount;
+  readonly #accounts = new Set<MemoryAccount>();
+  #share: Share;
+  #bytes = 0;
+
+  constructor(
+    private readonly shares: Readonly<Record<Trust, Share>>,
+    readonly remoteAddress: string,
+    destroy: () => void,
+  ) {
+    this.#share = shares.unauthenticated;
+    this.#share.connections.add(this);
+    this.own = this.open(0, () => {
+      destroy();
+      this.close();
+    });
+  }
+
+  get bytes(): number {
+    return this.#bytes;
+  }
+
+  get share(): Share {
+    return this.#share;
+  }
+
+  /**
+   * Opens the account of a call.
+   * @param baseBytes stay charged until the call is closed and its handler has returned
+   * @param cancel ends the call when it is evicted
+   */
+  open(baseBytes: number, cancel: () => void): MemoryAccount {
+    const account = new MemoryAccount(this, baseBytes, cancel);
+    this.#accounts.add(account);
+    this.charge(baseBytes);
+    return account;
+  }
+
+  /** Moves the connection to a more trusted share. It never moves back. */
+  promote(trust: "client" | "peer"): void {
+    const from = this.#share;
+    if (from.trust === trust || from.trust === "peer" || !from.connections.delete(this)) return;
+    from.openBytes -= this.#bytes;
+    this.#share = this.shares[trust];
+    this.#share.connections.add(this);
+    this.#share.openBytes += this.#bytes;
+  }
+
+  /** Cancels the calls that are still open. */
+  close(): void {
+    this.#share.connections.delete(this);
+    this.own.close();
+    for (const account of this.#accounts) account.evict();
+  }
+
+  /** Evicts the largest accounts first, and the oldest of equal ones. */
+  evictDownTo(bytes: number): void {
+    for (const account of [...this.#accounts].sort((a, b) => b.bytes - a.bytes)) {
+      if (this.#bytes <= bytes) return;
+      account.evict();
+    }
+  }
+
+  charge(bytes: number): void {
+    this.#bytes += bytes;
+    this.#share.openBytes += bytes;
+  }
+
+  forget(account: MemoryAccount): void {
+    this.#accounts.delete(account);
+    this.charge(-account.bytes);
+  }
+}
+
+/** The memory of one HTTP request, or of a connection's own buffers. */
+export class MemoryAccount {
+  #bufferedBytes = 0;
+  #pinnedBytes = 0;
+  /** Set when the account is closed: the share that its pinned bytes remain charged to. */
+  #closedIn: Share | undefined;
+
+  constructor(
+    readonly connection: ConnectionMemory,
+    private readonly baseBytes: number,
+    private readonly cancel: () => void,
+  ) {}
+
+  get bytes(): number {
+    return this.baseBytes + this.#bufferedBytes + this.#pinnedBytes;
+  }
+
+  /** Charges bytes that closing the call frees, or releases them if negative. It never evicts: call `enforce` for that. */
+  add(bytes: number): void {
+    if (this.#closedIn !== undefined) return;
+    this.#bufferedBytes += bytes;
+    this.connection.charge(bytes);
+  }
+
+  /** Evicts calls if the share is exceeded, possibly this one. Returns whether this one is still open. */
+  enforce(): boolean {
+    this.connection.share.enforce();
+    return this.#closedIn === undefined;
+  }
+
+  /**
+   * Reserves bytes for a handler. They stay charged until `unpin`, even if the call is closed: otherwise a client could escape the
+   * budget by cancelling its calls. Returns false, and reserves nothing, if the budget does not allow it.
+   */
+  pin(bytes: number): boolean {
+    if (this.connection.share.isClogged) return false;
+    this.add(bytes);
+    if (!this.enforce()) return false;
+    this.#bufferedBytes -= bytes;
+    this.#pinnedBytes += bytes;
+    return true;
+  }
+
+  unpin(bytes: number): void {
+    if (bytes === 0) return;
+    this.#pinnedBytes -= bytes;
+    if (this.#closedIn === undefined) this.connection.charge(-bytes);
+    else this.#closedIn.lingeringBytes -= bytes + (this.#pinnedBytes === 0 ? this.baseBytes : 0);
+  }
+
+  close(): void {
+    if (this.#closedIn !== undefined) return;
+    this.#closedIn = this.connection.share;
+    this.connection.forget(this);
+    if (this.#pinnedBytes > 0) this.#closedIn.lingeringBytes += this.baseBytes + this.#pinnedBytes;
+  }
+
+  evict(): void {
+    if (this.#closedIn !== undefined) return;
+    this.close();
+    this.cancel();
+  }
+}
+
+/** The objects that the server creates for an HTTP request. */
+const REQUEST_BYTES = 4 * 1024;
+/** The strings and the dictionary entry of a header, beside its characters. */
+const HEADER_BYTES = 64;
+
+/** Estimates the memory of a request with these headers, without its body. */
+export function requestBytes(headers: HeaderValues): number {
+  return REQUEST_BYTES + headerBytes(headers);
+}
+
+type HeaderValues = Readonly<Record<string, string | readonly string[] | undefined>>;
+
+export function headerBytes(headers: HeaderValues): number {
+  let bytes = 0;
+  for (const name in headers) {
+    const value = headers[name] ?? "";
+    if (typeof value === "string") bytes += HEADER_BYTES + name.length + value.length;
+    else for (const each of value) bytes += HEADER_BYTES + each.length;
+  }
+  return bytes;
+}

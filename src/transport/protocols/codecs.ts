@@ -1,0 +1,65 @@
+// The binary and the JSON encoding of messages.
+
+import {
+  create,
+  type DescMessage,
+  fromBinary,
+  fromJsonString,
+  type JsonWriteOptions,
+  type Message,
+  type MessageInitShape,
+  toBinary,
+  toJsonString,
+} from "@bufbuild/protobuf";
+import { Code, ConnectError } from "@connectrpc/connect";
+import type { UniversalHandlerOptions } from "@connectrpc/connect/protocol";
+import { messageOf } from "../../util/thrown.js";
+import { decodedBinaryBytes } from "./decoded-size.js";
+import { decodedJsonBytes, withExactNumbers } from "./json-text.js";
+
+type CodecOptions = Pick<UniversalHandlerOptions, "binaryOptions" | "jsonOptions">;
+
+export interface Codec {
+  /** The name of the encoding in content types. */
+  readonly name: "proto" | "json";
+  /** Estimates the memory of decoding a message, without allocating it. May stop counting above `maxBytes`. */
+  decodedBytes(schema: DescMessage, bytes: Uint8Array, maxBytes: number): number;
+  /** @throws ConnectError `InvalidArgument` */
+  decode(schema: DescMessage, bytes: Uint8Array, options: CodecOptions): Message;
+  encode(schema: DescMessage, message: MessageInitShape<DescMessage>, options: CodecOptions): Uint8Array;
+}
+
+export const BINARY: Codec = {
+  name: "proto",
+  decodedBytes: decodedBinaryBytes,
+  decode: (schema, bytes, { binaryOptions }) => {
+    try {
+      return fromBinary(schema, bytes, binaryOptions);
+    } catch (error) {
+      const problem = `the request is not a valid ${schema.typeName}: ${messageOf(error)}`;
+      throw new ConnectError(problem, Code.InvalidArgument);
+    }
+  },
+  encode: (schema, message, { binaryOptions }) => toBinary(schema, create(schema, message), binaryOptions),
+};
+
+/** Parsers quote the input in their errors. */
+const MAX_PROBLEM_LENGTH = 500;
+
+export function jsonCodec(defaults: Partial<JsonWriteOptions>): Codec {
+  return {
+    name: "json",
+    decodedBytes: (_, bytes) => decodedJsonBytes(bytes),
+    decode: (schema, bytes, { jsonOptions }) => {
+      try {
+        return fromJsonString(schema, withExactNumbers(bytes), { ignoreUnknownFields: true, ...jsonOptions });
+      } catch (error) {
+        throw new ConnectError(messageOf(error).slice(0, MAX_PROBLEM_LENGTH), Code.InvalidArgument);
+      }
+    },
+    encode: (schema, message, { jsonOptions }) =>
+      Buffer.from(toJsonString(schema, create(schema, message), { ...jsonOptions, ...defaults })),
+  };
+}
+
+export const JSON_CODEC = jsonCodec({});

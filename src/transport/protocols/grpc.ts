@@ -1,0 +1,74 @@
+// gRPC and gRPC-Web. They differ only in the trailers, which gRPC-Web sends as the last frame of the body.
+
+import type { ConnectError } from "@connectrpc/connect";
+import { parseTimeout, setTrailerStatus } from "@connectrpc/connect/protocol-grpc";
+import { trailerFlag, trailerSerialize } from "@connectrpc/connect/protocol-grpc-web";
+import { HeaderList, type HttpStream } from "../adapters/http-stream.js";
+import { framed } from "../wire/message-frames.js";
+import { BINARY, type Codec, JSON_CODEC } from "./codecs.js";
+import {
+  FramedMessages,
+  type Protocol,
+  type ResponseStreaming,
+  respondAsStream,
+  responseFields,
+  writeFrame,
+} from "./protocol.js";
+
+const COMPRESSION = { header: "grpc-encoding", acceptHeader: "grpc-accept-encoding" };
+const OK = new HeaderList([["grpc-status", "0"]]);
+
+export const GRPC = grpcProtocol("grpc", BINARY);
+export const GRPC_JSON = grpcProtocol("grpc", JSON_CODEC);
+export const GRPC_WEB = grpcProtocol("grpc-web", BINARY);
+export const GRPC_WEB_JSON = grpcProtocol("grpc-web", JSON_CODEC);
+
+/** Refuses a call with a response that consists of headers only, which both protocols understand. */
+export function refuseGrpc(stream: HttpStream, isWeb: boolean, error: ConnectError): void {
+  const headers = withStatus(undefined, error);
+  headers.set("content-type", isWeb ? "application/grpc-web" : "application/grpc");
+  stream.respond(new HeaderList(headers), true);
+}
+
+function grpcProtocol(name: "grpc" | "grpc-web", codec: Codec): Protocol {
+  const contentType = `application/${name}+${codec.name}`;
+  const plainHeaders = new HeaderList([["content-type", contentType]]);
+  const streaming: ResponseStreaming = {
+    begin: (stream, metadata) => {
+      const isPlain = metadata.headersSet === undefined && metadata.encoding === undefined;
+      stream.respond(
+        isPlain ? plainHeaders : new HeaderList(responseFields(metadata, contentType, COMPRESSION.header)),
+      );
+    },
+    write: writeFrame,
+    end: (stream, { trailersSet }, error) => {
+      if (name === "grpc-web")
+        stream.end(framed(trailerSerialize(withStatus(trailersSet, error)), trailerFlag));
+      else if (trailersSet === undefined && error === undefined) stream.end(undefined, OK);
+      else stream.end(undefined, new HeaderList(withStatus(trailersSet, error)));
+    },
+  };
+  return {
+    name,
+    codec,
+    compression: COMPRESSION,
+    timeoutHeader: "grpc-timeout",
+    parseTimeout,
+    reader: (maxBytes) => new FramedMessages(maxBytes),
+    respond: respondAsStream(streaming),
+    streaming,
+  };
+}
+
+function withStatus(trailers: Headers | undefined, error: ConnectError | undefined): Headers {
+  const result = setTrailerStatus(new Headers(trailers), error);
+  // connect-es escapes the message as for a URL. grpc-js decodes only what the specification escapes, and would show the rest.
+  if (error !== undefined) result.set("grpc-message", escapeMessage(error.rawMessage));
+  return result;
+}
+
+function escapeMessage(message: string): string {
+  return message.replace(/[^ -$&-~]+/gu, (run) =>
+    Buffer.from(run, "utf8").toString("hex").toUpperCase().replace(/../g, "%$&"),
+  );
+}
