@@ -290,7 +290,11 @@ describe("no false alarm for", () => {
 
 test("every run has crashes, partitions, snapshot transfers and membership changes", async () => {
   const { events } = await failureOf(run(list, { steps: 60, invariant: () => false }));
-  for (const kind of ["crashed", "partitioned", "installed a snapshot", "voters are 1, 2, 3, 4"]) {
-    expect(events.join("\n")).toContain(kind);
-  }
+  const kinds = [
+    /crashed/,
+    /partitioned/,
+    /installed a snapshot/,
+    /voters \[1, 2, 3, 4\].*voters \[\d, \d, \d\]/s,
+  ];
+  for (const kind of kinds) expect(events.join("\n")).toMatch(kind);
 });

@@ -72,7 +72,9 @@ export class NodeProcess {
     });
     raft.on("role", ({ role, term }) => this.#note(`${role} in term ${term}`));
     raft.on("snapshot", ({ kind, index }) => this.#note(`${kind} a snapshot at index ${index}`));
-    raft.on("membership", ({ membership }) => this.#note(`voters are ${membership.voters.join(", ")}`));
+    raft.on("membership", ({ membership: { voters, learners } }) => {
+      if (raft.isLeader) this.#note(`voters [${voters.join(", ")}], learners [${learners.join(", ")}]`);
+    });
     raft.on("fatal", ({ error }) => {
       if (this.#process.alive) this.failure = error;
     });

@@ -1,7 +1,7 @@
 // Creates and inspects the replicas of a typed machine.
 
 import { inspect } from "node:util";
-import { Outcome } from "../../machine/entry-format.js";
+import { decodeEntry, Outcome } from "../../machine/entry-format.js";
 import { CommandRejected } from "../../machine/errors.js";
 import type { Machine } from "../../machine/machine.js";
 import { decodeValue } from "../../machine/plain-data.js";
@@ -23,6 +23,8 @@ export function typedDriver(machine: Machine, logger: Logger | undefined): Machi
       };
     },
     describeCommand: (data) => {
+      const entry = decodeEntry(data);
+      if (entry?.kind === "enableVersion") return `(version ${entry.version} is enabled)`;
       const command = machine.decodeCommand(data);
       if (command === undefined) return describeBytes(data);
       return `${command.name}(${command.input === undefined ? "" : show(command.input)})`;

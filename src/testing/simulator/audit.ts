@@ -186,7 +186,7 @@ function causeOf(reads: ReadonlySet<string>): string {
   if (reads.size === 0) {
     return `Check for random ids, variables outside the state, and objects that replicas share. ${LOCAL_FIELDS_HINT}`;
   }
-  return `The state machine called ${[...reads].join(" and ")}. Put such values into the command instead.`;
+  return `The state machine called ${[...reads].join(" and ")}. Pass such values in the command, or use \`now\` in a typed handler.`;
 }
 
 async function guarded<T>(

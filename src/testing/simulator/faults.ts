@@ -62,8 +62,9 @@ export class Faults {
   }
 
   async #replaceMember(): Promise<void> {
-    const { voters } = (await this.cluster.add()).raft.membership;
+    await this.cluster.add();
     await this.#wait(0, 10);
+    const { voters } = (await this.cluster.leader()).raft.membership;
     if (voters.length > this.#size) await this.cluster.remove(this.random.pick(voters));
   }
 

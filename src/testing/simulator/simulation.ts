@@ -26,7 +26,7 @@ export interface WorkloadContext<N> {
   readonly random: Random;
   /** The number of this step, from 0. It is unique within a run. */
   readonly step: number;
-  /** Waits in simulated time. */
+  /** Waits in simulated time. A step may take one simulated hour. */
   readonly sleep: (ms: number) => Promise<void>;
 }
 
@@ -57,6 +57,8 @@ export interface RunSettings<Subject> extends SimulationSettings<TestNode, Subje
 const CLIENTS = 3;
 const MAX_PAUSE_MS = 2_000;
 const MAX_LATENCY_MS = 40;
+/** One simulated hour. */
+const MAX_STEP_TICKS = 36_000;
 
 export class Simulation<Subject> {
   readonly #world: World;
@@ -113,7 +115,7 @@ export class Simulation<Subject> {
       if (cluster.nodes.length === 0) continue;
       const context = { node: random.pick(cluster.nodes), random, step: this.#nextStep++, sleep };
       try {
-        await cluster.run(Promise.resolve(this.settings.workload(context)));
+        await cluster.run(Promise.resolve(this.settings.workload(context)), MAX_STEP_TICKS);
       } catch (error) {
         if (isCausedByFault(error) || this.driver.isRejection(error)) continue;
         throw new Finding(
