@@ -7,6 +7,7 @@ import type { HistogramView, NodeMetricsView } from "../node/metrics.js";
 import type { Logger, StateMachine } from "../node/ports.js";
 import type { RaftNode } from "../node/raft-node.js";
 import type { TokenTable } from "../services/access/access-tokens.js";
+import type { Identity } from "../services/access/authenticator.js";
 import type { HostAndPort } from "../services/address.js";
 import type { CommandFormatMonitor } from "../services/command-formats.js";
 import type { LeaderCalls } from "../services/leader/leader-calls.js";
@@ -60,6 +61,8 @@ export interface EmbedContext<M extends StateMachine> {
    * @throws ConnectError that the caller is to get
    */
   readonly reauthorize: (context: HandlerContext, request: Message) => void;
+  /** Returns the caller of an accepted call. @throws ServiceError `unauthenticated` if its token is no longer valid */
+  readonly identify: (context: HandlerContext) => Identity;
   /** Never waits; takes some microseconds. */
   readonly metrics: () => EmbedMetricsView;
 }

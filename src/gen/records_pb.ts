@@ -20,7 +20,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file records.proto.
  */
 export const file_records: GenFile = /*@__PURE__*/
-  fileDesc("Cg1yZWNvcmRzLnByb3RvEhNyYWZ0bm9kZS5yZWNvcmRzLnYxIiwKDU1lbWJlckFkZHJlc3MSCgoCaWQYASABKAQSDwoHYWRkcmVzcxgCIAEoCSJeChFNZW1iZXJzaGlwQ29udGV4dBI1CglhZGRyZXNzZXMYASADKAsyIi5yYWZ0bm9kZS5yZWNvcmRzLnYxLk1lbWJlckFkZHJlc3MSEgoKcmVxdWVzdF9pZBgCIAEoDCKsAQoQTWVtYmVyc2hpcFJlY29yZBImCgpjb25mX3N0YXRlGAEgASgLMhIuZXJhZnRwYi5Db25mU3RhdGUSDQoFaW5kZXgYAiABKAQSNQoJYWRkcmVzc2VzGAMgAygLMiIucmFmdG5vZGUucmVjb3Jkcy52MS5NZW1iZXJBZGRyZXNzEhkKDGJvb3RzdHJhcF9pZBgEIAEoBEgAiAEBQg8KDV9ib290c3RyYXBfaWQihwEKElNuYXBzaG90RGVzY3JpcHRvchITCgtzbmFwc2hvdF9pZBgBIAEoCRISCgpzaXplX2J5dGVzGAIgASgEEg0KBWNyYzMyGAMgASgNEjkKCm1lbWJlcnNoaXAYBCABKAsyJS5yYWZ0bm9kZS5yZWNvcmRzLnYxLk1lbWJlcnNoaXBSZWNvcmQimAQKCUt2Q29tbWFuZBIuCgNzZXQYASABKAsyHy5yYWZ0bm9kZS5yZWNvcmRzLnYxLlNldENvbW1hbmRIABI0CgZkZWxldGUYAiABKAsyIi5yYWZ0bm9kZS5yZWNvcmRzLnYxLkRlbGV0ZUNvbW1hbmRIABImCgN0eG4YAyABKAsyFy5yYWZ0bm9kZS52MS5UeG5SZXF1ZXN0SAASPQoLZ3JhbnRfbGVhc2UYBCABKAsyJi5yYWZ0bm9kZS5yZWNvcmRzLnYxLkdyYW50TGVhc2VDb21tYW5kSAASPwoMcmV2b2tlX2xlYXNlGAUgASgLMicucmFmdG5vZGUucmVjb3Jkcy52MS5SZXZva2VMZWFzZUNvbW1hbmRIABI/CgxkZWxldGVfcmFuZ2UYBiABKAsyJy5yYWZ0bm9kZS5yZWNvcmRzLnYxLkRlbGV0ZVJhbmdlQ29tbWFuZEgAEhYKDGFsbG93X2Zvcm1hdBgHIAEoDUgAEiwKCGV0Y2RfdHhuGAggASgLMhguZXRjZHNlcnZlcnBiLlR4blJlcXVlc3RIABIRCgdjb21wYWN0GAkgASgESAASMAoEYXV0aBgKIAEoCzIgLnJhZnRub2RlLnJlY29yZHMudjEuQXV0aENvbW1hbmRIABImCgh3cml0ZV9pZBgPIAEoCzIULnJhZnRub2RlLnYxLldyaXRlSWRCCQoHY29tbWFuZCJsCgpTZXRDb21tYW5kEgsKA2tleRgBIAEoCRINCgV2YWx1ZRgCIAEoDBIcCg9pZl9tb2RfcmV2aXNpb24YAyABKARIAIgBARIQCghsZWFzZV9pZBgEIAEoBEISChBfaWZfbW9kX3JldmlzaW9uIjUKEUdyYW50TGVhc2VDb21tYW5kEhAKCGxlYXNlX2lkGAEgASgEEg4KBnR0bF9tcxgCIAEoDSI/ChJSZXZva2VMZWFzZUNvbW1hbmQSEAoIbGVhc2VfaWQYASABKAQSFwoPZXhwaXJlZF9pbl90ZXJtGAIgASgEIpIGCgtBdXRoQ29tbWFuZBIxCgZlbmFibGUYASABKAsyHy5ldGNkc2VydmVycGIuQXV0aEVuYWJsZVJlcXVlc3RIABIzCgdkaXNhYmxlGAIgASgLMiAuZXRjZHNlcnZlcnBiLkF1dGhEaXNhYmxlUmVxdWVzdEgAEjQKCHVzZXJfYWRkGAMgASgLMiAuZXRjZHNlcnZlcnBiLkF1dGhVc2VyQWRkUmVxdWVzdEgAEjoKC3VzZXJfZGVsZXRlGAQgASgLMiMuZXRjZHNlcnZlcnBiLkF1dGhVc2VyRGVsZXRlUmVxdWVzdEgAEksKFHVzZXJfY2hhbmdlX3Bhc3N3b3JkGAUgASgLMisuZXRjZHNlcnZlcnBiLkF1dGhVc2VyQ2hhbmdlUGFzc3dvcmRSZXF1ZXN0SAASQQoPdXNlcl9ncmFudF9yb2xlGAYgASgLMiYuZXRjZHNlcnZlcnBiLkF1dGhVc2VyR3JhbnRSb2xlUmVxdWVzdEgAEkMKEHVzZXJfcmV2b2tlX3JvbGUYByABKAsyJy5ldGNkc2VydmVycGIuQXV0aFVzZXJSZXZva2VSb2xlUmVxdWVzdEgAEjQKCHJvbGVfYWRkGAggASgLMiAuZXRjZHNlcnZlcnBiLkF1dGhSb2xlQWRkUmVxdWVzdEgAEjoKC3JvbGVfZGVsZXRlGAkgASgLMiMuZXRjZHNlcnZlcnBiLkF1dGhSb2xlRGVsZXRlUmVxdWVzdEgAEk0KFXJvbGVfZ3JhbnRfcGVybWlzc2lvbhgKIAEoCzIsLmV0Y2RzZXJ2ZXJwYi5BdXRoUm9sZUdyYW50UGVybWlzc2lvblJlcXVlc3RIABJPChZyb2xlX3Jldm9rZV9wZXJtaXNzaW9uGAsgASgLMi0uZXRjZHNlcnZlcnBiLkF1dGhSb2xlUmV2b2tlUGVybWlzc2lvblJlcXVlc3RIABI4Cg1hZGRfbG9naW5fa2V5GAwgASgLMh8ucmFmdG5vZGUucmVjb3Jkcy52MS5LdkxvZ2luS2V5SABCCAoGY2hhbmdlIk4KDURlbGV0ZUNvbW1hbmQSCwoDa2V5GAEgASgJEhwKD2lmX21vZF9yZXZpc2lvbhgCIAEoBEgAiAEBQhIKEF9pZl9tb2RfcmV2aXNpb24imwEKEkRlbGV0ZVJhbmdlQ29tbWFuZBIkCgVyYW5nZRgBIAEoCzIVLnJhZnRub2RlLnYxLktleVJhbmdlEh8KEmlmX3VuY2hhbmdlZF9zaW5jZRgCIAEoBEgAiAEBEhgKEHByZXZpb3VzX2VudHJpZXMYAyABKAgSDQoFbGltaXQYBCABKA1CFQoTX2lmX3VuY2hhbmdlZF9zaW5jZSL/AgoIS3ZSZXN1bHQSEAoIcmV2aXNpb24YASABKAQSDwoHZXhpc3RlZBgCIAEoCBIQCghyZWplY3RlZBgDIAEoCRIPCgdyZWZ1c2VkGAQgASgIEhQKDG1vZF9yZXZpc2lvbhgFIAEoBBIlCgN0eG4YBiABKAsyGC5yYWZ0bm9kZS52MS5UeG5SZXNwb25zZRI8Cg9zZXNzaW9uX3Byb2JsZW0YByABKA4yIy5yYWZ0bm9kZS5yZWNvcmRzLnYxLlNlc3Npb25Qcm9ibGVtEhAKCGxlYXNlX2lkGAggASgEEhgKEG1pc3NpbmdfbGVhc2VfaWQYCSABKAQSEgoKb3Zlcl9saW1pdBgKIAEoCRIPCgdkZWxldGVkGAsgASgEEiYKB2VudHJpZXMYDCADKAsyFS5yYWZ0bm9kZS52MS5LZXlWYWx1ZRIMCgRtb3JlGA0gASgIEisKCGV0Y2RfdHhuGA4gASgLMhkuZXRjZHNlcnZlcnBiLlR4blJlc3BvbnNlIrQBCglLdlNlc3Npb24SEQoJY2xpZW50X2lkGAEgASgMEhYKDmZpbmlzaGVkX2JlbG93GAIgASgEEhIKCmxhc3RfaW5kZXgYAyABKAQSFQoNbGFzdF9yZXZpc2lvbhgEIAEoBBI1CgdyZXN1bHRzGAUgAygLMiQucmFmdG5vZGUucmVjb3Jkcy52MS5LdlNlc3Npb25SZXN1bHQSGgoSZm9yZ290dGVuX3JldmlzaW9uGAYgASgEIjMKD0t2U2Vzc2lvblJlc3VsdBIQCghzZXF1ZW5jZRgBIAEoBBIOCgZyZXN1bHQYAiABKAwiawoIS3ZSZWNvcmQSDQoFdmFsdWUYASABKAwSFwoPY3JlYXRlX3JldmlzaW9uGAIgASgEEhQKDG1vZF9yZXZpc2lvbhgDIAEoBBIPCgd2ZXJzaW9uGAQgASgEEhAKCGxlYXNlX2lkGAUgASgEIkAKCkt2UGFzdFBhZ2USMgoHY2hhbmdlcxgBIAMoCzIhLnJhZnRub2RlLnJlY29yZHMudjEuS3ZQYXN0Q2hhbmdlIl4KDEt2UGFzdENoYW5nZRIQCghyZXZpc2lvbhgBIAEoBBILCgNrZXkYAiABKAwSLwoIcHJldmlvdXMYAyABKAsyHS5yYWZ0bm9kZS5yZWNvcmRzLnYxLkt2UmVjb3JkIj0KB0t2TGVhc2USEAoIbGVhc2VfaWQYASABKAQSDgoGdHRsX21zGAIgASgNEhAKCHJlc3RvcmVkGAMgASgIIrgBCgZLdkF1dGgSDwoHZW5hYmxlZBgBIAEoCBIQCghyZXZpc2lvbhgCIAEoBBIqCgV1c2VycxgDIAMoCzIbLnJhZnRub2RlLnJlY29yZHMudjEuS3ZVc2VyEioKBXJvbGVzGAQgAygLMhsucmFmdG5vZGUucmVjb3Jkcy52MS5LdlJvbGUSMwoKbG9naW5fa2V5cxgFIAMoCzIfLnJhZnRub2RlLnJlY29yZHMudjEuS3ZMb2dpbktleSJLCgZLdlVzZXISDAoEbmFtZRgBIAEoCRIVCg1wYXNzd29yZF9oYXNoGAIgASgJEg0KBXJvbGVzGAMgAygJEg0KBXNpbmNlGAQgASgEIj8KBkt2Um9sZRIMCgRuYW1lGAEgASgJEicKC3Blcm1pc3Npb25zGAIgAygLMhIuYXV0aHBiLlBlcm1pc3Npb24iSgoKS3ZMb2dpbktleRISCgpwdWJsaWNfa2V5GAEgASgMEhQKDGJlZ2luc19hdF9tcxgCIAEoBBISCgplbmRzX2F0X21zGAMgASgEIk4KB0t2TG9naW4SDAoEdXNlchgBIAEoCRINCgVzaW5jZRgCIAEoBBISCgplbmRzX2F0X21zGAMgASgEEhIKCnB1YmxpY19rZXkYBCABKAwiiAIKDEt2U3RvcmVTdGF0ZRIVCg1hcHBsaWVkX2luZGV4GAEgASgEEhAKCHJldmlzaW9uGAIgASgEEhQKDHJlY29yZF9jb3VudBgDIAEoBBIVCg1zZXNzaW9uX2NvdW50GAQgASgEEhoKEmZvcmdvdHRlbl9yZXZpc2lvbhgFIAEoBBITCgtsZWFzZV9jb3VudBgGIAEoBBIWCg5jb21tYW5kX2Zvcm1hdBgHIAEoDRITCgtmaWxlX2Zvcm1hdBgIIAEoDRIaChJjb21wYWN0ZWRfcmV2aXNpb24YCSABKAQSDAoEYXV0aBgKIAEoDBIaChJyZXN0b3JlZF9yZXZpc2lvbnMYCyADKAQiXAoQS3ZTbmFwc2hvdEhlYWRlchIWCg5mb3JtYXRfdmVyc2lvbhgBIAEoDRIwCgVzdGF0ZRgCIAEoCzIhLnJhZnRub2RlLnJlY29yZHMudjEuS3ZTdG9yZVN0YXRlIlUKEUt2U25hcHNob3RUcmFpbGVyEhQKDHJlY29yZF9jb3VudBgBIAEoBBIVCg1zZXNzaW9uX2NvdW50GAIgASgEEhMKC2xlYXNlX2NvdW50GAMgASgEKmgKDlNlc3Npb25Qcm9ibGVtEhgKFFNFU1NJT05fUFJPQkxFTV9OT05FEAASGwoXU0VTU0lPTl9QUk9CTEVNX0VYUElSRUQQARIfChtTRVNTSU9OX1BST0JMRU1fQU5TV0VSX0xPU1QQAkJaChNyYWZ0bm9kZS5yZWNvcmRzLnYxQgxSZWNvcmRzUHJvdG9QAVodcmFmdG5vZGUvcmVjb3Jkcy92MTtyZWNvcmRzdjGqAhNSYWZ0Tm9kZS5SZWNvcmRzLlYxYgZwcm90bzM", [file_eraftpb, file_etcd_auth, file_etcd_rpc, file_service]);
+  fileDesc("Cg1yZWNvcmRzLnByb3RvEhNyYWZ0bm9kZS5yZWNvcmRzLnYxIiwKDU1lbWJlckFkZHJlc3MSCgoCaWQYASABKAQSDwoHYWRkcmVzcxgCIAEoCSJeChFNZW1iZXJzaGlwQ29udGV4dBI1CglhZGRyZXNzZXMYASADKAsyIi5yYWZ0bm9kZS5yZWNvcmRzLnYxLk1lbWJlckFkZHJlc3MSEgoKcmVxdWVzdF9pZBgCIAEoDCKsAQoQTWVtYmVyc2hpcFJlY29yZBImCgpjb25mX3N0YXRlGAEgASgLMhIuZXJhZnRwYi5Db25mU3RhdGUSDQoFaW5kZXgYAiABKAQSNQoJYWRkcmVzc2VzGAMgAygLMiIucmFmdG5vZGUucmVjb3Jkcy52MS5NZW1iZXJBZGRyZXNzEhkKDGJvb3RzdHJhcF9pZBgEIAEoBEgAiAEBQg8KDV9ib290c3RyYXBfaWQihwEKElNuYXBzaG90RGVzY3JpcHRvchITCgtzbmFwc2hvdF9pZBgBIAEoCRISCgpzaXplX2J5dGVzGAIgASgEEg0KBWNyYzMyGAMgASgNEjkKCm1lbWJlcnNoaXAYBCABKAsyJS5yYWZ0bm9kZS5yZWNvcmRzLnYxLk1lbWJlcnNoaXBSZWNvcmQipAUKCUt2Q29tbWFuZBIuCgNzZXQYASABKAsyHy5yYWZ0bm9kZS5yZWNvcmRzLnYxLlNldENvbW1hbmRIABI0CgZkZWxldGUYAiABKAsyIi5yYWZ0bm9kZS5yZWNvcmRzLnYxLkRlbGV0ZUNvbW1hbmRIABImCgN0eG4YAyABKAsyFy5yYWZ0bm9kZS52MS5UeG5SZXF1ZXN0SAASPQoLZ3JhbnRfbGVhc2UYBCABKAsyJi5yYWZ0bm9kZS5yZWNvcmRzLnYxLkdyYW50TGVhc2VDb21tYW5kSAASPwoMcmV2b2tlX2xlYXNlGAUgASgLMicucmFmdG5vZGUucmVjb3Jkcy52MS5SZXZva2VMZWFzZUNvbW1hbmRIABI/CgxkZWxldGVfcmFuZ2UYBiABKAsyJy5yYWZ0bm9kZS5yZWNvcmRzLnYxLkRlbGV0ZVJhbmdlQ29tbWFuZEgAEhYKDGFsbG93X2Zvcm1hdBgHIAEoDUgAEiwKCGV0Y2RfdHhuGAggASgLMhguZXRjZHNlcnZlcnBiLlR4blJlcXVlc3RIABIRCgdjb21wYWN0GAkgASgESAASMAoEYXV0aBgKIAEoCzIgLnJhZnRub2RlLnJlY29yZHMudjEuQXV0aENvbW1hbmRIABJJChFjaGVja3BvaW50X2xlYXNlcxgLIAEoCzIsLnJhZnRub2RlLnJlY29yZHMudjEuQ2hlY2twb2ludExlYXNlc0NvbW1hbmRIABIQCghzdG9yZV9pZBgNIAEoBBItCgZjYWxsZXIYDiABKAsyHS5yYWZ0bm9kZS5yZWNvcmRzLnYxLkt2Q2FsbGVyEiYKCHdyaXRlX2lkGA8gASgLMhQucmFmdG5vZGUudjEuV3JpdGVJZEIJCgdjb21tYW5kImwKClNldENvbW1hbmQSCwoDa2V5GAEgASgJEg0KBXZhbHVlGAIgASgMEhwKD2lmX21vZF9yZXZpc2lvbhgDIAEoBEgAiAEBEhAKCGxlYXNlX2lkGAQgASgEQhIKEF9pZl9tb2RfcmV2aXNpb24iNQoRR3JhbnRMZWFzZUNvbW1hbmQSEAoIbGVhc2VfaWQYASABKAQSDgoGdHRsX21zGAIgASgEIm0KElJldm9rZUxlYXNlQ29tbWFuZBIQCghsZWFzZV9pZBgBIAEoBBIXCg9leHBpcmVkX2luX3Rlcm0YAiABKAQSGgoNZ3JhbnRlZF9pbmRleBgDIAEoBEgAiAEBQhAKDl9ncmFudGVkX2luZGV4ImIKF0NoZWNrcG9pbnRMZWFzZXNDb21tYW5kEgwKBHRlcm0YASABKAQSOQoLY2hlY2twb2ludHMYAiADKAsyJC5yYWZ0bm9kZS5yZWNvcmRzLnYxLkxlYXNlQ2hlY2twb2ludCJmCg9MZWFzZUNoZWNrcG9pbnQSEAoIbGVhc2VfaWQYASABKAQSFQoNZ3JhbnRlZF9pbmRleBgCIAEoBBIZCgxyZW1haW5pbmdfbXMYAyABKARIAIgBAUIPCg1fcmVtYWluaW5nX21zIkEKCEt2Q2FsbGVyEhUKDWF1dGhfcmV2aXNpb24YASABKAQSDAoEdXNlchgCIAEoCRIQCghwcmVmaXhlcxgDIAMoCSKSBgoLQXV0aENvbW1hbmQSMQoGZW5hYmxlGAEgASgLMh8uZXRjZHNlcnZlcnBiLkF1dGhFbmFibGVSZXF1ZXN0SAASMwoHZGlzYWJsZRgCIAEoCzIgLmV0Y2RzZXJ2ZXJwYi5BdXRoRGlzYWJsZVJlcXVlc3RIABI0Cgh1c2VyX2FkZBgDIAEoCzIgLmV0Y2RzZXJ2ZXJwYi5BdXRoVXNlckFkZFJlcXVlc3RIABI6Cgt1c2VyX2RlbGV0ZRgEIAEoCzIjLmV0Y2RzZXJ2ZXJwYi5BdXRoVXNlckRlbGV0ZVJlcXVlc3RIABJLChR1c2VyX2NoYW5nZV9wYXNzd29yZBgFIAEoCzIrLmV0Y2RzZXJ2ZXJwYi5BdXRoVXNlckNoYW5nZVBhc3N3b3JkUmVxdWVzdEgAEkEKD3VzZXJfZ3JhbnRfcm9sZRgGIAEoCzImLmV0Y2RzZXJ2ZXJwYi5BdXRoVXNlckdyYW50Um9sZVJlcXVlc3RIABJDChB1c2VyX3Jldm9rZV9yb2xlGAcgASgLMicuZXRjZHNlcnZlcnBiLkF1dGhVc2VyUmV2b2tlUm9sZVJlcXVlc3RIABI0Cghyb2xlX2FkZBgIIAEoCzIgLmV0Y2RzZXJ2ZXJwYi5BdXRoUm9sZUFkZFJlcXVlc3RIABI6Cgtyb2xlX2RlbGV0ZRgJIAEoCzIjLmV0Y2RzZXJ2ZXJwYi5BdXRoUm9sZURlbGV0ZVJlcXVlc3RIABJNChVyb2xlX2dyYW50X3Blcm1pc3Npb24YCiABKAsyLC5ldGNkc2VydmVycGIuQXV0aFJvbGVHcmFudFBlcm1pc3Npb25SZXF1ZXN0SAASTwoWcm9sZV9yZXZva2VfcGVybWlzc2lvbhgLIAEoCzItLmV0Y2RzZXJ2ZXJwYi5BdXRoUm9sZVJldm9rZVBlcm1pc3Npb25SZXF1ZXN0SAASOAoNYWRkX2xvZ2luX2tleRgMIAEoCzIfLnJhZnRub2RlLnJlY29yZHMudjEuS3ZMb2dpbktleUgAQggKBmNoYW5nZSJOCg1EZWxldGVDb21tYW5kEgsKA2tleRgBIAEoCRIcCg9pZl9tb2RfcmV2aXNpb24YAiABKARIAIgBAUISChBfaWZfbW9kX3JldmlzaW9uIpsBChJEZWxldGVSYW5nZUNvbW1hbmQSJAoFcmFuZ2UYASABKAsyFS5yYWZ0bm9kZS52MS5LZXlSYW5nZRIfChJpZl91bmNoYW5nZWRfc2luY2UYAiABKARIAIgBARIYChBwcmV2aW91c19lbnRyaWVzGAMgASgIEg0KBWxpbWl0GAQgASgNQhUKE19pZl91bmNoYW5nZWRfc2luY2UirAMKCEt2UmVzdWx0EhAKCHJldmlzaW9uGAEgASgEEg8KB2V4aXN0ZWQYAiABKAgSEAoIcmVqZWN0ZWQYAyABKAkSDwoHcmVmdXNlZBgEIAEoCBIUCgxtb2RfcmV2aXNpb24YBSABKAQSJQoDdHhuGAYgASgLMhgucmFmdG5vZGUudjEuVHhuUmVzcG9uc2USPAoPc2Vzc2lvbl9wcm9ibGVtGAcgASgOMiMucmFmdG5vZGUucmVjb3Jkcy52MS5TZXNzaW9uUHJvYmxlbRIQCghsZWFzZV9pZBgIIAEoBBIYChBtaXNzaW5nX2xlYXNlX2lkGAkgASgEEhIKCm92ZXJfbGltaXQYCiABKAkSDwoHZGVsZXRlZBgLIAEoBBImCgdlbnRyaWVzGAwgAygLMhUucmFmdG5vZGUudjEuS2V5VmFsdWUSDAoEbW9yZRgNIAEoCBIrCghldGNkX3R4bhgOIAEoCzIZLmV0Y2RzZXJ2ZXJwYi5UeG5SZXNwb25zZRIrCgZkZW5pYWwYFCABKA4yGy5yYWZ0bm9kZS5yZWNvcmRzLnYxLkRlbmlhbCK0AQoJS3ZTZXNzaW9uEhEKCWNsaWVudF9pZBgBIAEoDBIWCg5maW5pc2hlZF9iZWxvdxgCIAEoBBISCgpsYXN0X2luZGV4GAMgASgEEhUKDWxhc3RfcmV2aXNpb24YBCABKAQSNQoHcmVzdWx0cxgFIAMoCzIkLnJhZnRub2RlLnJlY29yZHMudjEuS3ZTZXNzaW9uUmVzdWx0EhoKEmZvcmdvdHRlbl9yZXZpc2lvbhgGIAEoBCIzCg9LdlNlc3Npb25SZXN1bHQSEAoIc2VxdWVuY2UYASABKAQSDgoGcmVzdWx0GAIgASgMImsKCEt2UmVjb3JkEg0KBXZhbHVlGAEgASgMEhcKD2NyZWF0ZV9yZXZpc2lvbhgCIAEoBBIUCgxtb2RfcmV2aXNpb24YAyABKAQSDwoHdmVyc2lvbhgEIAEoBBIQCghsZWFzZV9pZBgFIAEoBCJACgpLdlBhc3RQYWdlEjIKB2NoYW5nZXMYASADKAsyIS5yYWZ0bm9kZS5yZWNvcmRzLnYxLkt2UGFzdENoYW5nZSJeCgxLdlBhc3RDaGFuZ2USEAoIcmV2aXNpb24YASABKAQSCwoDa2V5GAIgASgMEi8KCHByZXZpb3VzGAMgASgLMh0ucmFmdG5vZGUucmVjb3Jkcy52MS5LdlJlY29yZCKCAQoHS3ZMZWFzZRIQCghsZWFzZV9pZBgBIAEoBBIOCgZ0dGxfbXMYAiABKAQSEAoIcmVzdG9yZWQYAyABKAgSFQoNZ3JhbnRlZF9pbmRleBgEIAEoBBIaCg1jaGVja3BvaW50X21zGAUgASgESACIAQFCEAoOX2NoZWNrcG9pbnRfbXMiuAEKBkt2QXV0aBIPCgdlbmFibGVkGAEgASgIEhAKCHJldmlzaW9uGAIgASgEEioKBXVzZXJzGAMgAygLMhsucmFmdG5vZGUucmVjb3Jkcy52MS5LdlVzZXISKgoFcm9sZXMYBCADKAsyGy5yYWZ0bm9kZS5yZWNvcmRzLnYxLkt2Um9sZRIzCgpsb2dpbl9rZXlzGAUgAygLMh8ucmFmdG5vZGUucmVjb3Jkcy52MS5LdkxvZ2luS2V5IksKBkt2VXNlchIMCgRuYW1lGAEgASgJEhUKDXBhc3N3b3JkX2hhc2gYAiABKAkSDQoFcm9sZXMYAyADKAkSDQoFc2luY2UYBCABKAQiPwoGS3ZSb2xlEgwKBG5hbWUYASABKAkSJwoLcGVybWlzc2lvbnMYAiADKAsyEi5hdXRocGIuUGVybWlzc2lvbiJKCgpLdkxvZ2luS2V5EhIKCnB1YmxpY19rZXkYASABKAwSFAoMYmVnaW5zX2F0X21zGAIgASgEEhIKCmVuZHNfYXRfbXMYAyABKAQiTgoHS3ZMb2dpbhIMCgR1c2VyGAEgASgJEg0KBXNpbmNlGAIgASgEEhIKCmVuZHNfYXRfbXMYAyABKAQSEgoKcHVibGljX2tleRgEIAEoDCKaAgoMS3ZTdG9yZVN0YXRlEhUKDWFwcGxpZWRfaW5kZXgYASABKAQSEAoIcmV2aXNpb24YAiABKAQSFAoMcmVjb3JkX2NvdW50GAMgASgEEhUKDXNlc3Npb25fY291bnQYBCABKAQSGgoSZm9yZ290dGVuX3JldmlzaW9uGAUgASgEEhMKC2xlYXNlX2NvdW50GAYgASgEEhYKDmNvbW1hbmRfZm9ybWF0GAcgASgNEhMKC2ZpbGVfZm9ybWF0GAggASgNEhoKEmNvbXBhY3RlZF9yZXZpc2lvbhgJIAEoBBIMCgRhdXRoGAogASgMEhoKEnJlc3RvcmVkX3JldmlzaW9ucxgLIAMoBBIQCghzdG9yZV9pZBgUIAEoBCJcChBLdlNuYXBzaG90SGVhZGVyEhYKDmZvcm1hdF92ZXJzaW9uGAEgASgNEjAKBXN0YXRlGAIgASgLMiEucmFmdG5vZGUucmVjb3Jkcy52MS5LdlN0b3JlU3RhdGUiVQoRS3ZTbmFwc2hvdFRyYWlsZXISFAoMcmVjb3JkX2NvdW50GAEgASgEEhUKDXNlc3Npb25fY291bnQYAiABKAQSEwoLbGVhc2VfY291bnQYAyABKAQqSQoGRGVuaWFsEg8KC0RFTklBTF9OT05FEAASFwoTREVOSUFMX0FVVEhfQ0hBTkdFRBABEhUKEURFTklBTF9MRUFTRURfS0VZEAIqaAoOU2Vzc2lvblByb2JsZW0SGAoUU0VTU0lPTl9QUk9CTEVNX05PTkUQABIbChdTRVNTSU9OX1BST0JMRU1fRVhQSVJFRBABEh8KG1NFU1NJT05fUFJPQkxFTV9BTlNXRVJfTE9TVBACQloKE3JhZnRub2RlLnJlY29yZHMudjFCDFJlY29yZHNQcm90b1ABWh1yYWZ0bm9kZS9yZWNvcmRzL3YxO3JlY29yZHN2MaoCE1JhZnROb2RlLlJlY29yZHMuVjFiBnByb3RvMw", [file_eraftpb, file_etcd_auth, file_etcd_rpc, file_service]);
 
 /**
  * Where a member is reached.
@@ -227,7 +227,29 @@ export type KvCommand = Message<"raftnode.records.v1.KvCommand"> & {
      */
     value: AuthCommand;
     case: "auth";
+  } | {
+    /**
+     * Since command format 5.
+     *
+     * @generated from field: raftnode.records.v1.CheckpointLeasesCommand checkpoint_leases = 11;
+     */
+    value: CheckpointLeasesCommand;
+    case: "checkpointLeases";
   } | { case: undefined; value?: undefined };
+
+  /**
+   * With allow_format 5 or later: becomes KvStoreState.store_id, unless the store already has one.
+   *
+   * @generated from field: uint64 store_id = 13;
+   */
+  storeId: bigint;
+
+  /**
+   * Absent if no permission has to be checked. Since command format 5.
+   *
+   * @generated from field: raftnode.records.v1.KvCaller caller = 14;
+   */
+  caller?: KvCaller | undefined;
 
   /**
    * Absent: applied each time that it is in the log.
@@ -285,16 +307,16 @@ export const SetCommandSchema: GenMessage<SetCommand> = /*@__PURE__*/
  */
 export type GrantLeaseCommand = Message<"raftnode.records.v1.GrantLeaseCommand"> & {
   /**
-   * 0: the store chooses one.
+   * Leaders of earlier versions send 0, and the store derives an id from the log index.
    *
    * @generated from field: uint64 lease_id = 1;
    */
   leaseId: bigint;
 
   /**
-   * @generated from field: uint32 ttl_ms = 2;
+   * @generated from field: uint64 ttl_ms = 2;
    */
-  ttlMs: number;
+  ttlMs: bigint;
 };
 
 /**
@@ -320,6 +342,13 @@ export type RevokeLeaseCommand = Message<"raftnode.records.v1.RevokeLeaseCommand
    * @generated from field: uint64 expired_in_term = 2;
    */
   expiredInTerm: bigint;
+
+  /**
+   * If present, the command has no effect on another lease with the same id. Since command format 5.
+   *
+   * @generated from field: optional uint64 granted_index = 3;
+   */
+  grantedIndex?: bigint | undefined;
 };
 
 /**
@@ -328,6 +357,98 @@ export type RevokeLeaseCommand = Message<"raftnode.records.v1.RevokeLeaseCommand
  */
 export const RevokeLeaseCommandSchema: GenMessage<RevokeLeaseCommand> = /*@__PURE__*/
   messageDesc(file_records, 7);
+
+/**
+ * Sets or removes upper bounds on the remaining time of leases.
+ *
+ * @generated from message raftnode.records.v1.CheckpointLeasesCommand
+ */
+export type CheckpointLeasesCommand = Message<"raftnode.records.v1.CheckpointLeasesCommand"> & {
+  /**
+   * The command has no effect unless its entry has this term.
+   *
+   * @generated from field: uint64 term = 1;
+   */
+  term: bigint;
+
+  /**
+   * @generated from field: repeated raftnode.records.v1.LeaseCheckpoint checkpoints = 2;
+   */
+  checkpoints: LeaseCheckpoint[];
+};
+
+/**
+ * Describes the message raftnode.records.v1.CheckpointLeasesCommand.
+ * Use `create(CheckpointLeasesCommandSchema)` to create a new message.
+ */
+export const CheckpointLeasesCommandSchema: GenMessage<CheckpointLeasesCommand> = /*@__PURE__*/
+  messageDesc(file_records, 8);
+
+/**
+ * @generated from message raftnode.records.v1.LeaseCheckpoint
+ */
+export type LeaseCheckpoint = Message<"raftnode.records.v1.LeaseCheckpoint"> & {
+  /**
+   * @generated from field: uint64 lease_id = 1;
+   */
+  leaseId: bigint;
+
+  /**
+   * As in KvLease.
+   *
+   * @generated from field: uint64 granted_index = 2;
+   */
+  grantedIndex: bigint;
+
+  /**
+   * Absent removes the checkpoint: the lease was renewed.
+   *
+   * @generated from field: optional uint64 remaining_ms = 3;
+   */
+  remainingMs?: bigint | undefined;
+};
+
+/**
+ * Describes the message raftnode.records.v1.LeaseCheckpoint.
+ * Use `create(LeaseCheckpointSchema)` to create a new message.
+ */
+export const LeaseCheckpointSchema: GenMessage<LeaseCheckpoint> = /*@__PURE__*/
+  messageDesc(file_records, 9);
+
+/**
+ * The client that requested a command. With neither a user nor prefixes, it may write every key.
+ *
+ * @generated from message raftnode.records.v1.KvCaller
+ */
+export type KvCaller = Message<"raftnode.records.v1.KvCaller"> & {
+  /**
+   * KvAuth.revision when the request was authorized, or 0 if users were disabled.
+   *
+   * @generated from field: uint64 auth_revision = 1;
+   */
+  authRevision: bigint;
+
+  /**
+   * A user whose roles limit the keys that it may write.
+   *
+   * @generated from field: string user = 2;
+   */
+  user: string;
+
+  /**
+   * The prefixes to which a token is limited.
+   *
+   * @generated from field: repeated string prefixes = 3;
+   */
+  prefixes: string[];
+};
+
+/**
+ * Describes the message raftnode.records.v1.KvCaller.
+ * Use `create(KvCallerSchema)` to create a new message.
+ */
+export const KvCallerSchema: GenMessage<KvCaller> = /*@__PURE__*/
+  messageDesc(file_records, 10);
 
 /**
  * A change of users, roles, or what these open, as etcd's clients ask for it. It has the hash in place of the password.
@@ -420,7 +541,7 @@ export type AuthCommand = Message<"raftnode.records.v1.AuthCommand"> & {
  * Use `create(AuthCommandSchema)` to create a new message.
  */
 export const AuthCommandSchema: GenMessage<AuthCommand> = /*@__PURE__*/
-  messageDesc(file_records, 8);
+  messageDesc(file_records, 11);
 
 /**
  * @generated from message raftnode.records.v1.DeleteCommand
@@ -444,7 +565,7 @@ export type DeleteCommand = Message<"raftnode.records.v1.DeleteCommand"> & {
  * Use `create(DeleteCommandSchema)` to create a new message.
  */
 export const DeleteCommandSchema: GenMessage<DeleteCommand> = /*@__PURE__*/
-  messageDesc(file_records, 9);
+  messageDesc(file_records, 12);
 
 /**
  * The fields of a DeleteRangeRequest.
@@ -478,7 +599,7 @@ export type DeleteRangeCommand = Message<"raftnode.records.v1.DeleteRangeCommand
  * Use `create(DeleteRangeCommandSchema)` to create a new message.
  */
 export const DeleteRangeCommandSchema: GenMessage<DeleteRangeCommand> = /*@__PURE__*/
-  messageDesc(file_records, 10);
+  messageDesc(file_records, 13);
 
 /**
  * What applying a KvCommand returned.
@@ -578,6 +699,13 @@ export type KvResult = Message<"raftnode.records.v1.KvResult"> & {
    * @generated from field: etcdserverpb.TxnResponse etcd_txn = 14;
    */
   etcdTxn?: TxnResponse$1 | undefined;
+
+  /**
+   * Why the caller may not run the command; nothing was changed.
+   *
+   * @generated from field: raftnode.records.v1.Denial denial = 20;
+   */
+  denial: Denial;
 };
 
 /**
@@ -585,7 +713,7 @@ export type KvResult = Message<"raftnode.records.v1.KvResult"> & {
  * Use `create(KvResultSchema)` to create a new message.
  */
 export const KvResultSchema: GenMessage<KvResult> = /*@__PURE__*/
-  messageDesc(file_records, 11);
+  messageDesc(file_records, 14);
 
 /**
  * The session of a client, by which its writes take effect once.
@@ -636,7 +764,7 @@ export type KvSession = Message<"raftnode.records.v1.KvSession"> & {
  * Use `create(KvSessionSchema)` to create a new message.
  */
 export const KvSessionSchema: GenMessage<KvSession> = /*@__PURE__*/
-  messageDesc(file_records, 12);
+  messageDesc(file_records, 15);
 
 /**
  * @generated from message raftnode.records.v1.KvSessionResult
@@ -660,7 +788,7 @@ export type KvSessionResult = Message<"raftnode.records.v1.KvSessionResult"> & {
  * Use `create(KvSessionResultSchema)` to create a new message.
  */
 export const KvSessionResultSchema: GenMessage<KvSessionResult> = /*@__PURE__*/
-  messageDesc(file_records, 13);
+  messageDesc(file_records, 16);
 
 /**
  * What the store keeps under a key.
@@ -701,7 +829,7 @@ export type KvRecord = Message<"raftnode.records.v1.KvRecord"> & {
  * Use `create(KvRecordSchema)` to create a new message.
  */
 export const KvRecordSchema: GenMessage<KvRecord> = /*@__PURE__*/
-  messageDesc(file_records, 14);
+  messageDesc(file_records, 17);
 
 /**
  * Changes of the store, in order, as its file keeps them for a while.
@@ -720,7 +848,7 @@ export type KvPastPage = Message<"raftnode.records.v1.KvPastPage"> & {
  * Use `create(KvPastPageSchema)` to create a new message.
  */
 export const KvPastPageSchema: GenMessage<KvPastPage> = /*@__PURE__*/
-  messageDesc(file_records, 15);
+  messageDesc(file_records, 18);
 
 /**
  * @generated from message raftnode.records.v1.KvPastChange
@@ -750,7 +878,7 @@ export type KvPastChange = Message<"raftnode.records.v1.KvPastChange"> & {
  * Use `create(KvPastChangeSchema)` to create a new message.
  */
 export const KvPastChangeSchema: GenMessage<KvPastChange> = /*@__PURE__*/
-  messageDesc(file_records, 16);
+  messageDesc(file_records, 19);
 
 /**
  * @generated from message raftnode.records.v1.KvLease
@@ -762,9 +890,9 @@ export type KvLease = Message<"raftnode.records.v1.KvLease"> & {
   leaseId: bigint;
 
   /**
-   * @generated from field: uint32 ttl_ms = 2;
+   * @generated from field: uint64 ttl_ms = 2;
    */
-  ttlMs: number;
+  ttlMs: bigint;
 
   /**
    * Restored from a backup: it can only expire, so that its holder learns that later writes are lost. Since command format 4.
@@ -772,6 +900,20 @@ export type KvLease = Message<"raftnode.records.v1.KvLease"> & {
    * @generated from field: bool restored = 3;
    */
   restored: boolean;
+
+  /**
+   * The log index of the grant, which distinguishes leases with the same id. Since command format 5; 0 before.
+   *
+   * @generated from field: uint64 granted_index = 4;
+   */
+  grantedIndex: bigint;
+
+  /**
+   * The lease had at most this much time left when the checkpoint was applied, and was not renewed since.
+   *
+   * @generated from field: optional uint64 checkpoint_ms = 5;
+   */
+  checkpointMs?: bigint | undefined;
 };
 
 /**
@@ -779,7 +921,7 @@ export type KvLease = Message<"raftnode.records.v1.KvLease"> & {
  * Use `create(KvLeaseSchema)` to create a new message.
  */
 export const KvLeaseSchema: GenMessage<KvLease> = /*@__PURE__*/
-  messageDesc(file_records, 17);
+  messageDesc(file_records, 20);
 
 /**
  * Access control of the store: users, roles and their permissions.
@@ -822,7 +964,7 @@ export type KvAuth = Message<"raftnode.records.v1.KvAuth"> & {
  * Use `create(KvAuthSchema)` to create a new message.
  */
 export const KvAuthSchema: GenMessage<KvAuth> = /*@__PURE__*/
-  messageDesc(file_records, 18);
+  messageDesc(file_records, 21);
 
 /**
  * @generated from message raftnode.records.v1.KvUser
@@ -858,7 +1000,7 @@ export type KvUser = Message<"raftnode.records.v1.KvUser"> & {
  * Use `create(KvUserSchema)` to create a new message.
  */
 export const KvUserSchema: GenMessage<KvUser> = /*@__PURE__*/
-  messageDesc(file_records, 19);
+  messageDesc(file_records, 22);
 
 /**
  * @generated from message raftnode.records.v1.KvRole
@@ -882,7 +1024,7 @@ export type KvRole = Message<"raftnode.records.v1.KvRole"> & {
  * Use `create(KvRoleSchema)` to create a new message.
  */
 export const KvRoleSchema: GenMessage<KvRole> = /*@__PURE__*/
-  messageDesc(file_records, 20);
+  messageDesc(file_records, 23);
 
 /**
  * The public half of what a leader signs logins with; the other half is in its memory alone.
@@ -915,7 +1057,7 @@ export type KvLoginKey = Message<"raftnode.records.v1.KvLoginKey"> & {
  * Use `create(KvLoginKeySchema)` to create a new message.
  */
 export const KvLoginKeySchema: GenMessage<KvLoginKey> = /*@__PURE__*/
-  messageDesc(file_records, 21);
+  messageDesc(file_records, 24);
 
 /**
  * What a user shows after its login, signed.
@@ -953,7 +1095,7 @@ export type KvLogin = Message<"raftnode.records.v1.KvLogin"> & {
  * Use `create(KvLoginSchema)` to create a new message.
  */
 export const KvLoginSchema: GenMessage<KvLogin> = /*@__PURE__*/
-  messageDesc(file_records, 22);
+  messageDesc(file_records, 25);
 
 /**
  * The metadata of the store; written in the same transaction as the records that it describes.
@@ -1032,6 +1174,13 @@ export type KvStoreState = Message<"raftnode.records.v1.KvStoreState"> & {
    * @generated from field: repeated uint64 restored_revisions = 11;
    */
   restoredRevisions: bigint[];
+
+  /**
+   * A random number that distinguishes this store from one that is rebuilt in its place. Since command format 5; 0 before.
+   *
+   * @generated from field: uint64 store_id = 20;
+   */
+  storeId: bigint;
 };
 
 /**
@@ -1039,7 +1188,7 @@ export type KvStoreState = Message<"raftnode.records.v1.KvStoreState"> & {
  * Use `create(KvStoreStateSchema)` to create a new message.
  */
 export const KvStoreStateSchema: GenMessage<KvStoreState> = /*@__PURE__*/
-  messageDesc(file_records, 23);
+  messageDesc(file_records, 26);
 
 /**
  * The first frame of a snapshot body.
@@ -1065,7 +1214,7 @@ export type KvSnapshotHeader = Message<"raftnode.records.v1.KvSnapshotHeader"> &
  * Use `create(KvSnapshotHeaderSchema)` to create a new message.
  */
 export const KvSnapshotHeaderSchema: GenMessage<KvSnapshotHeader> = /*@__PURE__*/
-  messageDesc(file_records, 24);
+  messageDesc(file_records, 27);
 
 /**
  * The last frame of a snapshot body: without it the body is incomplete.
@@ -1094,7 +1243,37 @@ export type KvSnapshotTrailer = Message<"raftnode.records.v1.KvSnapshotTrailer">
  * Use `create(KvSnapshotTrailerSchema)` to create a new message.
  */
 export const KvSnapshotTrailerSchema: GenMessage<KvSnapshotTrailer> = /*@__PURE__*/
-  messageDesc(file_records, 25);
+  messageDesc(file_records, 28);
+
+/**
+ * @generated from enum raftnode.records.v1.Denial
+ */
+export enum Denial {
+  /**
+   * @generated from enum value: DENIAL_NONE = 0;
+   */
+  NONE = 0,
+
+  /**
+   * Users or roles have changed since the request was authorized.
+   *
+   * @generated from enum value: DENIAL_AUTH_CHANGED = 1;
+   */
+  AUTH_CHANGED = 1,
+
+  /**
+   * The command uses a lease with a key that the caller may not write.
+   *
+   * @generated from enum value: DENIAL_LEASED_KEY = 2;
+   */
+  LEASED_KEY = 2,
+}
+
+/**
+ * Describes the enum raftnode.records.v1.Denial.
+ */
+export const DenialSchema: GenEnum<Denial> = /*@__PURE__*/
+  enumDesc(file_records, 0);
 
 /**
  * @generated from enum raftnode.records.v1.SessionProblem
@@ -1124,5 +1303,5 @@ export enum SessionProblem {
  * Describes the enum raftnode.records.v1.SessionProblem.
  */
 export const SessionProblemSchema: GenEnum<SessionProblem> = /*@__PURE__*/
-  enumDesc(file_records, 0);
+  enumDesc(file_records, 1);
 

@@ -12,6 +12,8 @@ export interface NodeEvents {
   /** Another leader, or none (`undefined`), as this node sees it. */
   readonly leader: { readonly leaderId: NodeId | undefined; readonly term: Term };
   readonly role: { readonly role: NodeRole; readonly term: Term };
+  /** This node, the leader, is about to transfer leadership. Commands that a listener proposes precede the transfer. */
+  readonly transfer: { readonly to: NodeId };
   /** A membership was applied here. `removed`: this node was in the one before and is not in this one. */
   readonly membership: { readonly membership: Membership; readonly removed: boolean };
   /** This node made a snapshot for a peer, or replaced its own state by a peer's. */
@@ -35,6 +37,7 @@ export class EventHub {
   readonly #listeners: Listeners = {
     leader: new Set(),
     role: new Set(),
+    transfer: new Set(),
     membership: new Set(),
     snapshot: new Set(),
     stall: new Set(),

@@ -103,7 +103,11 @@ function storeRoutes(
 ): (router: ConnectRouter) => void {
   const { node } = context;
   const clock = systemClock;
-  const writer = new KvWriter({ node, machine, formats });
+  const { auth, leases } = machine;
+  // Users that exist may be enabled by a command that is still in flight.
+  const isInUse = (): boolean => context.tokens() !== undefined || auth.state.users.length > 0;
+  const access = { auth, leases, isInUse, identify: context.identify };
+  const writer = new KvWriter({ node, machine, formats, access });
   if (autoCompaction !== undefined) {
     const compact = (revision: bigint) => writer.compact(revision);
     startAutoCompaction({ retention: autoCompaction, node, machine, compact, clock, logger });

@@ -7,12 +7,13 @@ import { create } from "@bufbuild/protobuf";
 import { Code, ConnectError, createClient } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
 import { Etcd3 } from "etcd3";
-import { describe, expect, onTestFinished, test } from "vitest";
+import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { Election } from "../../src/gen/etcd/election_pb.js";
 import { Lock } from "../../src/gen/etcd/lock_pb.js";
 import { Auth, KV, Lease, Watch, WatchRequestSchema } from "../../src/gen/etcd/rpc_pb.js";
 import { KvService, RaftClientService } from "../../src/gen/service_pb.js";
 import { PlacementClient } from "../../src/placement/client/client.js";
+import { encodeSet } from "../../src/placement/kv/commands/kv-command.js";
 import { kvKeyUses } from "../../src/placement/kv/kv-key-uses.js";
 import { createToken, tokenLines } from "../../src/services/access/access-tokens.js";
 import { freePorts, TestCluster } from "./cluster.js";
@@ -111,9 +112,29 @@ test("leases are open to whoever may write all of their keys", async () => {
   expect(await outcome(lease.leaseTimeToLive({ ID, keys: true }, as(made.app.token)))).toBe(
     "PermissionDenied",
   );
+  expect(await outcome(lease.leaseTimeToLive({ ID }, as(made.app.token)))).toBe("ok");
+  expect((await lease.leaseLeases({}, as(made.app.token))).leases).toMatchObject([{ ID }]);
   expect(await outcome(lease.leaseGrant({ TTL: 600n }, as(made.reader.token)))).toBe("PermissionDenied");
   expect(await outcome(lease.leaseRevoke({ ID }, as(made.reader.token)))).toBe("PermissionDenied");
   expect(await outcome(lease.leaseRevoke({ ID }, as(made.all.token)))).toBe("ok");
+});
+
+test("a limited token cannot revoke a lease while the put of a foreign key is in flight", async () => {
+  const { cluster } = await start(1);
+  const [all, app] = [clientOf(cluster, made.all.token), clientOf(cluster, made.app.token)];
+  const { node, store } = cluster.node(1n);
+  await expect.poll(() => store.commandFormats.allowed).toBe(store.commandFormats.newest);
+  const { id: leaseId } = await all.grantLease({ ttlMs: 600_000 });
+  const propose = node.propose.bind(node);
+  vi.spyOn(node, "propose").mockImplementationOnce((revocation, options) => {
+    void propose(encodeSet("secret", bytes("v"), { leaseId }));
+    return propose(revocation, options);
+  });
+  await expect(app.revokeLease(leaseId)).rejects.toMatchObject({
+    reason: "permissionDenied",
+    outcome: "notApplied",
+  });
+  expect(await all.exists("secret")).toBe(true);
 });
 
 test("etcd's clients log in with the name of a token and the token, on any node", async () => {

@@ -357,14 +357,14 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "lease not renewed by a change of leader",
     why: "a leader that leads again goes by what it knew before, and has missed what the others renewed",
-    find: "if (this.#leaderTerm?.term !== node.term) this.#leaderTerm = new LeaderTerm(node.term);",
-    replace: "this.#leaderTerm ??= new LeaderTerm(node.term);",
+    find: "if (!isLeader || this.#leadership?.term !== term) this.#leadership = undefined;",
+    replace: "if (!isLeader || term < 0n) return undefined;",
   },
   {
     name: "lease kept without a majority",
     why: "the holder is told that its lease lives by a leader that was deposed",
-    find: "await this.#options.node.readIndex(call);",
-    replace: "this.#options.node.readIndex(call).catch(() => undefined);",
+    find: "await node.readIndex(call);\n    // Another leader",
+    replace: "node.readIndex(call).catch(() => undefined);\n    // Another leader",
     theme: "stale leaders",
   },
   {

@@ -67,6 +67,8 @@ function summarizeCommand(data: Uint8Array): string {
       const { leaseId, expiredInTerm } = command.value;
       return `revoke lease ${leaseId}${expiredInTerm === 0n ? "" : ": expired"}`;
     }
+    case "checkpointLeases":
+      return `checkpoint ${command.value.checkpoints.length} leases`;
     case undefined:
       return `unknown command, ${data.length} bytes`;
   }

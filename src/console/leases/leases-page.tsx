@@ -2,6 +2,7 @@
 
 import { useState } from "preact/hooks";
 import type { LeaseInfo, LeasesResponse } from "../../gen/service_pb.js";
+import { durationMs } from "../../util/long-duration.js";
 import { kv } from "../calls.js";
 import { visibleName } from "../keys/key-names.js";
 import { AsOf } from "../parts/as-of.js";
@@ -127,7 +128,7 @@ function LockTable({ locks }: { readonly locks: readonly Lock[] }) {
                 lease {idOf(holder.lease)}
               </a>
             </td>
-            <td data-name="Time left">{duration(holder.lease.remainingMs)}</td>
+            <td data-name="Time left">{timeLeft(holder.lease)}</td>
             <td data-name="Waiting">
               {waiting.length === 0 ? (
                 <span class="muted">none</span>
@@ -176,7 +177,8 @@ function LeaseTable({
               {idOf(lease)}
             </th>
             <td data-name="Time left">
-              {duration(lease.remainingMs)} <span class="muted">of {duration(lease.ttlMs)}</span>
+              {timeLeft(lease)}{" "}
+              <span class="muted">of {duration(durationMs(lease.ttlMs, lease.longTtlMs))}</span>
             </td>
             <td data-name="Keys" class="wide">
               <span class="lease-keys">
@@ -203,4 +205,8 @@ function LeaseTable({
       </tbody>
     </table>
   );
+}
+
+function timeLeft({ remainingMs, longRemainingMs }: LeaseInfo): string {
+  return duration(durationMs(remainingMs, longRemainingMs));
 }

@@ -30,6 +30,7 @@ export function groupContext<M extends StateMachine>(
     ...{ node, stateMachine, calls, formats, logger, tokens: () => access.tokens },
     clientsAddresses: () => clientsAddresses.list(),
     reauthorize: (context, request) => access.reauthorize(context, request),
+    identify: (context) => access.identify(context),
     metrics: metricsOf(host, storage, node),
     membershipCalls: membershipCalls(membershipOptions(id, host, { node, calls, stateMachine })),
   };

@@ -163,5 +163,7 @@ export async function transferLeadership(
   if (!isVoter(peers.membership, target)) {
     throw new RaftNodeError("invalidArgument", `node ${target} is not a voter and cannot lead`);
   }
-  return leaderId === target ? target : requests.transfers.submit(target, options);
+  if (leaderId === target) return target;
+  if (runtime.isLeader && !requests.transfers.underWay) runtime.events.emit("transfer", { to: target });
+  return requests.transfers.submit(target, options);
 }

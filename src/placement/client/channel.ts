@@ -142,7 +142,7 @@ export class ClientChannel {
       const answer = await this.calls.run({ changes: true, retryUnknown }, options, (transport, call) =>
         send(transport, call, writeId),
       );
-      this.#writeIds.learnRevision(answer.revision);
+      this.#writeIds.learnWriteRevision(writeId, answer.revision);
       return answer;
     } finally {
       end();

@@ -47,6 +47,8 @@ export const MIN_RENEWAL_SHARE = 0.25;
 const MAX_RENEWAL_SHARE = 1 / 3;
 /** Between attempts, and between looks at the clock: timers stand still while the machine is suspended. */
 const STEP_SHARE = 0.05;
+/** Timers of more than 24 days fire at once, so longer waits are split. */
+const MAX_TIMER_MS = 24 * 60 * 60 * 1_000;
 
 export class Lease implements AsyncDisposable {
   readonly id: bigint;
@@ -84,7 +86,7 @@ export class Lease implements AsyncDisposable {
 
   /** How long the keys are there at the least after `signal` has fired because no node answered. */
   get marginMs(): number {
-    return this.ttlMs * MARGIN_SHARE;
+    return Math.min(this.ttlMs * MARGIN_SHARE, MAX_TIMER_MS);
   }
 
   /** Ends the lease and deletes its keys. @throws PlacementError, and then it expires by itself */
@@ -103,13 +105,24 @@ export class Lease implements AsyncDisposable {
     await this.revoke().catch(() => undefined);
   }
 
+  get #stepMs(): number {
+    return Math.min(this.ttlMs * STEP_SHARE, MAX_TIMER_MS);
+  }
+
   #extend(term: LeaseTerm): void {
     this.#term = term;
-    clearTimeout(this.#expiry);
-    // It keeps the process alive: a client that only waits for the signal has no connection either while a leader is elected.
-    this.#expiry = setTimeout(() => this.#lose("it could not be renewed in time"), this.remainingMs);
+    this.#expireAfter(this.remainingMs);
     const share = MIN_RENEWAL_SHARE + this.#context.random() * (MAX_RENEWAL_SHARE - MIN_RENEWAL_SHARE);
     this.#renewAfter(term.ttlMs * share);
+  }
+
+  #expireAfter(delayMs: number): void {
+    clearTimeout(this.#expiry);
+    // It keeps the process alive: a client that only waits for the signal has no connection either while a leader is elected.
+    this.#expiry =
+      delayMs > MAX_TIMER_MS
+        ? setTimeout(() => this.#expireAfter(this.remainingMs), MAX_TIMER_MS)
+        : setTimeout(() => this.#lose("it could not be renewed in time"), delayMs);
   }
 
   /** @param dueMs since the request that was answered last */
@@ -117,14 +130,16 @@ export class Lease implements AsyncDisposable {
     clearTimeout(this.#renewal);
     const waitMs = dueMs - elapsedMs(this.#term.sent);
     if (waitMs <= 0) void this.#renew();
-    else this.#renewal = setTimeout(() => this.#renewAfter(dueMs), Math.min(waitMs, this.ttlMs * STEP_SHARE));
+    else this.#renewal = setTimeout(() => this.#renewAfter(dueMs), Math.min(waitMs, this.#stepMs));
   }
 
   async #renew(): Promise<void> {
-    const stepMs = this.ttlMs * STEP_SHARE;
+    const stepMs = this.#stepMs;
     try {
       // Time that has passed at once: the machine was suspended, or its clock was set. One attempt tells what became of the lease.
-      const term = await this.#context.keep(this.id, { deadlineMs: this.remainingMs || stepMs });
+      const term = await this.#context.keep(this.id, {
+        deadlineMs: Math.min(this.remainingMs, MAX_TIMER_MS) || stepMs,
+      });
       if (!this.signal.aborted) this.#extend(term);
     } catch (error) {
       if (this.signal.aborted) return;

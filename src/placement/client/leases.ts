@@ -4,10 +4,13 @@
 import { withJson } from "../../core/json-view.js";
 import { KvService } from "../../gen/service_pb.js";
 import { callUnary } from "../../services/unary.js";
+import { durationMs, longMs, shortMs } from "../../util/long-duration.js";
 import type { ClientChannel } from "./channel.js";
 import { PlacementError } from "./error.js";
 import { elapsedMs, Lease, type LeaseTerm, MIN_RENEWAL_SHARE, readClocks, reliableMs } from "./lease.js";
 import type { GrantLeaseOptions, LeaseView, RequestOptions } from "./options.js";
+
+const LEASES_PER_PAGE = 10_000;
 
 export class ClientLeases {
   readonly #held = new Set<Lease>();
@@ -21,7 +24,7 @@ export class ClientLeases {
 
   async grant({ ttlMs, id = 0n, ...options }: GrantLeaseOptions): Promise<Lease> {
     const sent = readClocks();
-    const request = { ttlMs, leaseId: id };
+    const request = { ttlMs: shortMs(ttlMs), longTtlMs: longMs(ttlMs), leaseId: id };
     const { leaseId, refused } = await this.channel.write(options, (transport, call, writeId) =>
       callUnary(transport, KvService.method.grantLease, { ...request, writeId }, call),
     );
@@ -52,12 +55,23 @@ export class ClientLeases {
   }
 
   async list(options?: RequestOptions): Promise<readonly LeaseView[]> {
-    const { leases } = await this.channel.read(options, (transport, call) =>
-      callUnary(transport, KvService.method.leases, {}, call),
-    );
-    return withJson(
-      leases.map(({ leaseId, ttlMs, remainingMs, keys }) => ({ id: leaseId, ttlMs, remainingMs, keys })),
-    );
+    const views: LeaseView[] = [];
+    for (let more = true; more; ) {
+      const request = { afterLeaseId: views.at(-1)?.id ?? 0n, limit: LEASES_PER_PAGE };
+      const page = await this.channel.read(options, (transport, call) =>
+        callUnary(transport, KvService.method.leases, request, call),
+      );
+      for (const lease of page.leases) {
+        views.push({
+          id: lease.leaseId,
+          ttlMs: durationMs(lease.ttlMs, lease.longTtlMs),
+          remainingMs: durationMs(lease.remainingMs, lease.longRemainingMs),
+          keys: lease.keys,
+        });
+      }
+      more = page.more;
+    }
+    return withJson(views);
   }
 
   /** None is renewed any more. */
@@ -109,8 +123,13 @@ export class ClientLeases {
   #renew(id: bigint, options: RequestOptions | undefined): Promise<LeaseTerm> {
     return this.channel.read(options, async (transport, call) => {
       const sent = readClocks();
-      const { ttlMs } = await callUnary(transport, KvService.method.keepLease, { leaseId: id }, call);
-      return { id, ttlMs, sent };
+      const { ttlMs, longTtlMs } = await callUnary(
+        transport,
+        KvService.method.keepLease,
+        { leaseId: id },
+        call,
+      );
+      return { id, ttlMs: durationMs(ttlMs, longTtlMs), sent };
     });
   }
 }

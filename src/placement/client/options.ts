@@ -67,9 +67,9 @@ export interface SetOptions extends WriteConditions {
 }
 
 export interface GrantLeaseOptions extends RequestOptions {
-  /** How long the keys outlive their holder: 1,000 to 86,400,000. */
+  /** How long the keys outlive their holder: at least 1,000. */
   readonly ttlMs: number;
-  /** One that must be free. Default: the store chooses. */
+  /** An id that is not in use. By default, the store chooses a random one. */
   readonly id?: bigint | undefined;
 }
 

@@ -95,6 +95,7 @@ export async function* watchKeys(
   const { random } = context;
   const range = context.space.range(keys);
   let next = options.fromRevision ?? 0n;
+  let storeId = 0n;
   let at = Math.floor(random() * context.endpoints().length);
   const failures = new WatchFailures();
   let retry = { failedMs: 0, waitMs: 0 };
@@ -111,6 +112,7 @@ export async function* watchKeys(
       const request = {
         range,
         fromRevision: next,
+        storeId,
         previousValues: options.previousValues ?? false,
         progressIntervalMs: options.progressIntervalMs ?? 0,
       };
@@ -124,6 +126,7 @@ export async function* watchKeys(
         context.onResponse(endpoint, !isReached);
         isReached = true;
         failures.clear();
+        storeId ||= response.storeId;
         pendingEvents.push(...response.events);
         if (!response.partial) {
           next = response.revision + 1n;

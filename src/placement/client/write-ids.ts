@@ -22,6 +22,12 @@ export class WriteIds {
     if (revision > this.#knownRevision) this.#knownRevision = revision;
   }
 
+  /** A write cannot end below the revision that was known when it began, unless the store was rebuilt in the meantime. */
+  learnWriteRevision({ knownRevision }: WriteId, revision: bigint): void {
+    if (revision < knownRevision) this.#knownRevision = revision;
+    else this.learnRevision(revision);
+  }
+
   /** For all attempts of one write. `end` must be called when it has ended, in any way. */
   begin(): { readonly writeId: WriteId; readonly end: () => void } {
     this.#last += 1n;

@@ -1,10 +1,10 @@
-// etcd's Lease service, on the leases of KvService.
+// etcd's Lease service, translated to the leases of KvService.
 
 import { create } from "@bufbuild/protobuf";
 import { Code, ConnectError, type HandlerContext, type ServiceImpl } from "@connectrpc/connect";
 import {
   Lease,
-  type LeaseKeepAliveRequest,
+  type LeaseKeepAliveResponse,
   LeaseKeepAliveResponseSchema,
   LeaseLeasesResponseSchema,
   LeaseTimeToLiveResponseSchema,
@@ -16,101 +16,109 @@ import {
 } from "../../gen/service_pb.js";
 import { errorDetail } from "../../services/connect-errors.js";
 import { callUnary } from "../../services/unary.js";
+import { durationMs, longMs, shortMs } from "../../util/long-duration.js";
+import { mapPipelined } from "../../util/map-pipelined.js";
 import { untilAborted } from "../../util/until-aborted.js";
 import { keyBytes } from "../kv/kv-key.js";
-import { MAX_LEASE_TTL_MS, MIN_LEASE_TTL_MS } from "../kv/kv-limits.js";
 import { leaseCalls } from "../kv/leases/kv-lease-calls.js";
+import { MAX_LEASE_TTL_MS, MIN_LEASE_TTL_MS } from "../kv/leases/kv-lease-limits.js";
 import { streamWithEtcdErrors, withEtcdErrors } from "./etcd-errors.js";
 import { type EtcdParts, etcdHeader } from "./etcd-parts.js";
 
-const MS_PER_SECOND = 1_000n;
+/** A client renews all of its leases on one stream. Renewals that are in flight together share a confirmation of leadership. */
+const MAX_RENEWALS_PER_STREAM = 128;
 
 export function etcdLease(parts: EtcdParts): ServiceImpl<typeof Lease> {
-  const { calls, writer, machine } = parts;
+  const { calls, writer, machine, reauthorize } = parts;
   const native = leaseCalls(parts);
 
-  async function* keepAlive(requests: AsyncIterable<LeaseKeepAliveRequest>, context: HandlerContext) {
-    for await (const { ID } of requests) {
-      const header = etcdHeader(parts, machine.revision);
-      const TTL = await remaining(ID, context);
-      yield create(LeaseKeepAliveResponseSchema, { header, ID, TTL });
-    }
-  }
-
-  /** Seconds; 0: there is no such lease. */
-  const remaining = async (id: bigint, context: HandlerContext): Promise<bigint> => {
+  /** A TTL of 0 means that there is no such lease. */
+  const keepAlive = async (ID: bigint, context: HandlerContext): Promise<LeaseKeepAliveResponse> => {
+    // The header is taken first: the lease was alive at that revision.
+    const response = create(LeaseKeepAliveResponseSchema, {
+      header: etcdHeader(parts, machine.revision),
+      ID,
+    });
     try {
-      const leaseId = BigInt.asUintN(64, id);
-      const { ttlMs = 0 } = await native.keepLease(create(KeepLeaseRequestSchema, { leaseId }), context);
-      return BigInt(ttlMs) / MS_PER_SECOND;
+      const request = create(KeepLeaseRequestSchema, { leaseId: BigInt.asUintN(64, ID) });
+      const { ttlMs, longTtlMs } = await native.keepLease(request, context);
+      response.TTL = wholeSeconds(durationMs(ttlMs, longTtlMs));
     } catch (error) {
-      if (errorDetail(error)?.reason === "leaseNotFound") return 0n;
-      throw error;
+      if (errorDetail(error)?.reason !== "leaseNotFound") throw error;
     }
+    return response;
   };
 
   return {
     leaseGrant: ({ ID, TTL }, context) =>
       withEtcdErrors(async () => {
-        const wantedMs = TTL * MS_PER_SECOND;
-        if (wantedMs > BigInt(MAX_LEASE_TTL_MS)) {
+        const ttlMs = Math.max(Number(TTL) * 1_000, MIN_LEASE_TTL_MS);
+        if (ttlMs > MAX_LEASE_TTL_MS)
           throw new ConnectError("etcdserver: too large lease TTL", Code.OutOfRange);
-        }
-        const ttlMs = Math.max(Number(wantedMs), MIN_LEASE_TTL_MS);
-        const request = create(GrantLeaseRequestSchema, { leaseId: BigInt.asUintN(64, ID), ttlMs });
-        const { leaseId = 0n, refused, revision = 0n } = await native.grantLease(request, context);
-        if (refused === true)
-          throw new ConnectError("etcdserver: lease already exists", Code.FailedPrecondition);
+        const request = create(GrantLeaseRequestSchema, {
+          leaseId: BigInt.asUintN(64, ID),
+          ttlMs: shortMs(ttlMs),
+          longTtlMs: longMs(ttlMs),
+        });
+        const { leaseId, refused, revision } = await native.grantLease(request, context);
+        if (refused) throw new ConnectError("etcdserver: lease already exists", Code.FailedPrecondition);
         return {
           header: etcdHeader(parts, revision),
           ID: BigInt.asIntN(64, leaseId),
-          TTL: BigInt(ttlMs) / MS_PER_SECOND,
+          TTL: wholeSeconds(ttlMs),
         };
       }),
     leaseRevoke: ({ ID }, context) =>
       withEtcdErrors(async () => {
         const request = create(RevokeLeaseRequestSchema, { leaseId: BigInt.asUintN(64, ID) });
-        const { revoked, revision = 0n } = await native.revokeLease(request, context);
-        if (revoked !== true) throw new ConnectError("etcdserver: requested lease not found", Code.NotFound);
+        const { revoked, revision } = await native.revokeLease(request, context);
+        if (!revoked) throw new ConnectError("etcdserver: requested lease not found", Code.NotFound);
         return { header: etcdHeader(parts, revision) };
       }),
     leaseKeepAlive: (requests, context) =>
       streamWithEtcdErrors(
-        calls.stream(context, (signal) => keepAlive(untilAborted(requests, signal), context)),
+        calls.stream(context, (signal) =>
+          mapPipelined(untilAborted(requests, signal), MAX_RENEWALS_PER_STREAM, ({ ID }) =>
+            keepAlive(ID, context),
+          ),
+        ),
       ),
     leaseTimeToLive: (request, context) =>
       withEtcdErrors(() =>
         calls.write(context, {
+          repeatable: true,
           here: async (call) => {
             const found = await writer.lessor.find(BigInt.asUintN(64, request.ID), call);
             const header = etcdHeader(parts, machine.revision);
             if (found === undefined) {
               return create(LeaseTimeToLiveResponseSchema, { header, ID: request.ID, TTL: -1n });
             }
-            const keys = request.keys ? [...found.lease.keys].sort().map((key) => keyBytes(key)) : [];
+            // Keys may have been attached while the request waited.
+            if (request.keys) reauthorize(context, request);
             return create(LeaseTimeToLiveResponseSchema, {
               header,
               ID: request.ID,
               TTL: BigInt(Math.ceil(found.remainingMs / 1_000)),
-              grantedTTL: BigInt(found.lease.ttlMs) / MS_PER_SECOND,
-              keys,
+              grantedTTL: wholeSeconds(found.lease.ttlMs),
+              keys: request.keys ? [...found.lease.keys].sort().map((key) => keyBytes(key)) : [],
             });
           },
           there: (transport, call) => callUnary(transport, Lease.method.leaseTimeToLive, request, call),
         }),
       ),
-    leaseLeases: (request, context) =>
+    // The ids are replicated state, so any node can list them.
+    leaseLeases: (_, context) =>
       withEtcdErrors(() =>
-        calls.write(context, {
-          here: async (call) => {
-            const leases = (await writer.lessor.list(call)).map(({ lease }) => ({
-              ID: BigInt.asIntN(64, lease.id),
-            }));
-            const header = etcdHeader(parts, machine.revision);
-            return create(LeaseLeasesResponseSchema, { header, leases });
-          },
-          there: (transport, call) => callUnary(transport, Lease.method.leaseLeases, request, call),
-        }),
+        calls.read(context, {}, () =>
+          create(LeaseLeasesResponseSchema, {
+            header: etcdHeader(parts, machine.revision),
+            leases: Array.from(machine.leases.ids(), (id) => ({ ID: BigInt.asIntN(64, id) })),
+          }),
+        ),
       ),
   };
+}
+
+function wholeSeconds(ms: number): bigint {
+  return BigInt(Math.floor(ms / 1_000));
 }

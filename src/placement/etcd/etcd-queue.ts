@@ -254,10 +254,10 @@ function transaction(
 
 /** Does something more for a client whose own call may have ended, as another call of its; a failure is ignored. */
 export async function cleanUp(
-  { service, method, protocolName, requestMethod, url, requestHeader }: HandlerContext,
+  { service, method, protocolName, requestMethod, url, requestHeader, values }: HandlerContext,
   run: (context: HandlerContext) => Promise<unknown>,
 ): Promise<void> {
-  const init = { service, method, protocolName, requestMethod, url, requestHeader };
+  const init = { service, method, protocolName, requestMethod, url, requestHeader, contextValues: values };
   const context = createHandlerContext({ ...init, timeoutMs: CLEAN_UP_TIMEOUT_MS });
   await run(context).catch(() => undefined);
   context.abort();

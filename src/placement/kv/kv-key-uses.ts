@@ -76,10 +76,10 @@ const RULES: ReadonlyMap<string, Uses> = new Map([
   rule(etcd.LeaseGrantRequestSchema, () => [WRITES_NOTHING]),
   rule(etcd.LeaseKeepAliveRequestSchema, ({ ID }, leases) => leased(leases, ID)),
   rule(etcd.LeaseRevokeRequestSchema, ({ ID }, leases) => leased(leases, ID)),
-  rule(etcd.LeaseTimeToLiveRequestSchema, ({ ID }, leases) =>
-    keysOf(leases, ID).map((key) => reads(singleSpan(key))),
+  rule(etcd.LeaseTimeToLiveRequestSchema, ({ ID, keys }, leases) =>
+    keys ? keysOf(leases, ID).map((key) => reads(singleSpan(key))) : [],
   ),
-  rule(etcd.LeaseLeasesRequestSchema, () => [reads(EVERY_KEY)]),
+  rule(etcd.LeaseLeasesRequestSchema, () => []),
   rule(lock.LockRequestSchema, ({ name, lease }, leases) => queue(name, lease, leases)),
   rule(lock.UnlockRequestSchema, ({ key }) => [writes(singleSpan(keyText(key)))]),
   rule(election.CampaignRequestSchema, ({ name, lease }, leases) => queue(name, lease, leases)),
@@ -91,6 +91,7 @@ const RULES: ReadonlyMap<string, Uses> = new Map([
   rule(etcd.MemberListRequestSchema, () => []),
   rule(etcd.StatusRequestSchema, () => []),
   rule(etcd.AlarmRequestSchema, () => []),
+  rule(etcd.AuthStatusRequestSchema, () => []),
 ]);
 
 /** @param leases those of the node that is asked. A forwarded call is authorized once more, at the leader. */

@@ -67,9 +67,6 @@ export const MAX_KEPT_RESULT_BYTES = 16 * 1024;
  * Leases: part of the replicated state machine too. The values that go when a lease does are in memory for a moment, all
  * at once, which is why they are small and few.
  */
-export const MIN_LEASE_TTL_MS = 1_000;
-export const MAX_LEASE_TTL_MS = 24 * 60 * 60 * 1_000;
-export const MAX_LEASES = 10_000;
 export const MAX_KEYS_PER_LEASE = 10_000;
 export const MAX_LEASED_KEYS = 1_000_000;
 export const MAX_LEASED_VALUE_BYTES = 16 * 1024;

@@ -34,6 +34,7 @@ import { detectIsolation, watchChanges } from "./history/kv-watch.js";
 import { keyRangeProblem, keySpan } from "./kv-key-range.js";
 import { DEFAULT_MAX_VALUE_BYTES, keyProblem, leasedValueProblem } from "./kv-limits.js";
 import type { KvStateMachine } from "./kv-state-machine.js";
+import { type IdentifiedStore, requireSameStore } from "./kv-store-id.js";
 import { KvWriter, type ProposingNode } from "./kv-writer.js";
 import { leaseCalls } from "./leases/kv-lease-calls.js";
 import { checkRange, readRange } from "./ranges/kv-range-pages.js";
@@ -55,7 +56,8 @@ export interface KvRoutesOptions {
     | "leases"
     | "sessions"
     | "commandFormats"
-  >;
+  > &
+    IdentifiedStore;
   /** Default 1 MiB. */
   readonly maxValueBytes?: number | undefined;
   /** Watches on this node at a time; more are refused with `inboxFull`. Default 10,000. */
@@ -205,6 +207,7 @@ class Watches {
     this.#count += 1;
     try {
       await this.#requireExisting(request.fromRevision, context);
+      requireSameStore(machine, request.storeId);
       const changes = watchChanges({
         history: machine.history,
         span: keySpan(request.range),
@@ -216,7 +219,10 @@ class Watches {
         requireServing: () => calls.requireMember(),
         interruption: detectIsolation(this.options.node),
       });
-      for await (const response of changes) yield* splitResponse(response);
+      for await (const response of changes) {
+        if (response.events.length === 0) yield { ...response, storeId: machine.storeId ?? 0n };
+        else yield* splitResponse(response);
+      }
     } finally {
       this.#count -= 1;
     }

@@ -2,6 +2,7 @@
 // later (`disk/kv-write-behind.ts`): a write is acknowledged on the strength of the log alone, which keeps every command
 // until `durableIndex` has passed it, so a crash loses nothing: the commands are applied again.
 
+import { randomBytes } from "node:crypto";
 import { statSync } from "node:fs";
 import { rm } from "node:fs/promises";
 import { join } from "node:path";
@@ -31,7 +32,7 @@ import type { KvHistory, KvHistoryLimits } from "./history/kv-history.js";
 import type { KeySpan } from "./kv-key-range.js";
 import type { KvSessions } from "./kv-sessions.js";
 import { type KvRangeQuery, KvState } from "./kv-state.js";
-import type { KvLeases } from "./leases/kv-leases.js";
+import type { LeaseReader } from "./leases/kv-leases.js";
 
 export interface KvStateMachineOptions extends KvWriteLimits {
   /** A folder of its own; made if it does not exist. */
@@ -95,7 +96,7 @@ export class KvStateMachine implements StateMachine {
       get allowed() {
         return allowed();
       },
-      allow: encodeAllowFormat,
+      allow: (format) => encodeAllowFormat(format, randomBytes(8).readBigUInt64BE()),
     };
     this.#adopt(store);
   }
@@ -146,6 +147,11 @@ export class KvStateMachine implements StateMachine {
     return this.restoredRevisions.at(-1) ?? 0n;
   }
 
+  /** Distinguishes this store from one that is rebuilt in its place. 0n before command format 5. */
+  get storeId(): bigint {
+    return this.#state.storeId;
+  }
+
   /** How many keys there are. */
   get recordCount(): bigint {
     return this.#state.recordCount;
@@ -162,7 +168,7 @@ export class KvStateMachine implements StateMachine {
   }
 
   /** To be read only. */
-  get leases(): Pick<KvLeases, "get" | "count" | "keyCount" | typeof Symbol.iterator> {
+  get leases(): LeaseReader {
     return this.#state.leases;
   }
 
@@ -331,6 +337,7 @@ export class KvStateMachine implements StateMachine {
     this.#state.revision = state.revision;
     this.#state.recordCount = state.recordCount;
     this.#state.commandFormat = Math.max(state.commandFormat, 1);
+    this.#state.storeId = state.storeId;
     this.#state.sessions.load(state, store.readMetadata("session"));
     this.#state.leases.load(store.readMetadata("lease"), store.leasedKeys);
     this.#state.history.load(state.revision, store.readHistory(), (key) => store.read(key));

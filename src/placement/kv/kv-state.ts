@@ -50,6 +50,7 @@ export class KvState {
   revision = 0n;
   recordCount = 0n;
   commandFormat = 1;
+  storeId = 0n;
   compactedRevision = 0n;
   /** With which it began each time that it was restored from a backup. */
   restoredRevisions: readonly bigint[] = [];
@@ -92,6 +93,7 @@ export class KvState {
       return result;
     });
     this.commandFormat = view.commandFormat;
+    this.storeId = view.storeId;
     const problem = commandFormatProblem(view.commandFormat);
     if (problem !== undefined) {
       const remedy = "start the node with the version of the other members";
@@ -117,6 +119,7 @@ export class KvState {
     const view: KvView = {
       revision: this.revision,
       commandFormat: this.commandFormat,
+      storeId: this.storeId,
       compactedRevision: this.compactedRevision,
       restoredRevisions: this.restoredRevisions,
       leases: this.leases,

@@ -1,21 +1,26 @@
 // Has commands of the store applied, for every service that writes to it: one clock for leases, one way to refuse.
 
+import type { HandlerContext } from "@connectrpc/connect";
 import type { LogIndex } from "../../core/types.js";
-import { type KvResult, SessionProblem } from "../../gen/records_pb.js";
+import { type KvCaller, type KvResult, SessionProblem } from "../../gen/records_pb.js";
 import { RaftNodeError } from "../../node/errors.js";
 import type { NodeEvents } from "../../node/events.js";
 import { systemClock } from "../../node/loop/system-clock.js";
-import type { Cancel, Clock, CommandFormats } from "../../node/ports.js";
+import type { Cancel, Clock } from "../../node/ports.js";
 import type { ProposeOptions } from "../../node/requests/proposals.js";
+import type { Identity } from "../../services/access/authenticator.js";
 import type { CommandFormatMonitor } from "../../services/command-formats.js";
 import { ServiceError } from "../../services/connect-errors.js";
-import { COMPACTIONS, decodeResult, encodeCompact } from "./commands/kv-command.js";
+import type { AuthorizedCall } from "../../services/leader/current-rules.js";
+import { type AccessState, callerOf, denialOf, throwIfDenied, withCaller } from "../users/command-caller.js";
+import { COMPACTIONS, decodeResult, encodeCompact, MULTI_VERSION } from "./commands/kv-command.js";
 import { Lessor, type LessorNode, type LessorOptions, leaseNotFound } from "./leases/kv-lessor.js";
 
 /** What is asked of the node here; a RaftNode fits. */
 export interface ProposingNode extends LessorNode {
   /** Resolves when the node has stopped. */
   readonly stopped: Promise<void>;
+  on(event: "transfer", listener: () => void): Cancel;
   on(event: "membership", listener: (event: NodeEvents["membership"]) => void): Cancel;
   propose(
     data: Uint8Array,
@@ -23,12 +28,17 @@ export interface ProposingNode extends LessorNode {
   ): Promise<{ readonly index: LogIndex; readonly result: Uint8Array }>;
 }
 
+export interface StoreAccess extends AccessState {
+  /** False if no caller can be limited, so that none has to be identified. */
+  readonly isInUse: () => boolean;
+  readonly identify: (context: HandlerContext) => Identity;
+}
+
 export interface KvWriterOptions {
   readonly node: ProposingNode;
-  readonly machine: {
-    readonly leases: LessorOptions["leases"];
-    readonly commandFormats: Pick<CommandFormats, "allowed">;
-  };
+  readonly machine: LessorOptions["machine"];
+  /** Without it, commands do not name their callers. */
+  readonly access?: StoreAccess | undefined;
   /** The EmbedContext's: finds out what all members can read, where the state does not say so yet. */
   readonly formats?: Pick<CommandFormatMonitor, "require"> | undefined;
   readonly clock?: Clock | undefined;
@@ -42,7 +52,7 @@ export class KvWriter {
   constructor(options: KvWriterOptions) {
     this.#options = options;
     const { node, machine, clock = systemClock } = options;
-    this.lessor = new Lessor({ node, leases: machine.leases, clock });
+    this.lessor = new Lessor({ node, machine, clock });
     void node.stopped.then(() => this.lessor.stop());
   }
 
@@ -50,15 +60,37 @@ export class KvWriter {
    * On the leader. @throws RaftNodeError as `propose`, and when the store refuses the command; ServiceError
    * @param format of the command; see `NEWEST_COMMAND_FORMAT`
    */
-  propose(command: Uint8Array, call: ProposeOptions, format = 1): Promise<KvResult> {
-    const { node, machine } = this.#options;
-    if (format <= machine.commandFormats.allowed) return node.propose(command, call).then(acceptedResult);
-    return this.#requireFormat(format).then(() => node.propose(command, call).then(acceptedResult));
+  propose(command: Uint8Array, call: ProposeOptions & AuthorizedCall, format = 1): Promise<KvResult> {
+    if (format <= this.#options.machine.commandFormats.allowed) return this.#propose(command, call);
+    return this.#requireFormat(format).then(() => this.#propose(command, call));
+  }
+
+  /** Renews a lease, if the caller may write the keys that it has now. @throws as `Lessor.keep` */
+  keepLease(id: bigint, call: ProposeOptions & AuthorizedCall): Promise<number> {
+    return this.lessor.keep(id, call, () => {
+      const { access } = this.#options;
+      const caller = this.#callerOf(call);
+      if (access !== undefined && caller !== undefined) throwIfDenied(denialOf(access, caller, [id]));
+    });
   }
 
   /** Has every node forget what was before a revision. Refused when that is forgotten already, or to come. @throws as `propose` */
   compact(revision: bigint, call: ProposeOptions = {}): Promise<KvResult> {
     return this.propose(encodeCompact(revision), { ...call, essential: true }, COMPACTIONS);
+  }
+
+  #propose(command: Uint8Array, call: ProposeOptions & AuthorizedCall): Promise<KvResult> {
+    const { node, machine } = this.#options;
+    const caller = machine.commandFormats.allowed >= MULTI_VERSION ? this.#callerOf(call) : undefined;
+    return node
+      .propose(caller === undefined ? command : withCaller(command, caller), call)
+      .then(acceptedResult);
+  }
+
+  #callerOf({ authorized }: AuthorizedCall): KvCaller | undefined {
+    const { access } = this.#options;
+    if (authorized === undefined || access?.isInUse() !== true) return undefined;
+    return callerOf(access.identify(authorized.context), authorized.rulesRevision);
   }
 
   async #requireFormat(format: number): Promise<void> {
@@ -73,6 +105,7 @@ export class KvWriter {
 
 function acceptedResult(answer: { readonly result: Uint8Array }): KvResult {
   const result = decodeResult(answer.result);
+  throwIfDenied(result.denial);
   if (result.rejected !== "") throw new RaftNodeError("invalidArgument", result.rejected);
   if (result.sessionProblem !== SessionProblem.NONE) throw sessionError(result.sessionProblem);
   if (result.missingLeaseId !== 0n) throw leaseNotFound(result.missingLeaseId);

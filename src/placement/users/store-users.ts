@@ -2,17 +2,16 @@
 
 import type { DescMethod, Message } from "@bufbuild/protobuf";
 import { isMessage } from "@bufbuild/protobuf";
-import { type Permission, Permission_Type } from "../../gen/etcd/auth_pb.js";
 import { AuthRoleGetRequestSchema, AuthUserGetRequestSchema } from "../../gen/etcd/rpc_pb.js";
 import type { KvAuth as AuthState, KvUser } from "../../gen/records_pb.js";
 import type { Cancel } from "../../node/ports.js";
 import type { StoreUser, StoreUsers } from "../../services/access/authenticator.js";
-import { etcdSpan } from "../kv/commands/kv-etcd-range.js";
 import type { KeySpan } from "../kv/kv-key-range.js";
 import { kvKeyUses, type SpanUse } from "../kv/kv-key-uses.js";
 import type { KvLeases } from "../kv/leases/kv-leases.js";
 import { type KvAuth, ROOT } from "./auth.js";
 import { Logins } from "./logins.js";
+import { permissionsOf } from "./permissions.js";
 
 export interface StoreUsersOptions {
   readonly auth: Pick<KvAuth, "state" | "onChange">;
@@ -53,16 +52,12 @@ export function storeUsers({ auth, leases, now = () => Date.now() }: StoreUsersO
 
 function storeUser(
   user: KvUser,
-  { roles }: AuthState,
+  state: AuthState,
   usesOf: (method: DescMethod, request: Message) => readonly SpanUse[] | undefined,
 ): StoreUser {
   const { name, since } = user;
   if (user.roles.includes(ROOT)) return { name, since, limits: undefined };
-  const permissions = roles
-    .filter((role) => user.roles.includes(role.name))
-    .flatMap((role) => role.permissions);
-  const readable = permissions.filter(({ permType }) => permType !== Permission_Type.WRITE).map(spanOf);
-  const writable = permissions.filter(({ permType }) => permType !== Permission_Type.READ).map(spanOf);
+  const { granted: permissions, readable, writable } = permissionsOf(user, state);
   const [openToReads, openToWrites] = [merged(readable), merged(writable)];
   const isOpen = ({ span, isWrite }: SpanUse) => {
     const spans = isWrite ? openToWrites : openToReads;
@@ -89,8 +84,6 @@ function storeUser(
     },
   };
 }
-
-const spanOf = ({ key, rangeEnd }: Permission) => etcdSpan(key, rangeEnd);
 
 /** Spans that meet become one: a request may go across. */
 function merged(spans: readonly Span[]): readonly Span[] {

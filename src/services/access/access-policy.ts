@@ -63,6 +63,7 @@ const BY_METHOD: ServiceRoles = {
   // Users may look at themselves.
   [methodName(Auth.method.userGet)]: ["client", "admin"],
   [methodName(Auth.method.roleGet)]: ["client", "admin"],
+  [methodName(Auth.method.authStatus)]: ["client", "admin"],
   [methodName(Maintenance.method.status)]: ["client", "metrics", "admin"],
   [methodName(Maintenance.method.alarm)]: ["client", "metrics", "admin"],
   [methodName(PlacementCenterService.method.sendRaftConfChange)]: ["admin", "peer"],

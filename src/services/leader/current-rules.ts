@@ -1,11 +1,17 @@
 // Who may do what can change while a call waits, and a node may hear of that late. A call was checked when it came. When this node
 // has caught up, and right before the call is done, this asks whether the rules are still the same.
 
+import type { HandlerContext } from "@connectrpc/connect";
 import { RaftNodeError } from "../../node/errors.js";
 import type { CallOptions } from "../../node/requests/calls.js";
 import { RulesChanged } from "../connect-errors.js";
 import type { LeaderOperation } from "./forwarding.js";
 import type { RoutedNode } from "./leader-calls.js";
+
+/** Added to the options of a write, so that the state machine can check the permission again when it applies the command. */
+export interface AuthorizedCall extends CallOptions {
+  readonly authorized?: { readonly context: HandlerContext; readonly rulesRevision: bigint | undefined };
+}
 
 export class CurrentRules {
   /** Of the leader, as far as this node knows. */
@@ -32,13 +38,15 @@ export class CurrentRules {
   }
 
   /** The same write, done only if they still hold then. */
-  guard<T>(operation: LeaderOperation<T>): LeaderOperation<T> {
+  guard<T>(operation: LeaderOperation<T>, context: HandlerContext): LeaderOperation<T> {
+    const authorized = { context, rulesRevision: this.revision() };
     const requireSame = this.hold();
     return {
       ...operation,
       here: async (options) => {
         requireSame();
-        return operation.here(options);
+        const call: AuthorizedCall = { ...options, authorized };
+        return operation.here(call);
       },
     };
   }

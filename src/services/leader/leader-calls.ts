@@ -124,7 +124,7 @@ export class LeaderCalls {
    */
   write<T>(context: HandlerContext, operation: LeaderOperation<T>): Promise<T> {
     this.#lastUsedMs = this.#clock.nowMs();
-    const guarded = this.#rules?.guard(operation) ?? operation;
+    const guarded = this.#rules?.guard(operation, context) ?? operation;
     return this.#serve("write", context, (budget) => {
       if (this.#refusesToForward || isForwarded(context)) return this.#runAsLeader(guarded, budget);
       return this.#withRetries(budget, this.#writeAttempts(guarded, budget, context), operation.repeatable);

@@ -301,8 +301,8 @@ describe("what an entry asks for", () => {
     [{ case: "compact", value: 7n }, "compact up to revision 7"],
     [{ case: "txn", value: steps }, "txn 1 comparisons, 2 or else 3 operations"],
     [{ case: "etcdTxn", value: steps }, "etcd txn 1 comparisons, 2 or else 3 operations"],
-    [{ case: "grantLease", value: { ttlMs: 5 } }, "grant lease for 5 ms"],
-    [{ case: "grantLease", value: { ttlMs: 5, leaseId: 7n } }, "grant lease 7 for 5 ms"],
+    [{ case: "grantLease", value: { ttlMs: 5n } }, "grant lease for 5 ms"],
+    [{ case: "grantLease", value: { ttlMs: 5n, leaseId: 7n } }, "grant lease 7 for 5 ms"],
     [{ case: "revokeLease", value: { leaseId: 7n } }, "revoke lease 7"],
     [{ case: "revokeLease", value: { leaseId: 7n, expiredInTerm: 3n } }, "revoke lease 7: expired"],
     [

@@ -84,7 +84,12 @@ const CALLS: Readonly<Record<string, Call>> = {
     ...{ method: "RevokeLease", kind: "write", request: { leaseId: "3" } },
     ask: (client, options) => client.revokeLease(3n, options),
   },
-  leases: { method: "Leases", kind: "read", request: {}, ask: (client, options) => client.leases(options) },
+  leases: {
+    method: "Leases",
+    kind: "read",
+    request: { limit: 10_000 },
+    ask: (client, options) => client.leases(options),
+  },
   login: {
     ...{ method: "Authenticate", kind: "read", request: { name: "ann", password: "secret" } },
     ask: (client, options) => client.login("ann", "secret", options),

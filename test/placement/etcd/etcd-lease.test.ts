@@ -6,7 +6,8 @@ import { Lock } from "../../../src/gen/etcd/lock_pb.js";
 import { KV, Lease } from "../../../src/gen/etcd/rpc_pb.js";
 import { KvService } from "../../../src/gen/service_pb.js";
 import { RaftNodeError } from "../../../src/node/errors.js";
-import { startMemoryNode } from "../memory-node.js";
+import { encodeAllowFormat, NEWEST_COMMAND_FORMAT } from "../../../src/placement/kv/commands/kv-command.js";
+import { startMemoryNode, turnsUntil } from "../memory-node.js";
 
 const bytes = (text: string) => Uint8Array.from(Buffer.from(text));
 const UNKNOWN = { rawMessage: "etcdserver: requested lease not found", code: Code.NotFound };
@@ -60,18 +61,23 @@ test("a lease has the number that its client chooses, in every call, also one be
   }
 });
 
-test("a lease lasts from one second to a day", async () => {
-  const { lease } = await start();
+test("a lease lasts from one second to centuries", async () => {
+  const { lease, keepAlive, parts } = await start();
+  await parts.node.propose(encodeAllowFormat(NEWEST_COMMAND_FORMAT));
   for (const [asked, given] of [
     [-5n, 1n],
     [0n, 1n],
     [1n, 1n],
-    [86_400n, 86_400n],
+    [9_000_000_000n, 9_000_000_000n],
   ] as const) {
     const { ID, TTL } = await lease.leaseGrant({ TTL: asked });
-    expect([TTL, (await lease.leaseTimeToLive({ ID })).grantedTTL]).toEqual([given, given]);
+    expect([TTL, (await lease.leaseTimeToLive({ ID })).grantedTTL, ...(await keepAlive(ID))]).toEqual([
+      given,
+      given,
+      given,
+    ]);
   }
-  await expect(lease.leaseGrant({ TTL: 86_401n })).rejects.toMatchObject({
+  await expect(lease.leaseGrant({ TTL: 9_000_000_001n })).rejects.toMatchObject({
     rawMessage: "etcdserver: too large lease TTL",
     code: Code.OutOfRange,
   });
@@ -111,4 +117,29 @@ test("a lease of the store's own API may last a part of a second more, of which 
   const { leaseId: ID } = await own.grantLease({ ttlMs: 2_900 });
   expect(await keepAlive(ID)).toEqual([2n]);
   expect(await lease.leaseTimeToLive({ ID })).toMatchObject({ grantedTTL: 2n });
+});
+
+test("a rebuilt store does not grant the lease ids of its predecessor", async () => {
+  const [former, rebuilt] = [await start(), await start()];
+  const { ID } = await former.lease.leaseGrant({ TTL: 60n });
+  await rebuilt.lease.leaseGrant({ TTL: 60n });
+  expect(await rebuilt.keepAlive(ID)).toEqual([0n]);
+});
+
+test("the renewals on one stream wait for a confirmation of leadership together", async () => {
+  const { lease, keepAlive, parts, clock } = await start();
+  const ids = await Promise.all(
+    Array.from({ length: 300 }, async () => (await lease.leaseGrant({ TTL: 60n })).ID),
+  );
+  await clock.advance(1_000);
+  let confirm = (_: bigint): void => {};
+  const confirmation = new Promise<bigint>((resolve) => {
+    confirm = resolve;
+  });
+  const readIndex = vi.spyOn(parts.node, "readIndex").mockReturnValue(confirmation);
+  const renewed = keepAlive(...ids);
+  await turnsUntil(() => readIndex.mock.calls.length >= 100);
+  expect(readIndex.mock.calls.length).toBeGreaterThanOrEqual(100);
+  confirm(0n);
+  expect(await renewed).toEqual(ids.map(() => 60n));
 });

@@ -279,7 +279,12 @@ test("whatever a store says of itself in a snapshot is still so after further co
     return encodeSet(`by ${client}`, Buffer.from("1"), { writeId });
   };
   const user = authCommand({ case: "userAdd", value: { name: "u" } });
-  for (const data of [encodeAllowFormat(NEWEST_COMMAND_FORMAT), encodeGrantLease(9n, 1_000), set(1), user]) {
+  for (const data of [
+    encodeAllowFormat(NEWEST_COMMAND_FORMAT, 7n),
+    encodeGrantLease(9n, 1_000),
+    set(1),
+    user,
+  ]) {
     await applyNext(machine, data);
   }
   await applyNext(machine, encodeCompact(1n));

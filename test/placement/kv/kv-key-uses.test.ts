@@ -43,7 +43,14 @@ import { propertyRuns } from "../../support/property.js";
 import { soon, startMemoryNode } from "../memory-node.js";
 
 const LEASE = 7n;
-const lease = { id: LEASE, ttlMs: 1_000, keys: new Set(["held/1", "held/2"]), isRestored: false };
+const lease = {
+  id: LEASE,
+  ttlMs: 1_000,
+  keys: new Set(["held/1", "held/2"]),
+  isRestored: false,
+  grantedIndex: 0n,
+  checkpointMs: undefined,
+};
 const usesOf = kvKeyUses({ get: (id) => (id === LEASE ? lease : undefined) });
 /** Of whoever ends a lease, keeps it or hangs a key on it. */
 const HOLDS = ["write", "write held/1", "write held/2"];
@@ -167,11 +174,12 @@ const CALLS: Readonly<Record<string, readonly Case[]>> = {
   "Lease/LeaseGrant": of(Lease.method.leaseGrant.input, [{ TTL: 1n }, ["write"]]),
   "Lease/LeaseRevoke": of(Lease.method.leaseRevoke.input, [{ ID: LEASE }, HOLDS]),
   "Lease/LeaseKeepAlive": of(Lease.method.leaseKeepAlive.input, [{ ID: LEASE }, HOLDS]),
-  "Lease/LeaseTimeToLive": of(Lease.method.leaseTimeToLive.input, [
-    { ID: LEASE, keys: true },
-    ["read held/1", "read held/2"],
-  ]),
-  "Lease/LeaseLeases": of(Lease.method.leaseLeases.input, [{}, ["read .."]]),
+  "Lease/LeaseTimeToLive": of(
+    Lease.method.leaseTimeToLive.input,
+    [{ ID: LEASE, keys: true }, ["read held/1", "read held/2"]],
+    [{ ID: LEASE }, []],
+  ),
+  "Lease/LeaseLeases": of(Lease.method.leaseLeases.input, [{}, []]),
   "Lock/Lock": of(
     Lock.method.lock.input,
     [{ name: bytes("n") }, ["read n/..n0", "write n/..n0"]],

@@ -102,7 +102,7 @@ const LIMITS: Readonly<
   operations: [(client, size) => client.txn({ success: gets(size) }), 128, 129],
   "operations on the other branch": [(client, size) => client.txn({ failure: gets(size) }), 128, 129],
   "shortest lease": [(client, ttlMs) => client.grantLease({ ttlMs }), 1_000, 999],
-  "longest lease": [(client, ttlMs) => client.grantLease({ ttlMs }), 86_400_000, 86_400_001],
+  "longest lease": [(client, ms) => client.grantLease({ longTtlMs: BigInt(ms) }), 9e12, 9e12 + 1],
   "shortest progress": [
     (client, ms) => firstOf(client.watch({ range: ALL, progressIntervalMs: ms })),
     100,

@@ -147,7 +147,7 @@ export class PlainStore {
         if (draft.leases.has(leaseId)) return { refused: true, leaseId };
         for (let free = index + this.leftOut; leaseId === 0n; free += 1n)
           if (!draft.leases.has(free)) leaseId = free;
-        draft.leases.set(leaseId, value.ttlMs);
+        draft.leases.set(leaseId, Number(value.ttlMs));
         return { leaseId };
       }
       case "revokeLease": {
@@ -158,6 +158,8 @@ export class PlainStore {
           for (const [key, entry] of draft.find(() => true)) if (entry.leaseId === leaseId) draft.delete(key);
         return { existed };
       }
+      case "checkpointLeases":
+        return { refused: value.term !== term };
       case "allowFormat":
         this.commandFormat = Math.max(this.commandFormat, value);
         return {};

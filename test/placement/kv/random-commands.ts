@@ -214,11 +214,14 @@ const kinds: { readonly [K in Kind]: fc.Arbitrary<CommandInit["command"]> } = {
     .record({ compare: fc.array(compare, { maxLength: 2 }), success: operations, failure: operations })
     .map((init) => ({ case: "txn", value: init })),
   grantLease: fc
-    .record({ leaseId, ttlMs: fc.constantFrom(1, 1_000, 60_000) })
+    .record({ leaseId, ttlMs: fc.constantFrom(1n, 1_000n, 60_000n) })
     .map((init) => ({ case: "grantLease", value: init })),
   revokeLease: fc
     .record({ leaseId, expiredInTerm: fc.constantFrom(0n, 1n, 2n) })
     .map((init) => ({ case: "revokeLease", value: init })),
+  checkpointLeases: fc
+    .record({ leaseId, grantedIndex: fc.bigInt(0n, 9n), remainingMs: fc.constantFrom(0n, 500n) })
+    .map((init) => ({ case: "checkpointLeases", value: { term: 1n, checkpoints: [init] } })),
   deleteRange: removeRange.map((init) => ({ case: "deleteRange", value: init })),
   allowFormat: fc.constantFrom(1, 2, 3, 4).map((format) => ({ case: "allowFormat", value: format })),
   etcdTxn: etcdTxn.map((init) => ({ case: "etcdTxn", value: init })),

@@ -115,7 +115,7 @@ const WAYS = [
   methodName(Cluster.method.memberList),
   ...LOGIN,
 ];
-const ITSELF = [methodName(Auth.method.userGet), methodName(Auth.method.roleGet)];
+const ITSELF = [Auth.method.userGet, Auth.method.roleGet, Auth.method.authStatus].map(methodName);
 const PROCESSES = ["RaftHostService/Groups", "RaftHostService/Processes"];
 const CONDITION = [methodName(Maintenance.method.status), methodName(Maintenance.method.alarm)];
 

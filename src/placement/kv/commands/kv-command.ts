@@ -7,27 +7,30 @@ import {
   type AuthCommand,
   type DeleteCommand,
   type DeleteRangeCommand,
-  type GrantLeaseCommand,
+  Denial,
   type KvCommand,
   KvCommandSchema,
   type KvRecord,
   type KvResult,
   KvResultSchema,
-  type RevokeLeaseCommand,
+  type LeaseCheckpointSchema,
   SessionProblem,
   type SetCommand,
 } from "../../../gen/records_pb.js";
 import type { DeleteRangeRequest, KeyValue, TxnRequest, WriteId } from "../../../gen/service_pb.js";
 import type { Command } from "../../../node/ports.js";
 import type { KvAuth } from "../../users/auth.js";
+import { commandDenial } from "../../users/command-caller.js";
 import { type KeySpan, keyRangeProblem, keySpan } from "../kv-key-range.js";
-import { keyProblem, leasedValueProblem, MAX_LEASE_TTL_MS, MIN_LEASE_TTL_MS } from "../kv-limits.js";
+import { keyProblem, leasedValueProblem } from "../kv-limits.js";
 import { type KvSessions, writeIdProblem } from "../kv-sessions.js";
+import { checkpointLeases, grantLease, revokeLease } from "../leases/kv-lease-commands.js";
+import { leaseLimits, ttlProblem } from "../leases/kv-lease-limits.js";
 import type { KvLeases } from "../leases/kv-leases.js";
 import { deleteAll, entriesOf, selectDeletions, TOO_MANY_KEYS } from "./kv-delete-range.js";
 import { etcdTxnProblem } from "./kv-etcd-check.js";
 import { applyEtcdTxn } from "./kv-etcd-txn.js";
-import { compareModRevision, SKIPPED_REVISIONS } from "./kv-restores.js";
+import { compareModRevision } from "./kv-restores.js";
 import { applyTxn, removeAt, setAt, txnProblem } from "./kv-transaction.js";
 import {
   encodeSetCommand,
@@ -80,8 +83,9 @@ export function encodeDeleteRange(request: DeleteRangeRequest): Uint8Array {
 }
 
 /** Only when every member reads it. */
-export function encodeAllowFormat(format: number): Uint8Array {
-  return encode({ case: "allowFormat", value: format }, undefined);
+export function encodeAllowFormat(format: number, storeId = 0n): Uint8Array {
+  const command = { case: "allowFormat", value: format } as const;
+  return toBinary(KvCommandSchema, create(KvCommandSchema, { command, storeId }));
 }
 
 export function encodeTxn({ compare, success, failure, writeId }: TxnRequest): Uint8Array {
@@ -100,14 +104,30 @@ export function encodeAuthChange(change: AuthCommand["change"]): Uint8Array {
   return encode({ case: "auth", value: { change } }, undefined);
 }
 
-/** @param leaseId 0n: any that is free */
 export function encodeGrantLease(leaseId: bigint, ttlMs: number, writeId?: WriteId): Uint8Array {
-  return encode({ case: "grantLease", value: { leaseId, ttlMs } }, writeId);
+  return encode({ case: "grantLease", value: { leaseId, ttlMs: BigInt(ttlMs) } }, writeId);
 }
 
 /** @param expiredInTerm of the leader that found the lease expired; without it a client wants the lease to end */
 export function encodeRevokeLease(leaseId: bigint, writeId?: WriteId, expiredInTerm = 0n): Uint8Array {
   return encode({ case: "revokeLease", value: { leaseId, expiredInTerm } }, writeId);
+}
+
+/** @param grantedIndex undefined before format 5 */
+export function encodeExpireLease(
+  leaseId: bigint,
+  term: bigint,
+  grantedIndex: bigint | undefined,
+): Uint8Array {
+  const value = { leaseId, expiredInTerm: term, ...(grantedIndex !== undefined && { grantedIndex }) };
+  return encode({ case: "revokeLease", value }, undefined);
+}
+
+export function encodeCheckpointLeases(
+  term: bigint,
+  checkpoints: MessageInitShape<typeof LeaseCheckpointSchema>[],
+): Uint8Array {
+  return encode({ case: "checkpointLeases", value: { term, checkpoints } }, undefined);
 }
 
 export function decodeResult(bytes: Uint8Array): KvResult {
@@ -119,6 +139,8 @@ export interface KvView {
   revision: bigint;
   /** The newest format of commands that may be in the log. */
   commandFormat: number;
+  /** As in KvStoreState. */
+  storeId: bigint;
   /** What came before this revision is forgotten on every node. */
   compactedRevision: bigint;
   /** With which the store began each time that it was restored from a backup. */
@@ -158,11 +180,17 @@ export function applyEncodedCommand(
   sessions.expire(index);
   const command = decodeCommand(data);
   if (typeof command === "string") return encodeResult(rejection(view, command));
-  const problem = commandProblem(command);
+  const problem = commandProblem(command, view.commandFormat);
   if (problem !== undefined) return encodeResult(rejection(view, problem));
   const { writeId } = command;
-  if (writeId === undefined) return encodeResult(apply(view, command, index, term));
-  const admission = sessions.admit(writeId);
+  const admission = writeId && sessions.admit(writeId);
+  // A denial is not recorded in the session, and does not replace the result of an earlier attempt.
+  const denial =
+    admission === undefined || admission.kind === "new" ? commandDenial(view, command) : Denial.NONE;
+  if (denial !== Denial.NONE)
+    return encodeResult(create(KvResultSchema, { revision: view.revision, denial }));
+  if (writeId === undefined || admission === undefined)
+    return encodeResult(apply(view, command, index, term));
   switch (admission.kind) {
     case "known":
       return admission.result;
@@ -198,7 +226,7 @@ function decodeCommand(data: Uint8Array): KvCommand | string {
   }
 }
 
-function commandProblem({ command, writeId }: KvCommand): string | undefined {
+function commandProblem({ command, writeId }: KvCommand, format: number): string | undefined {
   const problem = writeId && writeIdProblem(writeId);
   if (problem !== undefined) return problem;
   switch (command.case) {
@@ -213,10 +241,11 @@ function commandProblem({ command, writeId }: KvCommand): string | undefined {
     case "etcdTxn":
       return etcdTxnProblem(command.value);
     case "grantLease":
-      return ttlProblem(command.value.ttlMs);
+      return ttlProblem(Number(command.value.ttlMs), leaseLimits(format));
     case "deleteRange":
       return keyRangeProblem(command.value.range);
     case "revokeLease":
+    case "checkpointLeases":
     case "allowFormat":
     case "compact":
     case "auth":
@@ -228,7 +257,7 @@ function commandProblem({ command, writeId }: KvCommand): string | undefined {
   }
 }
 
-function apply(view: KvView, { command }: KvCommand, index: bigint, term: bigint): KvResult {
+function apply(view: KvView, { command, storeId }: KvCommand, index: bigint, term: bigint): KvResult {
   switch (command.case) {
     case "set":
       return set(view, command.value);
@@ -242,10 +271,13 @@ function apply(view: KvView, { command }: KvCommand, index: bigint, term: bigint
       return grantLease(view, command.value, index);
     case "revokeLease":
       return revokeLease(view, command.value, term);
+    case "checkpointLeases":
+      return checkpointLeases(view, command.value, term);
     case "deleteRange":
       return removeRange(view, command.value);
     case "allowFormat":
       view.commandFormat = Math.max(view.commandFormat, command.value);
+      if (view.storeId === 0n && command.value >= MULTI_VERSION) view.storeId = storeId;
       return create(KvResultSchema, { revision: view.revision });
     case "compact":
       return compact(view, command.value);
@@ -303,40 +335,6 @@ function removeRange(view: KvView, command: DeleteRangeCommand): KvResult {
     entries: entriesOf(deletions, previousEntries),
     more,
   });
-}
-
-/** What is wrong with the time of a lease, as a sentence; undefined when nothing is. */
-export function ttlProblem(ttlMs: number): string | undefined {
-  if (ttlMs >= MIN_LEASE_TTL_MS && ttlMs <= MAX_LEASE_TTL_MS) return undefined;
-  return `ttl_ms is ${ttlMs}: give ${MIN_LEASE_TTL_MS.toLocaleString("en")} to ${MAX_LEASE_TTL_MS.toLocaleString("en")}`;
-}
-
-function grantLease(view: KvView, command: GrantLeaseCommand, index: bigint): KvResult {
-  const { leases, revision, restoredRevisions } = view;
-  if (leases.get(command.leaseId) !== undefined) {
-    return create(KvResultSchema, { revision, refused: true, leaseId: command.leaseId });
-  }
-  const overLimit = leases.fullness;
-  if (overLimit !== "") return create(KvResultSchema, { revision, overLimit });
-  let { leaseId } = command;
-  // No two entries have the same index, apart from those that a restore has undone: their leases may still have holders.
-  const first = index + SKIPPED_REVISIONS * BigInt(restoredRevisions.length);
-  // Only a client's own choice can be in the way.
-  for (let free = first; leaseId === 0n; free += 1n) if (leases.get(free) === undefined) leaseId = free;
-  leases.grant(leaseId, command.ttlMs);
-  return create(KvResultSchema, { revision, leaseId });
-}
-
-/** All of its keys are deleted at one revision, in an order that is the same everywhere. */
-function revokeLease(view: KvView, { leaseId, expiredInTerm }: RevokeLeaseCommand, term: bigint): KvResult {
-  const isOutdated = expiredInTerm !== 0n && expiredInTerm !== term;
-  const lease = isOutdated ? undefined : view.leases.get(leaseId);
-  if (lease !== undefined) {
-    const revision = view.revision + 1n;
-    for (const key of [...lease.keys].sort()) removeAt(view, revision, key);
-    view.leases.forget(leaseId);
-  }
-  return create(KvResultSchema, { revision: view.revision, existed: lease !== undefined });
 }
 
 function refusalOf(view: KvView, key: string, ifModRevision: bigint | undefined): KvResult | undefined {

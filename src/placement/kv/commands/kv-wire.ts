@@ -5,6 +5,7 @@ import { fromBinary } from "@bufbuild/protobuf";
 import { BinaryReader } from "@bufbuild/protobuf/wire";
 import { NO_BYTES } from "../../../core/messages.js";
 import {
+  Denial,
   type KvCommand,
   KvPastPageSchema,
   type KvRecord,
@@ -96,6 +97,7 @@ export function readSetCommand(bytes: Uint8Array): KvCommand | undefined {
   const command: KvCommand = {
     $typeName: "raftnode.records.v1.KvCommand",
     command: { case: "set", value },
+    storeId: 0n,
   };
   if (reader.position < bytes.length) {
     if (reader.varint() !== WRITE_ID) return undefined;
@@ -155,6 +157,7 @@ export function newResult(revision: bigint, existed: boolean, modRevision = 0n):
     deleted: 0n,
     entries: [],
     more: false,
+    denial: Denial.NONE,
   };
 }
 
@@ -174,7 +177,7 @@ function isWriteResult(result: KvResult): boolean {
     result;
   const isAccepted = rejected === "" && !refused && overLimit === "" && missingLeaseId === 0n;
   const isPlain = txn === undefined && etcdTxn === undefined && leaseId === 0n && deleted === 0n;
-  return isAccepted && isPlain && sessionProblem === SessionProblem.NONE;
+  return isAccepted && isPlain && sessionProblem === SessionProblem.NONE && result.denial === Denial.NONE;
 }
 
 /** What `encodeWriteResult` has encoded; undefined: something else, or nothing that is read here. */

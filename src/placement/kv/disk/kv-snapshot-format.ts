@@ -192,6 +192,8 @@ function restoredLease(payload: Buffer, arena: RecordArena): Buffer {
   const key = metadataKey({ kind: "lease", id });
   const lease = fromBinary(KvLeaseSchema, decodeRecord("the snapshot", key, encoded));
   lease.restored = true;
+  // Its holder may have renewed it after the backup was taken.
+  delete lease.checkpointMs;
   return Buffer.concat([id, encodeRecord(key, toBinary(KvLeaseSchema, lease), arena)]);
 }
 

@@ -251,6 +251,7 @@ function storedState(state: KvState, appliedIndex: LogIndex): KvStoreState {
     leaseCount: BigInt(leases.count),
     forgottenRevision: sessions.forgottenRevision,
     commandFormat: state.commandFormat,
+    storeId: state.storeId,
     compactedRevision: state.compactedRevision,
     restoredRevisions: [...state.restoredRevisions],
     auth: state.auth.encoded,

@@ -1,13 +1,34 @@
-// The calls of KvService that are about leases. All of them are the leader's.
+// The lease methods of KvService. All of them run on the leader.
 
-import type { ServiceImpl } from "@connectrpc/connect";
+import { randomBytes } from "node:crypto";
+import { create } from "@bufbuild/protobuf";
+import type { HandlerContext } from "@connectrpc/connect";
 import type { KvRecord } from "../../../gen/records_pb.js";
-import { KvService } from "../../../gen/service_pb.js";
+import {
+  type GrantLeaseRequest,
+  type GrantLeaseResponse,
+  GrantLeaseResponseSchema,
+  type KeepLeaseRequest,
+  type KeepLeaseResponse,
+  KeepLeaseResponseSchema,
+  KvService,
+  type LeaseInfo,
+  LeaseInfoSchema,
+  type LeasesRequest,
+  type LeasesResponse,
+  LeasesResponseSchema,
+  type RevokeLeaseRequest,
+  type RevokeLeaseResponse,
+  RevokeLeaseResponseSchema,
+} from "../../../gen/service_pb.js";
 import { RaftNodeError } from "../../../node/errors.js";
 import type { LeaderCalls } from "../../../services/leader/leader-calls.js";
 import { callUnary } from "../../../services/unary.js";
-import { encodeGrantLease, encodeRevokeLease, ttlProblem } from "../commands/kv-command.js";
+import { durationMs, longMs, shortMs } from "../../../util/long-duration.js";
+import { encodeGrantLease, encodeRevokeLease } from "../commands/kv-command.js";
 import type { KvWriter } from "../kv-writer.js";
+import { formatForTtl, ttlProblem } from "./kv-lease-limits.js";
+import type { LeaseView } from "./kv-lessor.js";
 
 export interface LeaseCallsOptions {
   readonly calls: LeaderCalls;
@@ -15,26 +36,31 @@ export interface LeaseCallsOptions {
   readonly machine: { get(key: string): Pick<KvRecord, "createRevision"> | undefined };
 }
 
+export interface LeaseCalls {
+  grantLease(request: GrantLeaseRequest, context: HandlerContext): Promise<GrantLeaseResponse>;
+  keepLease(request: KeepLeaseRequest, context: HandlerContext): Promise<KeepLeaseResponse>;
+  revokeLease(request: RevokeLeaseRequest, context: HandlerContext): Promise<RevokeLeaseResponse>;
+  leases(request: LeasesRequest, context: HandlerContext): Promise<LeasesResponse>;
+}
+
 const MAX_SHOWN_KEYS = 100;
 
-type LeaseMethods = "grantLease" | "keepLease" | "revokeLease" | "leases";
-
-export function leaseCalls(options: LeaseCallsOptions): Pick<ServiceImpl<typeof KvService>, LeaseMethods> {
-  const { calls, writer, machine } = options;
+export function leaseCalls({ calls, writer, machine }: LeaseCallsOptions): LeaseCalls {
   const { method } = KvService;
   return {
     grantLease: async (request, context) => {
+      const ttlMs = durationMs(request.ttlMs, request.longTtlMs);
       calls.local("write", context, () => {
-        const problem = ttlProblem(request.ttlMs);
+        const problem = ttlProblem(ttlMs);
         if (problem !== undefined) throw new RaftNodeError("invalidArgument", problem);
       });
       return calls.write(context, {
         withoutSignal: true,
         repeatable: request.writeId !== undefined,
         here: async (call) => {
-          const command = encodeGrantLease(request.leaseId, request.ttlMs, request.writeId);
-          const { leaseId, refused, revision } = await writer.propose(command, call);
-          return { leaseId, refused, revision };
+          const command = encodeGrantLease(request.leaseId || randomLeaseId(), ttlMs, request.writeId);
+          const { leaseId, refused, revision } = await writer.propose(command, call, formatForTtl(ttlMs));
+          return create(GrantLeaseResponseSchema, { leaseId, refused, revision });
         },
         there: (transport, call) => callUnary(transport, method.grantLease, request, call),
       });
@@ -43,7 +69,10 @@ export function leaseCalls(options: LeaseCallsOptions): Pick<ServiceImpl<typeof 
       calls.write(context, {
         withoutSignal: true,
         repeatable: true,
-        here: async (call) => ({ ttlMs: await writer.lessor.keep(request.leaseId, call) }),
+        here: async (call) => {
+          const ttlMs = await writer.keepLease(request.leaseId, call);
+          return create(KeepLeaseResponseSchema, { ttlMs: shortMs(ttlMs), longTtlMs: longMs(ttlMs) });
+        },
         there: (transport, call) => callUnary(transport, method.keepLease, request, call),
       }),
     revokeLease: async (request, context) =>
@@ -53,7 +82,7 @@ export function leaseCalls(options: LeaseCallsOptions): Pick<ServiceImpl<typeof 
         here: async (call) => {
           const command = encodeRevokeLease(request.leaseId, request.writeId);
           const { existed, revision } = await writer.propose(command, { ...call, essential: true });
-          return { revoked: existed, revision };
+          return create(RevokeLeaseResponseSchema, { revoked: existed, revision });
         },
         there: (transport, call) => callUnary(transport, method.revokeLease, request, call),
       }),
@@ -62,32 +91,40 @@ export function leaseCalls(options: LeaseCallsOptions): Pick<ServiceImpl<typeof 
         withoutSignal: true,
         repeatable: true,
         here: async (call) => {
-          const all = await writer.lessor.list(call);
-          const later = all.filter(({ lease }) => lease.id > request.afterLeaseId);
-          const page = request.limit === 0 ? later : later.slice(0, request.limit);
-          const keysShown = Math.min(request.keysPerLease, MAX_SHOWN_KEYS);
-          const leases = page.map(({ lease, remainingMs }) => ({
-            leaseId: lease.id,
-            ttlMs: lease.ttlMs,
-            remainingMs: Math.floor(remainingMs),
-            keys: lease.keys.size,
-            firstKeys: [...firstOf(lease.keys, keysShown)].map((key) => ({
-              key,
-              createRevision: machine.get(key)?.createRevision ?? 0n,
-            })),
-          }));
-          return { leases, more: page.length < later.length };
+          const limit = request.limit || Number.POSITIVE_INFINITY;
+          const found = await writer.lessor.list(call, { afterId: request.afterLeaseId, limit: limit + 1 });
+          const keyCount = Math.min(request.keysPerLease, MAX_SHOWN_KEYS);
+          const leases = found.slice(0, limit).map((view) => leaseInfo(view, keyCount, machine));
+          return create(LeasesResponseSchema, { leases, more: found.length > limit });
         },
         there: (transport, call) => callUnary(transport, method.leases, request, call),
       }),
   };
 }
 
-function* firstOf(keys: Iterable<string>, count: number): Generator<string> {
-  let left = count;
+/**
+ * A client may outlive its cluster, and must not renew a stranger's lease in a new one: so ids do not follow from the state.
+ * They have 53 bits, so that a JSON number holds them exactly.
+ */
+function randomLeaseId(): bigint {
+  return randomBytes(8).readBigUInt64BE() >> 11n || 1n;
+}
+
+function leaseInfo(view: LeaseView, keyCount: number, machine: LeaseCallsOptions["machine"]): LeaseInfo {
+  const { id, ttlMs, keys } = view.lease;
+  const remainingMs = Math.floor(view.remainingMs);
+  const firstKeys = [];
   for (const key of keys) {
-    if (left === 0) return;
-    left -= 1;
-    yield key;
+    if (firstKeys.length === keyCount) break;
+    firstKeys.push({ key, createRevision: machine.get(key)?.createRevision ?? 0n });
   }
+  return create(LeaseInfoSchema, {
+    leaseId: id,
+    ttlMs: shortMs(ttlMs),
+    longTtlMs: longMs(ttlMs),
+    remainingMs: shortMs(remainingMs),
+    longRemainingMs: longMs(remainingMs),
+    keys: keys.size,
+    firstKeys,
+  });
 }

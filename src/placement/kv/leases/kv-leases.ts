@@ -1,18 +1,37 @@
-// The leases of the store, and which keys each of them has. Part of the replicated state, so without a clock: when a lease
-// has expired is for the leader to say (kv-lessor.ts), through the log.
+// The leases of the store and their keys. This is replicated state, so it has no clock: the leader decides when a lease has
+// expired (kv-lessor.ts), and proposes its revocation.
 
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { KvLeaseSchema } from "../../../gen/records_pb.js";
+import type { Cancel } from "../../../node/ports.js";
 import type { MetadataChange } from "../disk/kv-metadata.js";
-import { MAX_KEYS_PER_LEASE, MAX_LEASED_KEYS, MAX_LEASES } from "../kv-limits.js";
+import { MAX_KEYS_PER_LEASE, MAX_LEASED_KEYS } from "../kv-limits.js";
 
 export interface KvLease {
   readonly id: bigint;
   readonly ttlMs: number;
   readonly keys: ReadonlySet<string>;
-  /** It came with a backup, and cannot be renewed. */
+  /** The lease was restored from a backup, and cannot be renewed. */
   readonly isRestored: boolean;
+  /** The log index of the grant, or 0n if that was before command format 5. */
+  readonly grantedIndex: bigint;
+  /** An upper bound on the time that remained when the checkpoint was applied. Undefined if there is no checkpoint. */
+  readonly checkpointMs: number | undefined;
 }
+
+interface MutableLease extends KvLease {
+  readonly keys: Set<string>;
+  checkpointMs: number | undefined;
+}
+
+export type LeaseChange =
+  | { readonly kind: "granted" | "checkpointed" | "ended"; readonly lease: KvLease }
+  | { readonly kind: "loaded" };
+
+export type LeaseReader = Pick<
+  KvLeases,
+  "get" | "ids" | "count" | "keyCount" | "onChange" | typeof Symbol.iterator
+>;
 
 /** A key that is to be written under a lease; 0n: under none. */
 export interface LeasedWrite {
@@ -24,15 +43,16 @@ export interface LeasedWrite {
 export type LeaseProblem = { readonly missingLeaseId: bigint } | { readonly overLimit: string };
 
 export class KvLeases implements Iterable<KvLease> {
-  #leases = new Map<bigint, KvLease & { readonly keys: Set<string> }>();
+  #leases = new Map<bigint, MutableLease>();
   #dirty = new Set<bigint>();
   #keyCount = 0;
+  readonly #listeners = new Set<(change: LeaseChange) => void>();
 
   get count(): number {
     return this.#leases.size;
   }
 
-  /** Keys that go with a lease, whichever. */
+  /** The number of keys that are attached to any lease. */
   get keyCount(): number {
     return this.#keyCount;
   }
@@ -47,8 +67,8 @@ export class KvLeases implements Iterable<KvLease> {
   }
 
   /**
-   * Takes over what was on disk.
-   * @param keys by lease; owned by this object from now on.
+   * Replaces all leases with the stored ones.
+   * @param keys the keys of each lease; this object takes ownership of the sets
    * @throws what `fromBinary` throws
    */
   load(bodies: Iterable<Uint8Array>, keys: ReadonlyMap<bigint, Set<string>>): void {
@@ -56,31 +76,65 @@ export class KvLeases implements Iterable<KvLease> {
     this.#dirty = new Set();
     this.#keyCount = 0;
     for (const body of bodies) {
-      const { leaseId: id, ttlMs, restored: isRestored } = fromBinary(KvLeaseSchema, body);
+      const { leaseId: id, ttlMs, restored, grantedIndex, checkpointMs } = fromBinary(KvLeaseSchema, body);
       const own = keys.get(id) ?? new Set();
-      this.#leases.set(id, { id, ttlMs, keys: own, isRestored });
+      this.#leases.set(id, {
+        id,
+        ttlMs: Number(ttlMs),
+        keys: own,
+        isRestored: restored,
+        grantedIndex,
+        checkpointMs: checkpointMs === undefined ? undefined : Number(checkpointMs),
+      });
       this.#keyCount += own.size;
     }
+    this.#changed({ kind: "loaded" });
   }
 
-  /** Not empty: why there cannot be another one. */
-  get fullness(): string {
-    if (this.#leases.size < MAX_LEASES) return "";
-    return `there are ${shown(MAX_LEASES)} leases, the most that are allowed: revoke one, or let one expire`;
+  /** Returns the ids above `after`, in ascending order. */
+  ids(after = 0n): BigUint64Array {
+    const ids = new BigUint64Array(this.#leases.size);
+    let count = 0;
+    for (const id of this.#leases.keys()) if (id > after) ids[count++] = id;
+    return ids.subarray(0, count).sort();
   }
 
-  grant(id: bigint, ttlMs: number): void {
-    this.#leases.set(id, { id, ttlMs, keys: new Set(), isRestored: false });
-    this.#dirty.add(id);
+  /** The listener runs while the command is being applied. */
+  onChange(listener: (change: LeaseChange) => void): Cancel {
+    this.#listeners.add(listener);
+    return () => this.#listeners.delete(listener);
   }
 
-  /** Of a lease that has no keys any more. */
+  grant(id: bigint, ttlMs: number, grantedIndex = 0n): void {
+    const lease = {
+      id,
+      ttlMs,
+      keys: new Set<string>(),
+      isRestored: false,
+      grantedIndex,
+      checkpointMs: undefined,
+    };
+    this.#leases.set(id, lease);
+    this.#changed({ kind: "granted", lease });
+  }
+
+  /** Sets the checkpoint of a lease, or removes it. */
+  checkpoint(id: bigint, remainingMs: number | undefined): void {
+    const lease = this.#leases.get(id);
+    if (lease === undefined) return;
+    lease.checkpointMs = remainingMs;
+    this.#changed({ kind: "checkpointed", lease });
+  }
+
+  /** Removes a lease whose keys have been deleted. */
   forget(id: bigint): void {
+    const lease = this.#leases.get(id);
+    if (lease === undefined) return;
     this.#leases.delete(id);
-    this.#dirty.add(id);
+    this.#changed({ kind: "ended", lease });
   }
 
-  /** Whether these writes, each of another key, can be done together. */
+  /** Checks that these writes, each of a different key, can be applied together. */
   problemOf(writes: readonly LeasedWrite[]): LeaseProblem | undefined {
     const added = new Map<bigint, number>();
     for (const { key, leaseId } of writes) {
@@ -101,7 +155,7 @@ export class KvLeases implements Iterable<KvLease> {
     return { overLimit: `${shown(MAX_LEASED_KEYS)} keys are attached to leases, the most that are allowed` };
   }
 
-  /** The key was under one lease, or none, and is under another now. */
+  /** Moves a key from one lease to another; 0n stands for no lease. */
   move(key: string, from: bigint, to: bigint): void {
     if (from === to) return;
     if (this.#leases.get(from)?.keys.delete(key) === true) this.#keyCount -= 1;
@@ -111,7 +165,7 @@ export class KvLeases implements Iterable<KvLease> {
     this.#keyCount += 1;
   }
 
-  /** What changed since the last call. Which keys a lease has stands in their records. */
+  /** Returns the changes since the last call. The keys of a lease are not stored with it: each record names its lease. */
   takeDirty(): readonly MetadataChange[] {
     const dirty = this.#dirty;
     this.#dirty = new Set();
@@ -119,10 +173,25 @@ export class KvLeases implements Iterable<KvLease> {
       const id = Buffer.alloc(8);
       id.writeBigUInt64BE(leaseId);
       const lease = this.#leases.get(leaseId);
-      const body = lease && toBinary(KvLeaseSchema, create(KvLeaseSchema, { leaseId, ttlMs: lease.ttlMs }));
-      return { kind: "lease", id, body };
+      return { kind: "lease", id, body: lease && encodeLease(lease) };
     });
   }
+
+  #changed(change: LeaseChange): void {
+    if (change.kind !== "loaded") this.#dirty.add(change.lease.id);
+    for (const listener of this.#listeners) listener(change);
+  }
+}
+
+function encodeLease({ id, ttlMs, isRestored, grantedIndex, checkpointMs }: KvLease): Uint8Array {
+  const stored = create(KvLeaseSchema, {
+    leaseId: id,
+    ttlMs: BigInt(ttlMs),
+    restored: isRestored,
+    grantedIndex,
+  });
+  if (checkpointMs !== undefined) stored.checkpointMs = BigInt(checkpointMs);
+  return toBinary(KvLeaseSchema, stored);
 }
 
 function shown(count: number): string {

@@ -1,27 +1,35 @@
-// Expires leases. Only the leader counts their time, in memory. A client may rely on its time to live over every change of
-// leader: a new leader starts every lease anew, and is elected after a majority has confirmed the old one for the renewal.
+// Renews and expires leases. A lease never ends before its TTL has passed since the last acknowledged renewal was requested.
+//
+// The leader renews leases in memory, so a new leader has to assume that each lease was renewed just before the election. A
+// checkpoint removes that doubt: it is a replicated upper bound on the remaining time, which every node counts down from the
+// moment when it applies it. The next renewal must first remove the checkpoint, through the log.
 
 import type { LogIndex, Term } from "../../../core/types.js";
-import { ErrorDetail_Outcome } from "../../../gen/service_pb.js";
 import { RaftNodeError } from "../../../node/errors.js";
-import type { Cancel, Clock } from "../../../node/ports.js";
+import type { Cancel, Clock, CommandFormats } from "../../../node/ports.js";
 import type { CallOptions } from "../../../node/requests/calls.js";
 import type { ProposeOptions } from "../../../node/requests/proposals.js";
-import { ERROR_TABLE, ServiceError } from "../../../services/connect-errors.js";
+import { ServiceError } from "../../../services/connect-errors.js";
 import { type LedNode, requireLeader } from "../../../services/leader/leader-only.js";
-import { encodeRevokeLease } from "../commands/kv-command.js";
-import type { KvLease, KvLeases } from "./kv-leases.js";
+import { CHECKPOINTED_LEASES } from "./kv-lease-limits.js";
+import type { KvLease, LeaseChange, LeaseReader } from "./kv-leases.js";
+import { LeaseClock } from "./lease-clock.js";
+import { LeaseTerm } from "./lease-term.js";
 
-/** What is asked of the node here; a RaftNode fits. */
+/** The part of a RaftNode that the lessor uses. */
 export interface LessorNode extends LedNode {
   readonly term: Term;
   propose(data: Uint8Array, options?: ProposeOptions): Promise<unknown>;
   readIndex(options?: CallOptions): Promise<LogIndex>;
+  on(event: "transfer", listener: () => void): Cancel;
 }
 
 export interface LessorOptions {
   readonly node: LessorNode;
-  readonly leases: Pick<KvLeases, "get" | typeof Symbol.iterator>;
+  readonly machine: {
+    readonly leases: LeaseReader;
+    readonly commandFormats: Pick<CommandFormats, "allowed">;
+  };
   readonly clock: Clock;
 }
 
@@ -30,145 +38,185 @@ export interface LeaseView {
   readonly remainingMs: number;
 }
 
-const CHECK_INTERVAL_MS = 100;
+export interface LeasePage {
+  /** Only leases with a higher id are returned. */
+  readonly afterId: bigint;
+  readonly limit: number;
+}
+
 /**
- * At most this much is counted from one look to the next. After a standstill of this process the renewals that came
- * meanwhile are still unread: they must be read before the time that passed counts.
+ * A renewal relies on a confirmation of leadership that was requested at most this long ago. Any later leader was elected after
+ * that request, and adds a grace period that is longer than this.
  */
-const MAX_STEP_MS = 2 * CHECK_INTERVAL_MS;
-/** More than one step: between two looks, everything that waits on a socket is read. */
-const GRACE_MS = 500;
-/** Leases whose end is on its way at a time: each may take thousands of keys with it, and clients' writes wait behind them. */
-const MAX_ENDING = 200;
+const SHARED_CONFIRMATION_MS = 100;
 
-/** What is known of the leases while this node leads in one term. By their objects: one that is granted anew is another. */
-class LeaderTerm {
-  readonly deadlines = new WeakMap<KvLease, number>();
-  /** Their end is proposed. It may be applied at any time, so they must not be reported as alive. */
-  readonly ending = new WeakSet<KvLease>();
-  /** Ends that are proposed and not applied yet. */
-  underWay = 0;
-
-  constructor(readonly term: Term) {}
+interface Leadership {
+  readonly term: Term;
+  readonly deadlines: LeaseTerm;
+  /** When the newest successful confirmation was requested, by the node's clock. */
+  confirmedMs: number;
 }
 
 export class Lessor {
   readonly #options: LessorOptions;
-  readonly #stop: Cancel;
-  #leaderTerm: LeaderTerm | undefined;
-  #countedMs = 0;
-  #checkedMs: number;
+  readonly #clock: LeaseClock;
+  readonly #cancels: readonly Cancel[];
+  /** The deadlines from checkpoints that this node applied. Checkpoints that it loaded count from `#loadedMs`. */
+  readonly #checkpointDeadlines = new WeakMap<KvLease, number>();
+  #loadedMs = 0;
+  #leadership: Leadership | undefined;
+  #isTakingOver = false;
 
   constructor(options: LessorOptions) {
-    const { clock } = options;
+    const { node, machine, clock } = options;
     this.#options = options;
-    this.#checkedMs = clock.nowMs();
-    this.#stop = clock.every(CHECK_INTERVAL_MS, () => this.#checkExpiry());
+    this.#clock = new LeaseClock(clock, () => this.#tick());
+    this.#cancels = [
+      this.#clock.stop,
+      machine.leases.onChange((change) => this.#changed(change)),
+      node.on("transfer", () => this.#current?.deadlines.handOver()),
+    ];
   }
 
   stop(): void {
-    this.#stop();
+    for (const cancel of this.#cancels) cancel();
   }
 
   /**
-   * Renews a lease for its whole time, which it returns: from when this was called on, it lives at least so long.
+   * Renews a lease and returns its TTL, which counts from this call.
+   * @param authorize throws if the caller may not renew the lease with the keys that it has now
    * @throws ServiceError `leaseNotFound`; RaftNodeError as `readIndex`, and `notLeader`
    */
-  async keep(id: bigint, call?: CallOptions): Promise<number> {
-    const { leases } = this.#options;
-    const leaderTerm = this.#requireLeaderTerm();
-    const known = leases.get(id);
-    // Before leadership is confirmed: to let a lease live longer does no harm, to be told so too early would.
-    if (known?.isRestored === false) leaderTerm.deadlines.set(known, this.#nowMs() + known.ttlMs);
-    await this.#confirmLeadership(leaderTerm, call);
-    const lease = leases.get(id);
-    if (lease === undefined || leaderTerm.ending.has(lease)) throw leaseNotFound(id);
+  async keep(id: bigint, call?: CallOptions, authorize?: () => void): Promise<number> {
+    const { machine, clock } = this.#options;
+    const requestedMs = clock.nowMs();
+    const current = this.#current;
+    // A missing lease may have been granted by a newer leader.
+    const isKnown = current !== undefined && machine.leases.get(id) !== undefined;
+    const leadership = isKnown ? current : await this.#confirm(call);
+    const lease = machine.leases.get(id);
+    if (lease === undefined) throw leaseNotFound(id);
+    authorize?.();
     if (lease.isRestored) {
       const problem = `the store was restored from a backup, which ends all leases, lease ${id} too: grant a new one`;
       throw new ServiceError("leaseNotFound", problem);
     }
+    // The deadline moves before the confirmation, so that the lease does not expire while it waits for a majority.
+    const reopened = leadership.deadlines.renew(lease);
+    const { isExpiring } = leadership.deadlines.stateOf(lease);
+    if (reopened !== undefined) await reopened;
+    if (isExpiring || requestedMs - leadership.confirmedMs > SHARED_CONFIRMATION_MS)
+      await this.#confirm(call);
+    if (this.#current !== leadership) throw leadershipChanged();
+    if (machine.leases.get(id) !== lease || isExpiring) throw leaseNotFound(id);
     return lease.ttlMs;
   }
 
-  /** Every lease, by id. @throws as `keep` */
-  async list(call?: CallOptions): Promise<readonly LeaseView[]> {
-    const leaderTerm = this.#requireLeaderTerm();
-    await this.#confirmLeadership(leaderTerm, call);
-    return [...this.#options.leases]
-      .sort((a, b) => (a.id < b.id ? -1 : 1))
-      .map((lease) => this.#viewOf(lease, leaderTerm));
+  /** Returns leases in the order of their ids. @throws as `keep` */
+  async list(call?: CallOptions, page?: LeasePage): Promise<readonly LeaseView[]> {
+    const { deadlines } = await this.#confirm(call);
+    const { leases } = this.#options.machine;
+    return [...leases.ids(page?.afterId).subarray(0, page?.limit)].flatMap((id) => {
+      const lease = leases.get(id);
+      return lease === undefined ? [] : [{ lease, remainingMs: deadlines.stateOf(lease).remainingMs }];
+    });
   }
 
-  /** Undefined: there is no such lease. @throws as `keep` */
+  /** Returns undefined if there is no such lease. @throws as `keep` */
   async find(id: bigint, call?: CallOptions): Promise<LeaseView | undefined> {
-    const leaderTerm = this.#requireLeaderTerm();
-    await this.#confirmLeadership(leaderTerm, call);
-    const lease = this.#options.leases.get(id);
-    return lease && this.#viewOf(lease, leaderTerm);
+    const { deadlines } = await this.#confirm(call);
+    const lease = this.#options.machine.leases.get(id);
+    return lease && { lease, remainingMs: deadlines.stateOf(lease).remainingMs };
   }
 
-  #viewOf(lease: KvLease, leaderTerm: LeaderTerm): LeaseView {
-    return { lease, remainingMs: Math.max(0, this.#deadlineOf(lease, leaderTerm) - this.#nowMs()) };
+  /** Undefined unless this node is the leader and has caught up in its term. */
+  get #current(): Leadership | undefined {
+    const { isLeader, term } = this.#options.node;
+    if (!isLeader || this.#leadership?.term !== term) this.#leadership = undefined;
+    return this.#leadership;
   }
 
-  /** @throws RaftNodeError unless this node has led since `leaderTerm` began, and a majority knows it */
-  async #confirmLeadership(leaderTerm: LeaderTerm, call: CallOptions | undefined): Promise<void> {
-    await this.#options.node.readIndex(call);
-    // Another leader may have answered, which does not know the deadlines that were set here.
-    if (this.#requireLeaderTerm() === leaderTerm) return;
-    throw new RaftNodeError("readDropped", "leadership changed while the lease was being read");
-  }
-
-  #checkExpiry(): void {
-    this.#countedMs = this.#nowMs();
-    this.#checkedMs = this.#options.clock.nowMs();
-    if (!this.#options.node.isLeader) return;
-    const leaderTerm = this.#requireLeaderTerm();
-    for (const lease of this.#options.leases) {
-      const isOver = this.#deadlineOf(lease, leaderTerm) + GRACE_MS <= this.#countedMs;
-      const mayEnd = leaderTerm.underWay < MAX_ENDING && !leaderTerm.ending.has(lease);
-      if (isOver && mayEnd) void this.#expire(lease, leaderTerm);
-    }
-  }
-
-  async #expire(lease: KvLease, leaderTerm: LeaderTerm): Promise<void> {
-    const { ending, term } = leaderTerm;
-    ending.add(lease);
-    leaderTerm.underWay += 1;
-    const command = encodeRevokeLease(lease.id, undefined, term);
-    const options = { essential: true, deadlineMs: Number.POSITIVE_INFINITY };
-    try {
-      await this.#options.node.propose(command, options);
-    } catch (error) {
-      // What is certain not to be applied is proposed again at a later look.
-      const isUndone =
-        error instanceof RaftNodeError && ERROR_TABLE[error.code].outcome === ErrorDetail_Outcome.NOT_APPLIED;
-      if (isUndone) ending.delete(lease);
-    }
-    leaderTerm.underWay -= 1;
-  }
-
-  /** One that is seen for the first time has its whole time before it. */
-  #deadlineOf(lease: KvLease, { deadlines }: LeaderTerm): number {
-    const known = deadlines.get(lease);
-    if (known !== undefined) return known;
-    const deadline = this.#nowMs() + lease.ttlMs;
-    deadlines.set(lease, deadline);
-    return deadline;
-  }
-
-  /** @throws RaftNodeError `notLeader` */
-  #requireLeaderTerm(): LeaderTerm {
-    const { node } = this.#options;
+  /** Resolves when a majority has confirmed this node as the leader, and all earlier entries are applied. */
+  async #confirm(call: CallOptions | undefined): Promise<Leadership> {
+    const { node, clock } = this.#options;
     requireLeader(node);
-    if (this.#leaderTerm?.term !== node.term) this.#leaderTerm = new LeaderTerm(node.term);
-    return this.#leaderTerm;
+    const { term } = node;
+    const requestedMs = clock.nowMs();
+    await node.readIndex(call);
+    // Another leader may have confirmed the read.
+    requireLeader(node);
+    if (node.term !== term) throw leadershipChanged();
+    const leadership = this.#current ?? { term, deadlines: this.#beginTerm(term), confirmedMs: requestedMs };
+    leadership.confirmedMs = Math.max(leadership.confirmedMs, requestedMs);
+    this.#leadership = leadership;
+    return leadership;
   }
 
-  /** Never faster than the clock. */
-  #nowMs(): number {
-    return this.#countedMs + Math.min(this.#options.clock.nowMs() - this.#checkedMs, MAX_STEP_MS);
+  #beginTerm(term: Term): LeaseTerm {
+    const { node, machine } = this.#options;
+    return new LeaseTerm({
+      term,
+      leases: machine.leases,
+      nowMs: () => this.#clock.nowMs(),
+      checkpointDeadlineMs: (lease) =>
+        lease.checkpointMs === undefined
+          ? undefined
+          : (this.#checkpointDeadlines.get(lease) ?? this.#loadedMs + lease.checkpointMs),
+      mayCheckpoint: () => machine.commandFormats.allowed >= CHECKPOINTED_LEASES,
+      propose: async (data, options) => {
+        if (this.#current?.term !== term) throw leadershipChanged();
+        return node.propose(data, options);
+      },
+    });
   }
+
+  #changed(change: LeaseChange): void {
+    switch (change.kind) {
+      case "granted":
+        this.#current?.deadlines.granted(change.lease);
+        return;
+      case "checkpointed":
+        this.#checkpointed(change.lease);
+        return;
+      case "ended":
+        this.#current?.deadlines.ended(change.lease);
+        return;
+      case "loaded":
+        this.#loadedMs = this.#clock.nowMs();
+        this.#leadership = undefined;
+    }
+  }
+
+  #checkpointed(lease: KvLease): void {
+    const deadlines = this.#checkpointDeadlines;
+    if (lease.checkpointMs === undefined) {
+      deadlines.delete(lease);
+      return;
+    }
+    // An earlier checkpoint still holds, and the time that each one takes to replicate must not add up.
+    const deadlineMs = this.#clock.nowMs() + lease.checkpointMs;
+    deadlines.set(lease, Math.min(deadlineMs, deadlines.get(lease) ?? deadlineMs));
+  }
+
+  #tick(): void {
+    const { node, machine } = this.#options;
+    const current = this.#current;
+    if (current !== undefined) current.deadlines.tick();
+    else if (node.isLeader && machine.leases.count > 0) void this.#takeOver();
+  }
+
+  async #takeOver(): Promise<void> {
+    if (this.#isTakingOver) return;
+    this.#isTakingOver = true;
+    // After a failure, the next tick tries again.
+    const leadership = await this.#confirm(undefined).catch(() => undefined);
+    this.#isTakingOver = false;
+    leadership?.deadlines.tick();
+  }
+}
+
+function leadershipChanged(): RaftNodeError {
+  return new RaftNodeError("readDropped", "leadership changed during the lease request");
 }
 
 export function leaseNotFound(id: bigint): ServiceError {

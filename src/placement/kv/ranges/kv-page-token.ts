@@ -6,30 +6,41 @@ import type { KeySpan } from "../kv-key-range.js";
 import { MAX_KEY_BYTES } from "../kv-limits.js";
 
 export interface PageToken {
-  /** What all pages are of. */
+  /** The revision of all pages. */
   readonly revision: bigint;
-  /** The last key of the page before. */
+  /** The last key of the previous page. */
   readonly after: string;
+  /** The store that issued the token; 0n or absent if it had no id yet. */
+  readonly storeId?: bigint | undefined;
 }
 
-const FORMAT = 1;
-const HEAD_BYTES = 9;
+/** The first byte of a token. Nodes of earlier versions know only the format without a store id. */
+const [WITHOUT_STORE_ID, WITH_STORE_ID] = [1, 2];
 
-export function encodePageToken({ revision, after }: PageToken): Uint8Array {
-  const head = Buffer.alloc(HEAD_BYTES);
-  head.writeUInt8(FORMAT, 0);
+function headBytes(format: number | undefined): number {
+  return format === WITH_STORE_ID ? 17 : 9;
+}
+
+export function encodePageToken({ revision, after, storeId = 0n }: PageToken): Uint8Array {
+  const format = storeId === 0n ? WITHOUT_STORE_ID : WITH_STORE_ID;
+  const head = Buffer.alloc(headBytes(format));
+  head.writeUInt8(format, 0);
   head.writeBigUInt64BE(revision, 1);
+  if (format === WITH_STORE_ID) head.writeBigUInt64BE(storeId, 9);
   return Buffer.concat([head, keyBytes(after)]);
 }
 
 /** @throws RaftNodeError `invalidArgument` for bytes that no page came with */
 export function decodePageToken(bytes: Uint8Array): PageToken {
   const token = Buffer.from(bytes);
-  const isSound = token.length > HEAD_BYTES && token.length <= HEAD_BYTES + MAX_KEY_BYTES;
-  if (!isSound || token.readUInt8(0) !== FORMAT) {
+  const format = token[0];
+  const key = token.subarray(headBytes(format));
+  const isSound = key.length > 0 && key.length <= MAX_KEY_BYTES;
+  if (!isSound || (format !== WITHOUT_STORE_ID && format !== WITH_STORE_ID)) {
     throw new RaftNodeError("invalidArgument", "page_token is not one that a page of a range came with");
   }
-  return { revision: token.readBigUInt64BE(1), after: keyText(token.subarray(HEAD_BYTES)) };
+  const position = { revision: token.readBigUInt64BE(1), after: keyText(key) };
+  return format === WITH_STORE_ID ? { ...position, storeId: token.readBigUInt64BE(9) } : position;
 }
 
 /** What is left of a span behind a key. */

@@ -5,11 +5,12 @@ import { RaftNodeError } from "../../../node/errors.js";
 import { keyRangeProblem, keySpan } from "../kv-key-range.js";
 import { DEFAULT_RANGE_ENTRIES, MAX_RANGE_ENTRIES } from "../kv-limits.js";
 import type { KvStateMachine } from "../kv-state-machine.js";
+import { type IdentifiedStore, requireSameStore } from "../kv-store-id.js";
 import { decodePageToken, encodePageToken, spanAfter } from "./kv-page-token.js";
 import { limitEntries, MAX_RESPONSE_BYTES } from "./kv-response-limits.js";
 
 /** Where a page begins. `revision` undefined: the store as it is. */
-export interface PageStart {
+export interface PageStart extends IdentifiedStore {
   readonly revision: bigint | undefined;
   /** The last key of the page before. */
   readonly after: string | undefined;
@@ -26,8 +27,12 @@ export function checkRange(request: RangeRequest): PageStart {
 }
 
 /** @throws as `checkRange` and `KvStateMachine.range`; RaftNodeError `invalidArgument` for a revision that is to come */
-export function readRange(machine: Pick<KvStateMachine, "range" | "revision">, request: RangeRequest) {
-  const { revision: asked, after } = checkRange(request);
+export function readRange(
+  machine: Pick<KvStateMachine, "range" | "revision"> & IdentifiedStore,
+  request: RangeRequest,
+) {
+  const { revision: asked, after, storeId } = checkRange(request);
+  requireSameStore(machine, storeId);
   const revision = asked ?? machine.revision;
   if (revision > machine.revision) {
     refuse(`revision ${revision} is in the future: the store's is ${machine.revision}`);
@@ -44,7 +49,9 @@ export function readRange(machine: Pick<KvStateMachine, "range" | "revision">, r
   const more = found.more || entries.length < found.entries.length;
   const last = entries.at(-1);
   const nextPageToken =
-    more && last !== undefined ? encodePageToken({ revision, after: last.key }) : new Uint8Array();
+    more && last !== undefined
+      ? encodePageToken({ revision, after: last.key, storeId: machine.storeId })
+      : new Uint8Array();
   return { entries: [...entries], revision, nextPageToken };
 }
 

@@ -68,7 +68,7 @@ function record(name: string, sealedFor = name): Buffer {
 
 function storedMetadata(kind: "lease" | "session", byte: number) {
   const id = Buffer.alloc(kind === "lease" ? 8 : 16, byte);
-  const body = toBinary(KvLeaseSchema, create(KvLeaseSchema, { ttlMs: 1_000 }));
+  const body = toBinary(KvLeaseSchema, create(KvLeaseSchema, { ttlMs: 1_000n }));
   return { kind, id, encoded: sealed(Buffer.concat([Buffer.from(`${kind}/`), id]), body) };
 }
 

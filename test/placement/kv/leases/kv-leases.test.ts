@@ -8,15 +8,20 @@ import { KvLeaseSchema } from "../../../../src/gen/records_pb.js";
 import { TxnRequestSchema } from "../../../../src/gen/service_pb.js";
 import {
   decodeResult,
+  encodeAllowFormat,
+  encodeCheckpointLeases,
   encodeDelete,
   encodeEtcdTxn,
+  encodeExpireLease,
   encodeGrantLease,
   encodeRevokeLease,
   encodeSet,
   encodeTxn,
+  MULTI_VERSION,
 } from "../../../../src/placement/kv/commands/kv-command.js";
-import { MAX_KEYS_PER_LEASE, MAX_LEASED_KEYS, MAX_LEASES } from "../../../../src/placement/kv/kv-limits.js";
+import { MAX_KEYS_PER_LEASE, MAX_LEASED_KEYS } from "../../../../src/placement/kv/kv-limits.js";
 import { KvStateMachine } from "../../../../src/placement/kv/kv-state-machine.js";
+import { MAX_LEASE_TTL_MS, MAX_LEASES } from "../../../../src/placement/kv/leases/kv-lease-limits.js";
 import { KvLeases, type LeasedWrite } from "../../../../src/placement/kv/leases/kv-leases.js";
 import { inChunks, memoryStore, snapshotBytes, temporaryFolder, textOf } from "../support.js";
 
@@ -129,8 +134,7 @@ describe("granting", () => {
     expect(large?.rejected).toMatch(/with a lease at most 16,384 are allowed/);
 
     const leases = new KvLeases();
-    for (let id = 1; id <= MAX_LEASES; id += 1) leases.grant(BigInt(id), TTL_MS);
-    expect(leases.fullness).toMatch(/there are 10,000 leases/);
+    for (const id of [1n, 2n]) leases.grant(id, TTL_MS);
     for (let key = 0; key < MAX_KEYS_PER_LEASE; key += 1) leases.move(`k${key}`, 0n, 1n);
     expect(leases.problemOf([{ key: "k1", leaseId: 1n }])).toBeUndefined();
     expect(leases.problemOf([{ key: "one more", leaseId: 1n }])).toEqual({
@@ -148,14 +152,14 @@ function storeWithLeases(counts: readonly number[]) {
   const keys = counts.map((count) => (count === most.size ? most : new Set(names.slice(0, count))));
   const ids = counts.map((_, at) => BigInt(at + 1));
   state.leases.load(
-    ids.map((leaseId) => toBinary(KvLeaseSchema, create(KvLeaseSchema, { leaseId, ttlMs: TTL_MS }))),
+    ids.map((leaseId) => toBinary(KvLeaseSchema, create(KvLeaseSchema, { leaseId, ttlMs: BigInt(TTL_MS) }))),
     new Map(keys.map((own, at) => [BigInt(at + 1), own])),
   );
   return { state, run: (data: Uint8Array) => decodeResult(apply(data)) };
 }
 
-test("there are so many leases at a time, and another one when one has ended", () => {
-  const { state, run } = storeWithLeases(Array(MAX_LEASES).fill(0));
+test("a store in an earlier command format holds 10,000 leases", () => {
+  const { state, run } = storeWithLeases(Array(10_000).fill(0));
   expect(run(encodeGrantLease(0n, TTL_MS)).overLimit).toMatch(/there are 10,000 leases/);
   expect([run(encodeRevokeLease(5n)).existed, run(encodeGrantLease(0n, TTL_MS)).overLimit]).toEqual([
     true,
@@ -163,10 +167,43 @@ test("there are so many leases at a time, and another one when one has ended", (
   ]);
   expect(run(encodeGrantLease(0n, TTL_MS)).overLimit).toMatch(/there are 10,000 leases/);
   expect(run(encodeGrantLease(1n, TTL_MS))).toMatchObject({ refused: true, leaseId: 1n, overLimit: "" });
-  expect(state.leases.count).toBe(MAX_LEASES);
+  expect(state.leases.count).toBe(10_000);
 });
 
-test("the id of a lease is its entry's index, beyond a billion for each restore of the store", () => {
+test("command format 5 allows more and longer leases, up to a limit", () => {
+  const { state, run } = storeWithLeases([]);
+  run(encodeAllowFormat(MULTI_VERSION));
+  expect(run(encodeGrantLease(0n, MAX_LEASE_TTL_MS + 1)).rejected).toMatch(/give 1,000 to 9,000,000,000,000/);
+  for (let id = 2n; id <= MAX_LEASES; id += 1n) state.leases.grant(id, TTL_MS);
+  expect(run(encodeGrantLease(1n, MAX_LEASE_TTL_MS))).toMatchObject({ leaseId: 1n, overLimit: "" });
+  expect(run(encodeGrantLease(0n, TTL_MS)).overLimit).toMatch(/there are 200,000 leases/);
+});
+
+test("a checkpoint survives a restart, and applies only in its term and to the grant that it names", async () => {
+  const { machine, dir } = await openMachine();
+  await applyNext(machine, encodeAllowFormat(MULTI_VERSION), encodeGrantLease(1n, TTL_MS));
+  const checkpoint = (term: bigint, grantedIndex: bigint, remainingMs: bigint): Uint8Array =>
+    encodeCheckpointLeases(term, [{ leaseId: 1n, grantedIndex, remainingMs }]);
+  await applyNext(
+    machine,
+    checkpoint(TERM, 2n, 700n),
+    checkpoint(TERM - 1n, 2n, 5n),
+    checkpoint(TERM, 1n, 5n),
+  );
+  await machine.close();
+  const { machine: reopened } = await openMachine(dir);
+  expect(reopened.leases.get(1n)).toMatchObject({ checkpointMs: 700, grantedIndex: 2n });
+});
+
+test("an expiry does not revoke a later lease with the same id", async () => {
+  const { machine } = await openMachine();
+  const grant = encodeGrantLease(1n, TTL_MS);
+  await applyNext(machine, encodeAllowFormat(MULTI_VERSION), grant, encodeRevokeLease(1n), grant);
+  const results = await applyNext(machine, encodeExpireLease(1n, TERM, 2n), encodeExpireLease(1n, TERM, 4n));
+  expect(results.map(({ existed }) => existed)).toEqual([false, true]);
+});
+
+test("a grant without an id, as earlier versions propose it, derives the id from its log index", () => {
   const { state, run } = storeWithLeases([]);
   const ids = [[], [5n], [5n, 9n]].map((restoredRevisions) => {
     state.restoredRevisions = restoredRevisions;

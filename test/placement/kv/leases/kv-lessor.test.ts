@@ -1,26 +1,24 @@
-// Who counts the time of leases, on a clock that the test moves: nobody who renewed in time loses a lease, and whoever was
-// told that it lives for so long has it for so long, whatever leaders do and however long answers take.
+// Lease expiry on a manual clock: a lease never ends before the time that was promised, and ends although leaders change.
 
 import { create, toBinary } from "@bufbuild/protobuf";
 import fc from "fast-check";
 import { describe, expect, test, vi } from "vitest";
-import { KvLeaseSchema, type KvRecord, KvRecordSchema } from "../../../../src/gen/records_pb.js";
+import { KvLeaseSchema } from "../../../../src/gen/records_pb.js";
 import { RaftNodeError } from "../../../../src/node/errors.js";
 import type { CallOptions } from "../../../../src/node/requests/calls.js";
 import {
-  applyEncodedCommand,
+  encodeAllowFormat,
   encodeGrantLease,
   encodeRevokeLease,
   encodeSet,
-  type KvView,
+  LINKED_SESSIONS,
+  NEWEST_COMMAND_FORMAT,
 } from "../../../../src/placement/kv/commands/kv-command.js";
-import { KvSessions } from "../../../../src/placement/kv/kv-sessions.js";
-import { KvLeases } from "../../../../src/placement/kv/leases/kv-leases.js";
 import { Lessor, type LessorNode } from "../../../../src/placement/kv/leases/kv-lessor.js";
-import { KvAuth } from "../../../../src/placement/users/auth.js";
 import { ServiceError } from "../../../../src/services/connect-errors.js";
 import { ManualClock } from "../../../support/node-clock.js";
 import { propertyRuns } from "../../../support/property.js";
+import { memoryStore } from "../support.js";
 
 const TTL_MS = 5_000;
 /** How much longer than its time a lease may last. */
@@ -29,34 +27,17 @@ const SLACK_MS = 700;
 /** The store as every node has it, and who may change it: the leader of the newest term. */
 class World {
   readonly clock = new ManualClock();
-  readonly leases = new KvLeases();
+  readonly store = memoryStore();
+  readonly leases = this.store.state.leases;
   readonly seats = [new Seat(this, 1n), new Seat(this, 2n)] as const;
-  readonly #records = new Map<string, KvRecord>();
-  readonly #sessions = new KvSessions();
   /** Not committed yet. */
   readonly proposed: (() => void)[] = [];
   term = 0n;
-  #index = 0n;
-  readonly #view: KvView = {
-    revision: 0n,
-    commandFormat: 1,
-    compactedRevision: 0n,
-    restoredRevisions: [],
-    leases: this.leases,
-    auth: new KvAuth(),
-    read: (key) => this.#records.get(key),
-    write: (key, value, before, leaseId) => {
-      this.leases.move(key, before?.leaseId ?? 0n, leaseId);
-      if (value === undefined) this.#records.delete(key);
-      else this.#records.set(key, create(KvRecordSchema, { value, leaseId }));
-    },
-    range: () => ({ entries: [], more: false, bytes: 0 }),
-    records: () => [],
-  };
 
-  constructor() {
+  constructor(format = NEWEST_COMMAND_FORMAT, ttlMs = TTL_MS) {
     this.elect(0);
-    this.apply(encodeGrantLease(1n, TTL_MS), this.term);
+    this.apply(encodeAllowFormat(format), this.term);
+    this.apply(encodeGrantLease(1n, ttlMs), this.term);
     this.apply(encodeSet("k", new Uint8Array(), { leaseId: 1n }), this.term);
   }
 
@@ -69,7 +50,7 @@ class World {
   }
 
   get isThere(): boolean {
-    return this.#records.has("k");
+    return this.leases.get(1n)?.keys.has("k") === true;
   }
 
   /**
@@ -84,8 +65,7 @@ class World {
   }
 
   apply(data: Uint8Array, term: bigint): void {
-    this.#index += 1n;
-    applyEncodedCommand(this.#view, this.#sessions, { index: this.#index, term, data });
+    this.store.apply(data, term);
   }
 }
 
@@ -94,7 +74,9 @@ class Seat implements LessorNode {
   term = 0n;
   leaderId = undefined;
   leaderAddress = undefined;
-  readonly lessor: Lessor;
+  lessor: Lessor;
+  /** Notifies the lessor of a leadership transfer. */
+  announceTransfer = (): void => {};
   /** How long a majority takes to answer. */
   roundMs = 0;
   refusesProposals = false;
@@ -105,7 +87,28 @@ class Seat implements LessorNode {
     private readonly world: World,
     readonly id: bigint,
   ) {
-    this.lessor = new Lessor({ node: this, leases: world.leases, clock: world.clock });
+    this.lessor = this.#newLessor();
+  }
+
+  restart(): void {
+    this.lessor.stop();
+    this.isLeader = false;
+    this.lessor = this.#newLessor();
+  }
+
+  on(_: "transfer", listener: () => void): () => void {
+    this.announceTransfer = listener;
+    return () => {};
+  }
+
+  #newLessor(): Lessor {
+    const { leases, clock, store } = this.world;
+    const commandFormats = {
+      get allowed(): number {
+        return store.state.commandFormat;
+      },
+    };
+    return new Lessor({ node: this, machine: { leases, commandFormats }, clock });
   }
 
   async readIndex(): Promise<bigint> {
@@ -120,7 +123,7 @@ class Seat implements LessorNode {
   async propose(data: Uint8Array): Promise<void> {
     if (this.refusesProposals) throw new RaftNodeError("proposalDropped", "not now");
     const { term } = this;
-    if (term !== this.world.term) return;
+    if (term !== this.world.term) throw new RaftNodeError("outcomeUnknown", "deposed");
     const { proposed } = this.world;
     const commit = () => this.world.apply(data, term);
     proposed.push(commit);
@@ -128,7 +131,9 @@ class Seat implements LessorNode {
     // There, to the disk, and back.
     for (let way = 0; way < 3; way += 1) await this.#travel();
     const at = proposed.indexOf(commit);
-    if (at >= 0) proposed.splice(at, 1)[0]?.();
+    // The log keeps the order of proposals.
+    for (const earlier of proposed.splice(0, at + 1)) earlier();
+    if (term !== this.world.term) throw new RaftNodeError("outcomeUnknown", "deposed");
   }
 
   async #travel(): Promise<void> {
@@ -154,11 +159,12 @@ test("a leader that was replaced, and does not know it yet, tells nothing of lea
   }
 });
 
-test("the end of a lease is proposed once, for this term alone, without a deadline, and also while the disk is too full", async () => {
-  const world = new World();
+test("an expiry is proposed once, and also while the disk is nearly full", async () => {
+  const world = new World(LINKED_SESSIONS);
   const propose = vi.spyOn(world.first, "propose");
+  await world.clock.advance(TTL_MS);
   world.first.roundMs = 1_000;
-  await world.clock.advance(TTL_MS + 2 * SLACK_MS);
+  await world.clock.advance(2 * SLACK_MS);
   expect(propose.mock.calls).toEqual([
     [encodeRevokeLease(1n, undefined, world.term), { essential: true, deadlineMs: Number.POSITIVE_INFINITY }],
   ]);
@@ -250,15 +256,15 @@ describe("a lease", () => {
 
   test("is not lost while its renewal waits for a majority", async () => {
     const world = new World();
-    world.first.roundMs = 3_000;
     await world.clock.advance(TTL_MS - 100);
+    world.first.roundMs = 1_500;
     const keeping = outcomeOf(world.first.lessor.keep(1n));
-    await world.clock.advance(3_000);
+    await world.clock.advance(4_000);
     expect([await keeping, world.isThere]).toEqual([TTL_MS, true]);
   });
 
-  test("has its whole time again under a new leader, and under an old one that leads again", async () => {
-    const world = new World();
+  test("gets its whole TTL from each new leader while a member cannot apply checkpoints", async () => {
+    const world = new World(LINKED_SESSIONS);
     await world.clock.advance(TTL_MS - 100);
     world.elect(1);
     await world.clock.advance(TTL_MS - 100);
@@ -310,7 +316,7 @@ describe("a lease", () => {
     const world = new World();
     const body = toBinary(
       KvLeaseSchema,
-      create(KvLeaseSchema, { leaseId: 1n, ttlMs: TTL_MS, restored: true }),
+      create(KvLeaseSchema, { leaseId: 1n, ttlMs: BigInt(TTL_MS), restored: true }),
     );
     world.leases.load([body], new Map([[1n, new Set(["k"])]]));
     await world.clock.advance(TTL_MS - 100);
@@ -345,17 +351,77 @@ describe("a lease", () => {
   });
 });
 
+describe("while leadership moves", () => {
+  /** Changes the leader at each interval, and returns how long the lease lived. */
+  async function lifetimeMs(
+    world: World,
+    intervalMs: number,
+    beforeElection: (leader: Seat) => void,
+  ): Promise<number> {
+    const startMs = world.clock.nowMs();
+    for (let turn = 0; turn < 50; turn += 1) {
+      for (let ms = 0; ms < intervalMs && world.isThere; ms += 100) await world.clock.advance(100);
+      if (!world.isThere) break;
+      beforeElection(turn % 2 === 0 ? world.first : world.second);
+      world.elect(turn % 2 === 0 ? 1 : 0, true);
+    }
+    return world.clock.nowMs() - startMs;
+  }
+
+  test.each([
+    ["by transfer", 10_000, 0, (leader: Seat) => leader.announceTransfer()],
+    ["by crash", 10_000, 3_000, (leader: Seat) => leader.restart()],
+    ["by crash, for a long lease", 60_000, 3_000, (leader: Seat) => leader.restart()],
+  ])("an abandoned lease expires: %s", async (_, ttlMs, extensionMs, change) => {
+    const livedMs = await lifetimeMs(new World(NEWEST_COMMAND_FORMAT, ttlMs), 2_000, change);
+    expect(livedMs).toBeGreaterThanOrEqual(ttlMs);
+    expect(livedMs).toBeLessThanOrEqual(ttlMs + extensionMs + SLACK_MS);
+  });
+
+  test("a renewal after a checkpoint binds the next leader", async () => {
+    const world = new World();
+    await world.clock.advance(TTL_MS - 100);
+    expect(await world.first.lessor.keep(1n)).toBe(TTL_MS);
+    world.elect(1);
+    await world.clock.advance(TTL_MS);
+    expect(world.isThere).toBe(true);
+  });
+
+  test("a long lease keeps its progress over a restart of all nodes", async () => {
+    const hourMs = 60 * 60_000;
+    const world = new World(NEWEST_COMMAND_FORMAT, hourMs);
+    world.second.lessor.stop();
+    await world.clock.advance(11 * 60_000);
+    for (const seat of world.seats) seat.restart();
+    world.elect(1);
+    const found = await world.second.lessor.find(1n);
+    expect(Math.round((found?.remainingMs ?? 0) / 60_000)).toBe(50);
+  });
+});
+
+test("regular renewals write nothing, and those that follow each other closely share a confirmation", async () => {
+  const world = new World();
+  await world.clock.advance(500);
+  await world.first.lessor.keep(1n);
+  const [propose, readIndex] = [vi.spyOn(world.first, "propose"), vi.spyOn(world.first, "readIndex")];
+  for (let round = 0; round < 6; round += 1) {
+    await world.clock.advance(TTL_MS / 3);
+    for (let renewal = 0; renewal < 10; renewal += 1) await world.first.lessor.keep(1n);
+  }
+  expect([propose.mock.calls.length, readIndex.mock.calls.length]).toEqual([0, 6]);
+});
+
 /** What happens next, and how many milliseconds later. */
 const steps = fc.array(
   fc.record({
-    what: fc.constantFrom("keep", "keep", "keep", "elect", "stall", "slow"),
+    what: fc.constantFrom("keep", "keep", "keep", "elect", "transfer", "restart", "stall", "slow"),
     at: fc.constantFrom<0 | 1>(0, 1),
     afterMs: fc.integer({ min: 0, max: 3_000 }),
   }),
   { minLength: 5, maxLength: 40 },
 );
 
-test("who was told that a lease lives has it for its time, counted from when he asked", async () => {
+test("a lease lives for its TTL from the request of every acknowledged renewal", async () => {
   await fc.assert(
     fc.asyncProperty(steps, async (schedule) => {
       const world = new World();
@@ -368,6 +434,8 @@ test("who was told that a lease lives has it for its time, counted from when he 
         const askedMs = world.clock.nowMs();
         const seat = world.seats[at];
         if (what === "elect") world.elect(at, afterMs % 2 === 0);
+        else if (what === "transfer") seat.announceTransfer();
+        else if (what === "restart") seat.restart();
         else if (what === "stall") await world.clock.stall(afterMs * 5);
         else if (what === "slow") seat.roundMs = afterMs;
         else {

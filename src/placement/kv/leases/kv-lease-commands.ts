@@ -1,0 +1,62 @@
+// Applies the commands that grant, revoke and checkpoint leases. Pure.
+
+import { create } from "@bufbuild/protobuf";
+import {
+  type CheckpointLeasesCommand,
+  type GrantLeaseCommand,
+  type KvResult,
+  KvResultSchema,
+  type RevokeLeaseCommand,
+} from "../../../gen/records_pb.js";
+import type { KvView } from "../commands/kv-command.js";
+import { SKIPPED_REVISIONS } from "../commands/kv-restores.js";
+import { removeAt } from "../commands/kv-transaction.js";
+import { CHECKPOINTED_LEASES, leaseLimits } from "./kv-lease-limits.js";
+
+export function grantLease(view: KvView, command: GrantLeaseCommand, index: bigint): KvResult {
+  const { leases, revision, commandFormat } = view;
+  const limits = leaseLimits(commandFormat);
+  if (leases.get(command.leaseId) !== undefined) {
+    return create(KvResultSchema, { revision, refused: true, leaseId: command.leaseId });
+  }
+  if (leases.count >= limits.maxLeases) {
+    const count = limits.maxLeases.toLocaleString("en");
+    const overLimit = `there are ${count} leases, the most that are allowed: revoke one, or let one expire`;
+    return create(KvResultSchema, { revision, overLimit });
+  }
+  const leaseId = command.leaseId === 0n ? idFromIndex(view, index) : command.leaseId;
+  leases.grant(leaseId, Number(command.ttlMs), commandFormat >= CHECKPOINTED_LEASES ? index : 0n);
+  return create(KvResultSchema, { revision, leaseId });
+}
+
+/** Leaders choose a random id. Those of earlier versions left the choice to this rule. */
+function idFromIndex({ leases, restoredRevisions }: KvView, index: bigint): bigint {
+  let id = index + SKIPPED_REVISIONS * BigInt(restoredRevisions.length);
+  while (leases.get(id) !== undefined) id += 1n;
+  return id;
+}
+
+/** Deletes all keys of the lease at one revision, in the same order on every node. */
+export function revokeLease(view: KvView, command: RevokeLeaseCommand, term: bigint): KvResult {
+  const { leaseId, expiredInTerm, grantedIndex } = command;
+  const lease = view.leases.get(leaseId);
+  const isOutdated =
+    (expiredInTerm !== 0n && expiredInTerm !== term) ||
+    (grantedIndex !== undefined && grantedIndex !== lease?.grantedIndex);
+  if (lease === undefined || isOutdated) return create(KvResultSchema, { revision: view.revision });
+  const revision = view.revision + 1n;
+  for (const key of [...lease.keys].sort()) removeAt(view, revision, key);
+  view.leases.forget(leaseId);
+  return create(KvResultSchema, { revision: view.revision, existed: true });
+}
+
+export function checkpointLeases(view: KvView, command: CheckpointLeasesCommand, term: bigint): KvResult {
+  const { leases, revision } = view;
+  // Another leader may have renewed these leases since the times were measured.
+  if (command.term !== term) return create(KvResultSchema, { revision, refused: true });
+  for (const { leaseId, grantedIndex, remainingMs } of command.checkpoints) {
+    if (leases.get(leaseId)?.grantedIndex !== grantedIndex) continue;
+    leases.checkpoint(leaseId, remainingMs === undefined ? undefined : Number(remainingMs));
+  }
+  return create(KvResultSchema, { revision });
+}

@@ -1,0 +1,29 @@
+// The time by which leases expire. It never runs faster than the node's clock, and it skips stalls of the process.
+
+import type { Cancel, Clock } from "../../../node/ports.js";
+
+export const TICK_MS = 100;
+/** A stall counts as at most this long, so that the renewals which arrived during it are read before any lease expires. */
+const MAX_STEP_MS = 2 * TICK_MS;
+
+export class LeaseClock {
+  readonly stop: Cancel;
+  #countedMs = 0;
+  #tickedMs: number;
+
+  constructor(
+    private readonly clock: Clock,
+    onTick: () => void,
+  ) {
+    this.#tickedMs = clock.nowMs();
+    this.stop = clock.every(TICK_MS, () => {
+      this.#countedMs = this.nowMs();
+      this.#tickedMs = clock.nowMs();
+      onTick();
+    });
+  }
+
+  nowMs(): number {
+    return this.#countedMs + Math.min(this.clock.nowMs() - this.#tickedMs, MAX_STEP_MS);
+  }
+}

@@ -1,0 +1,106 @@
+// A request is authorized when it arrives, but earlier commands in the log may still change the users, or attach other keys to its
+// lease. So a command names its caller, and every node repeats these two checks when it applies the command.
+
+import { create, toBinary } from "@bufbuild/protobuf";
+import { assertNever } from "../../core/errors.js";
+import type { TxnRequest } from "../../gen/etcd/rpc_pb.js";
+import {
+  Denial,
+  type KvCaller,
+  KvCallerSchema,
+  type KvCommand,
+  KvCommandSchema,
+} from "../../gen/records_pb.js";
+import type { Identity } from "../../services/access/authenticator.js";
+import { RulesChanged, ServiceError } from "../../services/connect-errors.js";
+import type { KvLeases } from "../kv/leases/kv-leases.js";
+import type { KvAuth } from "./auth.js";
+import { permissionsOf } from "./permissions.js";
+
+export interface AccessState {
+  readonly auth: Pick<KvAuth, "state" | "user">;
+  readonly leases: Pick<KvLeases, "get">;
+}
+
+/** @param authRevision at which the request was authorized; undefined while users are disabled */
+export function callerOf({ user, limits }: Identity, authRevision: bigint | undefined): KvCaller {
+  return create(KvCallerSchema, {
+    authRevision: authRevision ?? 0n,
+    user: (limits && user?.name) ?? "",
+    prefixes: user === undefined ? [...(limits?.prefixes ?? [])] : [],
+  });
+}
+
+/** Adds the caller to an encoded KvCommand: concatenated protobuf messages are merged. */
+export function withCaller(command: Uint8Array, caller: KvCaller): Uint8Array {
+  const suffix = toBinary(KvCommandSchema, create(KvCommandSchema, { caller }));
+  const joined = new Uint8Array(command.length + suffix.length);
+  joined.set(command);
+  joined.set(suffix, command.length);
+  return joined;
+}
+
+/** Deterministic. A command without a caller comes from a node itself, or from a store without access control. */
+export function commandDenial(state: AccessState, { caller, command }: KvCommand): Denial {
+  return caller === undefined ? Denial.NONE : denialOf(state, caller, leaseIdsOf(command));
+}
+
+/** @param leaseIds the leases that the caller revokes, renews or attaches a key to: it must be allowed to write all their keys */
+export function denialOf(
+  { auth, leases }: AccessState,
+  caller: KvCaller,
+  leaseIds: readonly bigint[],
+): Denial {
+  const { enabled, revision } = auth.state;
+  if (caller.authRevision !== (enabled ? revision : 0n)) return Denial.AUTH_CHANGED;
+  if (caller.user === "" && caller.prefixes.length === 0) return Denial.NONE;
+  const user = auth.user(caller.user);
+  const spans = user === undefined ? [] : permissionsOf(user, auth.state).writable;
+  const mayWrite = (key: string): boolean =>
+    caller.prefixes.some((prefix) => key.startsWith(prefix)) || spans.some((span) => span.includes(key));
+  for (const id of new Set(leaseIds)) {
+    for (const key of leases.get(id)?.keys ?? []) if (!mayWrite(key)) return Denial.LEASED_KEY;
+  }
+  return Denial.NONE;
+}
+
+export function throwIfDenied(denial: Denial): void {
+  if (denial === Denial.NONE) return;
+  if (denial === Denial.AUTH_CHANGED) throw new RulesChanged();
+  throw new ServiceError(
+    "permissionDenied",
+    "the lease has a key that the caller may not write: use a lease of your own, or another token",
+  );
+}
+
+function leaseIdsOf(command: KvCommand["command"]): readonly bigint[] {
+  switch (command.case) {
+    case "set":
+    case "revokeLease":
+      return [command.value.leaseId];
+    case "txn":
+      return [...command.value.success, ...command.value.failure].flatMap(({ operation }) =>
+        operation.case === "set" ? [operation.value.leaseId] : [],
+      );
+    case "etcdTxn":
+      return etcdLeaseIdsOf(command.value);
+    case "delete":
+    case "deleteRange":
+    case "grantLease":
+    case "checkpointLeases":
+    case "allowFormat":
+    case "compact":
+    case "auth":
+    case undefined:
+      return [];
+    default:
+      return assertNever(command);
+  }
+}
+
+function etcdLeaseIdsOf({ success, failure }: TxnRequest): readonly bigint[] {
+  return [...success, ...failure].flatMap(({ request }) => {
+    if (request.case === "requestTxn") return etcdLeaseIdsOf(request.value);
+    return request.case === "requestPut" ? [BigInt.asUintN(64, request.value.lease)] : [];
+  });
+}

@@ -1,0 +1,33 @@
+// Which keys the roles of a user permit it to read and write.
+
+import { type Permission, Permission_Type } from "../../gen/etcd/auth_pb.js";
+import type { KvAuth as AuthState, KvUser } from "../../gen/records_pb.js";
+import { etcdSpan } from "../kv/commands/kv-etcd-range.js";
+import type { KeySpan } from "../kv/kv-key-range.js";
+
+export interface UserPermissions {
+  readonly granted: readonly Permission[];
+  readonly readable: readonly KeySpan[];
+  readonly writable: readonly KeySpan[];
+}
+
+/** Every change of the auth state replaces all of its objects. */
+const cache = new WeakMap<KvUser, UserPermissions>();
+
+/** Ignores the role `root`, which needs no permissions. */
+export function permissionsOf(user: KvUser, { roles }: AuthState): UserPermissions {
+  const cached = cache.get(user);
+  if (cached !== undefined) return cached;
+  const granted = roles.filter((role) => user.roles.includes(role.name)).flatMap((role) => role.permissions);
+  const spansWithout = (excluded: Permission_Type): KeySpan[] =>
+    granted
+      .filter(({ permType }) => permType !== excluded)
+      .map(({ key, rangeEnd }) => etcdSpan(key, rangeEnd));
+  const permissions = {
+    granted,
+    readable: spansWithout(Permission_Type.WRITE),
+    writable: spansWithout(Permission_Type.READ),
+  };
+  cache.set(user, permissions);
+  return permissions;
+}

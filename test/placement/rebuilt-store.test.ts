@@ -1,0 +1,37 @@
+// A client may outlive its cluster. What it kept from the former store must not be valid in one that is rebuilt with empty folders.
+
+import { createClient } from "@connectrpc/connect";
+import { expect, onTestFinished, test } from "vitest";
+import { KvService } from "../../src/gen/service_pb.js";
+import { WriteIds } from "../../src/placement/client/write-ids.js";
+import { ALL, type Client, firstOf, outcomeOf } from "./kv/memory-service.js";
+import { startMemoryNode } from "./memory-node.js";
+
+/** Every such store has the same keys at the same revisions. */
+async function startStore(): Promise<Client> {
+  const { transport, parts } = await startMemoryNode(onTestFinished);
+  const formats = parts.machine.commandFormats;
+  await parts.node.propose(formats.allow(formats.newest));
+  const client = createClient(KvService, transport);
+  for (const key of ["a", "b"]) await client.set({ key });
+  return client;
+}
+
+test("a listing and a watch continue only in the store where they began", async () => {
+  const [former, rebuilt] = [await startStore(), await startStore()];
+  const { nextPageToken: pageToken } = await former.range({ range: ALL, limit: 1 });
+  const { storeId = 0n } = (await firstOf(former.watch({ range: ALL }))) ?? {};
+  const resume = async (client: Client): Promise<readonly string[]> => [
+    await outcomeOf(client.range({ range: ALL, pageToken })),
+    await outcomeOf(firstOf(client.watch({ range: ALL, fromRevision: 2n, storeId }))),
+  ];
+  expect(await resume(former)).toEqual(["ok", "ok"]);
+  expect(await resume(rebuilt)).toEqual(["compacted", "compacted"]);
+});
+
+test("write ids stop naming a revision of the former store, which would hide an expired session", () => {
+  const ids = new WriteIds();
+  ids.learnRevision(1_000n);
+  ids.learnWriteRevision(ids.begin().writeId, 3n);
+  expect(ids.begin().writeId.knownRevision).toBe(3n);
+});
