@@ -1,0 +1,49 @@
+// The Connect service. Commands and queries work on every node, so only heartbeats have to be forwarded to the leader.
+
+import { Code, ConnectError, type ConnectRouter } from "@connectrpc/connect";
+import { forwardToLeader, type MachineGroup } from "raft-node";
+import { PlacementService } from "./gen/placement_pb.js";
+import { expireSilentBrokers } from "./liveness.js";
+import { allPlacements, type machine } from "./machine.js";
+
+export function placementRoutes(
+  replica: MachineGroup<typeof machine>,
+  brokerTimeoutMs: number,
+): (router: ConnectRouter) => void {
+  const { commands, queries } = replica;
+  const recordHeartbeat = expireSilentBrokers(replica, brokerTimeoutMs);
+  return (router) =>
+    router.service(PlacementService, {
+      async registerBroker(broker, { signal }) {
+        const { epoch } = await commands.registerBroker(broker, { signal });
+        return { id: broker.id, epoch };
+      },
+      createTopic: (topic, { signal, requestHeader }) =>
+        commands.createTopic(topic, {
+          signal,
+          idempotencyKey: requestHeader.get("idempotency-key") ?? undefined,
+        }),
+      async *watch({ after }, { signal }) {
+        if (after === undefined) {
+          const all = await replica.read(({ state, appliedIndex }) => ({
+            index: appliedIndex,
+            placements: structuredClone(allPlacements(state)),
+          }));
+          yield all;
+          after = all.index;
+        }
+        for await (const { index, result } of replica.changes({ after, signal })) {
+          if (result.placements.length > 0) yield { index, placements: result.placements };
+        }
+      },
+      ...forwardToLeader(replica, PlacementService, {
+        async heartbeat({ id, epoch }, { signal }) {
+          const broker = await queries.broker(id, { signal });
+          if (broker?.epoch !== epoch)
+            throw new ConnectError("the session has expired: register again", Code.NotFound);
+          recordHeartbeat(epoch);
+          return {};
+        },
+      }),
+    });
+}
