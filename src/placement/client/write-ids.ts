@@ -3,14 +3,13 @@
 import { randomBytes } from "node:crypto";
 import { create } from "@bufbuild/protobuf";
 import { type WriteId, WriteIdSchema } from "../../gen/service_pb.js";
+import { WriteSequence } from "../../machine/ledger/write-sequence.js";
 
 const CLIENT_ID_BYTES = 16;
 
 export class WriteIds {
   readonly #clientId = randomBytes(CLIENT_ID_BYTES);
-  /** Begun and not ended, in order. */
-  readonly #open = new Set<bigint>();
-  #last = 0n;
+  readonly #sequence = new WriteSequence();
   #knownRevision = 0n;
 
   /** The highest revision of the store that any answer has named; 0n: none did yet. */
@@ -30,20 +29,13 @@ export class WriteIds {
 
   /** For all attempts of one write. `end` must be called when it has ended, in any way. */
   begin(): { readonly writeId: WriteId; readonly end: () => void } {
-    this.#last += 1n;
-    const sequence = this.#last;
-    this.#open.add(sequence);
+    const sequence = this.#sequence.begin();
     const writeId = create(WriteIdSchema, {
       clientId: this.#clientId,
       sequence,
-      finishedBelow: this.#oldestOpen(sequence),
+      finishedBelow: this.#sequence.finishedBelow,
       knownRevision: this.#knownRevision,
     });
-    return { writeId, end: () => this.#open.delete(sequence) };
-  }
-
-  #oldestOpen(otherwise: bigint): bigint {
-    for (const sequence of this.#open) return sequence;
-    return otherwise;
+    return { writeId, end: () => this.#sequence.end(sequence) };
   }
 }
