@@ -1,6 +1,9 @@
 // The headers under which nodes of one cluster know each other.
 
 import type { GroupId, NodeId } from "../core/types.js";
+import { GROUP_HEADER, parseGroupId } from "./calls/group-header.js";
+
+export { GROUP_HEADER, parseGroupId };
 
 export const CLUSTER_HEADER = "raft-cluster-id";
 export const FROM_HEADER = "raft-from";
@@ -10,8 +13,6 @@ export const INCARNATION_HEADER = "raft-incarnation";
 export const ADDRESS_HEADER = "raft-address";
 /** What the sender knows of the members' data folders. Means nothing to the transport. */
 export const IDENTITY_HEADER = "raft-stores";
-/** Which group a call is for, in decimal. Absent: group 0. */
-export const GROUP_HEADER = "raft-group";
 
 export interface PeerIdentity {
   readonly id: NodeId;
@@ -38,14 +39,7 @@ export function identityHeaders(identity: PeerIdentity): Record<string, string> 
 
 /** A node id in decimal, above 0 and below 2^64; undefined for anything else. */
 export function parseNodeId(text: string): NodeId | undefined {
-  if (!/^[1-9][0-9]{0,19}$/.test(text)) return undefined;
-  const id = BigInt(text);
-  return id < 2n ** 64n ? id : undefined;
-}
-
-/** A group's id in decimal, below 2^64; undefined for anything else. */
-export function parseGroupId(text: string): GroupId | undefined {
-  return text === "0" ? 0n : parseNodeId(text);
+  return text === "0" ? undefined : parseGroupId(text);
 }
 
 /** By which log lines name a group, where there are several. */

@@ -4,9 +4,9 @@ import type { IncomingHttpHeaders } from "node:http";
 import { Code, ConnectError, type ConnectRouter } from "@connectrpc/connect";
 import type { GroupId } from "../../core/types.js";
 import type { Logger } from "../../node/ports.js";
-import { GROUP_HEADER, parseGroupId } from "../headers.js";
 import { unknownGroup } from "../wire/call-error.js";
 import type { CallGuard } from "./call-guard.js";
+import { GROUP_HEADER, parseGroupId } from "./group-header.js";
 import { type Route, type RouteTable, routeTable } from "./route-table.js";
 
 export type Routes = (router: ConnectRouter) => void;

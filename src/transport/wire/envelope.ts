@@ -5,8 +5,9 @@ import { fromBinary } from "@bufbuild/protobuf";
 import type { GroupId, NodeId } from "../../core/types.js";
 import { EntryType, type Message, MessageSchema, MessageType } from "../../gen/eraftpb_pb.js";
 import { messageOf } from "../../util/thrown.js";
+import { BackwardWriter } from "./backward-writer.js";
 import { readPlainMessage } from "./message-decoder.js";
-import { BackwardWriter, encodeMessageInto, messageBytesBound } from "./message-encoder.js";
+import { encodeMessageInto, messageBytesBound } from "./message-encoder.js";
 
 /**
  * Why bytes are not taken for a message.

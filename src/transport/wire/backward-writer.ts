@@ -1,0 +1,120 @@
+// Writes protobuf from back to front, so that the length of a nested message is known when it is needed.
+
+const VARINT = 0;
+const BYTES = 2;
+const NUMBER_LIMIT = 2n ** 53n;
+const TWO_TO_32 = 2 ** 32;
+
+/** Fills a buffer from its end towards its beginning. */
+export class BackwardWriter {
+  /** Where the bytes written so far begin. */
+  position: number;
+
+  constructor(private readonly buffer: Buffer) {
+    this.position = buffer.length;
+  }
+
+  /** The bytes written so far, not copied. */
+  written(): Uint8Array {
+    return this.buffer.subarray(this.position);
+  }
+
+  tag(field: number, wireType: number): void {
+    this.varint((field << 3) | wireType);
+  }
+
+  /** A non-negative safe integer. */
+  varint(value: number): void {
+    if (value < 0x80) {
+      this.position -= 1;
+      this.buffer[this.position] = value;
+      return;
+    }
+    let length = 1;
+    for (let rest = value; rest >= 0x80; rest = Math.floor(rest / 0x80)) length += 1;
+    this.position -= length;
+    let at = this.position;
+    let rest = value;
+    // Bit operations see 32 bits only; the upper part needs division.
+    while (rest >= TWO_TO_32) {
+      this.buffer[at++] = (rest % 0x80) | 0x80;
+      rest = Math.floor(rest / 0x80);
+    }
+    rest >>>= 0;
+    while (rest >= 0x80) {
+      this.buffer[at++] = (rest & 0x7f) | 0x80;
+      rest >>>= 7;
+    }
+    this.buffer[at] = rest;
+  }
+
+  /** A uint64 or int64 field; the default value is left out. */
+  bigint(field: number, value: bigint): void {
+    if (value === 0n) return;
+    if (value > 0n && value < NUMBER_LIMIT) {
+      this.varint(Number(value));
+    } else {
+      this.wideVarint(BigInt.asUintN(64, value));
+    }
+    this.tag(field, VARINT);
+  }
+
+  /** An enum or bool field; the default value is left out. */
+  small(field: number, value: number): void {
+    if (value === 0) return;
+    this.varint(value);
+    this.tag(field, VARINT);
+  }
+
+  bytes(field: number, value: Uint8Array): void {
+    if (value.length === 0) return;
+    this.bytesAlways(field, value);
+  }
+
+  /** Present even when it is empty: an element of a repeated field. */
+  bytesAlways(field: number, value: Uint8Array): void {
+    this.position -= value.length;
+    this.buffer.set(value, this.position);
+    this.varint(value.length);
+    this.tag(field, BYTES);
+  }
+
+  /** Present even when it is empty: a part of a map. */
+  text(field: number, value: string): void {
+    const length = Buffer.byteLength(value);
+    this.position -= length;
+    this.buffer.write(value, this.position);
+    this.varint(length);
+    this.tag(field, BYTES);
+  }
+
+  /** Closes a nested message whose bytes end at `end`. */
+  close(field: number, end: number): void {
+    this.varint(end - this.position);
+    this.tag(field, BYTES);
+  }
+
+  packed(field: number, values: readonly bigint[]): void {
+    if (values.length === 0) return;
+    const end = this.position;
+    for (let at = values.length - 1; at >= 0; at -= 1) {
+      const value = values[at] ?? 0n;
+      if (value < NUMBER_LIMIT) this.varint(Number(value));
+      else this.wideVarint(value);
+    }
+    this.close(field, end);
+  }
+
+  private wideVarint(value: bigint): void {
+    let length = 1;
+    for (let rest = value; rest >= 0x80n; rest >>= 7n) length += 1;
+    this.position -= length;
+    let at = this.position;
+    let rest = value;
+    while (rest >= 0x80n) {
+      this.buffer[at++] = Number(rest & 0x7fn) | 0x80;
+      rest >>= 7n;
+    }
+    this.buffer[at] = Number(rest);
+  }
+}
