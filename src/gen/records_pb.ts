@@ -20,7 +20,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file records.proto.
  */
 export const file_records: GenFile = /*@__PURE__*/
-  fileDesc("Cg1yZWNvcmRzLnByb3RvEhNyYWZ0bm9kZS5yZWNvcmRzLnYxIiwKDU1lbWJlckFkZHJlc3MSCgoCaWQYASABKAQSDwoHYWRkcmVzcxgCIAEoCSJeChFNZW1iZXJzaGlwQ29udGV4dBI1CglhZGRyZXNzZXMYASADKAsyIi5yYWZ0bm9kZS5yZWNvcmRzLnYxLk1lbWJlckFkZHJlc3MSEgoKcmVxdWVzdF9pZBgCIAEoDCKsAQoQTWVtYmVyc2hpcFJlY29yZBImCgpjb25mX3N0YXRlGAEgASgLMhIuZXJhZnRwYi5Db25mU3RhdGUSDQoFaW5kZXgYAiABKAQSNQoJYWRkcmVzc2VzGAMgAygLMiIucmFmdG5vZGUucmVjb3Jkcy52MS5NZW1iZXJBZGRyZXNzEhkKDGJvb3RzdHJhcF9pZBgEIAEoBEgAiAEBQg8KDV9ib290c3RyYXBfaWQihwEKElNuYXBzaG90RGVzY3JpcHRvchITCgtzbmFwc2hvdF9pZBgBIAEoCRISCgpzaXplX2J5dGVzGAIgASgEEg0KBWNyYzMyGAMgASgNEjkKCm1lbWJlcnNoaXAYBCABKAsyJS5yYWZ0bm9kZS5yZWNvcmRzLnYxLk1lbWJlcnNoaXBSZWNvcmQipAUKCUt2Q29tbWFuZBIuCgNzZXQYASABKAsyHy5yYWZ0bm9kZS5yZWNvcmRzLnYxLlNldENvbW1hbmRIABI0CgZkZWxldGUYAiABKAsyIi5yYWZ0bm9kZS5yZWNvcmRzLnYxLkRlbGV0ZUNvbW1hbmRIABImCgN0eG4YAyABKAsyFy5yYWZ0bm9kZS52MS5UeG5SZXF1ZXN0SAASPQoLZ3JhbnRfbGVhc2UYBCABKAsyJi5yYWZ0bm9kZS5yZWNvcmRzLnYxLkdyYW50TGVhc2VDb21tYW5kSAASPwoMcmV2b2tlX2xlYXNlGAUgASgLMicucmFmdG5vZGUucmVjb3Jkcy52MS5SZXZva2VMZWFzZUNvbW1hbmRIABI/CgxkZWxldGVfcmFuZ2UYBiABKAsyJy5yYWZ0bm9kZS5yZWNvcmRzLnYxLkRlbGV0ZVJhbmdlQ29tbWFuZEgAEhYKDGFsbG93X2Zvcm1hdBgHIAEoDUgAEiwKCGV0Y2RfdHhuGAggASgLMhguZXRjZHNlcnZlcnBiLlR4blJlcXVlc3RIABIRCgdjb21wYWN0GAkgASgESAASMAoEYXV0aBgKIAEoCzIgLnJhZnRub2RlLnJlY29yZHMudjEuQXV0aENvbW1hbmRIABJJChFjaGVja3BvaW50X2xlYXNlcxgLIAEoCzIsLnJhZnRub2RlLnJlY29yZHMudjEuQ2hlY2twb2ludExlYXNlc0NvbW1hbmRIABIQCghzdG9yZV9pZBgNIAEoBBItCgZjYWxsZXIYDiABKAsyHS5yYWZ0bm9kZS5yZWNvcmRzLnYxLkt2Q2FsbGVyEiYKCHdyaXRlX2lkGA8gASgLMhQucmFmdG5vZGUudjEuV3JpdGVJZEIJCgdjb21tYW5kImwKClNldENvbW1hbmQSCwoDa2V5GAEgASgJEg0KBXZhbHVlGAIgASgMEhwKD2lmX21vZF9yZXZpc2lvbhgDIAEoBEgAiAEBEhAKCGxlYXNlX2lkGAQgASgEQhIKEF9pZl9tb2RfcmV2aXNpb24iNQoRR3JhbnRMZWFzZUNvbW1hbmQSEAoIbGVhc2VfaWQYASABKAQSDgoGdHRsX21zGAIgASgEIm0KElJldm9rZUxlYXNlQ29tbWFuZBIQCghsZWFzZV9pZBgBIAEoBBIXCg9leHBpcmVkX2luX3Rlcm0YAiABKAQSGgoNZ3JhbnRlZF9pbmRleBgDIAEoBEgAiAEBQhAKDl9ncmFudGVkX2luZGV4ImIKF0NoZWNrcG9pbnRMZWFzZXNDb21tYW5kEgwKBHRlcm0YASABKAQSOQoLY2hlY2twb2ludHMYAiADKAsyJC5yYWZ0bm9kZS5yZWNvcmRzLnYxLkxlYXNlQ2hlY2twb2ludCJmCg9MZWFzZUNoZWNrcG9pbnQSEAoIbGVhc2VfaWQYASABKAQSFQoNZ3JhbnRlZF9pbmRleBgCIAEoBBIZCgxyZW1haW5pbmdfbXMYAyABKARIAIgBAUIPCg1fcmVtYWluaW5nX21zIkEKCEt2Q2FsbGVyEhUKDWF1dGhfcmV2aXNpb24YASABKAQSDAoEdXNlchgCIAEoCRIQCghwcmVmaXhlcxgDIAMoCSKSBgoLQXV0aENvbW1hbmQSMQoGZW5hYmxlGAEgASgLMh8uZXRjZHNlcnZlcnBiLkF1dGhFbmFibGVSZXF1ZXN0SAASMwoHZGlzYWJsZRgCIAEoCzIgLmV0Y2RzZXJ2ZXJwYi5BdXRoRGlzYWJsZVJlcXVlc3RIABI0Cgh1c2VyX2FkZBgDIAEoCzIgLmV0Y2RzZXJ2ZXJwYi5BdXRoVXNlckFkZFJlcXVlc3RIABI6Cgt1c2VyX2RlbGV0ZRgEIAEoCzIjLmV0Y2RzZXJ2ZXJwYi5BdXRoVXNlckRlbGV0ZVJlcXVlc3RIABJLChR1c2VyX2NoYW5nZV9wYXNzd29yZBgFIAEoCzIrLmV0Y2RzZXJ2ZXJwYi5BdXRoVXNlckNoYW5nZVBhc3N3b3JkUmVxdWVzdEgAEkEKD3VzZXJfZ3JhbnRfcm9sZRgGIAEoCzImLmV0Y2RzZXJ2ZXJwYi5BdXRoVXNlckdyYW50Um9sZVJlcXVlc3RIABJDChB1c2VyX3Jldm9rZV9yb2xlGAcgASgLMicuZXRjZHNlcnZlcnBiLkF1dGhVc2VyUmV2b2tlUm9sZVJlcXVlc3RIABI0Cghyb2xlX2FkZBgIIAEoCzIgLmV0Y2RzZXJ2ZXJwYi5BdXRoUm9sZUFkZFJlcXVlc3RIABI6Cgtyb2xlX2RlbGV0ZRgJIAEoCzIjLmV0Y2RzZXJ2ZXJwYi5BdXRoUm9sZURlbGV0ZVJlcXVlc3RIABJNChVyb2xlX2dyYW50X3Blcm1pc3Npb24YCiABKAsyLC5ldGNkc2VydmVycGIuQXV0aFJvbGVHcmFudFBlcm1pc3Npb25SZXF1ZXN0SAASTwoWcm9sZV9yZXZva2VfcGVybWlzc2lvbhgLIAEoCzItLmV0Y2RzZXJ2ZXJwYi5BdXRoUm9sZVJldm9rZVBlcm1pc3Npb25SZXF1ZXN0SAASOAoNYWRkX2xvZ2luX2tleRgMIAEoCzIfLnJhZnRub2RlLnJlY29yZHMudjEuS3ZMb2dpbktleUgAQggKBmNoYW5nZSJOCg1EZWxldGVDb21tYW5kEgsKA2tleRgBIAEoCRIcCg9pZl9tb2RfcmV2aXNpb24YAiABKARIAIgBAUISChBfaWZfbW9kX3JldmlzaW9uIpsBChJEZWxldGVSYW5nZUNvbW1hbmQSJAoFcmFuZ2UYASABKAsyFS5yYWZ0bm9kZS52MS5LZXlSYW5nZRIfChJpZl91bmNoYW5nZWRfc2luY2UYAiABKARIAIgBARIYChBwcmV2aW91c19lbnRyaWVzGAMgASgIEg0KBWxpbWl0GAQgASgNQhUKE19pZl91bmNoYW5nZWRfc2luY2UirAMKCEt2UmVzdWx0EhAKCHJldmlzaW9uGAEgASgEEg8KB2V4aXN0ZWQYAiABKAgSEAoIcmVqZWN0ZWQYAyABKAkSDwoHcmVmdXNlZBgEIAEoCBIUCgxtb2RfcmV2aXNpb24YBSABKAQSJQoDdHhuGAYgASgLMhgucmFmdG5vZGUudjEuVHhuUmVzcG9uc2USPAoPc2Vzc2lvbl9wcm9ibGVtGAcgASgOMiMucmFmdG5vZGUucmVjb3Jkcy52MS5TZXNzaW9uUHJvYmxlbRIQCghsZWFzZV9pZBgIIAEoBBIYChBtaXNzaW5nX2xlYXNlX2lkGAkgASgEEhIKCm92ZXJfbGltaXQYCiABKAkSDwoHZGVsZXRlZBgLIAEoBBImCgdlbnRyaWVzGAwgAygLMhUucmFmdG5vZGUudjEuS2V5VmFsdWUSDAoEbW9yZRgNIAEoCBIrCghldGNkX3R4bhgOIAEoCzIZLmV0Y2RzZXJ2ZXJwYi5UeG5SZXNwb25zZRIrCgZkZW5pYWwYFCABKA4yGy5yYWZ0bm9kZS5yZWNvcmRzLnYxLkRlbmlhbCK0AQoJS3ZTZXNzaW9uEhEKCWNsaWVudF9pZBgBIAEoDBIWCg5maW5pc2hlZF9iZWxvdxgCIAEoBBISCgpsYXN0X2luZGV4GAMgASgEEhUKDWxhc3RfcmV2aXNpb24YBCABKAQSNQoHcmVzdWx0cxgFIAMoCzIkLnJhZnRub2RlLnJlY29yZHMudjEuS3ZTZXNzaW9uUmVzdWx0EhoKEmZvcmdvdHRlbl9yZXZpc2lvbhgGIAEoBCIzCg9LdlNlc3Npb25SZXN1bHQSEAoIc2VxdWVuY2UYASABKAQSDgoGcmVzdWx0GAIgASgMImsKCEt2UmVjb3JkEg0KBXZhbHVlGAEgASgMEhcKD2NyZWF0ZV9yZXZpc2lvbhgCIAEoBBIUCgxtb2RfcmV2aXNpb24YAyABKAQSDwoHdmVyc2lvbhgEIAEoBBIQCghsZWFzZV9pZBgFIAEoBCJACgpLdlBhc3RQYWdlEjIKB2NoYW5nZXMYASADKAsyIS5yYWZ0bm9kZS5yZWNvcmRzLnYxLkt2UGFzdENoYW5nZSJeCgxLdlBhc3RDaGFuZ2USEAoIcmV2aXNpb24YASABKAQSCwoDa2V5GAIgASgMEi8KCHByZXZpb3VzGAMgASgLMh0ucmFmdG5vZGUucmVjb3Jkcy52MS5LdlJlY29yZCKCAQoHS3ZMZWFzZRIQCghsZWFzZV9pZBgBIAEoBBIOCgZ0dGxfbXMYAiABKAQSEAoIcmVzdG9yZWQYAyABKAgSFQoNZ3JhbnRlZF9pbmRleBgEIAEoBBIaCg1jaGVja3BvaW50X21zGAUgASgESACIAQFCEAoOX2NoZWNrcG9pbnRfbXMiuAEKBkt2QXV0aBIPCgdlbmFibGVkGAEgASgIEhAKCHJldmlzaW9uGAIgASgEEioKBXVzZXJzGAMgAygLMhsucmFmdG5vZGUucmVjb3Jkcy52MS5LdlVzZXISKgoFcm9sZXMYBCADKAsyGy5yYWZ0bm9kZS5yZWNvcmRzLnYxLkt2Um9sZRIzCgpsb2dpbl9rZXlzGAUgAygLMh8ucmFmdG5vZGUucmVjb3Jkcy52MS5LdkxvZ2luS2V5IksKBkt2VXNlchIMCgRuYW1lGAEgASgJEhUKDXBhc3N3b3JkX2hhc2gYAiABKAkSDQoFcm9sZXMYAyADKAkSDQoFc2luY2UYBCABKAQiPwoGS3ZSb2xlEgwKBG5hbWUYASABKAkSJwoLcGVybWlzc2lvbnMYAiADKAsyEi5hdXRocGIuUGVybWlzc2lvbiJKCgpLdkxvZ2luS2V5EhIKCnB1YmxpY19rZXkYASABKAwSFAoMYmVnaW5zX2F0X21zGAIgASgEEhIKCmVuZHNfYXRfbXMYAyABKAQiTgoHS3ZMb2dpbhIMCgR1c2VyGAEgASgJEg0KBXNpbmNlGAIgASgEEhIKCmVuZHNfYXRfbXMYAyABKAQSEgoKcHVibGljX2tleRgEIAEoDCKaAgoMS3ZTdG9yZVN0YXRlEhUKDWFwcGxpZWRfaW5kZXgYASABKAQSEAoIcmV2aXNpb24YAiABKAQSFAoMcmVjb3JkX2NvdW50GAMgASgEEhUKDXNlc3Npb25fY291bnQYBCABKAQSGgoSZm9yZ290dGVuX3JldmlzaW9uGAUgASgEEhMKC2xlYXNlX2NvdW50GAYgASgEEhYKDmNvbW1hbmRfZm9ybWF0GAcgASgNEhMKC2ZpbGVfZm9ybWF0GAggASgNEhoKEmNvbXBhY3RlZF9yZXZpc2lvbhgJIAEoBBIMCgRhdXRoGAogASgMEhoKEnJlc3RvcmVkX3JldmlzaW9ucxgLIAMoBBIQCghzdG9yZV9pZBgUIAEoBCJcChBLdlNuYXBzaG90SGVhZGVyEhYKDmZvcm1hdF92ZXJzaW9uGAEgASgNEjAKBXN0YXRlGAIgASgLMiEucmFmdG5vZGUucmVjb3Jkcy52MS5LdlN0b3JlU3RhdGUiVQoRS3ZTbmFwc2hvdFRyYWlsZXISFAoMcmVjb3JkX2NvdW50GAEgASgEEhUKDXNlc3Npb25fY291bnQYAiABKAQSEwoLbGVhc2VfY291bnQYAyABKAQqSQoGRGVuaWFsEg8KC0RFTklBTF9OT05FEAASFwoTREVOSUFMX0FVVEhfQ0hBTkdFRBABEhUKEURFTklBTF9MRUFTRURfS0VZEAIqaAoOU2Vzc2lvblByb2JsZW0SGAoUU0VTU0lPTl9QUk9CTEVNX05PTkUQABIbChdTRVNTSU9OX1BST0JMRU1fRVhQSVJFRBABEh8KG1NFU1NJT05fUFJPQkxFTV9BTlNXRVJfTE9TVBACQloKE3JhZnRub2RlLnJlY29yZHMudjFCDFJlY29yZHNQcm90b1ABWh1yYWZ0bm9kZS9yZWNvcmRzL3YxO3JlY29yZHN2MaoCE1JhZnROb2RlLlJlY29yZHMuVjFiBnByb3RvMw", [file_eraftpb, file_etcd_auth, file_etcd_rpc, file_service]);
+  fileDesc("Cg1yZWNvcmRzLnByb3RvEhNyYWZ0bm9kZS5yZWNvcmRzLnYxIiwKDU1lbWJlckFkZHJlc3MSCgoCaWQYASABKAQSDwoHYWRkcmVzcxgCIAEoCSJeChFNZW1iZXJzaGlwQ29udGV4dBI1CglhZGRyZXNzZXMYASADKAsyIi5yYWZ0bm9kZS5yZWNvcmRzLnYxLk1lbWJlckFkZHJlc3MSEgoKcmVxdWVzdF9pZBgCIAEoDCLaAQoQTWVtYmVyc2hpcFJlY29yZBImCgpjb25mX3N0YXRlGAEgASgLMhIuZXJhZnRwYi5Db25mU3RhdGUSDQoFaW5kZXgYAiABKAQSNQoJYWRkcmVzc2VzGAMgAygLMiIucmFmdG5vZGUucmVjb3Jkcy52MS5NZW1iZXJBZGRyZXNzEhkKDGJvb3RzdHJhcF9pZBgEIAEoBEgAiAEBEhoKDWF3YWl0ZWRfaW5kZXgYBSABKARIAYgBAUIPCg1fYm9vdHN0cmFwX2lkQhAKDl9hd2FpdGVkX2luZGV4InoKCVRvbWJzdG9uZRIMCgR0ZXJtGAEgASgEEgwKBHZvdGUYAiABKAQSEgoKbGFzdF9pbmRleBgDIAEoBBIRCglsYXN0X3Rlcm0YBCABKAQSGQoMYm9vdHN0cmFwX2lkGAUgASgESACIAQFCDwoNX2Jvb3RzdHJhcF9pZCKHAQoSU25hcHNob3REZXNjcmlwdG9yEhMKC3NuYXBzaG90X2lkGAEgASgJEhIKCnNpemVfYnl0ZXMYAiABKAQSDQoFY3JjMzIYAyABKA0SOQoKbWVtYmVyc2hpcBgEIAEoCzIlLnJhZnRub2RlLnJlY29yZHMudjEuTWVtYmVyc2hpcFJlY29yZCKkBQoJS3ZDb21tYW5kEi4KA3NldBgBIAEoCzIfLnJhZnRub2RlLnJlY29yZHMudjEuU2V0Q29tbWFuZEgAEjQKBmRlbGV0ZRgCIAEoCzIiLnJhZnRub2RlLnJlY29yZHMudjEuRGVsZXRlQ29tbWFuZEgAEiYKA3R4bhgDIAEoCzIXLnJhZnRub2RlLnYxLlR4blJlcXVlc3RIABI9CgtncmFudF9sZWFzZRgEIAEoCzImLnJhZnRub2RlLnJlY29yZHMudjEuR3JhbnRMZWFzZUNvbW1hbmRIABI/CgxyZXZva2VfbGVhc2UYBSABKAsyJy5yYWZ0bm9kZS5yZWNvcmRzLnYxLlJldm9rZUxlYXNlQ29tbWFuZEgAEj8KDGRlbGV0ZV9yYW5nZRgGIAEoCzInLnJhZnRub2RlLnJlY29yZHMudjEuRGVsZXRlUmFuZ2VDb21tYW5kSAASFgoMYWxsb3dfZm9ybWF0GAcgASgNSAASLAoIZXRjZF90eG4YCCABKAsyGC5ldGNkc2VydmVycGIuVHhuUmVxdWVzdEgAEhEKB2NvbXBhY3QYCSABKARIABIwCgRhdXRoGAogASgLMiAucmFmdG5vZGUucmVjb3Jkcy52MS5BdXRoQ29tbWFuZEgAEkkKEWNoZWNrcG9pbnRfbGVhc2VzGAsgASgLMiwucmFmdG5vZGUucmVjb3Jkcy52MS5DaGVja3BvaW50TGVhc2VzQ29tbWFuZEgAEhAKCHN0b3JlX2lkGA0gASgEEi0KBmNhbGxlchgOIAEoCzIdLnJhZnRub2RlLnJlY29yZHMudjEuS3ZDYWxsZXISJgoId3JpdGVfaWQYDyABKAsyFC5yYWZ0bm9kZS52MS5Xcml0ZUlkQgkKB2NvbW1hbmQibAoKU2V0Q29tbWFuZBILCgNrZXkYASABKAkSDQoFdmFsdWUYAiABKAwSHAoPaWZfbW9kX3JldmlzaW9uGAMgASgESACIAQESEAoIbGVhc2VfaWQYBCABKARCEgoQX2lmX21vZF9yZXZpc2lvbiI1ChFHcmFudExlYXNlQ29tbWFuZBIQCghsZWFzZV9pZBgBIAEoBBIOCgZ0dGxfbXMYAiABKAQibQoSUmV2b2tlTGVhc2VDb21tYW5kEhAKCGxlYXNlX2lkGAEgASgEEhcKD2V4cGlyZWRfaW5fdGVybRgCIAEoBBIaCg1ncmFudGVkX2luZGV4GAMgASgESACIAQFCEAoOX2dyYW50ZWRfaW5kZXgiYgoXQ2hlY2twb2ludExlYXNlc0NvbW1hbmQSDAoEdGVybRgBIAEoBBI5CgtjaGVja3BvaW50cxgCIAMoCzIkLnJhZnRub2RlLnJlY29yZHMudjEuTGVhc2VDaGVja3BvaW50ImYKD0xlYXNlQ2hlY2twb2ludBIQCghsZWFzZV9pZBgBIAEoBBIVCg1ncmFudGVkX2luZGV4GAIgASgEEhkKDHJlbWFpbmluZ19tcxgDIAEoBEgAiAEBQg8KDV9yZW1haW5pbmdfbXMiQQoIS3ZDYWxsZXISFQoNYXV0aF9yZXZpc2lvbhgBIAEoBBIMCgR1c2VyGAIgASgJEhAKCHByZWZpeGVzGAMgAygJIpIGCgtBdXRoQ29tbWFuZBIxCgZlbmFibGUYASABKAsyHy5ldGNkc2VydmVycGIuQXV0aEVuYWJsZVJlcXVlc3RIABIzCgdkaXNhYmxlGAIgASgLMiAuZXRjZHNlcnZlcnBiLkF1dGhEaXNhYmxlUmVxdWVzdEgAEjQKCHVzZXJfYWRkGAMgASgLMiAuZXRjZHNlcnZlcnBiLkF1dGhVc2VyQWRkUmVxdWVzdEgAEjoKC3VzZXJfZGVsZXRlGAQgASgLMiMuZXRjZHNlcnZlcnBiLkF1dGhVc2VyRGVsZXRlUmVxdWVzdEgAEksKFHVzZXJfY2hhbmdlX3Bhc3N3b3JkGAUgASgLMisuZXRjZHNlcnZlcnBiLkF1dGhVc2VyQ2hhbmdlUGFzc3dvcmRSZXF1ZXN0SAASQQoPdXNlcl9ncmFudF9yb2xlGAYgASgLMiYuZXRjZHNlcnZlcnBiLkF1dGhVc2VyR3JhbnRSb2xlUmVxdWVzdEgAEkMKEHVzZXJfcmV2b2tlX3JvbGUYByABKAsyJy5ldGNkc2VydmVycGIuQXV0aFVzZXJSZXZva2VSb2xlUmVxdWVzdEgAEjQKCHJvbGVfYWRkGAggASgLMiAuZXRjZHNlcnZlcnBiLkF1dGhSb2xlQWRkUmVxdWVzdEgAEjoKC3JvbGVfZGVsZXRlGAkgASgLMiMuZXRjZHNlcnZlcnBiLkF1dGhSb2xlRGVsZXRlUmVxdWVzdEgAEk0KFXJvbGVfZ3JhbnRfcGVybWlzc2lvbhgKIAEoCzIsLmV0Y2RzZXJ2ZXJwYi5BdXRoUm9sZUdyYW50UGVybWlzc2lvblJlcXVlc3RIABJPChZyb2xlX3Jldm9rZV9wZXJtaXNzaW9uGAsgASgLMi0uZXRjZHNlcnZlcnBiLkF1dGhSb2xlUmV2b2tlUGVybWlzc2lvblJlcXVlc3RIABI4Cg1hZGRfbG9naW5fa2V5GAwgASgLMh8ucmFmdG5vZGUucmVjb3Jkcy52MS5LdkxvZ2luS2V5SABCCAoGY2hhbmdlIk4KDURlbGV0ZUNvbW1hbmQSCwoDa2V5GAEgASgJEhwKD2lmX21vZF9yZXZpc2lvbhgCIAEoBEgAiAEBQhIKEF9pZl9tb2RfcmV2aXNpb24imwEKEkRlbGV0ZVJhbmdlQ29tbWFuZBIkCgVyYW5nZRgBIAEoCzIVLnJhZnRub2RlLnYxLktleVJhbmdlEh8KEmlmX3VuY2hhbmdlZF9zaW5jZRgCIAEoBEgAiAEBEhgKEHByZXZpb3VzX2VudHJpZXMYAyABKAgSDQoFbGltaXQYBCABKA1CFQoTX2lmX3VuY2hhbmdlZF9zaW5jZSKsAwoIS3ZSZXN1bHQSEAoIcmV2aXNpb24YASABKAQSDwoHZXhpc3RlZBgCIAEoCBIQCghyZWplY3RlZBgDIAEoCRIPCgdyZWZ1c2VkGAQgASgIEhQKDG1vZF9yZXZpc2lvbhgFIAEoBBIlCgN0eG4YBiABKAsyGC5yYWZ0bm9kZS52MS5UeG5SZXNwb25zZRI8Cg9zZXNzaW9uX3Byb2JsZW0YByABKA4yIy5yYWZ0bm9kZS5yZWNvcmRzLnYxLlNlc3Npb25Qcm9ibGVtEhAKCGxlYXNlX2lkGAggASgEEhgKEG1pc3NpbmdfbGVhc2VfaWQYCSABKAQSEgoKb3Zlcl9saW1pdBgKIAEoCRIPCgdkZWxldGVkGAsgASgEEiYKB2VudHJpZXMYDCADKAsyFS5yYWZ0bm9kZS52MS5LZXlWYWx1ZRIMCgRtb3JlGA0gASgIEisKCGV0Y2RfdHhuGA4gASgLMhkuZXRjZHNlcnZlcnBiLlR4blJlc3BvbnNlEisKBmRlbmlhbBgUIAEoDjIbLnJhZnRub2RlLnJlY29yZHMudjEuRGVuaWFsIrQBCglLdlNlc3Npb24SEQoJY2xpZW50X2lkGAEgASgMEhYKDmZpbmlzaGVkX2JlbG93GAIgASgEEhIKCmxhc3RfaW5kZXgYAyABKAQSFQoNbGFzdF9yZXZpc2lvbhgEIAEoBBI1CgdyZXN1bHRzGAUgAygLMiQucmFmdG5vZGUucmVjb3Jkcy52MS5LdlNlc3Npb25SZXN1bHQSGgoSZm9yZ290dGVuX3JldmlzaW9uGAYgASgEIjMKD0t2U2Vzc2lvblJlc3VsdBIQCghzZXF1ZW5jZRgBIAEoBBIOCgZyZXN1bHQYAiABKAwiawoIS3ZSZWNvcmQSDQoFdmFsdWUYASABKAwSFwoPY3JlYXRlX3JldmlzaW9uGAIgASgEEhQKDG1vZF9yZXZpc2lvbhgDIAEoBBIPCgd2ZXJzaW9uGAQgASgEEhAKCGxlYXNlX2lkGAUgASgEIkAKCkt2UGFzdFBhZ2USMgoHY2hhbmdlcxgBIAMoCzIhLnJhZnRub2RlLnJlY29yZHMudjEuS3ZQYXN0Q2hhbmdlIl4KDEt2UGFzdENoYW5nZRIQCghyZXZpc2lvbhgBIAEoBBILCgNrZXkYAiABKAwSLwoIcHJldmlvdXMYAyABKAsyHS5yYWZ0bm9kZS5yZWNvcmRzLnYxLkt2UmVjb3JkIoIBCgdLdkxlYXNlEhAKCGxlYXNlX2lkGAEgASgEEg4KBnR0bF9tcxgCIAEoBBIQCghyZXN0b3JlZBgDIAEoCBIVCg1ncmFudGVkX2luZGV4GAQgASgEEhoKDWNoZWNrcG9pbnRfbXMYBSABKARIAIgBAUIQCg5fY2hlY2twb2ludF9tcyK4AQoGS3ZBdXRoEg8KB2VuYWJsZWQYASABKAgSEAoIcmV2aXNpb24YAiABKAQSKgoFdXNlcnMYAyADKAsyGy5yYWZ0bm9kZS5yZWNvcmRzLnYxLkt2VXNlchIqCgVyb2xlcxgEIAMoCzIbLnJhZnRub2RlLnJlY29yZHMudjEuS3ZSb2xlEjMKCmxvZ2luX2tleXMYBSADKAsyHy5yYWZ0bm9kZS5yZWNvcmRzLnYxLkt2TG9naW5LZXkiSwoGS3ZVc2VyEgwKBG5hbWUYASABKAkSFQoNcGFzc3dvcmRfaGFzaBgCIAEoCRINCgVyb2xlcxgDIAMoCRINCgVzaW5jZRgEIAEoBCI/CgZLdlJvbGUSDAoEbmFtZRgBIAEoCRInCgtwZXJtaXNzaW9ucxgCIAMoCzISLmF1dGhwYi5QZXJtaXNzaW9uIkoKCkt2TG9naW5LZXkSEgoKcHVibGljX2tleRgBIAEoDBIUCgxiZWdpbnNfYXRfbXMYAiABKAQSEgoKZW5kc19hdF9tcxgDIAEoBCJOCgdLdkxvZ2luEgwKBHVzZXIYASABKAkSDQoFc2luY2UYAiABKAQSEgoKZW5kc19hdF9tcxgDIAEoBBISCgpwdWJsaWNfa2V5GAQgASgMIpoCCgxLdlN0b3JlU3RhdGUSFQoNYXBwbGllZF9pbmRleBgBIAEoBBIQCghyZXZpc2lvbhgCIAEoBBIUCgxyZWNvcmRfY291bnQYAyABKAQSFQoNc2Vzc2lvbl9jb3VudBgEIAEoBBIaChJmb3Jnb3R0ZW5fcmV2aXNpb24YBSABKAQSEwoLbGVhc2VfY291bnQYBiABKAQSFgoOY29tbWFuZF9mb3JtYXQYByABKA0SEwoLZmlsZV9mb3JtYXQYCCABKA0SGgoSY29tcGFjdGVkX3JldmlzaW9uGAkgASgEEgwKBGF1dGgYCiABKAwSGgoScmVzdG9yZWRfcmV2aXNpb25zGAsgAygEEhAKCHN0b3JlX2lkGBQgASgEIlwKEEt2U25hcHNob3RIZWFkZXISFgoOZm9ybWF0X3ZlcnNpb24YASABKA0SMAoFc3RhdGUYAiABKAsyIS5yYWZ0bm9kZS5yZWNvcmRzLnYxLkt2U3RvcmVTdGF0ZSJVChFLdlNuYXBzaG90VHJhaWxlchIUCgxyZWNvcmRfY291bnQYASABKAQSFQoNc2Vzc2lvbl9jb3VudBgCIAEoBBITCgtsZWFzZV9jb3VudBgDIAEoBCpJCgZEZW5pYWwSDwoLREVOSUFMX05PTkUQABIXChNERU5JQUxfQVVUSF9DSEFOR0VEEAESFQoRREVOSUFMX0xFQVNFRF9LRVkQAipoCg5TZXNzaW9uUHJvYmxlbRIYChRTRVNTSU9OX1BST0JMRU1fTk9ORRAAEhsKF1NFU1NJT05fUFJPQkxFTV9FWFBJUkVEEAESHwobU0VTU0lPTl9QUk9CTEVNX0FOU1dFUl9MT1NUEAJCWgoTcmFmdG5vZGUucmVjb3Jkcy52MUIMUmVjb3Jkc1Byb3RvUAFaHXJhZnRub2RlL3JlY29yZHMvdjE7cmVjb3Jkc3YxqgITUmFmdE5vZGUuUmVjb3Jkcy5WMWIGcHJvdG8z", [file_eraftpb, file_etcd_auth, file_etcd_rpc, file_service]);
 
 /**
  * Where a member is reached.
@@ -99,6 +99,13 @@ export type MembershipRecord = Message<"raftnode.records.v1.MembershipRecord"> &
    * @generated from field: optional uint64 bootstrap_id = 4;
    */
   bootstrapId?: bigint | undefined;
+
+  /**
+   * Only in the empty membership of a replica that returns to its process: it waits for a snapshot of at least this index.
+   *
+   * @generated from field: optional uint64 awaited_index = 5;
+   */
+  awaitedIndex?: bigint | undefined;
 };
 
 /**
@@ -107,6 +114,47 @@ export type MembershipRecord = Message<"raftnode.records.v1.MembershipRecord"> &
  */
 export const MembershipRecordSchema: GenMessage<MembershipRecord> = /*@__PURE__*/
   messageDesc(file_records, 2);
+
+/**
+ * What remains of a deleted replica. Empty if its log was damaged, or an older version deleted it.
+ *
+ * @generated from message raftnode.records.v1.Tombstone
+ */
+export type Tombstone = Message<"raftnode.records.v1.Tombstone"> & {
+  /**
+   * @generated from field: uint64 term = 1;
+   */
+  term: bigint;
+
+  /**
+   * @generated from field: uint64 vote = 2;
+   */
+  vote: bigint;
+
+  /**
+   * Where its log ended.
+   *
+   * @generated from field: uint64 last_index = 3;
+   */
+  lastIndex: bigint;
+
+  /**
+   * @generated from field: uint64 last_term = 4;
+   */
+  lastTerm: bigint;
+
+  /**
+   * @generated from field: optional uint64 bootstrap_id = 5;
+   */
+  bootstrapId?: bigint | undefined;
+};
+
+/**
+ * Describes the message raftnode.records.v1.Tombstone.
+ * Use `create(TombstoneSchema)` to create a new message.
+ */
+export const TombstoneSchema: GenMessage<Tombstone> = /*@__PURE__*/
+  messageDesc(file_records, 3);
 
 /**
  * Snapshot.data of every snapshot: which file holds the body, and what it must contain.
@@ -144,7 +192,7 @@ export type SnapshotDescriptor = Message<"raftnode.records.v1.SnapshotDescriptor
  * Use `create(SnapshotDescriptorSchema)` to create a new message.
  */
 export const SnapshotDescriptorSchema: GenMessage<SnapshotDescriptor> = /*@__PURE__*/
-  messageDesc(file_records, 3);
+  messageDesc(file_records, 4);
 
 /**
  * One command of the key-value state machine, as it stands in the log.
@@ -264,7 +312,7 @@ export type KvCommand = Message<"raftnode.records.v1.KvCommand"> & {
  * Use `create(KvCommandSchema)` to create a new message.
  */
 export const KvCommandSchema: GenMessage<KvCommand> = /*@__PURE__*/
-  messageDesc(file_records, 4);
+  messageDesc(file_records, 5);
 
 /**
  * @generated from message raftnode.records.v1.SetCommand
@@ -300,7 +348,7 @@ export type SetCommand = Message<"raftnode.records.v1.SetCommand"> & {
  * Use `create(SetCommandSchema)` to create a new message.
  */
 export const SetCommandSchema: GenMessage<SetCommand> = /*@__PURE__*/
-  messageDesc(file_records, 5);
+  messageDesc(file_records, 6);
 
 /**
  * @generated from message raftnode.records.v1.GrantLeaseCommand
@@ -324,7 +372,7 @@ export type GrantLeaseCommand = Message<"raftnode.records.v1.GrantLeaseCommand">
  * Use `create(GrantLeaseCommandSchema)` to create a new message.
  */
 export const GrantLeaseCommandSchema: GenMessage<GrantLeaseCommand> = /*@__PURE__*/
-  messageDesc(file_records, 6);
+  messageDesc(file_records, 7);
 
 /**
  * @generated from message raftnode.records.v1.RevokeLeaseCommand
@@ -356,7 +404,7 @@ export type RevokeLeaseCommand = Message<"raftnode.records.v1.RevokeLeaseCommand
  * Use `create(RevokeLeaseCommandSchema)` to create a new message.
  */
 export const RevokeLeaseCommandSchema: GenMessage<RevokeLeaseCommand> = /*@__PURE__*/
-  messageDesc(file_records, 7);
+  messageDesc(file_records, 8);
 
 /**
  * Sets or removes upper bounds on the remaining time of leases.
@@ -382,7 +430,7 @@ export type CheckpointLeasesCommand = Message<"raftnode.records.v1.CheckpointLea
  * Use `create(CheckpointLeasesCommandSchema)` to create a new message.
  */
 export const CheckpointLeasesCommandSchema: GenMessage<CheckpointLeasesCommand> = /*@__PURE__*/
-  messageDesc(file_records, 8);
+  messageDesc(file_records, 9);
 
 /**
  * @generated from message raftnode.records.v1.LeaseCheckpoint
@@ -413,7 +461,7 @@ export type LeaseCheckpoint = Message<"raftnode.records.v1.LeaseCheckpoint"> & {
  * Use `create(LeaseCheckpointSchema)` to create a new message.
  */
 export const LeaseCheckpointSchema: GenMessage<LeaseCheckpoint> = /*@__PURE__*/
-  messageDesc(file_records, 9);
+  messageDesc(file_records, 10);
 
 /**
  * The client that requested a command. With neither a user nor prefixes, it may write every key.
@@ -448,7 +496,7 @@ export type KvCaller = Message<"raftnode.records.v1.KvCaller"> & {
  * Use `create(KvCallerSchema)` to create a new message.
  */
 export const KvCallerSchema: GenMessage<KvCaller> = /*@__PURE__*/
-  messageDesc(file_records, 10);
+  messageDesc(file_records, 11);
 
 /**
  * A change of users, roles, or what these open, as etcd's clients ask for it. It has the hash in place of the password.
@@ -541,7 +589,7 @@ export type AuthCommand = Message<"raftnode.records.v1.AuthCommand"> & {
  * Use `create(AuthCommandSchema)` to create a new message.
  */
 export const AuthCommandSchema: GenMessage<AuthCommand> = /*@__PURE__*/
-  messageDesc(file_records, 11);
+  messageDesc(file_records, 12);
 
 /**
  * @generated from message raftnode.records.v1.DeleteCommand
@@ -565,7 +613,7 @@ export type DeleteCommand = Message<"raftnode.records.v1.DeleteCommand"> & {
  * Use `create(DeleteCommandSchema)` to create a new message.
  */
 export const DeleteCommandSchema: GenMessage<DeleteCommand> = /*@__PURE__*/
-  messageDesc(file_records, 12);
+  messageDesc(file_records, 13);
 
 /**
  * The fields of a DeleteRangeRequest.
@@ -599,7 +647,7 @@ export type DeleteRangeCommand = Message<"raftnode.records.v1.DeleteRangeCommand
  * Use `create(DeleteRangeCommandSchema)` to create a new message.
  */
 export const DeleteRangeCommandSchema: GenMessage<DeleteRangeCommand> = /*@__PURE__*/
-  messageDesc(file_records, 13);
+  messageDesc(file_records, 14);
 
 /**
  * What applying a KvCommand returned.
@@ -713,7 +761,7 @@ export type KvResult = Message<"raftnode.records.v1.KvResult"> & {
  * Use `create(KvResultSchema)` to create a new message.
  */
 export const KvResultSchema: GenMessage<KvResult> = /*@__PURE__*/
-  messageDesc(file_records, 14);
+  messageDesc(file_records, 15);
 
 /**
  * The session of a client, by which its writes take effect once.
@@ -764,7 +812,7 @@ export type KvSession = Message<"raftnode.records.v1.KvSession"> & {
  * Use `create(KvSessionSchema)` to create a new message.
  */
 export const KvSessionSchema: GenMessage<KvSession> = /*@__PURE__*/
-  messageDesc(file_records, 15);
+  messageDesc(file_records, 16);
 
 /**
  * @generated from message raftnode.records.v1.KvSessionResult
@@ -788,7 +836,7 @@ export type KvSessionResult = Message<"raftnode.records.v1.KvSessionResult"> & {
  * Use `create(KvSessionResultSchema)` to create a new message.
  */
 export const KvSessionResultSchema: GenMessage<KvSessionResult> = /*@__PURE__*/
-  messageDesc(file_records, 16);
+  messageDesc(file_records, 17);
 
 /**
  * What the store keeps under a key.
@@ -829,7 +877,7 @@ export type KvRecord = Message<"raftnode.records.v1.KvRecord"> & {
  * Use `create(KvRecordSchema)` to create a new message.
  */
 export const KvRecordSchema: GenMessage<KvRecord> = /*@__PURE__*/
-  messageDesc(file_records, 17);
+  messageDesc(file_records, 18);
 
 /**
  * Changes of the store, in order, as its file keeps them for a while.
@@ -848,7 +896,7 @@ export type KvPastPage = Message<"raftnode.records.v1.KvPastPage"> & {
  * Use `create(KvPastPageSchema)` to create a new message.
  */
 export const KvPastPageSchema: GenMessage<KvPastPage> = /*@__PURE__*/
-  messageDesc(file_records, 18);
+  messageDesc(file_records, 19);
 
 /**
  * @generated from message raftnode.records.v1.KvPastChange
@@ -878,7 +926,7 @@ export type KvPastChange = Message<"raftnode.records.v1.KvPastChange"> & {
  * Use `create(KvPastChangeSchema)` to create a new message.
  */
 export const KvPastChangeSchema: GenMessage<KvPastChange> = /*@__PURE__*/
-  messageDesc(file_records, 19);
+  messageDesc(file_records, 20);
 
 /**
  * @generated from message raftnode.records.v1.KvLease
@@ -921,7 +969,7 @@ export type KvLease = Message<"raftnode.records.v1.KvLease"> & {
  * Use `create(KvLeaseSchema)` to create a new message.
  */
 export const KvLeaseSchema: GenMessage<KvLease> = /*@__PURE__*/
-  messageDesc(file_records, 20);
+  messageDesc(file_records, 21);
 
 /**
  * Access control of the store: users, roles and their permissions.
@@ -964,7 +1012,7 @@ export type KvAuth = Message<"raftnode.records.v1.KvAuth"> & {
  * Use `create(KvAuthSchema)` to create a new message.
  */
 export const KvAuthSchema: GenMessage<KvAuth> = /*@__PURE__*/
-  messageDesc(file_records, 21);
+  messageDesc(file_records, 22);
 
 /**
  * @generated from message raftnode.records.v1.KvUser
@@ -1000,7 +1048,7 @@ export type KvUser = Message<"raftnode.records.v1.KvUser"> & {
  * Use `create(KvUserSchema)` to create a new message.
  */
 export const KvUserSchema: GenMessage<KvUser> = /*@__PURE__*/
-  messageDesc(file_records, 22);
+  messageDesc(file_records, 23);
 
 /**
  * @generated from message raftnode.records.v1.KvRole
@@ -1024,7 +1072,7 @@ export type KvRole = Message<"raftnode.records.v1.KvRole"> & {
  * Use `create(KvRoleSchema)` to create a new message.
  */
 export const KvRoleSchema: GenMessage<KvRole> = /*@__PURE__*/
-  messageDesc(file_records, 23);
+  messageDesc(file_records, 24);
 
 /**
  * The public half of what a leader signs logins with; the other half is in its memory alone.
@@ -1057,7 +1105,7 @@ export type KvLoginKey = Message<"raftnode.records.v1.KvLoginKey"> & {
  * Use `create(KvLoginKeySchema)` to create a new message.
  */
 export const KvLoginKeySchema: GenMessage<KvLoginKey> = /*@__PURE__*/
-  messageDesc(file_records, 24);
+  messageDesc(file_records, 25);
 
 /**
  * What a user shows after its login, signed.
@@ -1095,7 +1143,7 @@ export type KvLogin = Message<"raftnode.records.v1.KvLogin"> & {
  * Use `create(KvLoginSchema)` to create a new message.
  */
 export const KvLoginSchema: GenMessage<KvLogin> = /*@__PURE__*/
-  messageDesc(file_records, 25);
+  messageDesc(file_records, 26);
 
 /**
  * The metadata of the store; written in the same transaction as the records that it describes.
@@ -1188,7 +1236,7 @@ export type KvStoreState = Message<"raftnode.records.v1.KvStoreState"> & {
  * Use `create(KvStoreStateSchema)` to create a new message.
  */
 export const KvStoreStateSchema: GenMessage<KvStoreState> = /*@__PURE__*/
-  messageDesc(file_records, 26);
+  messageDesc(file_records, 27);
 
 /**
  * The first frame of a snapshot body.
@@ -1214,7 +1262,7 @@ export type KvSnapshotHeader = Message<"raftnode.records.v1.KvSnapshotHeader"> &
  * Use `create(KvSnapshotHeaderSchema)` to create a new message.
  */
 export const KvSnapshotHeaderSchema: GenMessage<KvSnapshotHeader> = /*@__PURE__*/
-  messageDesc(file_records, 27);
+  messageDesc(file_records, 28);
 
 /**
  * The last frame of a snapshot body: without it the body is incomplete.
@@ -1243,7 +1291,7 @@ export type KvSnapshotTrailer = Message<"raftnode.records.v1.KvSnapshotTrailer">
  * Use `create(KvSnapshotTrailerSchema)` to create a new message.
  */
 export const KvSnapshotTrailerSchema: GenMessage<KvSnapshotTrailer> = /*@__PURE__*/
-  messageDesc(file_records, 28);
+  messageDesc(file_records, 29);
 
 /**
  * @generated from enum raftnode.records.v1.Denial

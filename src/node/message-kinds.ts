@@ -1,5 +1,7 @@
 // Kinds of Raft messages that the runtime treats alike.
 
+import { newMessage } from "../core/messages.js";
+import type { NodeId, Term } from "../core/types.js";
 import { type Message, MessageType } from "../gen/eraftpb_pb.js";
 
 export function asksForVote({ msgType }: Message): boolean {
@@ -12,4 +14,9 @@ export function isLeaderMessage({ msgType }: Message): boolean {
     msgType === MessageType.MsgAppend ||
     msgType === MessageType.MsgSnapshot
   );
+}
+
+/** Makes a term known, and promises nothing. */
+export function termNotice(from: NodeId, to: NodeId, term: Term): Message {
+  return newMessage(MessageType.MsgRequestVoteResponse, to, { from, term, reject: true });
 }

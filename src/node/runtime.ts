@@ -23,6 +23,7 @@ import { Ticker } from "./loop/ticker.js";
 import { BootstrapGuard } from "./membership/bootstrap-guard.js";
 import { type Membership, wasRemoved } from "./membership/membership.js";
 import { Peers } from "./membership/peers.js";
+import { Readmission } from "./membership/readmission.js";
 import { NodeMetrics } from "./metrics.js";
 import type { NodeContext } from "./node-context.js";
 import { completeCompaction, maxTicksAtOnce, type RaftNodeOptions } from "./options.js";
@@ -60,6 +61,7 @@ export class Runtime implements NodeContext {
   readonly #leadership: Leadership;
   readonly #applied = new ApplyHandler(this, () => this.#loop.run());
   readonly #transport: PeerTransport;
+  readonly #readmission: Readmission;
   readonly #delays: Delays;
   readonly #health: Health;
   readonly #applier: Applier;
@@ -129,6 +131,13 @@ export class Runtime implements NodeContext {
       peers: this.peers,
       transport: this.#transport,
       electionTimeoutMs,
+    });
+    this.#readmission = new Readmission({
+      id: options.id,
+      node: this.#node,
+      log: options.log,
+      peers: this.peers,
+      send: (messages) => this.bootstrapGuard.send(messages),
     });
     this.#spaceMonitor = new SpaceMonitor(this, automaticTransfer);
     this.#loop = this.#makeLoop();
@@ -366,7 +375,7 @@ export class Runtime implements NodeContext {
     return new MessageGate(this, {
       id,
       peers: this.peers,
-      bootstrapGuard: this.bootstrapGuard,
+      guards: [this.bootstrapGuard, this.#readmission],
       reads: this.requests.reads,
       lastIndex: () => log.storage.lastIndex(),
       appliedIndex: () => this.#node.raft.log.applied,
@@ -445,7 +454,10 @@ export class Runtime implements NodeContext {
       isTransferringLeadership: () => this.requests.transfers.underWay,
       isEligibleAsLeader: () => this.#health.isFitToLead && !this.isLeaving,
       isAwaited: () => this.options.isAwaited?.() ?? true,
-      mark: (messages) => this.#sleep?.mark(messages),
+      mark: (messages) => {
+        this.#sleep?.mark(messages);
+        this.#readmission.mark(messages);
+      },
       stateChanged: (soft, hard) => {
         if (soft?.raftState === "leader") this.isLeaving = false;
         this.#leadership.changed(soft, hard);

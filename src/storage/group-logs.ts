@@ -1,9 +1,14 @@
 // The logs of all groups of a process, in one file: what they all write by the time that the disk is free shares one flush.
 
-import { create } from "@bufbuild/protobuf";
+import { create, toBinary } from "@bufbuild/protobuf";
 import { newHardState } from "../core/messages.js";
 import type { GroupId } from "../core/types.js";
-import { type MembershipRecord, MembershipRecordSchema } from "../gen/records_pb.js";
+import {
+  type MembershipRecord,
+  MembershipRecordSchema,
+  type Tombstone,
+  TombstoneSchema,
+} from "../gen/records_pb.js";
 import type { SpaceState } from "../node/ports.js";
 import { GroupLog, type GroupLogOptions } from "./group-log.js";
 import { type LogChange, NO_LOG } from "./log/batch-plan.js";
@@ -34,8 +39,8 @@ const MAX_GROUP_ID = 2n ** 64n - 1n;
 export class GroupLogs {
   readonly #file: LogFile;
   readonly #groups = new Map<GroupId, KnownGroup>();
-  readonly #removed: Set<GroupId>;
-  /** On their way to the disk. */
+  readonly #removed: Map<GroupId, Tombstone>;
+  /** Tombstones that are being written or deleted. */
   readonly #removals = new Map<GroupId, Promise<void>>();
 
   private constructor(file: LogFile) {
@@ -95,13 +100,32 @@ export class GroupLogs {
     return known !== undefined && (known.loaded instanceof StorageFault || known.writer.extent.last > 0n);
   }
 
-  /** Its id is never used again in this folder. */
+  /** It cannot be opened, unless it is readmitted. */
   isRemoved(groupId: GroupId): boolean {
     return this.#removed.has(groupId);
   }
 
+  /** Undefined: the group was not removed, or its removal is not yet on disk. */
+  tombstoneOf(groupId: GroupId): Tombstone | undefined {
+    return this.#removals.has(groupId) ? undefined : this.#removed.get(groupId);
+  }
+
+  /** Replaces the tombstone of a group with an empty log, in one write. Resolves when the group can be opened. */
+  async readmitGroup(groupId: GroupId, start: Pick<LoadedLog, "hardState" | "membership">): Promise<void> {
+    const closed = this.#file.whyClosed();
+    if (closed !== undefined) throw closed;
+    if (this.tombstoneOf(groupId) === undefined) throw new RangeError(`group ${groupId} has no tombstone`);
+    const loaded = { ...blankLog(), ...start };
+    const writer = new GroupWriter(this.#file.writer, groupId, NO_LOG);
+    const written = writer.enqueue({ ...startOf(loaded), hasReturned: true });
+    this.#removals.set(groupId, written);
+    await written.finally(() => this.#removals.delete(groupId));
+    this.#removed.delete(groupId);
+    this.#groups.set(groupId, { writer, loaded, open: undefined });
+  }
+
   /**
-   * Closes the log of a group and deletes it for good, damaged or not. Resolves when that is on the disk, whichever call asked
+   * Closes the log of a group and replaces it with a tombstone, damaged or not. Resolves when that is on the disk, whichever call asked
    * for it first. One that never was here leaves its id free.
    */
   async removeGroup(groupId: GroupId): Promise<void> {
@@ -111,18 +135,23 @@ export class GroupLogs {
     if (closed !== undefined) throw closed;
     const known = this.#groups.get(groupId);
     if (known === undefined) return this.#removals.get(groupId);
-    this.#removed.add(groupId);
+    this.#removed.set(groupId, create(TombstoneSchema));
     this.#groups.delete(groupId);
     const removal = this.#remove(known).finally(() => this.#removals.delete(groupId));
     this.#removals.set(groupId, removal);
     return removal;
   }
 
-  async #remove({ writer, open }: KnownGroup): Promise<void> {
-    const log = await open?.catch(() => undefined);
+  async #remove(known: KnownGroup): Promise<void> {
+    const log = await known.open?.catch(() => undefined);
     await log?.close();
+    const { writer, loaded } = known;
+    const tombstone = tombstoneFor(loaded);
+    this.#removed.set(writer.groupId, tombstone);
     await this.#file.prepareForGroups();
-    await writer.enqueue({ isRemoved: true });
+    await writer.enqueue({ tombstone: toBinary(TombstoneSchema, tombstone) });
+    // An entry with a damaged key would be found again, and would count against the replica that returns.
+    if (loaded instanceof StorageFault) this.#file.loaded.shared.collectAll();
     await this.#file.entriesWereDropped();
   }
 
@@ -180,7 +209,8 @@ export class GroupLogs {
       ? new StorageFault(code, {
           file,
           problem: `group ${groupId} was removed`,
-          remedy: "give a new group an id that was never used",
+          remedy:
+            "to bring it back, add this process to the group as a learner; give a new group an id that was never used",
         })
       : new StorageFault(code, {
           file,
@@ -201,6 +231,18 @@ function isUntouched({ loaded, writer }: KnownGroup): boolean {
     hardState.vote === 0n &&
     (loaded.membership.confState?.voters.length ?? 0) === 0
   );
+}
+
+function tombstoneFor(loaded: LoadedLog | StorageFault): Tombstone {
+  if (loaded instanceof StorageFault) return create(TombstoneSchema);
+  const { hardState, extent, terms, membership } = loaded;
+  return create(TombstoneSchema, {
+    term: hardState.term,
+    vote: hardState.vote,
+    lastIndex: extent.last,
+    lastTerm: terms.last ?? extent.boundary.term,
+    bootstrapId: membership.bootstrapId,
+  });
 }
 
 function blankLog(): LoadedLog {

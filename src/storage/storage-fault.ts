@@ -23,7 +23,7 @@
  * | `noSpace` | the disk has no room for a snapshot; the one before it stays |
  * | `incomplete` | a snapshot's body is not there in full |
  * | `superseded` | another attempt to receive the same snapshot has taken over |
- * | `removed` | the group was removed from this folder; its id is never used again |
+ * | `removed` | the group was removed from this folder, and only its leader can bring it back |
  */
 export const STORAGE_FAULT_CODES = [
   "notLmdb",
@@ -110,4 +110,18 @@ export function damagedRecord(file: string, key: string): StorageFault {
 /** A record that is intact, or its absence, contradicts others. */
 export function inconsistentRecord(file: string, key: string, problem: string): StorageFault {
   return new StorageFault("inconsistent", { file, key, problem, remedy: REBUILD_REMEDY });
+}
+
+const DAMAGE_CODES: ReadonlySet<string> = new Set([
+  "truncated",
+  "corrupt",
+  "checksum",
+  "gap",
+  "inconsistent",
+  "incomplete",
+]);
+
+/** Whether an error says that stored data is damaged, so that trying again cannot help. */
+export function isDamage(error: unknown): boolean {
+  return error instanceof StorageFault && DAMAGE_CODES.has(error.code);
 }

@@ -93,6 +93,8 @@ test("a log holds what is written down, of group 0 and of others", async () => {
 
   const members = toBinary(MembershipRecordSchema, MEMBERS);
   const [seven, nine] = [u64(7), u64(9)];
+  // Term 1; the log ended at index 1 of term 1.
+  const tombstone = Buffer.from("080118012001", "hex");
   const expected = shown([
     ["", "/raft/format", record("/raft/format", u64(2))],
     ["", "/raft/identity", record("/raft/identity", bytes(u64(1), "test-cluster"))],
@@ -108,7 +110,7 @@ test("a log holds what is written down, of group 0 and of others", async () => {
     // As it began: the entries tell the rest.
     ["groups: ", bytes("g", seven, "/raft/state"), record("/raft/state", u64(1, 1, 1, 1, 1, 0, 1), seven)],
     ["groups: ", bytes("g", seven, "/raft/conf_state"), record("/raft/conf_state", members, seven)],
-    ["groups: ", bytes("g", nine, "/raft/removed"), record("/raft/removed", Buffer.alloc(0), nine)],
+    ["groups: ", bytes("g", nine, "/raft/removed"), record("/raft/removed", tombstone, nine)],
     ["groups: ", bytes("l", u64(1), seven, u64(2)), entry(FIRST, seven)],
     ["groups: ", bytes("l", u64(2), seven, u64(3)), entry({ ...SECOND, flags: 2 }, seven, u64(2, 3, 2))],
   ]);

@@ -55,7 +55,8 @@ export async function openStorage<M extends StateMachine>({
   const log = await host.logs.openGroup(id, { snapshots, bootstrap: hasState ? undefined : bootstrap });
   const keepLogOpen = cleanup.add(() => log.close());
   // A member of group 0 has not voted before it was started with members, unless it waits to join others.
-  const isNew = log.isBlank && (id !== 0n || !hasVoted(log));
+  const isReturning = log.membership.awaitedIndex !== undefined;
+  const isNew = log.isBlank && !isReturning && (id !== 0n || !hasVoted(log));
   const lacksState = hasState && awaitsInitialState(log.membership.bootstrapId, log.storage.lastIndex());
   if (bootstrap !== undefined && (isNew || lacksState)) {
     await bootstrapLog(log, snapshots, bootstrap, begin);

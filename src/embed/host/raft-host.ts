@@ -128,8 +128,8 @@ export interface RaftHost<M extends StateMachine, Group = RaftGroup<M>> extends 
   /** All that are here, in the order of their ids. */
   groups(): readonly GroupView[];
   /**
-   * Stops the member of a group that runs here and deletes its data, for good. The others are not told: to remove this member
-   * from the group, do that first, by `node.removeNode` on the leader.
+   * Stops the member of a group that runs here and deletes its data. The others are not notified: first remove this member
+   * from the group, by `node.removeNode` on the leader. The group returns only when its leader adds this process as a learner.
    */
   removeGroup(id: IdOption): Promise<void>;
   /**

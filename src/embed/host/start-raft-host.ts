@@ -3,6 +3,7 @@
 import type { GroupId, NodeId } from "../../core/types.js";
 import type { Machine } from "../../machine/machine.js";
 import { NodeRemoved } from "../../node/errors.js";
+import { readInvitation } from "../../node/membership/readmission.js";
 import type { StateMachine } from "../../node/ports.js";
 import type { Routes } from "../../transport/calls/routing.js";
 import type { GroupSettings } from "../group/group-options.js";
@@ -145,7 +146,7 @@ function serveGroups<M extends StateMachine>(
     memberAddress,
     balanceLeaders: () => balance.run(),
   });
-  const toPeers = peerRoutes(host, (id) => groups.join(id));
+  const toPeers = peerRoutes(host, (id, _, message) => groups.join(id, readInvitation(message)));
   const withoutGroup = routesWithoutGroup(host);
   const routesOf = (id: GroupId, from: "routes" | "clientRoutes"): Routes | undefined =>
     groups.find(id)?.open?.[from] ?? (id === 0n ? withoutGroup : undefined);

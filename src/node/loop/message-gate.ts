@@ -3,7 +3,6 @@
 import type { LogIndex, NodeId } from "../../core/types.js";
 import { type Message, MessageType } from "../../gen/eraftpb_pb.js";
 import { DataLossDetected } from "../errors.js";
-import type { BootstrapGuard } from "../membership/bootstrap-guard.js";
 import { BOOTSTRAP_INDEX, isMember } from "../membership/membership.js";
 import type { Peers } from "../membership/peers.js";
 import { asksForVote } from "../message-kinds.js";
@@ -18,7 +17,8 @@ const WARN_EVERY_MS = 10_000;
 export interface MessageGateOptions {
   readonly id: NodeId;
   readonly peers: Pick<Peers, "recordContact" | "membership" | "refuse" | "spaceReported">;
-  readonly bootstrapGuard: Pick<BootstrapGuard, "accepts">;
+  /** Decide first whether sender and receiver are the replicas that they take each other for. */
+  readonly guards: readonly { accepts(message: Message): boolean }[];
   readonly reads: Pick<Reads, "forfeitLease">;
   /** Of what the log has taken in: everything that was acknowledged. */
   readonly lastIndex: () => LogIndex;
@@ -43,7 +43,7 @@ export class MessageGate {
     const { metrics } = this.context;
     const { peers, reads } = this.options;
     metrics.count("messagesReceived");
-    if (!this.options.bootstrapGuard.accepts(message)) return false;
+    for (const guard of this.options.guards) if (!guard.accepts(message)) return false;
     const { msgType, from } = message;
     // Requests that are passed on name the node that asked, not the one that sent them.
     if (message.term !== 0n && msgType !== MessageType.MsgTransferLeader) peers.recordContact(from);

@@ -6,7 +6,7 @@ import type { RawNode } from "../../core/raw-node.js";
 import { type NodeId, sortedIds } from "../../core/types.js";
 import { type Message, MessageType } from "../../gen/eraftpb_pb.js";
 import { BootstrapMismatch } from "../errors.js";
-import { asksForVote, isLeaderMessage } from "../message-kinds.js";
+import { asksForVote, isLeaderMessage, termNotice } from "../message-kinds.js";
 import type { NodeContext } from "../node-context.js";
 import type { DurableLog, PeerTransport } from "../ports.js";
 import { INTRODUCTION, INTRODUCTION_RESPONSE, says } from "../sleep/marks.js";
@@ -174,9 +174,7 @@ export class BootstrapGuard {
     if (isLeader) node.distrustLog(message.term, message.from);
     // Without pre-votes its own campaigns raise its term, and the others never receive its vote requests.
     if (message.term < term && (isLeader || asksForVote(message)))
-      this.send([
-        newMessage(MessageType.MsgRequestVoteResponse, message.from, { from: id, term, reject: true }),
-      ]);
+      this.send([termNotice(id, message.from, term)]);
   }
 
   #record(message: Message, bootstrapId: BootstrapId): Mismatch {

@@ -303,7 +303,7 @@ export class LogEnvironment {
   }
 }
 
-function isEmpty({ records, entries, removals, hasNewState, isRemoved }: GroupChange): boolean {
-  if (hasNewState === true || isRemoved === true) return false;
+function isEmpty({ records, entries, removals, hasNewState, tombstone }: GroupChange): boolean {
+  if (hasNewState === true || tombstone !== undefined) return false;
   return records.size === 0 && entries.length === 0 && removals.length === 0;
 }

@@ -18,8 +18,10 @@ export interface GroupChange {
   readonly hardState: HardState;
   /** Extent or hard state have changed in a way that the new entries do not tell. Of other groups than group 0. */
   readonly hasNewState?: boolean | undefined;
-  /** The group goes for good. */
-  readonly isRemoved?: boolean | undefined;
+  /** The group is removed, and this encoded Tombstone takes the place of its records. */
+  readonly tombstone?: Uint8Array | undefined;
+  /** Its tombstone is deleted. */
+  readonly hasReturned?: boolean | undefined;
 }
 
 /** Changes that are encoded completely, into memory that is not shared: lmdb reads it while it commits. */

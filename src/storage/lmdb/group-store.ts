@@ -44,7 +44,7 @@ export class GroupStore {
     let end = start;
     for (const change of changes) {
       const { groupId, entries, hardState } = change;
-      if (change.isRemoved === true) continue;
+      if (change.tombstone !== undefined) continue;
       const group = this.log.groupOf(groupId);
       const { checksum } = group;
       const last = entries.at(-1);
@@ -58,12 +58,15 @@ export class GroupStore {
       }
     }
     this.log.grew(end - start);
-    const removed = changes.filter(({ isRemoved }) => isRemoved === true).map(({ groupId }) => groupId);
-    for (const groupId of removed) this.log.remove(groupId);
+    for (const { groupId, tombstone } of changes) if (tombstone !== undefined) this.log.remove(groupId);
     const put = (): void => {
       this.#putEntries(changes, memory, start, ends, nextSequence);
       this.putItems(records);
-      for (const groupId of removed) this.#remove(groupId);
+      for (const { groupId, tombstone, hasReturned } of changes) {
+        if (tombstone !== undefined) this.#remove(groupId, tombstone);
+        else if (hasReturned === true)
+          this.database.remove(groupRecordKey(groupId, GROUP_RECORD_KEYS.removed));
+      }
     };
     return { end, put };
   }
@@ -78,8 +81,8 @@ export class GroupStore {
   ): void {
     let at = 0;
     bytes.start = start;
-    for (const { groupId, entries, isRemoved } of changes) {
-      if (isRemoved === true) continue;
+    for (const { groupId, entries, tombstone } of changes) {
+      if (tombstone !== undefined) continue;
       for (const { index } of entries) {
         bytes.end = ends[at] ?? start;
         this.database.put(transientGroupEntryKey(firstSequence + at, groupId, index), bytes);
@@ -129,10 +132,10 @@ export class GroupStore {
     return this.database.getStats();
   }
 
-  #remove(groupId: GroupId): void {
+  #remove(groupId: GroupId, tombstone: Uint8Array): void {
     for (const key of Object.values(GROUP_RECORD_KEYS)) this.database.remove(groupRecordKey(groupId, key));
-    const tombstone = sealRecord(GROUP_RECORD_KEYS.removed, new Uint8Array(0), groupChecksum(groupId));
-    this.database.put(groupRecordKey(groupId, GROUP_RECORD_KEYS.removed), tombstone);
+    const record = sealRecord(GROUP_RECORD_KEYS.removed, tombstone, groupChecksum(groupId));
+    this.database.put(groupRecordKey(groupId, GROUP_RECORD_KEYS.removed), record);
   }
 }
 

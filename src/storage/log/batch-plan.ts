@@ -20,8 +20,10 @@ export interface LogChange {
   readonly membership?: MembershipRecord | undefined;
   /** The new position before the first entry. */
   readonly compaction?: LogPosition | undefined;
-  /** The group is removed: nothing is left of it but that. */
-  readonly isRemoved?: boolean | undefined;
+  /** The group is removed: nothing is left of it but this encoded Tombstone. */
+  readonly tombstone?: Uint8Array | undefined;
+  /** The first change of a group that has a tombstone. */
+  readonly hasReturned?: boolean | undefined;
 }
 
 /** What is on disk of a group's log. */
@@ -67,7 +69,8 @@ export function planBatch(log: StoredLog, changes: readonly LogChange[], garbage
     extent,
     hardState,
     hasNewState: !isAppended && (extent !== before || merged.hardState !== undefined),
-    isRemoved: merged.isRemoved,
+    tombstone: merged.tombstone,
+    hasReturned: changes[0]?.hasReturned,
   };
 }
 
@@ -78,7 +81,7 @@ interface MergedChange {
   readonly hardState?: HardState | undefined;
   readonly membership?: MembershipRecord | undefined;
   readonly snapshot?: Uint8Array | undefined;
-  readonly isRemoved?: boolean | undefined;
+  readonly tombstone?: Uint8Array | undefined;
 }
 
 function mergeChanges(before: LogExtent, changes: readonly LogChange[]): MergedChange {
@@ -89,8 +92,8 @@ function mergeChanges(before: LogExtent, changes: readonly LogChange[]): MergedC
     only.reset === undefined &&
     only.compaction === undefined
   ) {
-    const { entries = [], hardState, membership, isRemoved } = only;
-    return { entries, extent: extendedBy(before, entries), hardState, membership, isRemoved };
+    const { entries = [], hardState, membership, tombstone } = only;
+    return { entries, extent: extendedBy(before, entries), hardState, membership, tombstone };
   }
   let extent = before;
   let planned: Entry[] = [];
@@ -115,8 +118,8 @@ function mergeChanges(before: LogExtent, changes: readonly LogChange[]): MergedC
       planned = planned.filter((entry) => entry.index > compaction.index);
     }
   }
-  const isRemoved = changes.some((change) => change.isRemoved === true);
-  return { entries: planned, extent, hardState, membership, snapshot, isRemoved };
+  const tombstone = changes.find((change) => change.tombstone !== undefined)?.tombstone;
+  return { entries: planned, extent, hardState, membership, snapshot, tombstone };
 }
 
 function extendedBy(extent: LogExtent, entries: readonly Entry[]): LogExtent {

@@ -6,7 +6,7 @@ import { type Message, MessageType } from "../../gen/eraftpb_pb.js";
 import { unknownGroup } from "../wire/call-error.js";
 
 /** Opens the group, or does not, and never rejects. Until that has ended it is not asked for this group again. */
-export type OpenUnknownGroup = (id: GroupId, from: NodeId) => void | Promise<void>;
+export type OpenUnknownGroup = (id: GroupId, from: NodeId, message: Message) => void | Promise<void>;
 
 /** At once: ids come from outside, and each group takes up room. */
 const MAX_OPENING = 64;
@@ -19,14 +19,15 @@ export class UnknownGroups {
   /** What the sender is answered; Raft repeats what it had to say. */
   reject(id: GroupId, messages: readonly Message[], from: NodeId): ConnectError {
     const isNew = !this.#opening.has(id) && this.#opening.size < MAX_OPENING;
-    if (isNew && messages.some(addsMember)) void this.#ask(id, from);
+    const adding = isNew ? messages.findLast(addsMember) : undefined;
+    if (adding !== undefined) void this.#ask(id, from, adding);
     return unknownGroup(id);
   }
 
-  async #ask(id: GroupId, from: NodeId): Promise<void> {
+  async #ask(id: GroupId, from: NodeId, message: Message): Promise<void> {
     this.#opening.add(id);
     try {
-      await this.open?.(id, from);
+      await this.open?.(id, from, message);
     } finally {
       this.#opening.delete(id);
     }

@@ -205,7 +205,7 @@ test("what embedRaftNode has written is group 0, beside others", async () => {
 });
 
 describe("a group", () => {
-  test("is brought to a process by its leader, leaves it, and does not come back", async () => {
+  test("is brought to a process by its leader, leaves it, and cannot be created there again", async () => {
     const hosts = await startHosts(4);
     const fourth = byId(hosts, 4n);
     await createEverywhere(hosts.slice(0, 3), 7);

@@ -32,7 +32,7 @@ function gateWith({ space = "ok", votesFromMs = 0, logger = SILENT }: Given = {}
       refuse: (id) => refusedSenders.push(id),
       spaceReported: (_, hasRoom) => spaceReported.push(hasRoom),
     },
-    bootstrapGuard: { accepts: () => true },
+    guards: [],
     reads: { forfeitLease: () => {} },
     lastIndex: () => 10n,
     appliedIndex: () => 8n,

@@ -99,8 +99,8 @@ test("a snapshot far ahead leaves no more to be deleted than there was", () => {
 });
 
 test("a group is removed whatever else is in the batch, and only then", () => {
-  const removal = { isRemoved: true };
+  const removal = { tombstone: Uint8Array.of(1) };
   for (const changes of [[removal], [append, removal], [removal, {}]])
-    expect(plan(7n, ...changes).isRemoved).toBe(true);
-  for (const changes of [[append], [append, cut]]) expect(plan(7n, ...changes).isRemoved).not.toBe(true);
+    expect(plan(7n, ...changes).tombstone).toBe(removal.tombstone);
+  for (const changes of [[append], [append, cut]]) expect(plan(7n, ...changes).tombstone).toBeUndefined();
 });

@@ -2,8 +2,10 @@
 
 import { join } from "node:path";
 import { setImmediate as nextTurn } from "node:timers/promises";
+import { create } from "@bufbuild/protobuf";
 import { expect, onTestFinished, test, vi } from "vitest";
-import { newConfState, newSnapshot } from "../../../src/core/messages.js";
+import { newConfState, newHardState, newSnapshot } from "../../../src/core/messages.js";
+import { MembershipRecordSchema } from "../../../src/gen/records_pb.js";
 import type { GroupLogs } from "../../../src/storage/group-logs.js";
 import { LogEnvironment } from "../../../src/storage/lmdb/environment.js";
 import { FORMAT_VERSION } from "../../../src/storage/log/records/keys.js";
@@ -45,7 +47,7 @@ function holdNextBatch(): { readonly release: () => void } {
   return { release };
 }
 
-test("a removed group leaves nothing behind but that, and its id is never used again", async () => {
+test("a removed group leaves only a tombstone, and cannot be opened", async () => {
   const dir = await temporaryFolder();
   const logs = await openGroups(dir);
   const [gone, stays] = [await openGroup(logs, 5n), await openGroup(logs, 6n)];
@@ -71,6 +73,39 @@ test("a removed group leaves nothing behind but that, and its id is never used a
   const again = await openGroups(dir);
   await check(again);
   expect(contents(await openGroup(again, 6n))).toEqual(numbered(2, 30, 1));
+});
+
+test("a readmitted group has none of its old entries, also after a restart", async () => {
+  const dir = await temporaryFolder();
+  const logs = await openGroups(dir);
+  const old = await openGroup(logs, 5n);
+  const snapshotAt = (index: bigint) => ({
+    ...writeOf([]),
+    snapshot: newSnapshot(index, 1n, newConfState({ voters: [1n] })),
+  });
+  await old.append(snapshotAt(1n));
+  await old.append({ ...writeOf(entriesOf(2, 30, 2)), hardState: newHardState(3n, 2n, 1n) });
+  await logs.removeGroup(5n);
+  await logs.close();
+
+  const removed = await openGroups(dir);
+  expect(removed.tombstoneOf(5n)).toMatchObject({ term: 3n, vote: 2n, lastIndex: 30n, lastTerm: 2n });
+  const membership = create(MembershipRecordSchema, { awaitedIndex: 10n });
+  await removed.readmitGroup(5n, { hardState: newHardState(4n, 1n, 0n), membership });
+  await removed.close();
+
+  const returned = await openGroups(dir);
+  const log = await openGroup(returned, 5n);
+  expect([log.membership, log.storage.lastIndex(), log.storage.initialState().hardState.term]).toEqual([
+    membership,
+    0n,
+    4n,
+  ]);
+  await log.append(snapshotAt(10n));
+  await log.append(writeOf(entriesOf(11, 12, 4)));
+  expect(log.membership.awaitedIndex).toBeUndefined();
+  await returned.close();
+  expect(contents(await openGroup(await openGroups(dir), 5n))).toEqual(numbered(11, 12, 4));
 });
 
 test("one that never was here leaves its id free, and the file as it was", async () => {

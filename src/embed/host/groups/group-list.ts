@@ -8,6 +8,7 @@ import {
   GroupState,
   type GroupsRequest,
 } from "../../../gen/service_pb.js";
+import { isDamage } from "../../../storage/storage-fault.js";
 import type { GroupView } from "../raft-host.js";
 
 export interface GroupPage {
@@ -71,6 +72,7 @@ function reportOf(processId: NodeId, group: GroupView): GroupReport {
     state: STATES[group.state],
     problem: group.error?.message ?? "",
     impairment: group.impairment?.message ?? "",
+    damaged: isDamage(group.error),
     leaderId: group.leaderId ?? 0n,
     asleep: group.isAsleep,
     voters: [...group.voters],

@@ -1,10 +1,15 @@
 // The groups of a process: opens, finds, removes and closes them. What becomes of one is nothing to the others.
 
+import { existsSync } from "node:fs";
 import { rm } from "node:fs/promises";
+import { dirname } from "node:path";
 import { type GroupId, sortedIds } from "../../../core/types.js";
-import { RaftNodeError } from "../../../node/errors.js";
+import { NodeRemoved, RaftNodeError } from "../../../node/errors.js";
 import { awaitsInitialState, hasInitialState } from "../../../node/membership/bootstrap-id.js";
+import { acceptInvitation, type Invitation } from "../../../node/membership/readmission.js";
 import type { StateMachine } from "../../../node/ports.js";
+import { isDamage } from "../../../storage/storage-fault.js";
+import { syncFolder } from "../../../storage/storage-files.js";
 import { toError } from "../../../util/thrown.js";
 import type { GroupSettings } from "../../group/group-options.js";
 import type { GroupBootstrap } from "../../group/group-startup.js";
@@ -142,9 +147,13 @@ export class HostedGroups<M extends StateMachine> {
    * A peer has messages for a group that is not here: it is to be a member, and its leader sends it the state. What stands in the way
    * is logged, now and then: the peer tries again.
    */
-  async join(id: GroupId): Promise<void> {
+  async join(id: GroupId, invitation?: Invitation): Promise<void> {
     const { logs, groupLoggers } = this.#host;
-    if (this.isOpening || this.#isClosing || logs.isRemoved(id) || this.#places.has(id)) return;
+    if (this.isOpening || this.#isClosing || this.#removing.has(id)) return;
+    const place = this.#places.get(id);
+    if (place !== undefined && (id === 0n || !isObsolete(place.error))) return;
+    const wasHere = place !== undefined || logs.isRemoved(id);
+    if (wasHere && invitation === undefined) return;
     const logger = groupLoggers.of(id);
     if (this.#places.size >= MAX_GROUPS) {
       logger.warn(
@@ -155,7 +164,9 @@ export class HostedGroups<M extends StateMachine> {
       logger.warn({ space: logs.space }, "rejected a new group from a peer: the disk is full");
     } else {
       try {
-        await this.open(id, { members: [] });
+        if (wasHere && invitation !== undefined)
+          await this.#whileRemoving(id, () => this.#readmit(id, invitation));
+        if (!logs.isRemoved(id)) await this.open(id, { members: [] });
       } catch (error) {
         logger.warn({ error }, "a new group from a peer could not be opened");
       }
@@ -170,11 +181,39 @@ export class HostedGroups<M extends StateMachine> {
     return sortedIds(this.#places.keys()).flatMap((id) => this.#places.get(id) ?? []);
   }
 
-  /** For good: a tombstone stays, and late messages do not bring it back. Once more: nothing is left to be done. */
+  /** Leaves a tombstone, so that only an invitation brings the group back. It can be repeated. */
   remove(id: GroupId): Promise<void> {
-    const removing = this.#removing.get(id) ?? this.#remove(id).finally(() => this.#removing.delete(id));
+    return this.#removing.get(id) ?? this.#whileRemoving(id, () => this.#remove(id));
+  }
+
+  /** The group is not opened meanwhile. */
+  #whileRemoving(id: GroupId, work: () => Promise<void>): Promise<void> {
+    const removing = work().finally(() => this.#removing.delete(id));
     this.#removing.set(id, removing);
     return removing;
+  }
+
+  /** Deletes what is left of the old replica, and gives the group an empty log unless the invitation is outdated. */
+  async #readmit(id: GroupId, invitation: Invitation): Promise<void> {
+    const { logs, groupLoggers, options } = this.#host;
+    const logger = groupLoggers.of(id);
+    const fields = { leader: invitation.leader.toString(), term: invitation.term, index: invitation.index };
+    await this.#remove(id);
+    const tombstone = logs.tombstoneOf(id);
+    if (tombstone === undefined) return;
+    const log = acceptInvitation(invitation, tombstone);
+    if (log === undefined) {
+      logger.warn(
+        fields,
+        "ignored an invitation to a group: it is older than the log of the replica that was deleted here",
+      );
+      return;
+    }
+    // The old state must not reappear beside the new log after a power failure.
+    const groupsFolder = dirname(groupFolder(options.dataDir, id));
+    if (existsSync(groupsFolder)) await syncFolder(groupsFolder);
+    await logs.readmitGroup(id, log);
+    logger.info(fields, "this process was added to the group again, and starts an empty replica");
   }
 
   /** Transfers leadership of all groups that are led here, lets open calls end, and closes the process with all its groups. */
@@ -250,6 +289,11 @@ export class HostedGroups<M extends StateMachine> {
     if (this.#isClosing) throw new RaftNodeError("nodeStopped", "this process is shutting down");
     if (this.#fatal !== undefined) throw this.#fatal;
   }
+}
+
+/** Whether a replica that failed with this error has no data worth keeping, so that a new one may replace it. */
+function isObsolete(error: Error | undefined): boolean {
+  return error instanceof NodeRemoved || isDamage(error);
 }
 
 function fail(place: Pick<Place<StateMachine>, "state" | "error">, error: unknown): void {

@@ -1,11 +1,11 @@
 // Reads everything that a node must not forget, of all its groups, in one pass over the file. What is wrong with the file
 // as a whole is thrown; a group whose own data is damaged is refused by itself.
 
-import { create, toBinary } from "@bufbuild/protobuf";
+import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { newHardState } from "../../../core/messages.js";
 import type { GroupId } from "../../../core/types.js";
 import { HardStateSchema } from "../../../gen/eraftpb_pb.js";
-import { MembershipRecordSchema } from "../../../gen/records_pb.js";
+import { MembershipRecordSchema, type Tombstone, TombstoneSchema } from "../../../gen/records_pb.js";
 import { LmdbFile } from "../../lmdb/lmdb-file.js";
 import { verifyOpenFile } from "../../lmdb/lmdb-verify.js";
 import { damagedRecord, inconsistentRecord, StorageFault } from "../../storage-fault.js";
@@ -38,7 +38,7 @@ import { type LoadedLog, SealedRecords } from "./loaded-log.js";
 export interface LoadedFile {
   /** What was found of each group, or why it is refused. Group 0 is always there. */
   readonly groups: Map<GroupId, LoadedLog | StorageFault>;
-  readonly removed: Set<GroupId>;
+  readonly removed: Map<GroupId, Tombstone>;
   /** Where the entries of all groups but group 0 are. */
   readonly shared: SharedLog;
   /** There is room for other groups in the file. */
@@ -77,7 +77,7 @@ class FileLoader {
   readonly #records = new Map<string, Buffer>();
   #first: FirstGroupLoader | StorageFault | undefined;
   readonly #groups = new Map<GroupId, GroupLoader | StorageFault>();
-  readonly #removed = new Set<GroupId>();
+  readonly #removed = new Map<GroupId, Tombstone>();
   readonly #shared = new SharedLog();
   /** Entries of groups that are refused already. */
   readonly #refusedEntries = new Map<GroupId, number>();
@@ -186,8 +186,7 @@ class FileLoader {
     const { groupId, records } = this.#current;
     this.#current = undefined;
     const sealed = new SealedRecords(this.file, groupId, records);
-    // Damaged or not, there it stands.
-    if (records.has(GROUP_RECORD_KEYS.removed)) this.#removed.add(groupId);
+    if (records.has(GROUP_RECORD_KEYS.removed)) this.#removed.set(groupId, readTombstone(sealed));
     else
       this.#groups.set(
         groupId,
@@ -202,6 +201,14 @@ class FileLoader {
       "the record is missing",
     );
   }
+}
+
+/** A damaged one still says that the group was removed. */
+function readTombstone(records: SealedRecords): Tombstone {
+  const read = faultOr(() =>
+    records.read(GROUP_RECORD_KEYS.removed, (payload) => fromBinary(TombstoneSchema, payload)),
+  );
+  return read instanceof StorageFault ? create(TombstoneSchema) : read;
 }
 
 /** @throws what is no StorageFault */

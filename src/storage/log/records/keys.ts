@@ -36,7 +36,7 @@ export const GROUP_RECORD_KEYS = Object.freeze({
   state: "/raft/state",
   confState: RECORD_KEYS.confState,
   snapshot: RECORD_KEYS.snapshot,
-  /** Stands alone for a group that was removed: its id is never used again. */
+  /** Stands alone for a group that was removed from this folder. */
   removed: "/raft/removed",
 });
 

@@ -1,0 +1,40 @@
+// Replicas that return to a process. Real LMDB and HTTP/2 on this machine.
+
+import { expect, test } from "vitest";
+import { addressesFor, onceAllAnswer } from "../../services/nodes.js";
+import { SHARD, start, textOf } from "./hosts.js";
+
+const FAST = { ...SHARD, tickIntervalMs: 20 };
+
+test("a group returns to a process that has deleted it, kept it, or restarted with it", async () => {
+  const [first, second] = await addressesFor(2);
+  if (first === undefined || second === undefined) throw new Error("there are two");
+  const options = { balanceLeaders: false };
+  const { host } = await start(first, undefined, () => FAST, options);
+  let other = await start(second, undefined, () => FAST, options);
+  const { node, write } = await host.createGroup({ id: 7, members: [first], state: Buffer.from("0") });
+  let expected = "0";
+  const moveThereAndAway = async (): Promise<void> => {
+    expected = (await write("+")).result.toString();
+    await node.addLearner(second.id, second.address);
+    await expect.poll(() => other.host.group(7)?.stateMachine.text).toBe(expected);
+    expect(await other.host.group(7)?.read(textOf)).toBe(expected);
+    await onceAllAnswer(() => node.removeNode(second.id));
+    await expect.poll(() => other.host.groups()).toMatchObject([{ state: "removed" }]);
+  };
+  const restart = async (): Promise<void> => {
+    await other.host.close();
+    other = await start(second, other.dataDir, () => FAST, options);
+  };
+
+  await moveThereAndAway();
+  await moveThereAndAway();
+  await other.host.removeGroup(7);
+  await moveThereAndAway();
+  await restart();
+  await moveThereAndAway();
+  await other.host.removeGroup(7);
+  await restart();
+  await moveThereAndAway();
+  expect(expected).toBe("0+++++");
+});
