@@ -17,7 +17,7 @@ const CLUSTERS = [
   "test/placement/etcd/**/*.test.ts",
 ];
 const PARTS = [
-  "test/cli/**/*.test.ts",
+  "test/{admin,cli}/**/*.test.ts",
   "test/placement/{kv,users}/**/*.test.ts",
   "test/simulation/**/*.test.ts",
   "test/storage/**/*.test.ts",

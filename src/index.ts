@@ -2,6 +2,9 @@
 // around it (`RaftNode`), its storage, transport and services, a call that joins them for one group (`embedRaftNode`) or for
 // thousands (`startRaftHost`), and the placement center, which is built on the first.
 
+export { BackupError, type BackupErrorReason } from "./admin/backup/backup-error.js";
+export type { BackupProgress } from "./admin/backup/state-format.js";
+export * from "./backup.js";
 export * from "./client.js";
 export * from "./core/index.js";
 export type { AccessOptions, StoreRules } from "./embed/access.js";
@@ -131,6 +134,7 @@ export type { AutoCompaction } from "./placement/kv/history/kv-auto-compaction.j
 export { type KvRoutesOptions, kvRoutes } from "./placement/kv/kv-service.js";
 export { KvStateMachine, type KvStateMachineOptions } from "./placement/kv/kv-state-machine.js";
 export { type PlacementCenter, startPlacementCenter } from "./placement/server.js";
+export type { StoreContents } from "./placement/store-backup.js";
 export type { AccessRole, ServiceRoles } from "./services/access/access-policy.js";
 export { AccessConfigInvalid, type TokenTable } from "./services/access/access-tokens.js";
 export type { HostAndPort } from "./services/address.js";

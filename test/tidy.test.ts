@@ -22,9 +22,13 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
   services: ["node", "core", "gen", "util", "machine"],
   machine: ["storage", "node", "core", "gen", "util"],
   embed: ["machine", "storage", "transport", "services", "node", "core", "gen", "util"],
-  placement: ["embed", "machine", "storage", "transport", "services", "node", "core", "gen", "util"],
+  admin: ["embed", "storage", "services", "node", "core", "gen", "util"],
+  backup: ["placement", "admin", "embed", "services", "node", "core"],
+  placement: ["admin", "embed", "machine", "storage", "transport", "services", "node", "core", "gen", "util"],
   diagnosis: ["core", "gen", "util"],
   cli: [
+    "backup",
+    "admin",
     "diagnosis",
     "placement",
     "embed",
@@ -38,7 +42,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
     "util",
   ],
   testing: ["placement", "machine", "storage", "node", "core", "gen", "util"],
-  console: ["diagnosis", "gen", "util"],
+  console: ["admin", "diagnosis", "gen", "util"],
   playground: ["console", "core", "gen", "util"],
   client: [
     "placement",
@@ -53,6 +57,8 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
     "util",
   ],
   index: [
+    "backup",
+    "admin",
     "client",
     "placement",
     "embed",

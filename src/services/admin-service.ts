@@ -112,10 +112,11 @@ export function adminRoutes(options: AdminRoutesOptions): (router: ConnectRouter
           LONG_WORK_BUDGET,
         ),
       logLevel: ({ level }, context) => calls.own(context, () => changeLogLevel(logLevel, level)),
-      downloadSnapshot: ({ take }, context) =>
-        calls.stream(context, (signal) => {
+      downloadSnapshot: ({ take, linearizable }, context) =>
+        calls.stream(context, async function* (signal) {
           requireState(node);
-          return downloads.download(take, signal);
+          if (linearizable) await calls.read(context, {}, () => {});
+          yield* downloads.download(take, signal);
         }),
     });
 }

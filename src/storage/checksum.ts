@@ -1,6 +1,7 @@
 // CRC-32 (IEEE 802.3): the checksum of every record and of every snapshot body.
 
 import * as zlib from "node:zlib";
+import { crc32ByTable } from "../util/crc32.js";
 
 type Crc32 = (data: Uint8Array, previous?: number) => number;
 
@@ -14,17 +15,3 @@ export const crc32: Crc32 = native === undefined ? crc32ByTable : crc32Natively;
 function crc32Natively(data: Uint8Array, previous = 0): number {
   return data.length === 0 || native === undefined ? previous : native(data, previous);
 }
-
-/** The same without the native function. */
-export function crc32ByTable(data: Uint8Array, previous = 0): number {
-  let crc = ~previous;
-  for (const byte of data) crc = (crc >>> 8) ^ (CRC32_TABLE[(crc ^ byte) & 0xff] ?? 0);
-  return ~crc >>> 0;
-}
-
-/** What one byte does to the checksum. */
-const CRC32_TABLE = Uint32Array.from({ length: 256 }, (_, index) => {
-  let value = index;
-  for (let bit = 0; bit < 8; bit += 1) value = value & 1 ? (value >>> 1) ^ 0xedb88320 : value >>> 1;
-  return value >>> 0;
-});

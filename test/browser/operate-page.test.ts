@@ -2,7 +2,7 @@
 
 import { fromBinary, toBinary } from "@bufbuild/protobuf";
 import { expect, onTestFinished, test } from "vitest";
-import { verifyBackup } from "../../src/cli/backup/verify-backup.js";
+import { verifyBackup } from "../../src/backup.js";
 import { ClusterResponseSchema, Role } from "../../src/gen/service_pb.js";
 import { PlacementClient } from "../../src/placement/client/client.js";
 import { hasBrowser, useBrowser } from "./support/browser.js";
@@ -67,8 +67,8 @@ test.runIf(hasBrowser)(
     await page.getByRole("button", { name: "Download" }).click();
     const saved = page.waitForEvent("download");
     await confirm("Download");
-    const { keys } = await verifyBackup(await (await saved).path());
-    expect(keys).toBe(1n);
+    const { store } = await verifyBackup(await (await saved).path());
+    expect(store?.keys).toBe(1n);
 
     await page.setViewportSize({ width: 390, height: 500 });
     await page.getByRole("button", { name: "Compact" }).click();

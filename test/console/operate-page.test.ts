@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { create } from "@bufbuild/protobuf";
 import { Code, ConnectError, type ConnectRouter, type ServiceImpl } from "@connectrpc/connect";
 import { expect, test, vi } from "vitest";
-import { BackupFile } from "../../src/cli/backup/backup-file.js";
+import { BackupFile } from "../../src/admin/backup/backup-file.js";
 import {
   AccessService,
   KvService,
@@ -17,7 +17,7 @@ import {
 } from "../../src/gen/service_pb.js";
 import { RaftNodeError } from "../../src/node/errors.js";
 import { toConnectError } from "../../src/services/connect-errors.js";
-import { newBackup } from "../cli/backup/backup-files.js";
+import { newBackup } from "../admin/backup/backup-files.js";
 import { openConsole, openPage } from "./support/console-page.js";
 
 interface Member {

@@ -8,7 +8,7 @@ import { gunzipSync } from "node:zlib";
 import { createClient } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
 import { expect, onTestFinished, test } from "vitest";
-import { restoreBackup } from "../../src/cli/backup/restore-backup.js";
+import { restoreBackup } from "../../src/backup.js";
 import { KvService } from "../../src/gen/service_pb.js";
 import { PlacementClient } from "../../src/placement/client/client.js";
 import type { WatchedChange } from "../../src/placement/client/watch.js";
@@ -35,8 +35,7 @@ async function restoreFrom(version: string): Promise<string> {
   const [file, folder] = [join(dir, "backup"), join(dir, "node")];
   await unpack(`${version}/backup`, file);
   const members = new Map([[1n, "127.0.0.1:7001"]]);
-  const request = { file, folder, nodeId: 1n, clusterId: "old", members, reuseClusterId: true };
-  await restoreBackup(request, () => undefined);
+  await restoreBackup(file, { dataDir: folder, id: 1n, clusterId: "old", members, reuseClusterId: true });
   return folder;
 }
 

@@ -4,8 +4,7 @@
 import { rmSync } from "node:fs";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
-import { restoreBackup } from "../../src/cli/backup/restore-backup.js";
-import { saveBackup } from "../../src/cli/backup/save-backup.js";
+import { restoreBackup, saveBackup } from "../../src/backup.js";
 import { PlacementClient } from "../../src/placement/client/client.js";
 import { TestCluster } from "./cluster.js";
 import { temporaryFolder } from "./kv/support.js";
@@ -15,14 +14,13 @@ const LOST = 5;
 /** Returns what restores the cluster from it, at the same address. */
 async function backUp(cluster: TestCluster, client: PlacementClient) {
   const file = join(temporaryFolder(onTestFinished), "backup");
-  const request = { file, endpoint: undefined, overwrite: false, deadlineMs: 15_000 };
-  await saveBackup(client, { ...request, signal: new AbortController().signal }, () => undefined);
+  await saveBackup(client, file, { deadlineMs: 15_000 });
   return async () => {
     await cluster.stopNode(1n);
     rmSync(cluster.dataDir(1n), { recursive: true });
     const members = new Map([[1n, cluster.address(1n)]]);
-    const begun = { file, folder: cluster.dataDir(1n), nodeId: 1n, clusterId: "test", members };
-    await restoreBackup({ ...begun, reuseClusterId: true }, () => undefined);
+    const begun = { dataDir: cluster.dataDir(1n), id: 1n, clusterId: "test", members };
+    await restoreBackup(file, { ...begun, reuseClusterId: true });
     await cluster.startNode(1n);
   };
 }

@@ -1,12 +1,13 @@
 // Whoever keeps backups: takes one after the other while everything goes on, and makes a new cluster out of any when theirs is gone, as
 // `placement-center snapshot` does. Code of the command, without its files.
 
-import { fillFolder, type RestoredMember } from "../../src/cli/backup/restore-backup.js";
+import { type RestoredMember, withRestoredLog } from "../../src/admin/backup/restore-backup.js";
 import type { KvStoreState } from "../../src/gen/records_pb.js";
 import type { SnapshotInfo } from "../../src/gen/service_pb.js";
 import { NEWEST_COMMAND_FORMAT } from "../../src/placement/kv/commands/kv-command.js";
 import { readSnapshot } from "../../src/placement/kv/disk/kv-snapshot-format.js";
 import { KvStateMachine } from "../../src/placement/kv/kv-state-machine.js";
+import { storeFormat } from "../../src/placement/store-backup.js";
 import { SnapshotDownloads } from "../../src/services/snapshot-download.js";
 import { type CallWorld, callHost } from "./calls.js";
 import type { Host, Up } from "./host.js";
@@ -105,7 +106,9 @@ async function save({ node, clock }: Up): Promise<SavedStore> {
  */
 export async function restore(dir: string, member: RestoredMember, backup: Backup): Promise<KvStateMachine> {
   const { info, pieces, state, observe } = backup;
-  await fillFolder(dir, member, { info, body: () => inPieces(pieces) });
+  const body = { path: "backup", info, body: () => inPieces(pieces) };
+  const format = storeFormat(member.restoredBefore);
+  await withRestoredLog(dir, member, (restoreGroup) => restoreGroup(0n, body, format, () => {}));
   const machine = await KvStateMachine.open({ dir: `${dir}/kv` });
   const run = { id: member.nodeId, number: 0 };
   const digest = digestOf(machine, state.revision);

@@ -1,11 +1,21 @@
 // The native checksum is the plain one, also of chunks that are empty.
 
 import { expect, test } from "vitest";
-import { crc32, crc32ByTable } from "../../src/storage/checksum.js";
+import { crc32 } from "../../src/storage/checksum.js";
+import { crc32ByTable } from "../../src/util/crc32.js";
 
 test("an empty chunk leaves the checksum as it is, whatever made it", () => {
   const before = crc32(Buffer.from("a body"));
   expect(before).toBe(crc32ByTable(Buffer.from("a body")));
   const empty = [new Uint8Array(0), new Uint8Array(new ArrayBuffer(0)), new TextEncoder().encode("")];
   expect(empty.map((chunk) => crc32(chunk, before))).toEqual([before, before, before]);
+});
+
+test("both implementations compute the standard checksum, also in parts", () => {
+  const data = Buffer.from("123456789");
+  for (const compute of [crc32, crc32ByTable]) {
+    expect([compute(data), compute(data.subarray(4), compute(data.subarray(0, 4)))]).toEqual([
+      0xcbf43926, 0xcbf43926,
+    ]);
+  }
 });

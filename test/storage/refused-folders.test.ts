@@ -7,7 +7,6 @@ import { toBinary } from "@bufbuild/protobuf";
 import { expect, test } from "vitest";
 import { newHardState } from "../../src/core/messages.js";
 import { HardStateSchema } from "../../src/gen/eraftpb_pb.js";
-import { crc32ByTable } from "../../src/storage/checksum.js";
 import { findHolder } from "../../src/storage/folder-lock.js";
 import { LogEnvironment } from "../../src/storage/lmdb/environment.js";
 import type { GroupChange } from "../../src/storage/lmdb/group-change.js";
@@ -21,6 +20,7 @@ import {
 import { StorageFault } from "../../src/storage/storage-fault.js";
 import { LogInspector } from "../../src/storage/tools/inspect-log.js";
 import { verifyLog } from "../../src/storage/tools/verify-log.js";
+import { crc32ByTable } from "../../src/util/crc32.js";
 import { openFiles } from "../support/open-files.js";
 import { putRaw, recordsIn } from "./stored-records.js";
 import {

@@ -8,8 +8,8 @@ import { expect, test } from "vitest";
 import { newConfState, newHardState, newNormalEntry, newSnapshot } from "../../src/core/messages.js";
 import { type Entry, EntryType, HardStateSchema, SnapshotSchema } from "../../src/gen/eraftpb_pb.js";
 import { MembershipRecordSchema, SnapshotDescriptorSchema } from "../../src/gen/records_pb.js";
-import { crc32ByTable } from "../../src/storage/checksum.js";
 import { SnapshotFiles } from "../../src/storage/snapshots/snapshot-files.js";
+import { crc32ByTable } from "../../src/util/crc32.js";
 import { recordsIn } from "./stored-records.js";
 import { entriesOf, MEMBERS, openGroup, openGroups, temporaryFolder, writeOf } from "./support.js";
 

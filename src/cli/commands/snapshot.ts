@@ -1,11 +1,15 @@
-// `placement-center snapshot`: backups of the store, and new clusters out of them.
+// `placement-center snapshot`: saves and verifies backups, and restores them into new clusters.
 
-import { Command, Option } from "commander";
-import type { SnapshotInfo } from "../../gen/service_pb.js";
+import { Command, InvalidArgumentError, Option } from "commander";
+import { BackupError, type BackupErrorReason } from "../../admin/backup/backup-error.js";
+import type { OnProgress } from "../../admin/backup/state-format.js";
+import type * as Backups from "../../backup.js";
+import type { BackupDescription } from "../../backup.js";
 import { StorageFault } from "../../storage/storage-fault.js";
 import {
   addClientOptions,
   type ClientOptions,
+  groupOption,
   jsonOption,
   LONG_DEADLINE_MS,
   parseClusterId,
@@ -14,16 +18,21 @@ import {
   parseMembers,
   parseNodeId,
 } from "../arguments.js";
-import type { BackupContents } from "../backup/verify-backup.js";
 import { withClient } from "../client-session.js";
 import { callEachEndpoint } from "../each-endpoint.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
 import { type Output, toJsonLine } from "../output.js";
 import { listenForStop } from "../processes/stop-signals.js";
-import { type Progress, progressOn } from "../progress.js";
+import { progressOn } from "../progress.js";
 
 /** The store remembers each. */
 const MAX_RESTORED_BEFORE = 1_000;
+
+const EXIT_STATUSES: Readonly<Partial<Record<BackupErrorReason, ExitStatus>>> = {
+  usage: ExitStatus.usage,
+  noLeader: ExitStatus.unavailable,
+  behind: ExitStatus.unavailable,
+};
 
 interface SaveOptions extends ClientOptions {
   readonly from?: string;
@@ -39,6 +48,7 @@ interface RestoreOptions extends FileOptions {
   readonly id: bigint;
   readonly clusterId: string;
   readonly members: ReadonlyMap<bigint, string>;
+  readonly group?: GroupFiles;
   readonly reuseClusterId?: boolean;
   readonly restoredBefore?: number;
 }
@@ -56,7 +66,7 @@ export function snapshotCommand(output: Output, end: (status: ExitStatus) => voi
 function saveCommand(output: Output): Command {
   const command = new Command("save")
     .description(
-      "Save a backup of the whole store, as of now: it contains every write that was acknowledged before. The file is complete, checked and on disk when this ends with status 0; otherwise there is none.",
+      "Save a backup of the store, or of an embedded state machine. It contains every write that was acknowledged before. With status 0 the file is complete, verified and on disk; otherwise there is no file.",
     )
     .argument("<file>", "where to save it")
     .option(
@@ -64,24 +74,21 @@ function saveCommand(output: Output): Command {
       "take it from this node, whatever it has applied (default: the leader)",
       parseHostPort,
     )
-    .option("--overwrite", "replace the file if it is there");
+    .addOption(groupOption("the group to save, where nodes have several"))
+    .option("--overwrite", "replace the file if it exists");
   return addClientOptions(command).action(async (file: string, options: SaveOptions) => {
-    const { saveBackup } = await import("../backup/save-backup.js");
-    const { from: endpoint, overwrite = false, deadlineMs } = options;
+    const { from: endpoint, overwrite, deadlineMs } = options;
     const stop = listenForStop();
-    const request = { file, endpoint, overwrite, deadlineMs, signal: stop.first };
-    const saved = await withProgress((progress) =>
+    const saved = await withBackups(({ saveBackup }, onProgress) =>
       withClient(options, (client) =>
-        saveBackup(client, request, (done, of) => progress.show(`${done} of ${of} bytes received`)),
+        saveBackup(client, file, { endpoint, overwrite, deadlineMs, signal: stop.first, onProgress }),
       ),
     ).finally(() => stop.release());
-    const lines =
+    output.line(
       options.json === true
-        ? [toJsonLine({ file, endpoint: saved.endpoint, ...describe(saved.info, saved.contents) })]
-        : [
-            `${file}: ${saved.contents.keys} keys as of revision ${saved.contents.revision}, ${saved.info.sizeBytes} bytes, from ${saved.endpoint}`,
-          ];
-    for (const line of lines) output.line(line);
+        ? toJsonLine({ file, endpoint: saved.endpoint, ...describe(saved) })
+        : `${file}: ${summary(saved)}, ${saved.sizeBytes} bytes, from ${saved.endpoint}`,
+    );
   });
 }
 
@@ -91,34 +98,25 @@ function statusCommand(output: Output): Command {
     .argument("<file>", "a backup, or a file in the snapshots folder of a node")
     .addOption(jsonOption())
     .action(async (file: string, options: FileOptions) => {
-      const { BackupFile } = await import("../backup/backup-file.js");
-      const { readContents } = await import("../backup/verify-backup.js");
-      const backup = await BackupFile.open(file);
-      try {
-        const contents = await readContents(backup);
-        show(file, backup.info, contents, options, output);
-      } finally {
-        await backup.close();
-      }
+      const backup = await withBackups(({ describeBackup }) => describeBackup(file));
+      const lines = options.json === true ? [toJsonLine({ file, ...describe(backup) })] : statusLines(backup);
+      for (const line of lines) output.line(line);
     });
 }
 
 function verifyCommand(output: Output): Command {
   return new Command("verify")
     .description(
-      "Read a whole backup and check everything: checksums, order, counts. Status 1 if it is damaged.",
+      "Read a whole backup and check its checksums; for the store, also the order and number of its records. Status 1 if it is damaged.",
     )
     .argument("<file>", "a backup, or a file in the snapshots folder of a node")
     .addOption(jsonOption())
     .action(async (file: string, options: FileOptions) => {
-      const { verifyBackup } = await import("../backup/verify-backup.js");
-      const contents = await withProgress((progress) =>
-        verifyBackup(file, (done, of) => progress.show(`${done} of ${of} bytes checked`)),
-      );
+      const backup = await withBackups(({ verifyBackup }, onProgress) => verifyBackup(file, { onProgress }));
       output.line(
         options.json === true
-          ? toJsonLine({ file, sound: true, ...contents })
-          : `valid: ${contents.keys} keys as of revision ${contents.revision}`,
+          ? toJsonLine({ file, sound: true, ...contentsOf(backup) })
+          : `valid: ${summary(backup)}`,
       );
     });
 }
@@ -126,16 +124,25 @@ function verifyCommand(output: Output): Command {
 function restoreCommand(output: Output): Command {
   return new Command("restore")
     .description(
-      "Create the data folder of a node of a new cluster from a backup. Run it once for each member, with the same file and --members, then start them all. What the cluster wrote after the backup is not in it.",
+      "Create the data folder of a node of a new cluster from a backup. Run it once for each member, with the same file and --members, then start them all. Writes after the backup are lost.",
     )
-    .argument("<file>", "a backup, or a file in the snapshots folder of a node")
-    .requiredOption("--data <folder>", "of the node; must not exist, or be empty")
-    .requiredOption("--id <number>", "of the node", parseNodeId)
-    .requiredOption("--cluster-id <name>", "of the new cluster; use it with `start` as well", parseClusterId)
+    .argument("[file]", "a backup, or a file in the snapshots folder of a node; required without --group")
+    .requiredOption("--data <folder>", "the node's data folder, which must be missing or empty")
+    .requiredOption("--id <number>", "the node's id", parseNodeId)
+    .requiredOption(
+      "--cluster-id <name>",
+      "the new cluster's id; use it with `start` as well",
+      parseClusterId,
+    )
     .addOption(
       new Option("--members <id=host:port,...>", "all members of the new cluster")
         .argParser(parseMembers)
         .makeOptionMandatory(),
+    )
+    .option(
+      "--group <id=file>",
+      "for a process of many groups: the backup of one group; repeat it for each group",
+      addGroupFile,
     )
     .option("--reuse-cluster-id", "allow the id of the old cluster, which is gone for good")
     .option(
@@ -144,29 +151,66 @@ function restoreCommand(output: Output): Command {
       (text: string) => parseCount(text, 0, MAX_RESTORED_BEFORE),
     )
     .addOption(jsonOption())
-    .action(async (file: string, options: RestoreOptions) => {
-      const { restoreBackup } = await import("../backup/restore-backup.js");
-      const { data: folder, id: nodeId, clusterId, members, reuseClusterId = false } = options;
-      const { restoredBefore = 0 } = options;
-      const request = { file, folder, nodeId, clusterId, members, reuseClusterId, restoredBefore };
-      const contents = await withProgress((progress) =>
-        restoreBackup(request, (what, done, of) => progress.show(`${done} of ${of} bytes ${what}`)),
+    .action(async (file: string | undefined, options: RestoreOptions) => {
+      const { data: dataDir, id, clusterId, members, reuseClusterId, restoredBefore } = options;
+      const files = filesOf(file, options.group);
+      const restored = await withBackups(({ restoreGroups }, onProgress) =>
+        restoreGroups(files, { dataDir, id, clusterId, members, reuseClusterId, restoredBefore, onProgress }),
       );
-      if (options.json === true) {
-        const list = [...members].map(([id, address]) => ({ id, address }));
-        output.line(toJsonLine({ data: folder, nodeId, clusterId, members: list, ...contents }));
-        return;
-      }
-      output.line(
-        `${folder}: node ${nodeId} of cluster ${clusterId}, ${contents.keys} keys as of revision ${contents.revision}`,
-      );
-      output.line(
-        "next: restore the other members from the same file, then start all of them, as the user that owns these folders",
-      );
-      output.line(
-        `should this backup have to be restored once more, give --restored-before ${restoredBefore + 1} then, or revisions and fencing tokens are given out again`,
-      );
+      const lines =
+        options.json === true ? [restoredJson(restored, options)] : restoredLines(restored, options);
+      for (const line of lines) output.line(line);
     });
+}
+
+type GroupFiles = ReadonlyMap<bigint, string>;
+type Restored = ReadonlyMap<bigint, BackupDescription>;
+
+function addGroupFile(text: string, files: GroupFiles | undefined): GroupFiles {
+  const [, id, file] = /^(\d{1,20})=(.+)$/s.exec(text) ?? [];
+  if (id === undefined || file === undefined)
+    throw new InvalidArgumentError("Write ID=FILE, as in 7=backup-7.");
+  if (files?.has(BigInt(id)) === true) throw new InvalidArgumentError(`Group ${id} is named twice.`);
+  return new Map(files).set(BigInt(id), file);
+}
+
+function filesOf(file: string | undefined, groups: GroupFiles = new Map()): GroupFiles {
+  if (file === undefined && groups.size > 0) return groups;
+  if (file === undefined) throw new CommandError(ExitStatus.usage, "missing required argument 'file'");
+  if (groups.has(0n))
+    throw new CommandError(ExitStatus.usage, "the argument is the backup of group 0: omit --group 0");
+  return new Map([[0n, file], ...groups]);
+}
+
+function restoredJson(
+  restored: Restored,
+  { data, id: nodeId, clusterId, members, group }: RestoreOptions,
+): string {
+  const first = restored.get(0n);
+  return toJsonLine({
+    data,
+    nodeId,
+    clusterId,
+    members: [...members].map(([id, address]) => ({ id, address })),
+    ...(first && contentsOf(first)),
+    ...(group && { groups: [...restored].map(([id, backup]) => ({ id, ...contentsOf(backup) })) }),
+  });
+}
+
+function restoredLines(restored: Restored, options: RestoreOptions): readonly string[] {
+  const { data, id, clusterId, group, restoredBefore = 0 } = options;
+  const lines = [...restored].map(
+    ([groupId, backup]) =>
+      `${data}: node ${id} of cluster ${clusterId}, ${group === undefined ? "" : `group ${groupId}, `}${summary(backup)}`,
+  );
+  lines.push(
+    "next: restore the other members from the same file, then start all of them, as the user that owns these folders",
+  );
+  if (![...restored.values()].some(({ store }) => store !== undefined)) return lines;
+  return [
+    ...lines,
+    `should this backup have to be restored once more, give --restored-before ${restoredBefore + 1} then, or revisions and fencing tokens are given out again`,
+  ];
 }
 
 function takeCommand(output: Output, end: (status: ExitStatus) => void): Command {
@@ -186,47 +230,65 @@ function takeCommand(output: Output, end: (status: ExitStatus) => void): Command
   );
 }
 
-async function withProgress<T>(work: (progress: Progress) => Promise<T>): Promise<T> {
+/** Loads the backup code, which needs LMDB, and turns its errors into exit statuses. */
+async function withBackups<T>(
+  work: (backups: typeof Backups, onProgress: OnProgress) => Promise<T>,
+): Promise<T> {
   const progress = progressOn();
   try {
-    return await work(progress);
+    return await work(await import("../../backup.js"), ({ step, doneBytes, totalBytes }) =>
+      progress.show(`${doneBytes} of ${totalBytes} bytes ${step}`),
+    );
   } catch (error) {
     if (error instanceof StorageFault) throw new CommandError(ExitStatus.failed, error.message, error.code);
-    throw error;
+    if (!(error instanceof BackupError)) throw error;
+    throw new CommandError(EXIT_STATUSES[error.reason] ?? ExitStatus.failed, error.message, error.reason);
   } finally {
     progress.clear();
   }
 }
 
-function describe(info: SnapshotInfo, contents: BackupContents): object {
-  const { index, term, sizeBytes, checksum, clusterId, membership } = info;
-  const members = (membership?.members ?? []).map(({ id, address, learner }) => ({ id, address, learner }));
-  return { clusterId, index, term, sizeBytes, checksum: hex(checksum), ...contents, members };
+function summary({ store, index }: BackupDescription): string {
+  return store === undefined
+    ? `an application's state as of entry ${index}`
+    : `${store.keys} keys as of revision ${store.revision}`;
 }
 
-function show(
-  file: string,
-  info: SnapshotInfo,
-  contents: BackupContents,
-  options: FileOptions,
-  output: Output,
-): void {
-  if (options.json === true) {
-    output.line(toJsonLine({ file, ...describe(info, contents) }));
-    return;
-  }
-  const members = (info.membership?.members ?? []).map(
+function contentsOf({ store, index }: BackupDescription): object {
+  return store ?? { index };
+}
+
+function describe({
+  clusterId,
+  index,
+  term,
+  sizeBytes,
+  checksum,
+  store,
+  members,
+}: BackupDescription): object {
+  return { clusterId, index, term, sizeBytes, checksum: hex(checksum), ...store, members };
+}
+
+function statusLines({
+  clusterId,
+  index,
+  term,
+  sizeBytes,
+  checksum,
+  store,
+  members,
+}: BackupDescription): string[] {
+  const list = members.map(
     ({ id, address, learner }) => `${id} at ${address} (${learner ? "learner" : "voter"})`,
   );
-  for (const line of [
-    `cluster   ${info.clusterId === "" ? "not said: the file is from a node's own folder" : info.clusterId}`,
-    `as of     entry ${info.index} of term ${info.term}, revision ${contents.revision}`,
-    `holds     ${contents.keys} keys, the last writes of ${contents.sessions} clients`,
-    `body      ${info.sizeBytes} bytes, CRC-32 ${hex(info.checksum)}`,
-    `members   ${members.join(", ")}`,
-  ]) {
-    output.line(line);
-  }
+  return [
+    `cluster   ${clusterId === "" ? "not said: the file is from a node's own folder" : clusterId}`,
+    `as of     entry ${index} of term ${term}${store === undefined ? "" : `, revision ${store.revision}`}`,
+    `holds     ${store === undefined ? "an application's state" : `${store.keys} keys, the last writes of ${store.sessions} clients`}`,
+    `body      ${sizeBytes} bytes, CRC-32 ${hex(checksum)}`,
+    `members   ${list.join(", ")}`,
+  ];
 }
 
 function hex(checksum: number): string {

@@ -1,19 +1,13 @@
 // A backup as `placement-center snapshot save` makes it: the body of a snapshot, what is known about it, and a footer. It is
 // handed out only when every byte has arrived as it was sent.
 
-import { toBinary } from "@bufbuild/protobuf";
 import type { CallOptions } from "@connectrpc/connect";
-import { type SnapshotInfo, SnapshotInfoSchema } from "../../gen/service_pb.js";
+import { encodeBackupTrailer } from "../../admin/backup/backup-format.js";
+import type { SnapshotInfo } from "../../gen/service_pb.js";
+import { crc32ByTable } from "../../util/crc32.js";
 import { admin, kv } from "../calls.js";
 import { bytes } from "../parts/format.js";
 import { untilSilent } from "../parts/until-silent.js";
-
-const MAGIC = new TextEncoder().encode("RAFTBAK1");
-const CRC_TABLE = Uint32Array.from({ length: 256 }, (_, byte) => {
-  let value = byte;
-  for (let bit = 0; bit < 8; bit += 1) value = (value >>> 1) ^ (value & 1 ? 0xedb88320 : 0);
-  return value;
-});
 
 /** Before it sends anything, the node writes a copy of the whole store. */
 const SILENCE = { firstMs: 600_000, betweenMs: 60_000 };
@@ -39,28 +33,11 @@ export async function takeBackup(signal: AbortSignal, report: (step: string) => 
     const data = new Uint8Array(part.value.data);
     parts.push(data);
     received += data.length;
-    checksum = crc32(data, checksum);
+    checksum = crc32ByTable(data, checksum);
     report(`${bytes(received)} of ${bytes(info?.sizeBytes ?? 0n)}`);
   }
   if (info === undefined || BigInt(received) !== info.sizeBytes || checksum !== info.checksum) {
     throw new Error("What arrived is not the whole backup. Nothing was saved: try again.");
   }
-  return { name: `${info.clusterId}-${info.index}.backup`, parts: [...parts, trailerOf(info)] };
-}
-
-function trailerOf(info: SnapshotInfo): Uint8Array<ArrayBuffer> {
-  const description = toBinary(SnapshotInfoSchema, info);
-  const trailer = new Uint8Array(description.length + MAGIC.length + 8);
-  trailer.set(description);
-  trailer.set(MAGIC, description.length);
-  const numbers = new DataView(trailer.buffer, description.length + MAGIC.length);
-  numbers.setUint32(0, description.length);
-  numbers.setUint32(4, crc32(description));
-  return trailer;
-}
-
-function crc32(data: Uint8Array, before = 0): number {
-  let value = ~before;
-  for (const byte of data) value = (value >>> 8) ^ (CRC_TABLE[(value ^ byte) & 0xff] ?? 0);
-  return ~value >>> 0;
+  return { name: `${info.clusterId}-${info.index}.backup`, parts: [...parts, encodeBackupTrailer(info)] };
 }

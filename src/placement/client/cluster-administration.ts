@@ -134,10 +134,12 @@ export class ClusterAdministration {
 
   downloadSnapshot(
     endpoint: string,
-    { take = false, signal }: DownloadSnapshotOptions = {},
+    { take = false, linearizable = false, signal }: DownloadSnapshotOptions = {},
   ): AsyncGenerator<SnapshotPart> {
     return cancellable(signal, (ending) =>
-      this.channel.stream(endpoint, signal, (transport) => downloadSnapshot(transport, take, ending)),
+      this.channel.stream(endpoint, signal, (transport) =>
+        downloadSnapshot(transport, { take, linearizable }, ending),
+      ),
     );
   }
 

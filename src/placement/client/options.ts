@@ -136,6 +136,8 @@ export interface WatchMetricsOptions {
 export interface DownloadSnapshotOptions {
   /** Take a new snapshot first. Default false. */
   readonly take?: boolean | undefined;
+  /** With `take`: the snapshot contains every write that was acknowledged before the call. This needs a leader. Default false. */
+  readonly linearizable?: boolean | undefined;
   readonly signal?: AbortSignal | undefined;
 }
 

@@ -25,7 +25,7 @@ export type SnapshotPart =
  */
 export async function* downloadSnapshot(
   transport: Transport,
-  take: boolean,
+  request: { readonly take: boolean; readonly linearizable: boolean },
   ending: AbortController,
 ): AsyncGenerator<SnapshotPart> {
   let silence: ConnectError | undefined;
@@ -39,7 +39,7 @@ export async function* downloadSnapshot(
     // A large body takes its time: 0 stands for no deadline.
     const call = { signal: ending.signal, timeoutMs: 0 };
     const body = new SnapshotVerifier();
-    for await (const response of createClient(RaftAdminService, transport).downloadSnapshot({ take }, call)) {
+    for await (const response of createClient(RaftAdminService, transport).downloadSnapshot(request, call)) {
       // The time that the caller takes is not the node's silence.
       clearTimeout(timer);
       yield body.verifyPart(response);

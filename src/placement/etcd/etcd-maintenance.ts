@@ -2,6 +2,7 @@
 
 import { create } from "@bufbuild/protobuf";
 import { Code, type ServiceImpl } from "@connectrpc/connect";
+import { encodeBackupTrailerForEtcd } from "../../admin/backup/backup-format.js";
 import { NO_BYTES } from "../../core/messages.js";
 import {
   AlarmType,
@@ -12,7 +13,6 @@ import {
 import { isVoter } from "../../node/membership/membership.js";
 import { LONG_WORK_BUDGET, requireState, SnapshotDownloads } from "../../services/snapshot-download.js";
 import { callUnary } from "../../services/unary.js";
-import { encodeBackupTrailerForEtcd } from "../backup-trailer.js";
 import { etcdError, streamWithEtcdErrors, withEtcdErrors } from "./etcd-errors.js";
 import { type EtcdParts, etcdHeader } from "./etcd-parts.js";
 import type { EtcdStore } from "./etcd-store.js";

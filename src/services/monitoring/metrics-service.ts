@@ -158,6 +158,7 @@ function metrics(status: NodeStatus, options: MetricsRoutesOptions): MetricsResp
     pendingProposals: BigInt(status.pendingProposals),
     version,
     commandFormat,
+    linearizableDownloads: true,
     stateOrigin: stateOrigin?.() ?? 0n,
     bootstrapId: status.membership.bootstrapId ?? 0n,
     mismatchedPeers: [...status.mismatchedPeers],

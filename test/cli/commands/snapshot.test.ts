@@ -4,14 +4,14 @@ import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { createRouterTransport } from "@connectrpc/connect";
 import { afterEach, expect, onTestFinished, test, vi } from "vitest";
-import { BackupFile } from "../../../src/cli/backup/backup-file.js";
+import { BackupFile } from "../../../src/admin/backup/backup-file.js";
 import { ExitStatus } from "../../../src/cli/exit-status.js";
 import { KvService, RaftAdminService, RaftMetricsService } from "../../../src/gen/service_pb.js";
 import { KvStateMachine } from "../../../src/placement/kv/kv-state-machine.js";
 import { StorageFault } from "../../../src/storage/storage-fault.js";
+import { newBackup } from "../../admin/backup/backup-files.js";
 import { applyAll, setCommand, snapshotBytes, temporaryFolder } from "../../placement/kv/support.js";
 import { openFiles } from "../../support/open-files.js";
-import { newBackup } from "../backup/backup-files.js";
 import { callInMemory } from "../called-nodes.js";
 import { runInProcess } from "../recorded-output.js";
 import { recordProgress } from "../streams.js";
@@ -43,7 +43,10 @@ test("each step from saving to restoring tells what the backup holds, and shows 
     createRouterTransport(({ service }) => {
       service(KvService, { range: () => ({ revision: 3n }) });
       service(RaftAdminService, { downloadSnapshot });
-      service(RaftMetricsService, { leader: () => ({ leaderId: 2n, leaderAddress: "h:2" }) });
+      service(RaftMetricsService, {
+        metrics: () => ({}),
+        leader: () => ({ leaderId: 2n, leaderAddress: "h:2" }),
+      });
     }),
   );
   const told = async (...args: readonly string[]) => {
@@ -94,11 +97,11 @@ test("status shows all eight digits of a checksum, and says so where a file name
 test.runIf(process.platform === "linux")(
   "status leaves no file open, also one that it cannot read",
   async () => {
-    for (const [body, expected] of [
+    for (const [described, expected] of [
       [undefined, ExitStatus.ok],
-      [Buffer.alloc(60, 0xff), ExitStatus.failed],
+      [{ checksum: 1 }, ExitStatus.failed],
     ] as const) {
-      const { folder, file } = await newBackup({}, body);
+      const { folder, file } = await newBackup(described);
       const { status } = await runInProcess("snapshot", "status", file);
       expect([status, openFiles(folder)]).toEqual([expected, []]);
     }

@@ -15,7 +15,7 @@ import fileSystem from "node:fs/promises";
 import { join, relative } from "node:path";
 import { create } from "@bufbuild/protobuf";
 import { afterAll, describe, expect, onTestFinished, test } from "vitest";
-import { restoreBackup } from "../../../src/cli/backup/restore-backup.js";
+import { restoreBackup } from "../../../src/backup.js";
 import { checkFolder } from "../../../src/cli/doctor/check-folder.js";
 import { newConfState, newNormalEntry } from "../../../src/core/messages.js";
 import { SnapshotMetadataSchema } from "../../../src/gen/eraftpb_pb.js";
@@ -25,21 +25,20 @@ import { FolderLock } from "../../../src/storage/folder-lock.js";
 import { SnapshotFiles } from "../../../src/storage/snapshots/snapshot-files.js";
 import { StorageFault } from "../../../src/storage/storage-fault.js";
 import { LogInspector } from "../../../src/storage/tools/inspect-log.js";
+import { INDEX, newBackup, restoreOptions } from "../../admin/backup/backup-files.js";
 import { allowCommand, applyAll, setCommand, temporaryFolder } from "../../placement/kv/support.js";
 import { entriesOf, MEMBERS, openGroup, openGroups, openLog, writeOf } from "../../storage/support.js";
 import { openFiles } from "../../support/open-files.js";
-import { INDEX, newBackup, restoreRequest } from "../backup/backup-files.js";
 import { replace, systemError } from "../surroundings.js";
 
 const quiet = () => {};
-
 /** Restored once: that takes longer than to copy it. */
 const original = temporaryFolder(afterAll);
 
 /** Its log begins behind its snapshot, and the state has all of that. */
 async function restoredNode(): Promise<string> {
   if (readdirSync(original).length === 0) {
-    await restoreBackup(restoreRequest((await newBackup()).file, original), quiet);
+    await restoreBackup((await newBackup()).file, restoreOptions(original));
   }
   const data = join(temporaryFolder(onTestFinished), "node");
   cpSync(original, data, { recursive: true });

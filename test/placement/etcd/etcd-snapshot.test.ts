@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { Code, createClient } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
 import { expect, onTestFinished, test } from "vitest";
-import { verifyBackup } from "../../../src/cli/backup/verify-backup.js";
+import { verifyBackup } from "../../../src/backup.js";
 import { KV, Maintenance } from "../../../src/gen/etcd/rpc_pb.js";
 import { TestCluster } from "../cluster.js";
 import { temporaryFolder } from "../kv/support.js";
@@ -28,7 +28,7 @@ test("a snapshot is a sound backup, and as long as etcd's tools want it", async 
     // A whole number of sectors, and a SHA-256.
     expect(backup.length % 512).toBe(32);
     await writeFile(file, backup);
-    expect(await verifyBackup(file)).toMatchObject({ revision: header?.revision });
+    expect(await verifyBackup(file)).toMatchObject({ store: { revision: header?.revision } });
   }
 });
 

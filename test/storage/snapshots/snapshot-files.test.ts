@@ -11,9 +11,9 @@ import { newConfState, newSnapshot } from "../../../src/core/messages.js";
 import { type Snapshot, type SnapshotMetadata, SnapshotSchema } from "../../../src/gen/eraftpb_pb.js";
 import { type SnapshotDescriptor, SnapshotDescriptorSchema } from "../../../src/gen/records_pb.js";
 import type { SnapshotReader, SnapshotReceiver } from "../../../src/node/ports.js";
-import { crc32, crc32ByTable } from "../../../src/storage/checksum.js";
 import { writeUnlessFull } from "../../../src/storage/snapshots/snapshot-file.js";
 import { SnapshotFiles } from "../../../src/storage/snapshots/snapshot-files.js";
+import { crc32ByTable } from "../../../src/util/crc32.js";
 import { beforeFileOperations } from "../../support/failing-files.js";
 import { MEMBERS, temporaryFolder } from "../support.js";
 
@@ -523,14 +523,6 @@ describe("what a crash or a bad disk leaves behind", () => {
     const reader = later(await (await SnapshotFiles.open(dir)).openRead(snapshotId));
     await expect(readAll(reader)).rejects.toMatchObject({ code: "checksum", file });
   });
-});
-
-test("all ways to compute a checksum agree", () => {
-  const data = bytes(1000, 3);
-  expect(crc32(data)).toBe(crc32ByTable(data));
-  expect(crc32(data.subarray(400), crc32(data.subarray(0, 400)))).toBe(crc32(data));
-  expect(crc32ByTable(data.subarray(400), crc32ByTable(data.subarray(0, 400)))).toBe(crc32(data));
-  expect(crc32(Buffer.from("123456789"))).toBe(0xcbf43926);
 });
 
 /** Whatever becomes of it, its file is closed with the test. */

@@ -1,16 +1,16 @@
-// Two commands that write the same file or folder would destroy each other's work: the second is refused, and has changed nothing.
+// Two processes that write the same file or folder would destroy each other's work, so the second one is refused.
 
 import { mkdir, rm, rmdir } from "node:fs/promises";
 import { FolderLock } from "../../storage/folder-lock.js";
 import { StorageFault } from "../../storage/storage-fault.js";
-import { CommandError, ExitStatus } from "../exit-status.js";
+import { BackupError } from "./backup-error.js";
 
 /**
- * Lets `write` make what is at `path` until it is renamed. What is there before, of a command that was killed, or afterwards, is removed.
- * @throws CommandError `locked`
+ * Lets `write` create `path` and rename it. Whatever is at `path` before or afterwards is removed.
+ * @throws BackupError `locked`
  */
 export async function writeExclusively<T>(path: string, write: () => Promise<T>): Promise<T> {
-  // Beside it: a lock within would be deleted or renamed with it.
+  // A lock inside `path` would be deleted or renamed with it.
   const lockFolder = `${path}.lock`;
   await mkdir(lockFolder).catch((error: NodeJS.ErrnoException) => {
     if (error.code !== "EEXIST") throw error;
@@ -31,10 +31,9 @@ export async function writeExclusively<T>(path: string, write: () => Promise<T>)
   }
 }
 
-function lockedByAnother(path: string, { problem, code }: StorageFault): CommandError {
-  return new CommandError(
-    ExitStatus.failed,
-    `another command is writing ${path}: ${problem}; wait until it has ended, or stop it`,
+function lockedByAnother(path: string, { problem, code }: StorageFault): BackupError {
+  return new BackupError(
     code,
+    `another process is writing ${path}: ${problem}; wait until it ends, or stop it`,
   );
 }

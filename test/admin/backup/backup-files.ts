@@ -4,8 +4,8 @@ import { open } from "node:fs/promises";
 import { join } from "node:path";
 import { create } from "@bufbuild/protobuf";
 import { onTestFinished } from "vitest";
-import { BackupWriter } from "../../../src/cli/backup/backup-file.js";
-import type { RestoreRequest } from "../../../src/cli/backup/restore-backup.js";
+import { BackupWriter } from "../../../src/admin/backup/backup-file.js";
+import type { RestoreOptions } from "../../../src/backup.js";
 import { type SnapshotInfo, SnapshotInfoSchema } from "../../../src/gen/service_pb.js";
 import { KvStateMachine } from "../../../src/placement/kv/kv-state-machine.js";
 import { crc32 } from "../../../src/storage/checksum.js";
@@ -70,11 +70,6 @@ export async function newBackup(
   return { folder, file };
 }
 
-export function restoreRequest(
-  file: string,
-  folder: string,
-  more: Partial<RestoreRequest> = {},
-): RestoreRequest {
-  const members = new Map([[1n, "127.0.0.1:1"]]);
-  return { file, folder, nodeId: 1n, clusterId: "new", members, reuseClusterId: false, ...more };
+export function restoreOptions(dataDir: string, more: Partial<RestoreOptions> = {}): RestoreOptions {
+  return { dataDir, id: 1n, clusterId: "new", members: new Map([[1n, "127.0.0.1:1"]]), ...more };
 }

@@ -3,12 +3,12 @@
 import { crc32 } from "node:zlib";
 import { create, fromBinary } from "@bufbuild/protobuf";
 import { expect, test } from "vitest";
-import { SnapshotInfoSchema } from "../../../src/gen/service_pb.js";
 import {
   BACKUP_FOOTER_BYTES,
   encodeBackupTrailer,
   encodeBackupTrailerForEtcd,
-} from "../../../src/placement/backup-trailer.js";
+} from "../../../src/admin/backup/backup-format.js";
+import { SnapshotInfoSchema } from "../../../src/gen/service_pb.js";
 
 const SECTOR_BYTES = 512;
 const CHECKSUM_BYTES = 32;
@@ -29,7 +29,7 @@ test("a backup of any size is a number of whole sectors and a checksum, and says
 test.each(Object.entries({ encodeBackupTrailer, encodeBackupTrailerForEtcd }))(
   "a backup ends with its mark, and the length and the checksum of its description, for every version to find: %s",
   (_, encode) => {
-    const trailer = encode(create(SnapshotInfoSchema, { sizeBytes: 7n, clusterId: "c" }));
+    const trailer = Buffer.from(encode(create(SnapshotInfoSchema, { sizeBytes: 7n, clusterId: "c" })));
     const [description, footer] = [trailer.subarray(0, -16), trailer.subarray(-16)];
     expect([footer.toString("latin1", 0, 8), footer.readUInt32BE(8), footer.readUInt32BE(12)]).toEqual([
       "RAFTBAK1",

@@ -18,10 +18,9 @@ import { join } from "node:path";
 import { create, type MessageInitShape, toBinary } from "@bufbuild/protobuf";
 import { createRouterTransport } from "@connectrpc/connect";
 import { expect, onTestFinished, test, vi } from "vitest";
-import { BackupFile } from "../../../src/cli/backup/backup-file.js";
-import { restoreBackup } from "../../../src/cli/backup/restore-backup.js";
-import { readContents, verifyBackup } from "../../../src/cli/backup/verify-backup.js";
-import { CommandError } from "../../../src/cli/exit-status.js";
+import { BackupError } from "../../../src/admin/backup/backup-error.js";
+import { BackupFile } from "../../../src/admin/backup/backup-file.js";
+import { describeBackup, restoreBackup, verifyBackup } from "../../../src/backup.js";
 import { KvSnapshotHeaderSchema } from "../../../src/gen/records_pb.js";
 import { MembershipSchema, RaftAdminService } from "../../../src/gen/service_pb.js";
 import { PlacementClient } from "../../../src/placement/client/client.js";
@@ -32,13 +31,11 @@ import { formatAddress } from "../../../src/services/address.js";
 import { crc32 } from "../../../src/storage/checksum.js";
 import { READ_BYTES } from "../../../src/storage/snapshots/snapshot-file.js";
 import { SnapshotFiles } from "../../../src/storage/snapshots/snapshot-files.js";
+import { callInMemory } from "../../cli/called-nodes.js";
+import { runInProcess } from "../../cli/recorded-output.js";
+import { replace, systemError } from "../../cli/surroundings.js";
 import { openFiles } from "../../support/open-files.js";
-import { callInMemory } from "../called-nodes.js";
-import { runInProcess } from "../recorded-output.js";
-import { replace, systemError } from "../surroundings.js";
-import { INDEX, KEYS, newBackup, restoreRequest, TERM } from "./backup-files.js";
-
-const quiet = () => {};
+import { INDEX, KEYS, newBackup, restoreOptions, TERM } from "./backup-files.js";
 
 /** The first frame of a body: its kind, length and checksum, and what it holds. */
 function headerOnly(header: MessageInitShape<typeof KvSnapshotHeaderSchema>): Buffer {
@@ -51,7 +48,11 @@ function headerOnly(header: MessageInitShape<typeof KvSnapshotHeaderSchema>): Bu
 
 test("a sound backup is told as what it is", async () => {
   const { file } = await newBackup();
-  expect(await verifyBackup(file)).toEqual({ revision: BigInt(KEYS), keys: BigInt(KEYS), sessions: 0n });
+  expect((await verifyBackup(file)).store).toEqual({
+    revision: BigInt(KEYS),
+    keys: BigInt(KEYS),
+    sessions: 0n,
+  });
   const backup = await BackupFile.open(file);
   expect(backup).toMatchObject({ kind: "backup", info: { clusterId: "old", index: INDEX, term: TERM } });
   await backup.close();
@@ -96,7 +97,7 @@ test("every damaged byte is noticed, and every place where the file may be cut o
   const refused = async (content: Uint8Array, what: string) => {
     writeFileSync(damaged, content);
     const outcome = await verifyBackup(damaged).catch((error: unknown) => error);
-    expect(outcome, what).toBeInstanceOf(CommandError);
+    expect(outcome, what).toBeInstanceOf(BackupError);
   };
   for (let at = 0; at < bytes.length; at += 1) {
     const copy = Buffer.from(bytes);
@@ -134,7 +135,7 @@ test("a long body comes in pieces that may be kept, and the last of them only if
 
 test("a backup on a disk that fails is not called damaged, whichever read that is", async () => {
   const { folder, file } = await newBackup();
-  await restoreBackup(restoreRequest(file, join(folder, "node")), quiet);
+  await restoreBackup(file, restoreOptions(join(folder, "node")));
   const snapshots = join(folder, "node", "snapshots");
   const handle = await open(file);
   const handles: FileHandle = Object.getPrototypeOf(handle);
@@ -163,11 +164,17 @@ test.each([100n, 1_000n])(
   },
 );
 
-test("a file that has a description and no body is damaged", async () => {
-  const { file } = await newBackup({}, Buffer.alloc(0));
-  const backup = await BackupFile.open(file);
-  onTestFinished(() => backup.close());
-  await expect(readContents(backup)).rejects.toMatchObject({ reason: "backupDamaged" });
+test.each([
+  ["is empty", Buffer.alloc(0)],
+  ["is text", Buffer.from("the state of an application")],
+  ["begins like an empty frame of the store", Buffer.concat([Buffer.of(1)], 80)],
+  ["begins like a frame of the store with a wrong checksum", Buffer.concat([Buffer.of(1, 0, 0, 0, 5)], 80)],
+])("a body that %s is an application's state, and only its checksum is verified", async (_, body) => {
+  expect(await verifyBackup((await newBackup({}, body)).file)).toMatchObject({
+    index: INDEX,
+    store: undefined,
+  });
+  const { file } = await newBackup({ checksum: 1 }, body);
   await expect(verifyBackup(file)).rejects.toMatchObject({ reason: "backupDamaged" });
 });
 
@@ -181,9 +188,8 @@ test("a body that lacked its end before it was described is noticed by reading a
 
 test("what a backup announces of itself is not mixed up", async () => {
   const state = { revision: 9n, recordCount: 8n, sessionCount: 7n, commandFormat: 1 };
-  const backup = await BackupFile.open((await newBackup({}, headerOnly({ formatVersion: 5, state }))).file);
-  onTestFinished(() => backup.close());
-  expect(await readContents(backup)).toEqual({ revision: 9n, keys: 8n, sessions: 7n });
+  const { file } = await newBackup({}, headerOnly({ formatVersion: 5, state }));
+  expect((await describeBackup(file)).store).toEqual({ revision: 9n, keys: 8n, sessions: 7n });
 });
 
 test.each([{ index: INDEX + 1n }, { index: INDEX - 1n }, { sizeBytes: 100n }, { checksum: 1 }])(
@@ -243,7 +249,7 @@ test("verify and restore refuse a backup that is damaged at its end", async () =
 
 test("a snapshot from a node's own folder is read as well, and makes a node", async () => {
   const { folder, file } = await newBackup();
-  await restoreBackup(restoreRequest(file, join(folder, "first")), quiet);
+  await restoreBackup(file, restoreOptions(join(folder, "first")));
   const [name = ""] = readdirSync(join(folder, "first", "snapshots"));
   const own = join(folder, "first", "snapshots", name);
   const backup = await BackupFile.open(own);
@@ -258,7 +264,7 @@ test("a snapshot from a node's own folder is read as well, and makes a node", as
   );
 
   const data = join(folder, "second");
-  await restoreBackup(restoreRequest(own, data), quiet);
+  await restoreBackup(own, restoreOptions(data));
   const center = await startPlacementCenter({
     id: 1n,
     clusterId: "new",
@@ -284,18 +290,18 @@ test("what an earlier attempt has left behind is no obstacle, and what a folder 
   mkdirSync(`${data}.restoring.lock`);
   writeFileSync(`${data}.restoring.lock/lock-1-0123456789ab`, "");
   mkdirSync(data);
-  await restoreBackup(restoreRequest(file, data), quiet);
+  await restoreBackup(file, restoreOptions(data));
   expect(readdirSync(data).toSorted()).toEqual(["kv", "log", "snapshots"]);
   expect(readdirSync(folder).toSorted()).toEqual(["backup", "node"]);
-  const again = restoreBackup(restoreRequest(file, data), quiet);
+  const again = restoreBackup(file, restoreOptions(data));
   await expect(again).rejects.toThrow(/not empty/);
 });
 
 test("the id of the cluster that the backup is of has to be asked for", async () => {
   const { folder, file } = await newBackup();
-  const same = restoreRequest(file, join(folder, "node"), { clusterId: "old" });
-  await expect(restoreBackup(same, quiet)).rejects.toThrow(/--reuse-cluster-id/);
-  await restoreBackup({ ...same, reuseClusterId: true }, quiet);
+  const same = restoreOptions(join(folder, "node"), { clusterId: "old" });
+  await expect(restoreBackup(file, same)).rejects.toThrow(/--reuse-cluster-id/);
+  await restoreBackup(file, { ...same, reuseClusterId: true });
   expect(existsSync(join(folder, "node", "log"))).toBe(true);
 });
 

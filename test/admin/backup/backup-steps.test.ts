@@ -15,23 +15,28 @@ import fileSystem from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { create, fromBinary } from "@bufbuild/protobuf";
 import { describe, expect, test, vi } from "vitest";
-import { BackupFile } from "../../../src/cli/backup/backup-file.js";
-import { type RestoreRequest, restoreBackup } from "../../../src/cli/backup/restore-backup.js";
-import { type BackupClient, type SaveRequest, saveBackup } from "../../../src/cli/backup/save-backup.js";
-import { CommandError } from "../../../src/cli/exit-status.js";
+import { BackupError } from "../../../src/admin/backup/backup-error.js";
+import { BackupFile } from "../../../src/admin/backup/backup-file.js";
+import type { BackupProgress } from "../../../src/admin/backup/state-format.js";
+import {
+  type BackupClient,
+  type RestoreOptions,
+  restoreBackup,
+  type SaveBackupOptions,
+  saveBackup,
+} from "../../../src/backup.js";
 import { SnapshotDescriptorSchema } from "../../../src/gen/records_pb.js";
-import { type SnapshotInfo, SnapshotInfoSchema } from "../../../src/gen/service_pb.js";
+import { MetricsResponseSchema, type SnapshotInfo } from "../../../src/gen/service_pb.js";
 import type { SnapshotPart } from "../../../src/placement/client/snapshot.js";
 import { KvStateMachine } from "../../../src/placement/kv/kv-state-machine.js";
-import { crc32 } from "../../../src/storage/checksum.js";
 import { FolderLock } from "../../../src/storage/folder-lock.js";
 import { LmdbStorage } from "../../../src/storage/lmdb-storage.js";
 import { SnapshotFiles } from "../../../src/storage/snapshots/snapshot-files.js";
+import { replace, systemError } from "../../cli/surroundings.js";
 import { snapshotBytes } from "../../placement/kv/support.js";
 import { beforeFileOperations } from "../../support/failing-files.js";
 import { openFiles } from "../../support/open-files.js";
-import { replace, systemError } from "../surroundings.js";
-import { INDEX, KEYS, newBackup, restoreRequest, TERM } from "./backup-files.js";
+import { INDEX, KEYS, newBackup, restoreOptions, TERM } from "./backup-files.js";
 
 const REVISION = BigInt(KEYS);
 const LEADER = "h:1";
@@ -76,6 +81,8 @@ function clientOf(served: Served, store: Store = {}) {
       const id = "leader" in store ? store.leader : 1n;
       return { id, address: store.address ?? LEADER, term: TERM };
     },
+    // An older node, whose backup is compared with the revision.
+    metrics: async () => create(MetricsResponseSchema),
     downloadSnapshot: async function* (endpoint, options) {
       asked.push(`${options?.take === true ? "new" : "old"} snapshot of ${endpoint}`);
       yield* (store.parts ?? allParts)(served);
@@ -84,9 +91,9 @@ function clientOf(served: Served, store: Store = {}) {
   return { client, asked };
 }
 
-function saveRequest(file: string, more: Partial<SaveRequest> = {}): SaveRequest {
+function saveOptions(more: SaveBackupOptions = {}): SaveBackupOptions {
   const { signal } = new AbortController();
-  return { file, endpoint: undefined, overwrite: true, deadlineMs: 1_000, signal, ...more };
+  return { overwrite: true, deadlineMs: 1_000, signal, ...more };
 }
 
 const quiet = () => {};
@@ -104,7 +111,7 @@ async function outcomesDuring(
     outcomes.add(
       await other().then(
         () => "done",
-        (error: unknown) => (error instanceof CommandError ? error.reason : error),
+        (error: unknown) => (error instanceof BackupError ? error.reason : error),
       ),
     );
     isTrying = false;
@@ -165,32 +172,30 @@ describe("a backup that is saved", () => {
   test("is a new snapshot of the leader, byte for byte as it was sent, or of the node that was named", async () => {
     const { served, source, target, file } = await setUp();
     const { client, asked } = clientOf(served);
-    const received: (readonly [bigint, bigint])[] = [];
-    const saved = await saveBackup(client, saveRequest(file, { overwrite: false }), (...at) =>
-      received.push(at),
-    );
-    expect(saved).toEqual({
-      info: served.info,
-      contents: { revision: REVISION, keys: REVISION, sessions: 0n },
-      endpoint: LEADER,
-    });
-    expect(asked).toEqual(["range", "leader", `new snapshot of ${LEADER}`]);
-    expect(received.at(-1)).toEqual([served.info.sizeBytes, served.info.sizeBytes]);
+    const progress: BackupProgress[] = [];
+    const onProgress = (each: BackupProgress) => void progress.push(each);
+    const saved = await saveBackup(client, file, saveOptions({ overwrite: false, onProgress }));
+    const { index, checksum, sizeBytes } = served.info;
+    const store = { revision: REVISION, keys: REVISION, sessions: 0n };
+    expect(saved).toMatchObject({ index, checksum, sizeBytes, store, endpoint: LEADER });
+    expect(asked).toEqual(["leader", "range", `new snapshot of ${LEADER}`]);
+    expect(progress.at(0)).toEqual({ step: "received", doneBytes: 50n, totalBytes: sizeBytes });
+    expect(progress.at(-1)).toEqual({ step: "received", doneBytes: sizeBytes, totalBytes: sizeBytes });
     expect(readFileSync(file)).toEqual(readFileSync(source));
     // It has every key and value, whoever may read them.
     expect(statSync(file).mode & 0o777).toBe(0o600);
 
     // Whoever names a node wants what that has, however old.
     const { client: behind, asked: askedThen } = clientOf(served, { revision: REVISION + 1n });
-    const request = saveRequest(join(target, "other"), { endpoint: "h:2" });
-    expect((await saveBackup(behind, request, quiet)).endpoint).toBe("h:2");
+    const request = saveOptions({ endpoint: "h:2" });
+    expect((await saveBackup(behind, join(target, "other"), request)).endpoint).toBe("h:2");
     expect(askedThen).toEqual(["new snapshot of h:2"]);
     expect(readdirSync(target).toSorted()).toEqual(["backup", "other"]);
   });
 
   test("is on the disk before it has its name, and has that for good", async () => {
     const { served, file } = await setUp();
-    const save = () => saveBackup(clientOf(served).client, saveRequest(file), quiet);
+    const save = () => saveBackup(clientOf(served).client, file, saveOptions());
     expect(await stepsOf(save)).toEqual(["write", "sync", "rename", "sync"]);
     const flushed = flushedFolders();
     await save();
@@ -203,14 +208,12 @@ describe("a backup that is saved", () => {
     const [range, leader, download] = (["range", "leader", "downloadSnapshot"] as const).map((name) =>
       vi.spyOn(client, name),
     );
-    const request = saveRequest(file);
-    const received: bigint[] = [];
-    await saveBackup(client, request, (done, of) => received.push(done, of));
+    const request = saveOptions();
+    await saveBackup(client, file, request);
     const limits = { deadlineMs: request.deadlineMs, signal: request.signal };
     expect(range).toHaveBeenCalledWith({ prefix: "" }, { limit: 1, keysOnly: true, ...limits });
     expect(leader).toHaveBeenCalledWith(limits);
-    expect(download).toHaveBeenCalledWith(LEADER, { take: true, signal: request.signal });
-    expect(received.slice(0, 4)).toEqual([50n, served.info.sizeBytes, 100n, served.info.sizeBytes]);
+    expect(download).toHaveBeenCalledWith(LEADER, { take: true, linearizable: true, signal: request.signal });
   });
 
   test.each<[string, Store, string]>([
@@ -219,14 +222,14 @@ describe("a backup that is saved", () => {
     ["the leader is behind", { revision: REVISION + 1n }, "behind"],
   ])("may be tried again by a script where %s", async (_, store, reason) => {
     const { served, file } = await setUp();
-    const saved = saveBackup(clientOf(served, store).client, saveRequest(file), quiet);
-    await expect(saved).rejects.toMatchObject({ exitStatus: 4, reason });
+    const saved = saveBackup(clientOf(served, store).client, file, saveOptions());
+    await expect(saved).rejects.toMatchObject({ reason });
   });
 
   test("may have more than was acknowledged before, and takes nothing over from one that was killed", async () => {
     const { served, file } = await setUp();
     writeFileSync(`${file}.partial`, "left", { mode: 0o644 });
-    await saveBackup(clientOf(served, { revision: REVISION - 1n }).client, saveRequest(file), quiet);
+    await saveBackup(clientOf(served, { revision: REVISION - 1n }).client, file, saveOptions());
     expect(statSync(file).mode & 0o777).toBe(0o600);
   });
 
@@ -239,7 +242,7 @@ describe("a backup that is saved", () => {
       wasCleared ??= !existsSync(partial);
       return release.call(this);
     });
-    const save = (store: Store) => saveBackup(clientOf(served, store).client, saveRequest(file), quiet);
+    const save = (store: Store) => saveBackup(clientOf(served, store).client, file, saveOptions());
     await expect(save({ parts: () => [] })).rejects.toThrow("sent no snapshot");
     expect(wasCleared).toBe(true);
 
@@ -258,7 +261,7 @@ describe("a backup that is saved", () => {
       if (args[0] === `${file}.partial` && existsSync(args[0])) throw systemError("EIO");
       return rm(...args);
     });
-    const saved = saveBackup(clientOf(served, { parts: () => [] }).client, saveRequest(file), quiet);
+    const saved = saveBackup(clientOf(served, { parts: () => [] }).client, file, saveOptions());
     await expect(saved).rejects.toThrow();
     expect(readdirSync(target)).toEqual(["backup.partial"]);
   });
@@ -266,7 +269,7 @@ describe("a backup that is saved", () => {
   test("does not blame another command where its lock cannot be written", async () => {
     const { served, target, file } = await setUp();
     replace(FolderLock, "acquire", () => Promise.reject(systemError("ENOSPC")));
-    const saved = saveBackup(clientOf(served).client, saveRequest(file), quiet);
+    const saved = saveBackup(clientOf(served).client, file, saveOptions());
     await expect(saved).rejects.toMatchObject({ reason: "backupUnwritable" });
     expect(readdirSync(target)).toEqual([]);
   });
@@ -275,7 +278,7 @@ describe("a backup that is saved", () => {
     const { served, file } = await setUp();
     writeFileSync(file, "older");
     const { client, asked } = clientOf(served);
-    const refused = saveBackup(client, saveRequest(file, { overwrite: false }), quiet);
+    const refused = saveBackup(client, file, saveOptions({ overwrite: false }));
     await expect(refused).rejects.toMatchObject({ reason: "fileExists" });
     expect(asked).toEqual([]);
     expect(readFileSync(file, "utf8")).toBe("older");
@@ -284,7 +287,7 @@ describe("a backup that is saved", () => {
   test("does not replace a file that another command has finished just before it has the lock", async () => {
     const { served, file } = await setUp();
     beforeLock(() => writeFileSync(file, "another"));
-    const refused = saveBackup(clientOf(served).client, saveRequest(file, { overwrite: false }), quiet);
+    const refused = saveBackup(clientOf(served).client, file, saveOptions({ overwrite: false }));
     await expect(refused).rejects.toMatchObject({ reason: "fileExists" });
     expect(readFileSync(file, "utf8")).toBe("another");
   });
@@ -306,27 +309,14 @@ describe("a backup that is saved", () => {
       { parts: ({ info, body }) => allParts({ info, body: Buffer.from(body).fill(7, 60, 61) }) },
       /damaged/,
     ],
-    [
-      "it is no state of a store",
-      {
-        parts: () => {
-          const body = Buffer.alloc(80, 1);
-          const info = create(SnapshotInfoSchema, { sizeBytes: 80n, checksum: crc32(body), index: INDEX });
-          return allParts({ info, body });
-        },
-      },
-      /damaged/,
-    ],
     ["it lacks a write that was acknowledged before", { revision: REVISION + 1n }, /is behind/],
   ])("where %s, the older one stays, and the next attempt succeeds", async (_, store, problem) => {
     const { served, target, file } = await setUp();
     writeFileSync(file, "older");
-    await expect(saveBackup(clientOf(served, store).client, saveRequest(file), quiet)).rejects.toThrow(
-      problem,
-    );
+    await expect(saveBackup(clientOf(served, store).client, file, saveOptions())).rejects.toThrow(problem);
     expect(readdirSync(target)).toEqual(["backup"]);
     expect(readFileSync(file, "utf8")).toBe("older");
-    await saveBackup(clientOf(served).client, saveRequest(file), quiet);
+    await saveBackup(clientOf(served).client, file, saveOptions());
     expect(readdirSync(target)).toEqual(["backup"]);
     expect(await servedFrom(file)).toEqual(served);
     expect(openIn(target)).toEqual([]);
@@ -334,15 +324,15 @@ describe("a backup that is saved", () => {
 
   test("needs a folder that is there", async () => {
     const { served, target } = await setUp();
-    const saved = saveBackup(clientOf(served).client, saveRequest(join(target, "none", "backup")), quiet);
-    await expect(saved).rejects.toMatchObject({ exitStatus: 1, reason: "backupUnwritable" });
+    const saved = saveBackup(clientOf(served).client, join(target, "none", "backup"), saveOptions());
+    await expect(saved).rejects.toMatchObject({ reason: "backupUnwritable" });
     expect(readdirSync(target)).toEqual([]);
   });
 
   test("is whole although others save to the same file meanwhile", async () => {
     const { served, target, file } = await setUp();
-    const save = (progress: () => void) =>
-      saveBackup(clientOf(served).client, saveRequest(file, { overwrite: false }), progress);
+    const save = (onProgress: () => void) =>
+      saveBackup(clientOf(served).client, file, saveOptions({ overwrite: false, onProgress }));
     const outcomes = await outcomesDuring(save, () => save(quiet));
     expect(outcomes).toEqual(new Set(["locked", "fileExists"]));
     expect(readdirSync(target)).toEqual(["backup"]);
@@ -358,8 +348,8 @@ describe("a backup that is saved", () => {
       throw new Error("the stream has ended");
     };
     const { client } = clientOf(served, { parts });
-    const request = saveRequest(file, { signal: controller.signal });
-    await expect(saveBackup(client, request, quiet)).rejects.toMatchObject({ reason: "interrupted" });
+    const request = saveOptions({ signal: controller.signal });
+    await expect(saveBackup(client, file, request)).rejects.toMatchObject({ reason: "interrupted" });
     expect(readdirSync(target)).toEqual([]);
   });
 
@@ -371,8 +361,8 @@ describe("a backup that is saved", () => {
       yield* allParts(from);
       controller.abort();
     };
-    const request = saveRequest(file, { signal: controller.signal });
-    const saved = saveBackup(clientOf(served, { parts }).client, request, quiet);
+    const request = saveOptions({ signal: controller.signal });
+    const saved = saveBackup(clientOf(served, { parts }).client, file, request);
     await expect(saved).rejects.toMatchObject({ reason: "interrupted" });
     expect(readdirSync(target)).toEqual(["backup"]);
     expect(readFileSync(file, "utf8")).toBe("older");
@@ -386,9 +376,14 @@ describe("a node that is restored", () => {
   ]);
 
   /** All that a node would begin with. */
-  async function stateOf({ folder, nodeId, clusterId }: RestoreRequest) {
+  async function stateOf({ dataDir: folder, id, clusterId }: RestoreOptions) {
     const snapshots = await SnapshotFiles.open(join(folder, "snapshots"));
-    const log = await LmdbStorage.open({ dir: join(folder, "log"), clusterId, nodeId, snapshots });
+    const log = await LmdbStorage.open({
+      dir: join(folder, "log"),
+      clusterId,
+      nodeId: BigInt(id),
+      snapshots,
+    });
     const store = await KvStateMachine.open({ dir: join(folder, "kv") });
     const { storage, membership } = log;
     // What a member has that is added later, and is sent the snapshot.
@@ -411,11 +406,15 @@ describe("a node that is restored", () => {
 
   test("begins where every other member does, whatever failed before", async () => {
     const { folder, file } = await newBackup();
-    const first = restoreRequest(file, join(folder, "first"), { members });
+    const first = restoreOptions(join(folder, "first"), { members });
     const steps: string[] = [];
     const { sizeBytes } = (await servedFrom(file)).info;
-    const contents = await restoreBackup(first, (what, done, of) => steps.push(`${what} ${done} of ${of}`));
-    expect(contents).toEqual({ revision: REVISION, keys: REVISION, sessions: 0n });
+    const { store } = await restoreBackup(file, {
+      ...first,
+      onProgress: ({ step, doneBytes, totalBytes }) =>
+        void steps.push(`${step} ${doneBytes} of ${totalBytes}`),
+    });
+    expect(store).toEqual({ revision: REVISION, keys: REVISION, sessions: 0n });
     expect(steps).toEqual(
       ["checked", "copied", "restored"].map((what) => `${what} ${sizeBytes} of ${sizeBytes}`),
     );
@@ -440,28 +439,29 @@ describe("a node that is restored", () => {
     // Clients of the old cluster may know revisions that came after the backup.
     expect(state.revision).toBeGreaterThan(REVISION + 1_000_000n);
 
-    const second = restoreRequest(file, join(folder, "second"), { members, nodeId: 2n });
+    const second = restoreOptions(join(folder, "second"), { members, id: 2n });
     for (const step of steps.keys()) {
       let seen = 0;
-      const interrupted = restoreBackup(second, () => {
+      const onProgress = (): void => {
         if (seen === step) throw new Error("interrupted");
         seen += 1;
-      });
+      };
+      const interrupted = restoreBackup(file, { ...second, onProgress });
       await expect(interrupted).rejects.toThrow("interrupted");
       expect(readdirSync(folder).toSorted(), steps[step]).toEqual(["backup", "first"]);
     }
-    await restoreBackup(second, quiet);
+    await restoreBackup(file, second);
     expect(openIn(folder)).toEqual([]);
     expect(await stateOf(second)).toEqual(state);
   });
 
   test("is whole although others restore into the same folder meanwhile, or are refused", async () => {
     const { folder, file } = await newBackup();
-    const request = restoreRequest(file, join(folder, "node"), { members });
+    const request = restoreOptions(join(folder, "node"), { members });
     let count = 0;
     const outcomes = await outcomesDuring(
-      (begun) => restoreBackup(request, begun),
-      () => restoreBackup({ ...request, clusterId: count++ % 2 === 0 ? "new" : "old" }, quiet),
+      (onProgress) => restoreBackup(file, { ...request, onProgress }),
+      () => restoreBackup(file, { ...request, clusterId: count++ % 2 === 0 ? "new" : "old" }),
     );
     expect(outcomes).toEqual(new Set(["locked", "usage", "folderNotEmpty"]));
     expect(readdirSync(folder).toSorted()).toEqual(["backup", "node"]);
@@ -471,16 +471,18 @@ describe("a node that is restored", () => {
   test("is refused where it would harm, with nothing changed", async () => {
     const { folder, file } = await newBackup();
     const data = join(folder, "node");
-    const refusalOf = async (more: Partial<RestoreRequest>, path = data) => {
-      const outcome = restoreBackup(restoreRequest(file, path, { members, ...more }), quiet);
+    const refusalOf = async (more: Partial<RestoreOptions>, path = data, from = file) => {
+      const outcome = restoreBackup(from, restoreOptions(path, { members, ...more }));
       return outcome.then(
         () => "restored",
         (error: Error) => error.message,
       );
     };
-    expect(await refusalOf({ nodeId: 3n })).toMatch(/names 1, 2 but not this node, 3/);
+    expect(await refusalOf({ id: 3n })).toMatch(/names 1, 2 but not this node, 3/);
     expect(await refusalOf({ clusterId: "old" })).toMatch(/--reuse-cluster-id/);
-    expect(await refusalOf({ file: join(folder, "none") })).toMatch(/cannot be read/);
+    expect(await refusalOf({}, data, join(folder, "none"))).toMatch(/cannot be read/);
+    expect(await refusalOf({ restoredBefore: -1 })).toMatch(/restoredBefore must be/);
+    expect(await refusalOf({ members: new Map([[1, "nowhere"]]) })).toMatch(/address of node 1/);
     expect(existsSync(data)).toBe(false);
     mkdirSync(data);
     writeFileSync(join(data, "mine"), "mine");
@@ -502,12 +504,14 @@ describe("a node that is restored", () => {
       for (const name of holds) mkdirSync(join(volume, name));
       mountAt(volume);
       const progress = vi.fn();
-      await expect(restoreBackup(restoreRequest(file, volume, { members }), progress)).rejects.toMatchObject({
+      await expect(
+        restoreBackup(file, restoreOptions(volume, { members, onProgress: progress })),
+      ).rejects.toMatchObject({
         reason,
         message: expect.stringContaining(`--data ${join(volume, "data")}`),
       });
       expect(progress).not.toHaveBeenCalled();
-      await restoreBackup(restoreRequest(file, join(volume, "data"), { members }), quiet);
+      await restoreBackup(file, restoreOptions(join(volume, "data"), { members }));
       expect(readdirSync(volume).toSorted()).toEqual(["data", ...holds]);
     },
   );
@@ -517,31 +521,25 @@ describe("a node that is restored", () => {
     const [link, real] = [join(folder, "link"), join(folder, "real")];
     mkdirSync(real);
     symlinkSync(real, link);
-    await restoreBackup(restoreRequest(file, link), quiet);
+    await restoreBackup(file, restoreOptions(link));
     for (const path of [link, real])
       expect(readdirSync(path).toSorted(), path).toEqual(["kv", "log", "snapshots"]);
   });
 
-  test("is as open to its group as the empty folder was", async () => {
+  test.each([
+    ["750", "750"],
+    ["500", "700"],
+  ])("has the permissions of the empty folder, and all of them for its owner: %s", async (before, after) => {
     const { folder, file } = await newBackup();
     const data = join(folder, "node");
-    mkdirSync(data, { mode: 0o750 });
-    const { mode } = statSync(data);
-    await restoreBackup(restoreRequest(file, data), quiet);
-    expect(statSync(data).mode).toBe(mode);
-  });
-
-  test("is closed to those to whom the empty folder was closed, and open to its owner", async () => {
-    const { folder, file } = await newBackup();
-    const data = join(folder, "node");
-    mkdirSync(data, { mode: 0o500 });
-    await restoreBackup(restoreRequest(file, data), quiet);
-    expect((statSync(data).mode & 0o777).toString(8)).toBe("700");
+    mkdirSync(data, { mode: before });
+    await restoreBackup(file, restoreOptions(data));
+    expect((statSync(data).mode & 0o777).toString(8)).toBe(after);
   });
 
   test("has its folder for good", async () => {
     const { folder, file } = await newBackup();
-    const steps = await stepsOf(() => restoreBackup(restoreRequest(file, join(folder, "node")), quiet));
+    const steps = await stepsOf(() => restoreBackup(file, restoreOptions(join(folder, "node"))));
     expect(steps.slice(-2)).toEqual(["rename", "sync"]);
   });
 
@@ -549,7 +547,7 @@ describe("a node that is restored", () => {
     const { folder, file } = await newBackup();
     const data = join(folder, "var", "lib", "node");
     const flushed = flushedFolders();
-    await restoreBackup(restoreRequest(file, data), quiet);
+    await restoreBackup(file, restoreOptions(data));
     expect(flushed).toEqual(expect.arrayContaining([data, dirname(data), dirname(dirname(data))]));
     expect(statSync(data).mode, "it is as open as any new folder").toBe(statSync(dirname(data)).mode);
   });
@@ -558,7 +556,10 @@ describe("a node that is restored", () => {
     const { folder, file } = await newBackup();
     const data = join(folder, "node");
     mkdirSync(data);
-    const restored = restoreBackup(restoreRequest(file, data), () => writeFileSync(join(data, "mine"), ""));
+    const restored = restoreBackup(
+      file,
+      restoreOptions(data, { onProgress: () => writeFileSync(join(data, "mine"), "") }),
+    );
     await expect(restored).rejects.toThrow();
     expect([readdirSync(folder), readdirSync(data)]).toEqual([["backup", "node"], ["mine"]]);
   });
@@ -567,7 +568,7 @@ describe("a node that is restored", () => {
     const { folder, file } = await newBackup();
     const data = join(folder, "node");
     beforeLock(() => mkdirSync(join(data, "log"), { recursive: true }));
-    const restored = restoreBackup(restoreRequest(file, data), quiet);
+    const restored = restoreBackup(file, restoreOptions(data));
     await expect(restored).rejects.toMatchObject({ reason: "folderNotEmpty" });
     expect(openIn(folder)).toEqual([]);
   });
@@ -580,7 +581,7 @@ describe("a node that is restored", () => {
     const free = [needed - 1, needed].map((bavail) => ({ ...real, bsize: 1, bavail }));
     const disk = join(folder, "disk");
     replace(fileSystem, "statfs", async (path: string) => (path.startsWith(disk) && free.shift()) || real);
-    const restore = () => restoreBackup(restoreRequest(file, join(disk, "node")), quiet);
+    const restore = () => restoreBackup(file, restoreOptions(join(disk, "node")));
     await expect(restore()).rejects.toMatchObject({ reason: "noSpace" });
     expect(readdirSync(disk)).toEqual([]);
     await expect(restore()).resolves.toBeDefined();

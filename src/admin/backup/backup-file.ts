@@ -1,31 +1,30 @@
-// A backup: the body of a snapshot, then what is known about it, then a footer with a checksum of that. A file without
-// its footer is no backup. The snapshot files of a node's own folder can be read too.
+// Reads and writes backup files. The snapshot files in a node's own folder can be read as backups too.
 
 import { type FileHandle, open } from "node:fs/promises";
 import { create, fromBinary } from "@bufbuild/protobuf";
 import { type SnapshotInfo, SnapshotInfoSchema } from "../../gen/service_pb.js";
 import { fromRecord } from "../../node/membership/membership.js";
-import { BACKUP_FOOTER_BYTES, BACKUP_MAGIC, encodeBackupTrailer } from "../../placement/backup-trailer.js";
 import { membershipMessage } from "../../services/membership/membership-message.js";
 import { crc32 } from "../../storage/checksum.js";
 import { descriptorOf, READ_BYTES, readTrailer, writeFully } from "../../storage/snapshots/snapshot-file.js";
 import { StorageFault } from "../../storage/storage-fault.js";
 import { messageOf } from "../../util/thrown.js";
-import { CommandError, ExitStatus } from "../exit-status.js";
+import { damagedBackup, unreadableBackup } from "./backup-error.js";
+import { BACKUP_FOOTER_BYTES, decodeBackupFooter, encodeBackupTrailer } from "./backup-format.js";
 
 const MAX_DESCRIPTION_BYTES = 16 * 1024 * 1024;
 
-/** An open file, to be closed. */
+/** An open backup. The caller closes it. */
 export class BackupFile {
   private constructor(
     readonly path: string,
     readonly info: SnapshotInfo,
-    /** `node`: a snapshot from a node's own folder, which does not say of which cluster it is. */
+    /** `node`: a snapshot from a node's own folder, which does not name its cluster. */
     readonly kind: "backup" | "node",
     private readonly handle: FileHandle,
   ) {}
 
-  /** Checks everything but the body. @throws CommandError for a file that is none, or not a complete one */
+  /** Checks everything but the body. @throws BackupError if the file is not a complete backup */
   static async open(path: string): Promise<BackupFile> {
     const handle = await openForReading(path);
     try {
@@ -41,14 +40,14 @@ export class BackupFile {
   }
 
   /**
-   * All of it, in order.
-   * @throws CommandError with the last piece when the body is not what it must be
+   * Reads the body in order.
+   * @throws BackupError instead of the last chunk if the checksum does not match
    */
   async *body(onProgress: (readBytes: number) => void = () => {}): AsyncGenerator<Uint8Array> {
     const size = Number(this.info.sizeBytes);
     let crc = 0;
     for (let offset = 0; offset < size; ) {
-      // A piece of its own each time: the reader may keep it for a while.
+      // Each chunk has its own buffer, because the reader may keep it.
       const buffer = Buffer.allocUnsafeSlow(Math.min(READ_BYTES, size - offset));
       const { bytesRead } = await this.handle.read(buffer, 0, buffer.length, offset);
       if (bytesRead === 0) throw damagedBackup(this.path, `it ends at byte ${offset}`);
@@ -67,19 +66,6 @@ export class BackupFile {
   }
 }
 
-export function damagedBackup(path: string, problem: string): CommandError {
-  return new CommandError(
-    ExitStatus.failed,
-    `${path}: ${problem}; use another backup, this one is damaged`,
-    "backupDamaged",
-  );
-}
-
-/** It may well be sound. */
-export function unreadableBackup(problem: string): CommandError {
-  return new CommandError(ExitStatus.failed, `the backup cannot be read: ${problem}`, "backupUnreadable");
-}
-
 async function openForReading(path: string): Promise<FileHandle> {
   try {
     return await open(path, "r");
@@ -88,15 +74,16 @@ async function openForReading(path: string): Promise<FileHandle> {
   }
 }
 
-/** Undefined: the file is none of these. */
+/** Returns undefined if the file has no footer of a backup. */
 async function readBackupTrailer(path: string, handle: FileHandle): Promise<SnapshotInfo | undefined> {
   const { size } = await handle.stat();
-  const footer = await readAt(handle, size - BACKUP_FOOTER_BYTES, BACKUP_FOOTER_BYTES);
-  if (footer === undefined || !footer.subarray(0, BACKUP_MAGIC.length).equals(BACKUP_MAGIC)) return undefined;
-  const length = footer.readUInt32BE(BACKUP_MAGIC.length);
+  const end = await readAt(handle, size - BACKUP_FOOTER_BYTES, BACKUP_FOOTER_BYTES);
+  const footer = end && decodeBackupFooter(end);
+  if (footer === undefined) return undefined;
+  const { length, checksum } = footer;
   const bodyBytes = size - BACKUP_FOOTER_BYTES - length;
   const description = length > MAX_DESCRIPTION_BYTES ? undefined : await readAt(handle, bodyBytes, length);
-  if (description === undefined || crc32(description) !== footer.readUInt32BE(BACKUP_MAGIC.length + 4)) {
+  if (description === undefined || crc32(description) !== checksum) {
     throw damagedBackup(path, "the checksum of its description does not match");
   }
   const info = fromBinary(SnapshotInfoSchema, new Uint8Array(description));
@@ -128,7 +115,7 @@ async function readAt(handle: FileHandle, offset: number, length: number): Promi
   return bytesRead === length ? bytes : undefined;
 }
 
-/** Writes a body piece by piece, then the trailer; durable when it resolves. */
+/** Writes a body in chunks, and then the trailer. The file is durable when `finish` resolves. */
 export class BackupWriter {
   #bytes = 0;
 

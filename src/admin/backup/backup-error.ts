@@ -1,0 +1,48 @@
+// The error of saving, verifying and restoring a backup.
+
+import type { StorageFaultCode } from "../../storage/storage-fault.js";
+
+/**
+ * - `backupDamaged`: the file is incomplete, or a checksum does not match.
+ * - `backupUnreadable`: the file cannot be opened, or needs a newer version. It may be intact.
+ * - `backupUnwritable`, `noSpace`: the file system refused a write, or is too full.
+ * - `fileExists`, `folderNotEmpty`, `folderUnusable`: the target cannot be used.
+ * - `locked`: another process is writing the same target.
+ * - `noLeader`, `behind`: no node could provide a current backup. Try again.
+ * - `snapshotDamaged`: the node sent no snapshot.
+ * - `interrupted`: the signal fired.
+ * - `usage`: the options are invalid.
+ */
+export type BackupErrorReason =
+  | "backupDamaged"
+  | "backupUnreadable"
+  | "backupUnwritable"
+  | "fileExists"
+  | "folderNotEmpty"
+  | "folderUnusable"
+  | "noLeader"
+  | "behind"
+  | "snapshotDamaged"
+  | "interrupted"
+  | "usage"
+  | StorageFaultCode;
+
+/** A backup could not be saved, verified or restored. The target file or folder is unchanged. */
+export class BackupError extends Error {
+  override readonly name = "BackupError";
+
+  constructor(
+    readonly reason: BackupErrorReason,
+    message: string,
+  ) {
+    super(message);
+  }
+}
+
+export function damagedBackup(path: string, problem: string): BackupError {
+  return new BackupError("backupDamaged", `${path}: ${problem}; use another backup, this one is damaged`);
+}
+
+export function unreadableBackup(problem: string): BackupError {
+  return new BackupError("backupUnreadable", `the backup cannot be read: ${problem}`);
+}

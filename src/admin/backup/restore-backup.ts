@@ -1,0 +1,132 @@
+// Creates the data folder of one member of a new cluster from backups, while nothing runs. The folder is what a node would have
+// after receiving each backup as a snapshot, so every member continues at the backup's index.
+
+import { join } from "node:path";
+import { create } from "@bufbuild/protobuf";
+import { newConfState, newHardState } from "../../core/messages.js";
+import type { GroupId, NodeId } from "../../core/types.js";
+import { groupFolder, logFolder } from "../../embed/host/host-folder.js";
+import { SnapshotMetadataSchema } from "../../gen/eraftpb_pb.js";
+import { MembershipRecordSchema } from "../../gen/records_pb.js";
+import { bootstrapIdOf } from "../../node/membership/bootstrap-id.js";
+import { GroupLogs } from "../../storage/group-logs.js";
+import { SnapshotFiles } from "../../storage/snapshots/snapshot-files.js";
+import { freeSpaceIn } from "../../storage/space-guard.js";
+import { BackupError } from "./backup-error.js";
+import { BackupFile } from "./backup-file.js";
+import { type BackupBody, type OnProgress, progressOf, type StateFormat } from "./state-format.js";
+import { buildFolder, emptyTarget } from "./target-folder.js";
+import { type BackupSummary, describeFile, verifyFile } from "./verify-backup.js";
+
+/** One member of the new cluster. */
+export interface RestoredMember {
+  readonly nodeId: NodeId;
+  readonly clusterId: string;
+  /** The voters of the new cluster. No member of the old one is carried over. */
+  readonly members: ReadonlyMap<NodeId, string>;
+  /** The number of restores since the backup was made. It is part of the bootstrap id. */
+  readonly restoredBefore: number;
+}
+
+export interface RestoreRequest<Contents> extends RestoredMember {
+  /** The path of each group's backup. */
+  readonly files: ReadonlyMap<GroupId, string>;
+  readonly dataDir: string;
+  readonly reuseClusterId: boolean;
+  readonly format: StateFormat<Contents>;
+  readonly onProgress: OnProgress;
+}
+
+/** The snapshot, the state that is built from it, and pages that are not full. */
+const SPACE_PER_BACKUP_BYTE = 3n;
+
+/** @throws BackupError, StorageFault. The folder is unchanged. */
+export async function restoreFiles<C>(
+  request: RestoreRequest<C>,
+): Promise<ReadonlyMap<GroupId, BackupSummary<C>>> {
+  const { files, format, onProgress } = request;
+  const target = await emptyTarget(request.dataDir);
+  let totalBytes = 0n;
+  for (const file of files.values()) {
+    const { info } = await describeFile(file, format);
+    requireOtherCluster(request, info.clusterId);
+    totalBytes += info.sizeBytes;
+  }
+  return buildFolder(target, async (folder) => {
+    const summaries = new Map<GroupId, BackupSummary<C>>();
+    for (const [id, file] of files) summaries.set(id, await verifyFile(file, format, onProgress));
+    await requireFreeSpace(folder, totalBytes * SPACE_PER_BACKUP_BYTE);
+    await withRestoredLog(folder, request, async (restoreGroup) => {
+      for (const [id, file] of files) {
+        const backup = await BackupFile.open(file);
+        const known = summaries.get(id)?.contents === undefined ? undefined : format;
+        await restoreGroup(id, backup, known, onProgress).finally(() => backup.close());
+      }
+    });
+    return summaries;
+  });
+}
+
+/** @param format undefined if the body is opaque */
+type RestoreGroup = (
+  id: GroupId,
+  backup: BackupBody,
+  format: StateFormat<unknown> | undefined,
+  onProgress: OnProgress,
+) => Promise<void>;
+
+/** Creates the member's log in `folder`, and lets `fill` restore groups into it. */
+export async function withRestoredLog(
+  folder: string,
+  { nodeId, clusterId, members, restoredBefore }: RestoredMember,
+  fill: (restoreGroup: RestoreGroup) => Promise<void>,
+): Promise<void> {
+  const confState = newConfState({ voters: [...members.keys()] });
+  const addresses = [...members].map(([id, address]) => ({ id, address }));
+  const logs = await GroupLogs.open({ dir: logFolder(folder), clusterId, nodeId });
+  const restoreGroup: RestoreGroup = async (id, backup, format, onProgress) => {
+    const { index, term, checksum } = backup.info;
+    const bodyFor = (step: "copied" | "restored"): AsyncIterable<Uint8Array> => {
+      const body = backup.body(progressOf(step, backup.info, onProgress));
+      return format?.restoredBody(body) ?? body;
+    };
+    const bootstrapId = bootstrapIdOf(confState, `backup ${index} ${term} ${checksum} ${restoredBefore}`);
+    const snapshots = await SnapshotFiles.open(join(groupFolder(folder, id), "snapshots"));
+    const snapshot = await snapshots.create(
+      create(SnapshotMetadataSchema, { index, term, confState }),
+      create(MembershipRecordSchema, { confState, index, addresses, bootstrapId }),
+      async (sink) => {
+        for await (const chunk of bodyFor("copied")) await sink(chunk);
+      },
+    );
+    const log = await logs.openGroup(id, { snapshots });
+    const hardState = newHardState(term, 0n, index);
+    await log.append({ snapshot, entries: [], hardState, mustSync: true }).finally(() => log.close());
+    if (id === 0n) await format?.writeState(folder, index, bodyFor("restored"));
+  };
+  try {
+    await fill(restoreGroup);
+  } finally {
+    await logs.close();
+  }
+}
+
+function requireOtherCluster(
+  { clusterId, reuseClusterId }: Pick<RestoreRequest<unknown>, "clusterId" | "reuseClusterId">,
+  former: string,
+): void {
+  if (clusterId !== former || reuseClusterId) return;
+  throw new BackupError(
+    "usage",
+    `the backup is of cluster ${former} itself, whose running nodes would mix with the restored ones: choose another cluster id, or state that all of them are gone for good (reuseClusterId; --reuse-cluster-id)`,
+  );
+}
+
+async function requireFreeSpace(folder: string, neededBytes: bigint): Promise<void> {
+  const free = await freeSpaceIn(folder);
+  if (free >= Number(neededBytes)) return;
+  throw new BackupError(
+    "noSpace",
+    `${free} bytes are free, but ${neededBytes} are needed: free some space, or choose another disk`,
+  );
+}

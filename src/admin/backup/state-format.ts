@@ -1,0 +1,41 @@
+// The body of a backup is opaque: only its state machine can read it. A state machine whose format is known at this point, as
+// the built-in store's is, can add checks and adjust its state for a new cluster.
+
+import type { SnapshotInfo } from "../../gen/service_pb.js";
+
+/** The readable part of a backup. */
+export interface BackupBody {
+  readonly path: string;
+  readonly info: SnapshotInfo;
+  /** Reads the body from its start. @throws BackupError with the last chunk if the checksum does not match */
+  body(onProgress?: (readBytes: number) => void): AsyncIterable<Uint8Array>;
+}
+
+export interface StateFormat<Contents> {
+  /** Summarizes the state from the start of the body. Returns undefined for the body of another state machine. */
+  describe(backup: BackupBody): Promise<Contents | undefined>;
+  /** Reads the whole body. @throws BackupError */
+  verify(backup: BackupBody, onProgress: (readBytes: number) => void): Promise<void>;
+  /** Returns the body that a new cluster starts with. It must be the same on every member. */
+  restoredBody(body: AsyncIterable<Uint8Array>): AsyncIterable<Uint8Array>;
+  /** Writes the state machine's files into a data folder, which the node would otherwise do at its first start. */
+  writeState(dataDir: string, index: bigint, body: AsyncIterable<Uint8Array>): Promise<void>;
+}
+
+export interface BackupProgress {
+  /** `received` from a node, `checked`, `copied` into the new folder, or `restored` into the store's files. */
+  readonly step: "received" | "checked" | "copied" | "restored";
+  readonly doneBytes: bigint;
+  readonly totalBytes: bigint;
+}
+
+export type OnProgress = (progress: BackupProgress) => void;
+
+/** Adapts `onProgress` to the reading of one body. */
+export function progressOf(
+  step: BackupProgress["step"],
+  { sizeBytes }: SnapshotInfo,
+  onProgress: OnProgress,
+): (doneBytes: number) => void {
+  return (doneBytes) => onProgress({ step, doneBytes: BigInt(doneBytes), totalBytes: sizeBytes });
+}

@@ -1,0 +1,233 @@
+// Backups of any state machine, for programs and for the command: save, describe, verify and restore.
+
+import { BackupError } from "./admin/backup/backup-error.js";
+import { restoreFiles } from "./admin/backup/restore-backup.js";
+import { type SnapshotPart, type SnapshotSource, saveFile } from "./admin/backup/save-backup.js";
+import type { OnProgress } from "./admin/backup/state-format.js";
+import { type BackupSummary, describeFile, verifyFile } from "./admin/backup/verify-backup.js";
+import { withJson } from "./core/json-view.js";
+import type { GroupId, LogIndex, NodeId, Term } from "./core/types.js";
+import type { StateCallOptions } from "./embed/group/state-calls.js";
+import {
+  checkMembers,
+  type IdOption,
+  type MembersOption,
+  readGroupId,
+  readId,
+  readMembers,
+} from "./embed/node-options.js";
+import type { RaftNode } from "./node/raft-node.js";
+import type { PlacementClient } from "./placement/client/client.js";
+import { PlacementError } from "./placement/client/error.js";
+import { type StoreContents, storeFormat } from "./placement/store-backup.js";
+import { SnapshotDownloads } from "./services/snapshot-download.js";
+
+export interface BackupDescription {
+  /** Empty for a file from a node's own `snapshots` folder. */
+  readonly clusterId: string;
+  /** The index of the last log entry that the state contains. */
+  readonly index: LogIndex;
+  readonly term: Term;
+  /** The size of the state. */
+  readonly sizeBytes: bigint;
+  /** The CRC-32 of the state. */
+  readonly checksum: number;
+  /** The members when the backup was made. */
+  readonly members: readonly { readonly id: NodeId; readonly address: string; readonly learner: boolean }[];
+  /** Undefined unless the state machine is the built-in store. */
+  readonly store: StoreContents | undefined;
+}
+
+export interface BackupOptions {
+  readonly onProgress?: OnProgress | undefined;
+}
+
+/** An embedded node, or a group of a host. */
+export interface BackupReplica {
+  readonly node: RaftNode;
+  read(reader: () => void, options: StateCallOptions): Promise<void>;
+}
+
+/** A client of the cluster. It needs the role `admin`. */
+export type BackupClient = Pick<PlacementClient, "range" | "leader" | "metrics" | "downloadSnapshot">;
+
+export interface SaveBackupOptions extends BackupOptions {
+  /** Replace the file if it exists. Default false. */
+  readonly overwrite?: boolean | undefined;
+  /** With a client: the address of the node to ask. Default: the leader. */
+  readonly endpoint?: string | undefined;
+  /** Save what the node has applied, which needs no leader but may lack recent writes. Default: true if `endpoint` is set. */
+  readonly allowStale?: boolean | undefined;
+  /** How long to wait for a leader. It does not limit the transfer. */
+  readonly deadlineMs?: number | undefined;
+  readonly signal?: AbortSignal | undefined;
+}
+
+export interface RestoreOptions extends BackupOptions {
+  /** The new data folder. It must be missing or empty. */
+  readonly dataDir: string;
+  /** The id of the member that will use the folder. */
+  readonly id: IdOption;
+  /** The id of the new cluster. */
+  readonly clusterId: string;
+  /** All members of the new cluster, the same for each of them. They all become voters. */
+  readonly members: MembersOption;
+  /** Allow the id of the cluster that the backup came from, because all its nodes are gone for good. Default false. */
+  readonly reuseClusterId?: boolean | undefined;
+  /** For the built-in store: the number of restores since the backup was made, so that no revision is used twice. Default 0. */
+  readonly restoredBefore?: number | undefined;
+}
+
+/** The store remembers each restore. */
+const MAX_RESTORED_BEFORE = 1_000;
+
+const NO_PROGRESS: OnProgress = () => {};
+
+/**
+ * Saves a backup that contains every write that was acknowledged before the call. When the promise resolves, the file is complete,
+ * verified and on disk; otherwise there is no file.
+ * @throws BackupError; RaftNodeError from a replica; PlacementError from a client
+ */
+export async function saveBackup(
+  source: BackupReplica | BackupClient,
+  file: string,
+  options: SaveBackupOptions = {},
+): Promise<BackupDescription & { readonly endpoint: string }> {
+  const { overwrite = false, signal, onProgress = NO_PROGRESS } = options;
+  const findSource = () => ("node" in source ? fromReplica(source, options) : fromClient(source, options));
+  const saved = await saveFile({ file, overwrite, format: storeFormat(), findSource, signal, onProgress });
+  return withJson({ ...descriptionOf(saved), endpoint: saved.endpoint });
+}
+
+/** Reads the description of a backup without checking its state. @throws BackupError */
+export async function describeBackup(file: string): Promise<BackupDescription> {
+  return descriptionOf(await describeFile(file, storeFormat()));
+}
+
+/** Reads a whole backup and checks its checksums; for the built-in store, also every record. @throws BackupError */
+export async function verifyBackup(file: string, options: BackupOptions = {}): Promise<BackupDescription> {
+  return descriptionOf(await verifyFile(file, storeFormat(), options.onProgress ?? NO_PROGRESS));
+}
+
+/**
+ * Creates the data folder of one member of a new cluster. Call it for each member with the same file, then start them.
+ * @throws BackupError, StorageFault. The folder is unchanged.
+ */
+export async function restoreBackup(file: string, options: RestoreOptions): Promise<BackupDescription> {
+  const [description] = (await restoreGroups(new Map([[0, file]]), options)).values();
+  if (description === undefined) throw new TypeError("no group was restored");
+  return description;
+}
+
+/**
+ * Like `restoreBackup`, for a process of `startRaftHost`.
+ * @param files the backup of each group, by the group's id
+ */
+export async function restoreGroups(
+  files: ReadonlyMap<IdOption, string>,
+  options: RestoreOptions,
+): Promise<ReadonlyMap<GroupId, BackupDescription>> {
+  const {
+    dataDir,
+    clusterId,
+    reuseClusterId = false,
+    restoredBefore = 0,
+    onProgress = NO_PROGRESS,
+  } = options;
+  const nodeId = readId(options.id, "id", usage);
+  const members = readMembers(options.members, usage);
+  if (!members.has(nodeId)) {
+    throw usage(`members names ${[...members.keys()].join(", ") || "no node"} but not this node, ${nodeId}`);
+  }
+  checkMembers(nodeId, members, usage);
+  if (!dataDir || !clusterId) throw usage("dataDir and clusterId must not be empty");
+  if (!Number.isInteger(restoredBefore) || restoredBefore < 0 || restoredBefore > MAX_RESTORED_BEFORE) {
+    throw usage(`restoredBefore must be an integer from 0 to ${MAX_RESTORED_BEFORE}, is ${restoredBefore}`);
+  }
+  const byGroup = new Map([...files].map(([id, file]) => [readGroupId(id, usage), file]));
+  if (byGroup.size === 0 || byGroup.size < files.size) throw usage("name exactly one backup for each group");
+  const summaries = await restoreFiles({
+    files: byGroup,
+    dataDir,
+    nodeId,
+    clusterId,
+    members,
+    reuseClusterId,
+    restoredBefore,
+    format: storeFormat(restoredBefore),
+    onProgress,
+  });
+  return new Map([...summaries].map(([id, summary]) => [id, descriptionOf(summary)]));
+}
+
+async function fromReplica(
+  replica: BackupReplica,
+  { endpoint, allowStale = false, deadlineMs, signal = new AbortController().signal }: SaveBackupOptions,
+): Promise<SnapshotSource<StoreContents>> {
+  if (endpoint !== undefined) throw usage("endpoint needs a client: a replica saves its own state");
+  if (!allowStale) await replica.read(() => {}, { deadlineMs, signal });
+  const { node } = replica;
+  return {
+    endpoint: node.membership.addresses.get(node.id) ?? "",
+    async *download(): AsyncGenerator<SnapshotPart> {
+      for await (const { part } of new SnapshotDownloads(node).download(true, signal)) {
+        if (part.case === "snapshot") yield { kind: "info", info: part.value };
+        else if (part.case === "chunk") yield { kind: "body", data: part.value.data };
+      }
+    },
+  };
+}
+
+async function fromClient(
+  client: BackupClient,
+  options: SaveBackupOptions,
+): Promise<SnapshotSource<StoreContents>> {
+  const { allowStale = options.endpoint !== undefined, deadlineMs, signal } = options;
+  const endpoint = options.endpoint ?? (await leaderAddress(client, { deadlineMs, signal }));
+  const leastRevision = allowStale ? 0n : await requiredRevision(client, endpoint, { deadlineMs, signal });
+  return {
+    endpoint,
+    download: () => client.downloadSnapshot(endpoint, { take: true, linearizable: !allowStale, signal }),
+    check: (contents) => {
+      if (contents === undefined || contents.revision >= leastRevision) return;
+      throw new BackupError(
+        "behind",
+        `${endpoint} is behind: its snapshot is of revision ${contents.revision}, the store was at ${leastRevision}; try again`,
+      );
+    },
+  };
+}
+
+/** Older nodes ignore `linearizable`, so their backup of the store is compared with its current revision. */
+async function requiredRevision(
+  client: BackupClient,
+  endpoint: string,
+  options: StateCallOptions,
+): Promise<bigint> {
+  if ((await client.metrics(endpoint, options)).linearizableDownloads) return 0n;
+  try {
+    return (await client.range({ prefix: "" }, { limit: 1, keysOnly: true, ...options })).revision;
+  } catch (error) {
+    if (error instanceof PlacementError && error.reason === "unimplemented") return 0n;
+    throw error;
+  }
+}
+
+async function leaderAddress(client: BackupClient, options: StateCallOptions): Promise<string> {
+  const { id, address } = await client.leader(options);
+  if (id !== undefined && address !== "") return address;
+  throw new BackupError(
+    "noLeader",
+    "no leader is known: wait until there is one, or name a node (endpoint; --from)",
+  );
+}
+
+function descriptionOf({ info, contents }: BackupSummary<StoreContents>): BackupDescription {
+  const { clusterId, index, term, sizeBytes, checksum, membership } = info;
+  const members = (membership?.members ?? []).map(({ id, address, learner }) => ({ id, address, learner }));
+  return withJson({ clusterId, index, term, sizeBytes, checksum, members, store: contents });
+}
+
+function usage(message: string): BackupError {
+  return new BackupError("usage", message);
+}

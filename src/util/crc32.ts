@@ -1,0 +1,14 @@
+// CRC-32 (IEEE 802.3) in plain JavaScript, for browsers and for versions of Node.js without `zlib.crc32`.
+
+const TABLE = Uint32Array.from({ length: 256 }, (_, index) => {
+  let value = index;
+  for (let bit = 0; bit < 8; bit += 1) value = value & 1 ? (value >>> 1) ^ 0xedb88320 : value >>> 1;
+  return value >>> 0;
+});
+
+/** @param previous the checksum of the bytes before `data` */
+export function crc32ByTable(data: Uint8Array, previous = 0): number {
+  let crc = ~previous;
+  for (const byte of data) crc = (crc >>> 8) ^ (TABLE[(crc ^ byte) & 0xff] ?? 0);
+  return ~crc >>> 0;
+}
