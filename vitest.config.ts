@@ -21,7 +21,7 @@ const PARTS = [
   "test/placement/{kv,users}/**/*.test.ts",
   "test/simulation/**/*.test.ts",
   "test/storage/**/*.test.ts",
-  "test/transport/**/*.test.ts",
+  "test/{rpc,transport}/**/*.test.ts",
   "test/{core,node}/{aliasing,pairs}/*.test.ts",
   "test/{core/raft,node}/storm.test.ts",
   "test/{deploy,embed/{host-options,hosted-groups},foreign-member,testing}.test.ts",

@@ -31,7 +31,7 @@ const SIMULATED = [
   ["src/embed/", "src/storage/storage-files.ts", "disk/files.ts"],
   ["src/embed/", "node:fs/promises", "disk/texts.ts"],
   ["src/embed/", "node:crypto", "disk/texts.ts"],
-  ["src/transport/peers/", "src/transport/exchange/exchange-client.ts", "network/exchange-client.ts"],
+  ["src/transport/peers/", "src/rpc/exchange/exchange-client.ts", "network/exchange-client.ts"],
 ];
 
 function simulatedModules() {

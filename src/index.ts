@@ -135,6 +135,21 @@ export { type KvRoutesOptions, kvRoutes } from "./placement/kv/kv-service.js";
 export { KvStateMachine, type KvStateMachineOptions } from "./placement/kv/kv-state-machine.js";
 export { type PlacementCenter, startPlacementCenter } from "./placement/server.js";
 export type { StoreContents } from "./placement/store-backup.js";
+export type { TransportLimits } from "./rpc/limits.js";
+export {
+  type Http1Listener,
+  type Http1ServerOptions,
+  listenHttp1,
+} from "./rpc/listeners/http1-server.js";
+export {
+  type Http2Listener,
+  type Http2ServerOptions,
+  listenHttp2,
+} from "./rpc/listeners/http2-server.js";
+export { ListenError } from "./rpc/listeners/listen.js";
+export type { Listener } from "./rpc/listeners/listener.js";
+export type { GatewayPaths } from "./rpc/protocols/json-gateway.js";
+export type { FailureClass } from "./rpc/transport-errors.js";
 export type { AccessRole, ServiceRoles } from "./services/access/access-policy.js";
 export { AccessConfigInvalid, type TokenTable } from "./services/access/access-tokens.js";
 export type { HostAndPort } from "./services/address.js";
@@ -196,22 +211,7 @@ export {
   type ConnectTransportOptions,
   createConnectTransport,
 } from "./transport/connect-transport.js";
-export type { TransportLimits } from "./transport/limits.js";
-export {
-  type Http1Listener,
-  type Http1ServerOptions,
-  listenHttp1,
-} from "./transport/listeners/http1-server.js";
-export {
-  type Http2Listener,
-  type Http2ServerOptions,
-  listenHttp2,
-} from "./transport/listeners/http2-server.js";
-export { ListenError } from "./transport/listeners/listen.js";
-export type { Listener } from "./transport/listeners/listener.js";
-export type { GatewayPaths } from "./transport/protocols/json-gateway.js";
 export { type RaftServiceOptions, raftRoutes } from "./transport/raft-service.js";
-export type { FailureClass } from "./transport/transport-errors.js";
 export {
   type DurationHistogramView,
   type PeerMetricsView,

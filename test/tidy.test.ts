@@ -18,13 +18,26 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
   core: ["gen"],
   node: ["core", "gen", "util"],
   storage: ["node", "core", "gen", "util"],
-  transport: ["node", "core", "gen", "util"],
+  rpc: ["node", "core", "gen", "util"],
+  transport: ["rpc", "node", "core", "gen", "util"],
   services: ["node", "core", "gen", "util", "machine"],
   machine: ["storage", "node", "core", "gen", "util"],
-  embed: ["machine", "storage", "transport", "services", "node", "core", "gen", "util"],
+  embed: ["machine", "storage", "transport", "rpc", "services", "node", "core", "gen", "util"],
   admin: ["embed", "storage", "services", "node", "core", "gen", "util"],
   backup: ["placement", "admin", "embed", "services", "node", "core"],
-  placement: ["admin", "embed", "machine", "storage", "transport", "services", "node", "core", "gen", "util"],
+  placement: [
+    "admin",
+    "embed",
+    "machine",
+    "storage",
+    "transport",
+    "rpc",
+    "services",
+    "node",
+    "core",
+    "gen",
+    "util",
+  ],
   diagnosis: ["core", "gen", "util"],
   cli: [
     "backup",
@@ -35,6 +48,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
     "machine",
     "storage",
     "transport",
+    "rpc",
     "services",
     "node",
     "core",
@@ -50,6 +64,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
     "machine",
     "storage",
     "transport",
+    "rpc",
     "services",
     "node",
     "core",
@@ -65,6 +80,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
     "machine",
     "storage",
     "transport",
+    "rpc",
     "services",
     "node",
     "core",
@@ -73,16 +89,16 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
   ],
 };
 
-/** All that storage and transport know of the runtime, so that a simulator can run it on ports of its own. */
+/** All that storage, rpc and transport know of the runtime, so that a simulator can run it on ports of its own. */
 const PORTS = new Set(["src/node/ports.ts", "src/node/errors.ts"]);
 
 /** Packages that only some parts may name. A package that is not listed is free for all above the core. */
 const PACKAGE_HOMES: Readonly<Record<string, readonly string[]>> = {
   "@bufbuild/protobuf": Object.keys(LAYERS),
-  "@connectrpc/connect": ["transport", "services", "embed", "placement", "cli"],
-  "@connectrpc/connect-node": ["transport", "services", "embed", "placement", "cli"],
+  "@connectrpc/connect": ["transport", "rpc", "services", "embed", "placement", "cli"],
+  "@connectrpc/connect-node": ["transport", "rpc", "services", "embed", "placement", "cli"],
   lmdb: ["storage", "machine", "placement"],
-  "p-queue": ["transport", "placement"],
+  "p-queue": ["transport", "rpc", "placement"],
   commander: ["cli"],
 };
 
@@ -117,9 +133,9 @@ describe("imports", () => {
     expect(wrong, "move the code down, or take what you need as a parameter").toEqual([]);
   });
 
-  test("of storage and transport know the runtime's ports and errors, as types", () => {
+  test("of storage, rpc and transport know the runtime's ports and errors, as types", () => {
     const wrong = src
-      .filter((file) => ["storage", "transport"].includes(partOf(file.path)))
+      .filter((file) => ["storage", "rpc", "transport"].includes(partOf(file.path)))
       .flatMap((file) =>
         file.imports
           .filter((imported) => imported.file?.startsWith("src/node/"))

@@ -5,7 +5,7 @@ import { PlacementClient } from "../placement/client/client.js";
 import { authorizationHeader } from "../placement/client/credentials.js";
 import { PlacementError } from "../placement/client/error.js";
 import { PlacementConfigInvalid } from "../placement/config.js";
-import { isTlsMismatch } from "../transport/transport-errors.js";
+import { isTlsMismatch } from "../rpc/transport-errors.js";
 import type { ClientOptions } from "./arguments.js";
 import { certificateProblem, readAgain, readClientTls, readToken } from "./client-files.js";
 import { CommandError, ExitStatus } from "./exit-status.js";

@@ -15,10 +15,10 @@ import {
   raftConfig,
 } from "../node/options.js";
 import type { CompactionOptions } from "../node/snapshots/snapshotting.js";
+import { type TransportLimits, transportLimits } from "../rpc/limits.js";
 import { addressProblem, formatAddress, type HostAndPort, splitAddress } from "../services/address.js";
 import { FORWARDING } from "../services/leader/forwarding.js";
 import { completeSpaceLimits, type SpaceLimits } from "../storage/space-guard.js";
-import { type TransportLimits, transportLimits } from "../transport/limits.js";
 
 /** 1 or higher; a number as long as it has no more digits than numbers keep. */
 export type IdOption = NodeId | number;

@@ -7,23 +7,23 @@ import { ConnectError } from "@connectrpc/connect";
 import { createConnectTransport } from "@connectrpc/connect-node";
 import { systemClock } from "../node/loop/system-clock.js";
 import type { Clock } from "../node/ports.js";
-import { errorDetail } from "../services/connect-errors.js";
-import { NEEDS_RESPONSE_HEADERS, type PeerDialer } from "../services/leader/forwarding.js";
-import { ExchangeBySize } from "../transport/exchange/exchange-by-size.js";
-import { ExchangeClient } from "../transport/exchange/exchange-client.js";
-import { MAX_SHARED_BYTES } from "../transport/exchange/exchange-codec.js";
-import { callByExchange, encodeInput } from "../transport/exchange/exchange-transport.js";
-import { maxRequestBytes, type TransportLimits, transportLimits } from "../transport/limits.js";
-import { Http2Session } from "../transport/sessions/http2-session.js";
-import { SessionPool } from "../transport/sessions/session-pool.js";
-import type { StreamSource } from "../transport/sessions/stream-response.js";
+import { ExchangeBySize } from "../rpc/exchange/exchange-by-size.js";
+import { ExchangeClient } from "../rpc/exchange/exchange-client.js";
+import { MAX_SHARED_BYTES } from "../rpc/exchange/exchange-codec.js";
+import { callByExchange, encodeInput } from "../rpc/exchange/exchange-transport.js";
+import { maxRequestBytes, type TransportLimits, transportLimits } from "../rpc/limits.js";
+import { Http2Session } from "../rpc/sessions/http2-session.js";
+import { SessionPool } from "../rpc/sessions/session-pool.js";
+import type { StreamSource } from "../rpc/sessions/stream-response.js";
 import {
   classifyFailure,
   DeadlineBeforeSending,
   describeError,
   type FailureClass,
   TransportError,
-} from "../transport/transport-errors.js";
+} from "../rpc/transport-errors.js";
+import { errorDetail } from "../services/connect-errors.js";
+import { NEEDS_RESPONSE_HEADERS, type PeerDialer } from "../services/leader/forwarding.js";
 import { RpcMetrics, type RpcMetricsView } from "../transport/transport-metrics.js";
 
 export interface ConnectDialerOptions {

@@ -5,9 +5,9 @@ import { createRouterTransport, type Interceptor, type Transport } from "@connec
 import type { KvRecord } from "../gen/records_pb.js";
 import { RaftNodeError } from "../node/errors.js";
 import { systemClock } from "../node/loop/system-clock.js";
+import { encodeInput } from "../rpc/exchange/exchange-transport.js";
+import { TransportError } from "../rpc/transport-errors.js";
 import { LeaderCalls } from "../services/leader/leader-calls.js";
-import { encodeInput } from "../transport/exchange/exchange-transport.js";
-import { TransportError } from "../transport/transport-errors.js";
 import { abortedWith } from "./client/abort.js";
 import { PlacementClient } from "./client/client.js";
 import type { ClientDialer, PlacementClientOptions } from "./client/options.js";

@@ -11,9 +11,9 @@ import {
   type WriteResponse,
 } from "../gen/service_pb.js";
 import type { PeerInbox } from "../node/ports.js";
-import { maxRequestBytes, type TransportLimits, transportLimits } from "./limits.js";
+import { maxRequestBytes, type TransportLimits, transportLimits } from "../rpc/limits.js";
+import { describeError } from "../rpc/transport-errors.js";
 import { SenderChecks, type SenderChecksOptions } from "./peers/sender-checks.js";
-import { describeError } from "./transport-errors.js";
 import { ReceivedMetrics } from "./transport-metrics.js";
 
 export interface GroupRoutesOptions extends SenderChecksOptions {

@@ -1,7 +1,7 @@
 // The headers under which nodes of one cluster know each other.
 
 import type { GroupId, NodeId } from "../core/types.js";
-import { GROUP_HEADER, parseGroupId } from "./calls/group-header.js";
+import { GROUP_HEADER, parseGroupId } from "../rpc/calls/group-header.js";
 
 export { GROUP_HEADER, parseGroupId };
 

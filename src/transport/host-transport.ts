@@ -4,15 +4,15 @@ import type { SecureClientSessionOptions } from "node:http2";
 import type { GroupId, NodeId } from "../core/types.js";
 import { type Message, MessageType } from "../gen/eraftpb_pb.js";
 import type { Clock, Logger, PeerInbox, PeerLiveness, PeerTransport, SnapshotStore } from "../node/ports.js";
+import { type TransportLimits, transportLimits } from "../rpc/limits.js";
+import { TransportError } from "../rpc/transport-errors.js";
 import { endsWithin } from "../util/delay.js";
 import { isAddress } from "./headers.js";
-import { type TransportLimits, transportLimits } from "./limits.js";
 import { ProcessLiveness } from "./liveness/process-liveness.js";
 import { AddressBook, type Addresses } from "./peers/address-book.js";
 import { type GroupServices, GroupTransport, type OpenGroups } from "./peers/open-groups.js";
 import { type Peer, PeerConnector } from "./peers/peer-connector.js";
 import { SnapshotSender } from "./snapshots/snapshot-sender.js";
-import { TransportError } from "./transport-errors.js";
 import { ReceivedMetrics, type TransportMetricsView } from "./transport-metrics.js";
 
 export interface HostTransportOptions {

@@ -4,7 +4,7 @@
 import { Code, ConnectError } from "@connectrpc/connect";
 import type { NodeId } from "../core/types.js";
 import type { Clock } from "../node/ports.js";
-import { classifyFailure, type FailureClass } from "./transport-errors.js";
+import { classifyFailure, type FailureClass } from "../rpc/transport-errors.js";
 
 /** From 0.1 ms, doubling, as etcd's peer round trips are counted. */
 export const ROUND_TRIP_BOUNDS_MS: readonly number[] = Array.from(

@@ -5,7 +5,7 @@ import { Code, ConnectError, type Transport } from "@connectrpc/connect";
 import fc from "fast-check";
 import { expect, test } from "vitest";
 import { ConnectDialer } from "../../src/embed/peer-dialer.js";
-import { type FailureClass, TransportError } from "../../src/transport/transport-errors.js";
+import { type FailureClass, TransportError } from "../../src/rpc/transport-errors.js";
 import { ManualClock } from "../support/node-clock.js";
 import { propertyRuns } from "../support/property.js";
 

@@ -7,8 +7,8 @@ import { expect, onTestFinished, test } from "vitest";
 import { operatorHandler } from "../../src/embed/http/operator-http.js";
 import { type WebFile, webFileHandler } from "../../src/embed/http/web-files.js";
 import { SILENT } from "../../src/node/options.js";
+import type { NodeHandler } from "../../src/rpc/adapters/pages.js";
 import { ServiceError } from "../../src/services/connect-errors.js";
-import type { NodeHandler } from "../../src/transport/adapters/pages.js";
 import { RecordingLogger } from "../transport/support/doubles.js";
 
 /** Returns how to ask the handler: what it answers, with these of its headers. */

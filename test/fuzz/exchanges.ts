@@ -7,8 +7,8 @@ import {
   encodeRequest,
   type OutgoingCall,
   readResponse,
-} from "../../src/transport/exchange/exchange-codec.js";
-import { FrameReader } from "../../src/transport/wire/message-frames.js";
+} from "../../src/rpc/exchange/exchange-codec.js";
+import { FrameReader } from "../../src/rpc/wire/message-frames.js";
 import type { Random } from "../simulation/random.js";
 import { ANYTHING, anyAuthorization, CALL_MS, CLIENT_METHODS, METHODS, sessionTo } from "./calls.js";
 import { type Fuzzer, type FuzzInput, shown } from "./fuzzer.js";

@@ -23,7 +23,7 @@ import {
   RaftMetricsService,
 } from "../../src/gen/service_pb.js";
 import { PlacementClient } from "../../src/placement/client/client.js";
-import { encodeRequest } from "../../src/transport/exchange/exchange-codec.js";
+import { encodeRequest } from "../../src/rpc/exchange/exchange-codec.js";
 import { collectGarbage } from "../support/garbage.js";
 import { TestCluster } from "./cluster.js";
 

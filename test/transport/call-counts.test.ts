@@ -3,8 +3,8 @@
 import { Code, ConnectError } from "@connectrpc/connect";
 import fc from "fast-check";
 import { expect, test } from "vitest";
+import { TransportError } from "../../src/rpc/transport-errors.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";
-import { TransportError } from "../../src/transport/transport-errors.js";
 import { ReceivedMetrics, ROUND_TRIP_BOUNDS_MS, RpcMetrics } from "../../src/transport/transport-metrics.js";
 import { propertyRuns } from "../support/property.js";
 import { systemClock } from "./support/doubles.js";

@@ -4,10 +4,10 @@ import fc from "fast-check";
 import { describe, expect, it } from "vitest";
 import type { NodeId } from "../../src/core/types.js";
 import type { Cancel } from "../../src/node/ports.js";
+import type { FailureClass } from "../../src/rpc/transport-errors.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";
 import { LivenessNotifier } from "../../src/transport/liveness/liveness-notifier.js";
 import { ProcessLiveness } from "../../src/transport/liveness/process-liveness.js";
-import type { FailureClass } from "../../src/transport/transport-errors.js";
 import { propertyRuns } from "../support/property.js";
 
 /** One peer with an election timeout of a second, which answers and asks as it is told. */

@@ -2,7 +2,7 @@
 
 import { type Finding, ok, problem, warning } from "../../diagnosis/finding.js";
 import { systemClock } from "../../node/loop/system-clock.js";
-import { describeError } from "../../transport/transport-errors.js";
+import { describeError } from "../../rpc/transport-errors.js";
 import { delay } from "../../util/delay.js";
 import { getPage, type PageOptions } from "./get-page.js";
 

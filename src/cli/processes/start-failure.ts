@@ -4,9 +4,9 @@
 import { TlsConfigInvalid } from "../../embed/tls.js";
 import { DataLossDetected, NodeRemoved } from "../../node/errors.js";
 import { PlacementConfigInvalid } from "../../placement/config.js";
+import { ListenError } from "../../rpc/listeners/listen.js";
 import { AccessConfigInvalid } from "../../services/access/access-tokens.js";
 import { StorageFault } from "../../storage/storage-fault.js";
-import { ListenError } from "../../transport/listeners/listen.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
 
 export function describeStartFailure(error: unknown): unknown {

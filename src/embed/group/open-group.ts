@@ -2,7 +2,7 @@
 
 import type { GroupId } from "../../core/types.js";
 import type { StateMachine } from "../../node/ports.js";
-import type { Routes } from "../../transport/calls/routing.js";
+import type { Routes } from "../../rpc/calls/routing.js";
 import { Cleanup } from "../cleanup.js";
 import type { RaftGroup } from "../embedded-node.js";
 import type { HostProcess } from "../host/host-process.js";

@@ -18,12 +18,12 @@ import type { StateCallOptions, StateReadOptions } from "../../machine/replica/r
 import { RaftNodeError } from "../../node/errors.js";
 import type { CallEnding, StateMachine } from "../../node/ports.js";
 import type { RaftNode } from "../../node/raft-node.js";
+import { CallContext } from "../../rpc/calls/call-context.js";
+import type { Connection } from "../../rpc/calls/connection.js";
 import { fromConnectError, toConnectError } from "../../services/connect-errors.js";
 import type { ForwardOptions, LeaderOperation } from "../../services/leader/forwarding.js";
 import type { LeaderCalls } from "../../services/leader/leader-calls.js";
 import { callUnary } from "../../services/unary.js";
-import { CallContext } from "../../transport/calls/call-context.js";
-import type { Connection } from "../../transport/calls/connection.js";
 import { CLUSTER_HEADER, clusterHeader, FROM_HEADER } from "../../transport/headers.js";
 import { onAbortOf } from "../../util/shared-signal.js";
 

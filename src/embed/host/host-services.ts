@@ -10,11 +10,11 @@ import {
   RaftHostService,
   RaftMetricsService,
 } from "../../gen/service_pb.js";
+import type { Routes } from "../../rpc/calls/routing.js";
 import { callerView } from "../../services/access/access-service.js";
 import { changeLogLevel } from "../../services/admin-service.js";
 import { ServiceError, toConnectError } from "../../services/connect-errors.js";
 import { queryPeer } from "../../services/query-peer.js";
-import type { Routes } from "../../transport/calls/routing.js";
 import { mergePages, pageOfGroups, pageSize } from "./groups/group-list.js";
 import type { BalanceResult } from "./groups/leader-balance.js";
 import type { HostProcess } from "./host-process.js";

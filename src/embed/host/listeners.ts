@@ -1,17 +1,13 @@
 // From here on the process can be reached.
 
 import { MAX_DELAY_MS } from "../../node/loop/system-clock.js";
-import type { NodeHandler } from "../../transport/adapters/pages.js";
-import type { Routes, RoutesOfGroup } from "../../transport/calls/routing.js";
-import { maxRequestBytes, transportLimits } from "../../transport/limits.js";
-import {
-  type Http1Listener,
-  http1OnSharedPort,
-  listenHttp1,
-} from "../../transport/listeners/http1-server.js";
-import { type Http2Listener, listenHttp2 } from "../../transport/listeners/http2-server.js";
-import { createMemoryBudget } from "../../transport/listeners/listener.js";
-import type { GatewayPaths } from "../../transport/protocols/json-gateway.js";
+import type { NodeHandler } from "../../rpc/adapters/pages.js";
+import type { Routes, RoutesOfGroup } from "../../rpc/calls/routing.js";
+import { maxRequestBytes, transportLimits } from "../../rpc/limits.js";
+import { type Http1Listener, http1OnSharedPort, listenHttp1 } from "../../rpc/listeners/http1-server.js";
+import { type Http2Listener, listenHttp2 } from "../../rpc/listeners/http2-server.js";
+import { createMemoryBudget } from "../../rpc/listeners/listener.js";
+import type { GatewayPaths } from "../../rpc/protocols/json-gateway.js";
 import type { RunningProcess } from "../embedded-node.js";
 import { type WebFiles, webFileHandler } from "../http/web-files.js";
 import { adapterOptions, GROUP_SERVICES } from "../mount/adapter-options.js";

@@ -2,8 +2,8 @@
 
 import { DataLossDetected } from "../../node/errors.js";
 import type { StateMachine } from "../../node/ports.js";
+import type { Routes } from "../../rpc/calls/routing.js";
 import { toConnectError } from "../../services/connect-errors.js";
-import type { Routes } from "../../transport/calls/routing.js";
 import { groupRoutes } from "../../transport/group-calls.js";
 import { hostRoutes } from "../../transport/host-service.js";
 import { removedSender } from "../../transport/peers/admission.js";

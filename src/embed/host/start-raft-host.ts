@@ -5,7 +5,7 @@ import type { Machine } from "../../machine/machine.js";
 import { NodeRemoved } from "../../node/errors.js";
 import { readInvitation } from "../../node/membership/readmission.js";
 import type { StateMachine } from "../../node/ports.js";
-import type { Routes } from "../../transport/calls/routing.js";
+import type { Routes } from "../../rpc/calls/routing.js";
 import type { GroupSettings } from "../group/group-options.js";
 import type { GroupBootstrap } from "../group/group-startup.js";
 import { resolveMachine } from "../group/machine-group.js";

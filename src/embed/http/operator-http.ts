@@ -1,6 +1,7 @@
 // Serves the pages of operators and probes on both listeners, beside the Connect routes.
 
 import type { Logger } from "../../node/ports.js";
+import type { NodeHandler, NodeRequest, NodeResponse } from "../../rpc/adapters/pages.js";
 import type { ServiceError } from "../../services/connect-errors.js";
 import {
   OPERATOR_PATHS,
@@ -9,7 +10,6 @@ import {
   type Page,
 } from "../../services/monitoring/operator-pages.js";
 import type { Readiness } from "../../services/monitoring/readiness.js";
-import type { NodeHandler, NodeRequest, NodeResponse } from "../../transport/adapters/pages.js";
 
 export interface OperatorHandlerOptions extends OperatorPagesOptions {
   readonly logger: Logger;

@@ -4,8 +4,8 @@ import { createHash } from "node:crypto";
 import { promisify } from "node:util";
 import { gzip } from "node:zlib";
 import type { Logger } from "../../node/ports.js";
-import type { NodeHandler, NodeRequest, NodeResponse } from "../../transport/adapters/pages.js";
-import { describeError } from "../../transport/transport-errors.js";
+import type { NodeHandler, NodeRequest, NodeResponse } from "../../rpc/adapters/pages.js";
+import { describeError } from "../../rpc/transport-errors.js";
 
 export interface WebFile {
   readonly contentType: string;

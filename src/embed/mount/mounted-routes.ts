@@ -19,13 +19,13 @@ import {
 } from "@connectrpc/connect/protocol";
 import { compressionBrotli, compressionGzip } from "@connectrpc/connect-node";
 import { CallService } from "../../gen/service_pb.js";
+import { type CallGuard, guardedCall, guardInterceptor } from "../../rpc/calls/call-guard.js";
+import { type Connection, connectionKey } from "../../rpc/calls/connection.js";
+import type { Routes, RoutesOfGroup } from "../../rpc/calls/routing.js";
+import { unknownGroup } from "../../rpc/wire/call-error.js";
 import { ShuttingDown, toConnectError } from "../../services/connect-errors.js";
 import { eachRoute, type RouteOptions } from "../../services/each-route.js";
-import { type CallGuard, guardedCall, guardInterceptor } from "../../transport/calls/call-guard.js";
-import { type Connection, connectionKey } from "../../transport/calls/connection.js";
-import type { Routes, RoutesOfGroup } from "../../transport/calls/routing.js";
 import { GROUP_HEADER, parseGroupId } from "../../transport/headers.js";
-import { unknownGroup } from "../../transport/wire/call-error.js";
 import type { TlsOptions } from "../tls.js";
 
 export interface MountedRoutesOptions {

@@ -2,8 +2,8 @@
 
 import { Code, ConnectError } from "@connectrpc/connect";
 import { ErrorDetail_Outcome } from "../../gen/service_pb.js";
+import { isTlsMismatch, TransportError } from "../../rpc/transport-errors.js";
 import { type ErrorReason, errorDetail, isKnownReason } from "../../services/connect-errors.js";
-import { isTlsMismatch, TransportError } from "../../transport/transport-errors.js";
 
 /**
  * - `notApplied`: nothing was changed and nothing will be: safe to send again.

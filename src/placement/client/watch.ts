@@ -12,9 +12,9 @@ import {
   type WatchResponse,
 } from "../../gen/service_pb.js";
 import { systemClock } from "../../node/loop/system-clock.js";
+import { encodeInput } from "../../rpc/exchange/exchange-transport.js";
+import { isTlsMismatch } from "../../rpc/transport-errors.js";
 import type { PeerDialer } from "../../services/leader/forwarding.js";
-import { encodeInput } from "../../transport/exchange/exchange-transport.js";
-import { isTlsMismatch } from "../../transport/transport-errors.js";
 import { type Backoff, backoffMs } from "../../util/backoff.js";
 import { delay } from "../../util/delay.js";
 import { abortedWith } from "./abort.js";

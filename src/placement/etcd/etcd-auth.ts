@@ -7,9 +7,9 @@ import { Auth, type AuthenticateRequest, type AuthenticateResponse } from "../..
 import type { AuthCommand } from "../../gen/records_pb.js";
 import { RaftNodeError } from "../../node/errors.js";
 import type { CallOptions } from "../../node/requests/calls.js";
+import { connectionKey } from "../../rpc/calls/connection.js";
 import { FORWARDED_HEADER } from "../../services/leader/forwarding.js";
 import { callUnary } from "../../services/unary.js";
-import { connectionKey } from "../../transport/calls/connection.js";
 import { AUTH_CHANGES, encodeAuthChange } from "../kv/commands/kv-command.js";
 import { AUTH_PROBLEMS } from "../users/auth.js";
 import { CallerLimit } from "../users/caller-limit.js";

@@ -13,7 +13,7 @@
 
 import type { NodeId } from "../../core/types.js";
 import type { Cancel, Clock, PeerLiveness } from "../../node/ports.js";
-import type { FailureClass } from "../transport-errors.js";
+import type { FailureClass } from "../../rpc/transport-errors.js";
 import { LivenessNotifier } from "./liveness-notifier.js";
 
 export interface ProcessLivenessOptions {

@@ -5,7 +5,7 @@ import { Code, ConnectError } from "@connectrpc/connect";
 import type { NodeId } from "../../core/types.js";
 import { ErrorDetailSchema } from "../../gen/service_pb.js";
 import type { PeerInbox } from "../../node/ports.js";
-import { type Connection, connectionKey, isLoopback } from "../calls/connection.js";
+import { type Connection, connectionKey, isLoopback } from "../../rpc/calls/connection.js";
 import {
   ADDRESS_HEADER,
   CLUSTER_HEADER,

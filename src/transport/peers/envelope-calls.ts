@@ -4,12 +4,12 @@
 import type { NodeId } from "../../core/types.js";
 import type { Message } from "../../gen/eraftpb_pb.js";
 import type { Clock } from "../../node/ports.js";
-import type { ExchangeClient } from "../exchange/exchange-client.js";
-import type { TransportLimits } from "../limits.js";
-import { classifyFailure, type FailureClass } from "../transport-errors.js";
+import type { ExchangeClient } from "../../rpc/exchange/exchange-client.js";
+import type { TransportLimits } from "../../rpc/limits.js";
+import { classifyFailure, type FailureClass } from "../../rpc/transport-errors.js";
+import { isUnknownGroup } from "../../rpc/wire/call-error.js";
 import { RpcMetrics } from "../transport-metrics.js";
 import { BufferPool } from "../wire/buffer-pool.js";
-import { isUnknownGroup } from "../wire/call-error.js";
 import { encodeEnvelope, envelopeBytesBound } from "../wire/envelope.js";
 import { messageBytesBound } from "../wire/message-encoder.js";
 import { isRemovedError } from "./admission.js";

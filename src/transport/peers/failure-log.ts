@@ -4,7 +4,7 @@
 
 import type { NodeId } from "../../core/types.js";
 import type { Clock, Logger } from "../../node/ports.js";
-import { classifyFailure, describeError, type FailureClass } from "../transport-errors.js";
+import { classifyFailure, describeError, type FailureClass } from "../../rpc/transport-errors.js";
 
 export interface FailureLogOptions {
   readonly peer: NodeId;

@@ -10,7 +10,7 @@ import {
   GroupRejectionSchema,
   SendRaftMessageResponseSchema,
 } from "../../gen/service_pb.js";
-import { callErrorOf, connectErrorOf } from "../wire/call-error.js";
+import { callErrorOf, connectErrorOf } from "../../rpc/wire/call-error.js";
 
 export function groupRejection(groupId: GroupId, error: unknown): GroupRejection {
   return create(GroupRejectionSchema, { groupId, error: callErrorOf(ConnectError.from(error)) });

@@ -2,8 +2,8 @@
 
 import type { GroupId, NodeId } from "../../core/types.js";
 import type { Message, PeerInbox, PeerTransport, SnapshotStore } from "../../node/ports.js";
+import type { TransportError } from "../../rpc/transport-errors.js";
 import { addressProblem } from "../headers.js";
-import type { TransportError } from "../transport-errors.js";
 import type { Addresses } from "./address-book.js";
 import type { SendingGroup } from "./group-queues.js";
 

@@ -3,12 +3,12 @@
 import type { SecureClientSessionOptions } from "node:http2";
 import type { NodeId } from "../../core/types.js";
 import type { Clock, Logger } from "../../node/ports.js";
+import type { TransportLimits } from "../../rpc/limits.js";
+import { Http2Session } from "../../rpc/sessions/http2-session.js";
+import { SharedSession } from "../../rpc/sessions/shared-session.js";
+import { type FailureClass, TransportError } from "../../rpc/transport-errors.js";
 import { isAddress } from "../headers.js";
-import type { TransportLimits } from "../limits.js";
 import type { ProcessLiveness } from "../liveness/process-liveness.js";
-import { Http2Session } from "../sessions/http2-session.js";
-import { SharedSession } from "../sessions/shared-session.js";
-import { type FailureClass, TransportError } from "../transport-errors.js";
 import { RpcMetrics } from "../transport-metrics.js";
 import { CallHeaders, type CallHeadersOptions } from "./call-headers.js";
 import { FailureLog } from "./failure-log.js";

@@ -3,7 +3,7 @@
 
 import { Code, ConnectError } from "@connectrpc/connect";
 import { ErrorDetailSchema } from "../../gen/service_pb.js";
-import { BUSY_REASON, TransportError } from "../transport-errors.js";
+import { BUSY_REASON, TransportError } from "../../rpc/transport-errors.js";
 import { EnvelopeError, type EnvelopeErrorCode } from "../wire/envelope.js";
 
 const CODE_OF_ENVELOPE_ERROR: Readonly<Record<EnvelopeErrorCode, Code>> = {

@@ -8,11 +8,11 @@
 
 import type { GroupId } from "../../core/types.js";
 import { type Message, MessageType } from "../../gen/eraftpb_pb.js";
-import { SingleCalls } from "../calls/single-calls.js";
-import { ExchangeClient } from "../exchange/exchange-client.js";
-import { maxRequestBytes } from "../limits.js";
-import type { Http2Session } from "../sessions/http2-session.js";
-import { TransportError } from "../transport-errors.js";
+import { ExchangeClient } from "../../rpc/exchange/exchange-client.js";
+import { SingleCalls } from "../../rpc/exchange/single-calls.js";
+import { maxRequestBytes } from "../../rpc/limits.js";
+import type { Http2Session } from "../../rpc/sessions/http2-session.js";
+import { TransportError } from "../../rpc/transport-errors.js";
 import type { PeerMetricsView } from "../transport-metrics.js";
 import { messageBytesBound } from "../wire/message-encoder.js";
 import { AppendQueues } from "./append-queues.js";

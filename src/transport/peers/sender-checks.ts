@@ -3,7 +3,7 @@
 import { Code, ConnectError, type HandlerContext } from "@connectrpc/connect";
 import type { NodeId } from "../../core/types.js";
 import type { PeerInbox } from "../../node/ports.js";
-import { connectionKey } from "../calls/connection.js";
+import { connectionKey } from "../../rpc/calls/connection.js";
 import { IDENTITY_HEADER, isAddress } from "../headers.js";
 import type { ReceivedMetrics } from "../transport-metrics.js";
 import {

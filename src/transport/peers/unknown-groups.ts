@@ -3,7 +3,7 @@
 import type { ConnectError } from "@connectrpc/connect";
 import type { GroupId, NodeId } from "../../core/types.js";
 import { type Message, MessageType } from "../../gen/eraftpb_pb.js";
-import { unknownGroup } from "../wire/call-error.js";
+import { unknownGroup } from "../../rpc/wire/call-error.js";
 
 /** Opens the group, or does not, and never rejects. Until that has ended it is not asked for this group again. */
 export type OpenUnknownGroup = (id: GroupId, from: NodeId, message: Message) => void | Promise<void>;

@@ -5,9 +5,9 @@
 import type { ClientHttp2Stream, OutgoingHttpHeaders } from "node:http2";
 import { Code, ConnectError } from "@connectrpc/connect";
 import { endStreamFlag, endStreamFromJson, errorFromJsonBytes } from "@connectrpc/connect/protocol-connect";
-import { NGHTTP2_CANCEL, responseOn, type StreamSource } from "../sessions/stream-response.js";
-import { describeError, TransportError } from "../transport-errors.js";
-import { FRAME_PREFIX_BYTES, FrameReader, writeFramePrefix } from "../wire/message-frames.js";
+import { NGHTTP2_CANCEL, responseOn, type StreamSource } from "../../rpc/sessions/stream-response.js";
+import { describeError, TransportError } from "../../rpc/transport-errors.js";
+import { FRAME_PREFIX_BYTES, FrameReader, writeFramePrefix } from "../../rpc/wire/message-frames.js";
 
 export interface UploadOptions {
   readonly path: string;

@@ -4,8 +4,8 @@
 import { fromBinary } from "@bufbuild/protobuf";
 import type { GroupId, NodeId } from "../../core/types.js";
 import { EntryType, type Message, MessageSchema, MessageType } from "../../gen/eraftpb_pb.js";
+import { BackwardWriter } from "../../rpc/wire/backward-writer.js";
 import { messageOf } from "../../util/thrown.js";
-import { BackwardWriter } from "./backward-writer.js";
 import { readPlainMessage } from "./message-decoder.js";
 import { encodeMessageInto, messageBytesBound } from "./message-encoder.js";
 

@@ -3,7 +3,7 @@
 // of its cost: every append to every peer passes through here.
 
 import type { Entry, Message, Snapshot } from "../../gen/eraftpb_pb.js";
-import type { BackwardWriter } from "./backward-writer.js";
+import type { BackwardWriter } from "../../rpc/wire/backward-writer.js";
 
 const MAX_VARINT_BYTES = 10;
 // A tag of at most two bytes and a length of at most five.

@@ -8,9 +8,9 @@ import { Certificates } from "../../../src/embed/tls.js";
 import { DataLossDetected, NodeRemoved } from "../../../src/node/errors.js";
 import { SILENT } from "../../../src/node/options.js";
 import { PlacementConfigInvalid } from "../../../src/placement/config.js";
+import { ListenError } from "../../../src/rpc/listeners/listen.js";
 import { AccessConfigInvalid } from "../../../src/services/access/access-tokens.js";
 import { StorageFault } from "../../../src/storage/storage-fault.js";
-import { ListenError } from "../../../src/transport/listeners/listen.js";
 import { ManualClock } from "../../support/node-clock.js";
 import { systemError } from "../surroundings.js";
 

@@ -4,8 +4,8 @@ import { Code, ConnectError } from "@connectrpc/connect";
 import { describe, expect, test, vi } from "vitest";
 import { ErrorDetail_Outcome, ErrorDetailSchema } from "../../../src/gen/service_pb.js";
 import { failureOf, PlacementError } from "../../../src/placement/client/error.js";
+import { DeadlineBeforeSending, TransportError } from "../../../src/rpc/transport-errors.js";
 import { ERROR_TABLE, type ErrorReason, isKnownReason } from "../../../src/services/connect-errors.js";
-import { DeadlineBeforeSending, TransportError } from "../../../src/transport/transport-errors.js";
 import {
   endOf,
   inOrder,

@@ -2,7 +2,7 @@
 
 import type { DescMethod } from "@bufbuild/protobuf";
 import { createContextValues, createHandlerContext, type HandlerContext } from "@connectrpc/connect";
-import { connectionKey } from "../../../src/transport/calls/connection.js";
+import { connectionKey } from "../../../src/rpc/calls/connection.js";
 
 /** @param remoteAddress from where it is said to come */
 export function directContext(method: DescMethod, remoteAddress = ""): HandlerContext {

@@ -1,7 +1,7 @@
-// Takes the place of src/transport/exchange/exchange-client.ts: calls of the production peer sender go over the simulated network.
+// Takes the place of src/rpc/exchange/exchange-client.ts: calls of the production peer sender go over the simulated network.
 
-import type { ExchangeClientOptions } from "../../../src/transport/exchange/exchange-client.js";
-import type { UnaryCall } from "../../../src/transport/exchange/pending-call.js";
+import type { ExchangeClientOptions } from "../../../src/rpc/exchange/exchange-client.js";
+import type { UnaryCall } from "../../../src/rpc/exchange/pending-call.js";
 import { exchangeOf } from "./transport.js";
 
 export class ExchangeClient {

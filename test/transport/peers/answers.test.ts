@@ -4,9 +4,9 @@ import { Code, ConnectError } from "@connectrpc/connect";
 import { expect, test } from "vitest";
 import { ErrorDetailSchema } from "../../../src/gen/service_pb.js";
 import { RaftNodeError } from "../../../src/node/errors.js";
+import { BUSY_REASON, TransportError } from "../../../src/rpc/transport-errors.js";
 import { StorageFault } from "../../../src/storage/storage-fault.js";
 import { toPeerError } from "../../../src/transport/peers/peer-errors.js";
-import { BUSY_REASON, TransportError } from "../../../src/transport/transport-errors.js";
 import { EnvelopeError } from "../../../src/transport/wire/envelope.js";
 
 const fault = { file: "a.snap", problem: "the disk is full", remedy: "make room" };

@@ -12,16 +12,16 @@ import {
   SendRaftMessageRequestSchema,
   SendRaftMessageResponseSchema,
 } from "../../../src/gen/service_pb.js";
+import { ExchangeClient } from "../../../src/rpc/exchange/exchange-client.js";
+import type { UnaryCall } from "../../../src/rpc/exchange/pending-call.js";
+import { DEFAULT_TRANSPORT_LIMITS } from "../../../src/rpc/limits.js";
+import { TransportError } from "../../../src/rpc/transport-errors.js";
+import { unknownGroup } from "../../../src/rpc/wire/call-error.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
-import { ExchangeClient } from "../../../src/transport/exchange/exchange-client.js";
-import type { UnaryCall } from "../../../src/transport/exchange/pending-call.js";
-import { DEFAULT_TRANSPORT_LIMITS } from "../../../src/transport/limits.js";
 import { removedSender } from "../../../src/transport/peers/admission.js";
 import { EnvelopeCalls } from "../../../src/transport/peers/envelope-calls.js";
 import { FailureLog } from "../../../src/transport/peers/failure-log.js";
 import { groupRejection } from "../../../src/transport/peers/group-rejections.js";
-import { TransportError } from "../../../src/transport/transport-errors.js";
-import { unknownGroup } from "../../../src/transport/wire/call-error.js";
 import { encodeMessages } from "../../../src/transport/wire/envelope.js";
 import { messageBytesBound } from "../../../src/transport/wire/message-encoder.js";
 import { append, heartbeat, RecordingLogger } from "../support/doubles.js";

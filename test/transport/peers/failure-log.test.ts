@@ -3,9 +3,9 @@
 
 import fc from "fast-check";
 import { expect, test } from "vitest";
+import { type FailureClass, TransportError } from "../../../src/rpc/transport-errors.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { FailureLog } from "../../../src/transport/peers/failure-log.js";
-import { type FailureClass, TransportError } from "../../../src/transport/transport-errors.js";
 import { propertyRuns } from "../../support/property.js";
 import { RecordingLogger } from "../support/doubles.js";
 

@@ -5,8 +5,8 @@ import fc from "fast-check";
 import { expect, test } from "vitest";
 import { newMessage } from "../../../src/core/messages.js";
 import { type Message, MessageType } from "../../../src/gen/eraftpb_pb.js";
+import { isUnknownGroup } from "../../../src/rpc/wire/call-error.js";
 import { UnknownGroups } from "../../../src/transport/peers/unknown-groups.js";
-import { isUnknownGroup } from "../../../src/transport/wire/call-error.js";
 import { propertyRuns } from "../../support/property.js";
 
 const MAX_OPENING = 64;

@@ -5,7 +5,7 @@ import { BinaryWriter, WireType } from "@bufbuild/protobuf/wire";
 import { describe, expect, it } from "vitest";
 import { type Message, MessageSchema } from "../../../src/gen/eraftpb_pb.js";
 import { SendRaftMessageRequestSchema } from "../../../src/gen/service_pb.js";
-import { BackwardWriter } from "../../../src/transport/wire/backward-writer.js";
+import { BackwardWriter } from "../../../src/rpc/wire/backward-writer.js";
 import { envelopeBytesBound } from "../../../src/transport/wire/envelope.js";
 import { messageBytesBound } from "../../../src/transport/wire/message-encoder.js";
 import { heartbeat } from "../support/doubles.js";

@@ -1,0 +1,91 @@
+// A unary call of this process to a peer: what is asked, and whether the caller still waits.
+
+import type { Cancel, Clock } from "../../node/ports.js";
+import { onAbortOf } from "../../util/shared-signal.js";
+import { MAX_31_BITS } from "../limits.js";
+import { DeadlineBeforeSending, TransportError } from "../transport-errors.js";
+import type { SingleCall } from "./single-calls.js";
+
+export interface UnaryCall {
+  readonly path: string;
+  readonly headers: Readonly<Record<string, string>>;
+  readonly body: Uint8Array;
+  /** Undefined: none. */
+  readonly deadlineMs: number | undefined;
+  readonly signal?: AbortSignal | undefined;
+  /** A good answer may come some milliseconds later, together with others. Default false. */
+  readonly deferrable?: boolean | undefined;
+}
+
+/** One call, until it is answered or given up. */
+export class PendingCall implements SingleCall {
+  readonly path: string;
+  readonly headers: Readonly<Record<string, string>>;
+  readonly body: Uint8Array;
+  readonly deferrable: boolean | undefined;
+  isOver = false;
+  /** The peer may have seen it. */
+  isSent = false;
+  /** Called when it is given up by this side after it was sent. */
+  onAbandoned: (timedOut: boolean) => void = () => {};
+  readonly #signal: AbortSignal | undefined;
+  /** Undefined: none that a message can say. */
+  readonly #deadlineAtMs: number | undefined;
+  readonly #cancelDeadline: Cancel = () => {};
+  #unlink: Cancel = () => {};
+
+  constructor(
+    readonly id: number,
+    { path, headers, body, deadlineMs, signal, deferrable }: UnaryCall,
+    private readonly clock: Clock,
+    private readonly resolve: (body: Uint8Array) => void,
+    private readonly reject: (error: unknown) => void,
+  ) {
+    this.path = path;
+    this.headers = headers;
+    this.body = body;
+    this.deferrable = deferrable;
+    if (deadlineMs !== undefined && deadlineMs <= MAX_31_BITS)
+      this.#deadlineAtMs = clock.nowMs() + deadlineMs;
+    this.#signal = signal;
+    if (deadlineMs !== undefined) {
+      this.#cancelDeadline = clock.after(deadlineMs, () => {
+        if (this.isSent) this.fail(new TransportError("deadline", `no answer within ${deadlineMs} ms`));
+        else this.fail(new DeadlineBeforeSending(deadlineMs));
+        this.onAbandoned(true);
+      });
+    }
+    if (signal?.aborted === true) this.#abort();
+    else if (signal !== undefined) this.#unlink = onAbortOf(signal, () => this.#abort());
+  }
+
+  /**
+   * What is left when the call leaves: it may have waited for a connection, and the peer should not work on a call that has timed
+   * out.
+   */
+  get timeoutMs(): number {
+    if (this.#deadlineAtMs === undefined) return 0;
+    return Math.max(1, Math.round(this.#deadlineAtMs - this.clock.nowMs()));
+  }
+
+  succeed(body: Uint8Array): void {
+    if (this.#end()) this.resolve(body);
+  }
+
+  fail(error: unknown): void {
+    if (this.#end()) this.reject(error);
+  }
+
+  #abort(): void {
+    this.fail(this.#signal?.reason);
+    this.onAbandoned(false);
+  }
+
+  #end(): boolean {
+    if (this.isOver) return false;
+    this.isOver = true;
+    this.#cancelDeadline();
+    this.#unlink();
+    return true;
+  }
+}

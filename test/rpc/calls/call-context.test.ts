@@ -1,0 +1,116 @@
+// What a handler finds in the context of a unary call, whose parts are made only when it asks for them.
+
+import { getEventListeners } from "node:events";
+import { Code, ConnectError, createContextKey } from "@connectrpc/connect";
+import { afterEach, beforeEach, expect, test, vi } from "vitest";
+import { KvService } from "../../../src/gen/service_pb.js";
+import { CallContext, type CallContextInit } from "../../../src/rpc/calls/call-context.js";
+import { connectionOf } from "../../../src/rpc/calls/connection.js";
+import { MAX_31_BITS } from "../../../src/rpc/limits.js";
+import { nearStream } from "../support/streams.js";
+
+beforeEach(() => void vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout", "performance"] }));
+afterEach(() => void vi.useRealTimers());
+
+const CLOSING = new ConnectError("this node is shutting down", Code.Unavailable);
+
+function open(init: Partial<CallContextInit> = {}) {
+  const { stream } = nearStream();
+  const shutdown = new AbortController();
+  const context = new CallContext({
+    ...{ method: KvService.method.get, protocolName: "grpc", headers: {}, deadlineMs: undefined },
+    ...{ caller: stream, connection: connectionOf({}, () => undefined), shutdownSignal: shutdown.signal },
+    ...init,
+  });
+  return { context, stream, shutdown };
+}
+
+type Scene = ReturnType<typeof open>;
+
+const ENDINGS: readonly (readonly [string, (scene: Scene) => void, Code])[] = [
+  ["its client leaves", ({ stream }) => stream.close(), Code.Canceled],
+  ["the node closes", ({ shutdown }) => shutdown.abort(CLOSING), Code.Unavailable],
+];
+
+test("a context says what was called, where, and with which headers", () => {
+  const headers = {
+    ":scheme": "https",
+    ":authority": "node:7001",
+    ":path": "/a/B",
+    "x-a": "1",
+    "x-empty": "",
+  };
+  const { context } = open({ headers });
+  const { url, protocolName, service } = context;
+  expect([url, protocolName, service.typeName]).toEqual([
+    "https://node:7001/a/B",
+    "grpc",
+    KvService.typeName,
+  ]);
+  expect(Object.fromEntries(context.requestHeader)).toEqual({ "x-a": "1", "x-empty": "" });
+  expect(["x-a", "x-b", "x-empty"].filter((name) => context.hasRequestHeader(name))).toEqual([
+    "x-a",
+    "x-empty",
+  ]);
+});
+
+test("what a handler puts into its context stays there, and in no other", () => {
+  const key = createContextKey("none");
+  const { context } = open();
+  const other = open().context;
+  context.values.set(key, "value");
+  for (const name of ["requestHeader", "responseHeader", "responseTrailer"] as const)
+    context[name].set("x-a", name);
+  const found = ({ values, requestHeader, responseHeader, responseTrailer }: CallContext) => [
+    values.get(key),
+    ...[requestHeader, responseHeader, responseTrailer].map((headers) => headers.get("x-a")),
+  ];
+  expect(found(context)).toEqual(["value", "requestHeader", "responseHeader", "responseTrailer"]);
+  expect(found(other)).toEqual(["none", null, null, null]);
+  expect(context.signal).toBe(context.signal);
+});
+
+test.each(ENDINGS)("when %s, whoever still listens is told, by signal or not", (_, end, code) => {
+  const scene = open();
+  const { ending, signal } = scene.context;
+  const told: string[] = [];
+  ending.onEnd(() => told.push("who listens"));
+  ending.onEnd(() => told.push("who has stopped"))();
+  expect(ending.hasEnded).toBe(false);
+  end(scene);
+  expect({ told, hasEnded: ending.hasEnded }).toEqual({ told: ["who listens"], hasEnded: true });
+  expect(signal.reason).toMatchObject({ code });
+});
+
+test("where both have happened, the signal says that the node closes", () => {
+  const scene = open();
+  for (const [, end] of ENDINGS) end(scene);
+  expect(scene.context.signal.reason).toBe(CLOSING);
+});
+
+test.each([
+  ["an answer", undefined, Code.Canceled],
+  ["an error", new ConnectError("no", Code.NotFound), Code.NotFound],
+])("a call that ends with %s fires its signal, and waits for nothing more", (_, reason, code) => {
+  for (const isAskedBefore of [true, false]) {
+    const { context, shutdown } = open({ deadlineMs: 1_000 });
+    if (isAskedBefore) expect(context.signal.aborted).toBe(false);
+    context.finish(reason);
+    expect(context.signal.reason).toMatchObject({ code });
+    expect([vi.getTimerCount(), getEventListeners(shutdown.signal, "abort")]).toEqual([0, []]);
+  }
+});
+
+test.each([
+  [0, true],
+  [MAX_31_BITS, true],
+  // No timer holds it.
+  [MAX_31_BITS + 1, false],
+  [undefined, false],
+])("a deadline of %s ms passes some day: %s", (deadlineMs, passes) => {
+  const { context } = open({ deadlineMs });
+  const { signal } = context;
+  expect(context.timeoutMs()).toBe(deadlineMs);
+  vi.runAllTimers();
+  expect(signal.aborted).toBe(passes);
+});

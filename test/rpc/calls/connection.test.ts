@@ -1,0 +1,65 @@
+// What is known of the other end of a connection, and who counts as a caller of this machine: peers and clients may do without TLS there.
+
+import { Socket } from "node:net";
+import { TLSSocket } from "node:tls";
+import { expect, onTestFinished, test } from "vitest";
+import { connectionOf, isLoopback } from "../../../src/rpc/calls/connection.js";
+
+test.each([
+  // A socket for both families shows addresses of IPv4 so.
+  { isLocal: true, addresses: ["127.0.0.1", "127.9.9.9", "::1", "::ffff:127.0.0.1", "::FFFF:127.0.0.1"] },
+  {
+    isLocal: false,
+    addresses: [
+      "10.0.0.1",
+      "1.127.0.0",
+      "1270::1",
+      "::ffff:1.127.0.0",
+      "::ffff:10.0.0.1",
+      "::",
+      "fe80::1",
+      "::1:1",
+      "",
+    ],
+  },
+])("callers of this machine, $isLocal: $addresses", ({ isLocal, addresses }) => {
+  expect(addresses.filter((address) => isLoopback(address) !== isLocal)).toEqual([]);
+});
+
+const UNKNOWN = { remoteAddress: "", isEncrypted: false, isCertified: false, certificateNames: [] };
+const raw = Buffer.from("a certificate");
+
+test.each([
+  [
+    "both kinds of names",
+    true,
+    { raw, subject: { CN: "a" }, subjectaltname: "DNS:b, email:c, DNS:d" },
+    ["a", "b", "d"],
+  ],
+  ["a common name alone", true, { raw, subject: { CN: "a" } }, ["a"]],
+  ["no subject", true, { raw, subjectaltname: "DNS:b" }, ["b"]],
+  ["several common names, of which none is taken", true, { raw, subject: { CN: ["a", "b"] } }, []],
+  ["a signature that is not trusted", false, { raw, subject: { CN: "a" } }, undefined],
+  ["nothing, on a session that is resumed", true, {}, undefined],
+])("a client over TLS shows %s", (_, authorized, certificate, names) => {
+  const socket = Object.assign(new TLSSocket(new Socket()), {
+    authorized,
+    getPeerCertificate: () => certificate,
+  });
+  onTestFinished(() => void socket.destroy());
+  expect(connectionOf({}, () => socket)).toEqual({
+    ...{ ...UNKNOWN, isEncrypted: true },
+    ...{ isCertified: names !== undefined, certificateNames: names ?? [] },
+  });
+});
+
+test("a connection that is gone is trusted with nothing, unless it was known before", () => {
+  const gone = (): never => {
+    throw new Error("the socket is unbound");
+  };
+  for (const socketOf of [gone, () => undefined, () => new Socket()])
+    expect(connectionOf({}, socketOf)).toEqual(UNKNOWN);
+  const socket = Object.defineProperty(new Socket(), "remoteAddress", { value: "192.0.2.1" });
+  const known = connectionOf(socket, () => socket);
+  expect(connectionOf(socket, gone)).toBe(known);
+});

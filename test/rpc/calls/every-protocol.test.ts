@@ -1,0 +1,114 @@
+// The guard stands before every handler, and before the interceptors of its route, whatever protocol a call came by.
+
+import { once } from "node:events";
+import { connect } from "node:http2";
+import { create, toBinary } from "@bufbuild/protobuf";
+import { Code, ConnectError, type ConnectRouter } from "@connectrpc/connect";
+import { expect, onTestFinished, test } from "vitest";
+import { GetRequestSchema, KvService, RaftMetricsService } from "../../../src/gen/service_pb.js";
+import type { CallGuard } from "../../../src/rpc/calls/call-guard.js";
+import { ExchangeClient } from "../../../src/rpc/exchange/exchange-client.js";
+import { DEFAULT_TRANSPORT_LIMITS } from "../../../src/rpc/limits.js";
+import { listenHttp2 } from "../../../src/rpc/listeners/http2-server.js";
+import { Http2Session } from "../../../src/rpc/sessions/http2-session.js";
+import { FRAME_PREFIX_BYTES, writeFramePrefix } from "../../../src/rpc/wire/message-frames.js";
+import { RecordingLogger, systemClock } from "../../transport/support/doubles.js";
+
+const GET = "/raftnode.v1.KvService/Get";
+const LEADER = "/raftnode.v1.RaftMetricsService/Leader";
+/** As Connect has requests in an address. */
+const QUERY = "?encoding=json&message=%7B%7D";
+const message = toBinary(GetRequestSchema, create(GetRequestSchema, { key: "a" }));
+const frame = Buffer.alloc(FRAME_PREFIX_BYTES + message.length);
+writeFramePrefix(frame, message.length);
+frame.set(message, FRAME_PREFIX_BYTES);
+
+const refuse = (): never => {
+  throw new ConnectError("no entry", Code.PermissionDenied);
+};
+const GUARDS: Readonly<Record<string, CallGuard>> = {
+  "lets nobody in": refuse,
+  "does not like the message": () => ({ authorizeRequest: refuse, onWithdrawn: () => () => undefined }),
+};
+
+async function setUp(guard: CallGuard) {
+  const begun: string[] = [];
+  const routes = (router: ConnectRouter): void => {
+    router.service(KvService, {
+      get: () => {
+        begun.push("handler");
+        return {};
+      },
+    });
+    const note = () => begun.push("interceptor");
+    router.service(
+      RaftMetricsService,
+      { leader: () => ({}) },
+      {
+        interceptors: [
+          (next) => (request) => {
+            note();
+            return next(request);
+          },
+        ],
+      },
+    );
+  };
+  const listener = await listenHttp2({
+    host: "127.0.0.1",
+    port: 0,
+    routes,
+    guard,
+    logger: new RecordingLogger(),
+    shutdownGraceMs: 50,
+  });
+  onTestFinished(() => listener.close());
+  return { begun, authority: `http://127.0.0.1:${listener.address.port}` };
+}
+
+/** Everything that was answered: headers, body and trailers. */
+async function call(authority: string, headers: Record<string, string>, body?: Uint8Array): Promise<string> {
+  const session = connect(authority);
+  onTestFinished(() => session.destroy());
+  const stream = session.request({ ":method": "POST", ...headers });
+  const said: unknown[] = [];
+  stream.on("response", (answered) => said.push(answered));
+  stream.on("trailers", (trailers) => said.push(trailers));
+  stream.on("data", (piece: Buffer) => said.push(piece.toString()));
+  stream.end(body);
+  await once(stream, "close");
+  return decodeURIComponent(JSON.stringify(said));
+}
+
+test.each([
+  ["gRPC", { ":path": GET, "content-type": "application/grpc" }, frame],
+  ["gRPC-Web", { ":path": GET, "content-type": "application/grpc-web+proto" }, frame],
+  ["Connect", { ":path": GET, "content-type": "application/proto" }, message],
+  ["JSON", { ":path": GET, "content-type": "application/json" }, Buffer.from('{"key":"a"}')],
+  ["HTTP GET", { ":method": "GET", ":path": `${GET}${QUERY}` }, undefined],
+  ["HTTP GET of a route with interceptors", { ":method": "GET", ":path": `${LEADER}${QUERY}` }, undefined],
+  ["a route with interceptors", { ":path": LEADER, "content-type": "application/json" }, Buffer.from("{}")],
+])("a call that the guard refuses begins nothing: %s", async (_, headers, body) => {
+  for (const [what, guard] of Object.entries(GUARDS)) {
+    const { begun, authority } = await setUp(guard);
+    expect(await call(authority, headers, body), what).toContain("no entry");
+    expect(begun, what).toEqual([]);
+  }
+});
+
+test.each(Object.entries(GUARDS))(
+  "a stream that many share begins nothing where the guard %s",
+  async (_, guard) => {
+    const { begun, authority } = await setUp(guard);
+    const limits = { ...DEFAULT_TRANSPORT_LIMITS, closeGraceMs: 50 };
+    const session = new Http2Session({ authority, clock: systemClock, random: () => 0, limits });
+    const exchange = new ExchangeClient({ source: session, clock: systemClock, maxResponseBytes: 1_000 });
+    onTestFinished(async () => {
+      exchange.close();
+      await session.close();
+    });
+    const answer = exchange.call({ path: GET, headers: {}, body: message, deadlineMs: 20_000 });
+    await expect(answer).rejects.toMatchObject({ code: Code.PermissionDenied, rawMessage: "no entry" });
+    expect(begun).toEqual([]);
+  },
+);

@@ -1,0 +1,173 @@
+// What holds for a call by whatever way it comes: what its handler is given, when its guard is asked, what room it takes up, and what
+// the log says of it.
+
+import { once } from "node:events";
+import { constants } from "node:http2";
+import { setTimeout } from "node:timers/promises";
+import { Code, ConnectError, type HandlerContext } from "@connectrpc/connect";
+import { describe, expect, test } from "vitest";
+import { KvService } from "../../../src/gen/service_pb.js";
+import type { Admission } from "../../../src/rpc/calls/call-guard.js";
+import { connectionKey } from "../../../src/rpc/calls/connection.js";
+import { EXCHANGE_PATH } from "../../../src/rpc/exchange/exchange-codec.js";
+import { timeoutHeaders, WAYS } from "../support/ways.js";
+import { CALLER, type NearNodeOptions, nearNode, settle, wordsOf } from "./near-node.js";
+
+const DAY_MS = 24 * 3_600_000;
+const UNARY = WAYS.filter(([, { isStream }]) => !isStream);
+
+/** A node that answers each call when `work` is done. */
+function nodeThat(work: (context: HandlerContext) => unknown, options: NearNodeOptions = {}) {
+  const begun: HandlerContext[] = [];
+  const serve = async (context: HandlerContext) => {
+    begun.push(context);
+    await work(context);
+    return {};
+  };
+  const node = nearNode({
+    routes: (router) =>
+      router.service(KvService, {
+        get: (_, context) => serve(context),
+        async *watch(_, context) {
+          yield await serve(context);
+        },
+      }),
+    ...options,
+  });
+  return { ...node, begun };
+}
+
+const answers = (): void => undefined;
+const waits = async ({ signal }: HandlerContext): Promise<void> => {
+  await setTimeout(DAY_MS, undefined, { signal });
+};
+const refuse = (): never => {
+  throw new ConnectError("no entry", Code.PermissionDenied);
+};
+
+describe.each(WAYS)("by %s", (_, way) => {
+  test("a handler is given its caller's headers and connection, and no deadline where there is none", async () => {
+    const { open, begun, logger } = nodeThat(answers);
+    const { headers } = await open(way, { "x-own": "mine", "set-cookie": ["a", "b"] }).finish(way.body(0));
+    expect([headers[0]?.[":status"], logger.lines]).toEqual(["200", []]);
+    const given = begun.map(({ requestHeader, values, timeoutMs, requestMethod }) => ({
+      headers: [requestHeader.get("x-own"), requestHeader.get("set-cookie")],
+      from: values.get(connectionKey).remoteAddress,
+      ...{ timeoutMs: timeoutMs(), requestMethod },
+    }));
+    expect(given).toEqual([
+      { headers: ["mine", "a, b"], from: CALLER.remoteAddress, timeoutMs: undefined, requestMethod: "POST" },
+    ]);
+  });
+
+  test("a handler is given a deadline that is weeks away, as long as a timer holds it", async () => {
+    const timeoutMs = 24 * DAY_MS;
+    const { open, begun } = nodeThat(answers);
+    await open(way, timeoutHeaders(way, timeoutMs)).finish(way.body(timeoutMs));
+    expect(begun.map((context) => Math.round((context.timeoutMs() ?? 0) / DAY_MS))).toEqual([24]);
+  });
+
+  test.each<[string, () => Admission | undefined, boolean]>([
+    ["accepts it", () => undefined, true],
+    ["refuses it", refuse, false],
+    ["refuses its message", () => ({ authorizeRequest: refuse, onWithdrawn: () => answers }), false],
+  ])("a call waits for a guard that takes its time, and %s", async (_, decide, isServed) => {
+    const decision = new AbortController();
+    const decided = once(decision.signal, "abort");
+    const { open, begun, held } = nodeThat(answers, { guard: () => decided.then(decide) });
+    const ended = open(way).finish(way.body(0));
+    await settle();
+    expect(begun.length).toBe(0);
+    decision.abort();
+    const isRefused = /no entry/.test(wordsOf(await ended));
+    expect({ begun: begun.length, isRefused }).toEqual({ begun: isServed ? 1 : 0, isRefused: !isServed });
+    await settle();
+    expect(held()).toBe(0);
+  });
+
+  test("the words of an unexpected error are not for the caller", async () => {
+    const { open, logger } = nodeThat(() => Promise.reject(new Error("secret")));
+    const words = wordsOf(await open(way).finish(way.body(0)));
+    expect(words).toContain("internal error");
+    expect(words).not.toContain("secret");
+    const fields = { path: `/raftnode.v1.KvService/${way.isStream ? "Watch" : "Get"}`, error: "secret" };
+    expect(logger.lines).toEqual([{ level: "warn", fields, message: "a handler failed unexpectedly" }]);
+  });
+
+  test.each(["before", "after"])(
+    "a client that leaves %s it has sent all leaves nothing behind",
+    async (when) => {
+      const { open, begun, logger, held } = nodeThat(waits);
+      const { stream, finish } = open(way);
+      if (when === "before") stream.take(way.body(0).subarray(0, 1));
+      else void finish(way.body(0));
+      await settle();
+      stream.close();
+      await settle();
+      expect(begun.map(({ signal }) => signal.aborted)).toEqual(when === "before" ? [] : [true]);
+      expect({ held: held(), log: logger.lines }).toEqual({ held: 0, log: [] });
+    },
+  );
+});
+
+test.each(WAYS.filter(([, { isStream }]) => isStream))(
+  "a client that leaves in the middle of %s is not in the log",
+  async (_, way) => {
+    const { open, logger } = nearNode({
+      routes: (router) =>
+        router.rpc(KvService.method.watch, async function* (_, { signal }) {
+          yield {};
+          await once(signal, "abort");
+          yield {};
+        }),
+    });
+    const { stream, finish, heard } = open(way);
+    void finish(way.body(0));
+    await settle();
+    expect(heard.body).not.toBe("");
+    stream.close();
+    await settle();
+    expect(logger.lines).toEqual([]);
+  },
+);
+
+describe.each(UNARY)("a single request by %s", (_, way) => {
+  /** Of a long message, in its frame if it has one. */
+  const BEGINNING = way.type === "application/json" ? Buffer.from('{"key') : Buffer.from([0, 0, 1, 0, 0]);
+  const MORE = Buffer.alloc(1_000, "y");
+
+  test("is charged for all that has arrived of it", async () => {
+    const { open, held } = nodeThat(answers);
+    const { stream } = open(way);
+    stream.take(BEGINNING);
+    await settle();
+    const before = held();
+    for (const _ of [1, 2]) stream.take(Buffer.alloc(20_000, "y"));
+    await settle();
+    expect(held() - before).toBeGreaterThan(30_000);
+  });
+
+  test("that is too large is refused before it is complete", async () => {
+    const { open, begun } = nodeThat(waits, { maxBytes: 500 });
+    const { stream, ended } = open(way);
+    stream.take(way.path === EXCHANGE_PATH ? Buffer.from([0, 1, 0, 0, 0]) : BEGINNING);
+    stream.take(MORE);
+    expect(wordsOf(await ended)).toMatch(/resource_exhausted|(grpc-status|code)\W+8/);
+    expect(begun).toEqual([]);
+  });
+});
+
+test.each(WAYS.filter(([, { path }]) => path.includes("KvService")))(
+  "an answer by %s that cannot be written is given up, and the log says why",
+  async (_, way) => {
+    // Headers of the web can hold what each version of HTTP cannot.
+    const value = way.http === "2" ? "1" : "\x7f";
+    const { open, logger } = nodeThat(({ responseHeader }) => responseHeader.set("keep-alive", value));
+    const { finish, heard } = open(way);
+    void finish(way.body(0));
+    await settle();
+    expect(heard.ends).toEqual([{ reset: constants.NGHTTP2_INTERNAL_ERROR }]);
+    const fields = { path: way.path, error: expect.stringContaining("keep-alive") };
+    expect(logger.lines).toEqual([{ level: "warn", fields, message: "a response could not be written" }]);
+  },
+);

@@ -1,0 +1,226 @@
+// Calls name a group by a header, and get its handlers, whatever protocol they come by.
+
+import { connect } from "node:http2";
+import { Code, ConnectError, type ConnectRouter, createClient, type Transport } from "@connectrpc/connect";
+import {
+  createConnectTransport,
+  createGrpcTransport,
+  createGrpcWebTransport,
+} from "@connectrpc/connect-node";
+import fc from "fast-check";
+import { describe, expect, it, onTestFinished } from "vitest";
+import type { GroupId } from "../../../src/core/types.js";
+import { KvService, RaftMetricsService } from "../../../src/gen/service_pb.js";
+import { buildRouting, type Routes } from "../../../src/rpc/calls/routing.js";
+import { ExchangeClient } from "../../../src/rpc/exchange/exchange-client.js";
+import { callByExchange } from "../../../src/rpc/exchange/exchange-transport.js";
+import { DEFAULT_TRANSPORT_LIMITS } from "../../../src/rpc/limits.js";
+import { http1OnSharedPort } from "../../../src/rpc/listeners/http1-server.js";
+import { listenHttp2 } from "../../../src/rpc/listeners/http2-server.js";
+import { Http2Session } from "../../../src/rpc/sessions/http2-session.js";
+import { propertyRuns } from "../../support/property.js";
+import { RecordingLogger, systemClock } from "../../transport/support/doubles.js";
+import { GATEWAY, openOnHttp1, openOnHttp2 } from "../support/ways.js";
+import { nearNode } from "./near-node.js";
+
+/** Answers with its own name. */
+const storeOf =
+  (name: string): Routes =>
+  (router: ConnectRouter) =>
+    router.service(KvService, {
+      get: () => ({ found: true, value: Buffer.from(name) }),
+      async *watch() {
+        yield { revision: BigInt(name) };
+      },
+    });
+
+async function setUp(own: Routes = storeOf("0")) {
+  const groups = new Map<GroupId, Routes>([7n, 8n].map((id) => [id, storeOf(`${id}`)]));
+  const served = {
+    routes: own,
+    routesOfGroup: (id: GroupId) => groups.get(id),
+    ...{ logger: new RecordingLogger(), shutdownGraceMs: 50, gateway: GATEWAY },
+  };
+  const http1 = http1OnSharedPort(served);
+  const listener = await listenHttp2({ host: "127.0.0.1", port: 0, ...served, http1 });
+  onTestFinished(() => listener.close());
+  return { groups, baseUrl: `http://127.0.0.1:${listener.address.port}` };
+}
+
+type Dial = (baseUrl: string) => Transport;
+
+const overExchange: Dial = (authority) => {
+  const limits = { ...DEFAULT_TRANSPORT_LIMITS, closeGraceMs: 50 };
+  const session = new Http2Session({ authority, clock: systemClock, random: () => 0, limits });
+  const exchange = new ExchangeClient({ source: session, clock: systemClock, maxResponseBytes: 1_000 });
+  onTestFinished(async () => {
+    exchange.close();
+    await session.close();
+  });
+  return {
+    unary: (method, signal, timeoutMs, headers, input) => {
+      const plain = Object.fromEntries(new Headers(headers));
+      return callByExchange(exchange, method, { signal, timeoutMs, headers: plain, input });
+    },
+    stream: () => Promise.reject(new Error("exchanges carry no streams")),
+  };
+};
+
+const dials: readonly [string, Dial][] = [
+  ["gRPC", (baseUrl) => createGrpcTransport({ baseUrl })],
+  ["gRPC in JSON", (baseUrl) => createGrpcTransport({ baseUrl, useBinaryFormat: false })],
+  ["gRPC-Web", (baseUrl) => createGrpcWebTransport({ baseUrl, httpVersion: "2" })],
+  ["Connect", (baseUrl) => createConnectTransport({ baseUrl, httpVersion: "2" })],
+  ["Connect over HTTP/1.1", (baseUrl) => createConnectTransport({ baseUrl, httpVersion: "1.1" })],
+  ["Connect by GET", (baseUrl) => createConnectTransport({ baseUrl, httpVersion: "2", useHttpGet: true })],
+];
+
+async function outcome(work: Promise<string>): Promise<string> {
+  try {
+    return await work;
+  } catch (error) {
+    const { code, rawMessage } = ConnectError.from(error);
+    return `${Code[code]}: ${rawMessage}`;
+  }
+}
+
+function unary(transport: Transport, group?: string): Promise<string> {
+  const headers = group === undefined ? {} : { "raft-group": group };
+  const answer = createClient(KvService, transport).get({ key: "a" }, { headers });
+  return outcome(answer.then(({ value }) => Buffer.from(value).toString()));
+}
+
+describe("a unary call", () => {
+  it.each([...dials, ["a stream that many share", overExchange] as const])(
+    "gets the handlers of its group: %s",
+    async (_, dial) => {
+      const { baseUrl } = await setUp();
+      const transport = dial(baseUrl);
+      expect(await unary(transport)).toBe("0");
+      expect(await unary(transport, "0")).toBe("0");
+      expect(await unary(transport, "7")).toBe("7");
+      expect(await unary(transport, "8")).toBe("8");
+      expect(await unary(transport, "9")).toBe("NotFound: group 9 is not open here");
+      expect(await unary(transport, "seven")).toMatch(/^InvalidArgument: the header raft-group must be/);
+    },
+  );
+
+  it("gets others when the group was closed and opened again, and none in between", async () => {
+    const { groups, baseUrl } = await setUp();
+    const transport = createGrpcTransport({ baseUrl });
+    expect(await unary(transport, "7")).toBe("7");
+    groups.delete(7n);
+    expect(await unary(transport, "7")).toMatch(/^NotFound/);
+    groups.set(7n, storeOf("77"));
+    expect(await unary(transport, "7")).toBe("77");
+  });
+
+  it("goes to group 0 when nobody serves it for the whole process", async () => {
+    const { groups, baseUrl } = await setUp((router) =>
+      router.service(RaftMetricsService, { leader: () => ({}) }),
+    );
+    const transport = createGrpcTransport({ baseUrl });
+    expect(await unary(transport)).toMatch(/^Unimplemented/);
+    groups.set(0n, storeOf("0"));
+    expect(await unary(transport)).toBe("0");
+    expect(await unary(transport, "0")).toBe("0");
+    await createClient(RaftMetricsService, transport).leader({});
+  });
+});
+
+it("a group's routes have the guard and the limits of the process, whose own routes come first for group 0", async () => {
+  const ofGroup = storeOf("the group's");
+  const { open } = nearNode({
+    ...{ routes: storeOf("own"), routesOfGroup: () => ofGroup, maxBytes: 20, maxResponseBytes: 100 },
+    guard: ({ authorization }) => {
+      if (authorization === undefined) throw new ConnectError("who are you?", Code.Unauthenticated);
+      return undefined;
+    },
+  });
+  const ask = async (headers: Record<string, string>, body = "") =>
+    (await open({ path: "/raftnode.v1.KvService/Get", type: "application/proto" }, headers).finish(body))
+      .body;
+  expect(await ask({ "raft-group": "0", token: "a" })).toContain("own");
+  const inJson = await open({ path: "/json/get", type: "application/json" }, { token: "a" }).finish();
+  expect(inJson.body).toContain(btoa("own"));
+  expect(await ask({ "raft-group": "7", token: "a" })).toContain("the group's");
+  expect(await ask({ "raft-group": "7" })).toContain("who are you?");
+  expect(await ask({ "raft-group": "7", token: "a" }, "x".repeat(21))).toContain("readMaxBytes 20");
+});
+
+describe("a stream", () => {
+  it.each(dials)("gets the handlers of its group: %s", async (_, dial) => {
+    const { baseUrl } = await setUp();
+    const client = createClient(KvService, dial(baseUrl));
+    const first = async (headers: Record<string, string>): Promise<string> => {
+      for await (const { revision } of client.watch({}, { headers })) return `${revision}`;
+      return "nothing";
+    };
+    expect(await outcome(first({ "raft-group": "7" }))).toBe("7");
+    expect(await outcome(first({ "raft-group": "9" }))).toBe("NotFound: group 9 is not open here");
+  });
+});
+
+describe.each(["1.1", "2"])("a call in JSON over HTTP/%s", (http) => {
+  it("gets the handlers of its group, single or as a stream", async () => {
+    const { baseUrl } = await setUp();
+    const session = connect(baseUrl);
+    onTestFinished(() => session.destroy());
+    const ask = async (path: string, group?: string): Promise<string> => {
+      const headers = group === undefined ? {} : { "raft-group": group };
+      const way = { path, type: "application/json" };
+      const call =
+        http === "2"
+          ? openOnHttp2(session, way, headers)
+          : openOnHttp1(Number(new URL(baseUrl).port), way, headers);
+      call.request.end("{}");
+      const { status, body } = await call.answer;
+      return `${status} ${Buffer.concat(await body.toArray())}`;
+    };
+    for (const [group, answers] of [
+      [undefined, "0"],
+      ["0", "0"],
+      ["7", "7"],
+      ["8", "8"],
+    ] as const) {
+      expect(await ask("/json/get", group)).toContain(Buffer.from(answers).toString("base64"));
+      expect(await ask("/json/watch", group)).toContain(answers === "0" ? "{}" : `"revision":"${answers}"`);
+    }
+    for (const path of GATEWAY.keys())
+      expect(await ask(path, "9")).toMatch(/^404 .*group 9 is not open here/);
+  });
+});
+
+describe("whichever groups are opened and closed between calls", () => {
+  const step = fc.record({
+    id: fc.constantFrom(0n, 7n, 8n),
+    does: fc.constantFrom("open", "close", "call", "call"),
+  });
+
+  it("a call gets what is open now, made once", () => {
+    const property = fc.property(fc.array(step, { maxLength: 30, size: "max" }), (steps) => {
+      const open = new Map<GroupId, Routes>();
+      const made: Routes[] = [];
+      const routing = buildRouting({
+        ...{ routes: () => undefined, routesOfGroup: (id) => open.get(id), maxBytes: 1_000 },
+        ...{ logger: new RecordingLogger(), shutdownSignal: new AbortController().signal },
+      });
+      for (const { id, does } of steps) {
+        if (does === "close") open.delete(id);
+        if (does === "open") {
+          const routes: Routes = (router) => {
+            made.push(routes);
+            router.rpc(KvService.method.get, () => ({}), { readMaxBytes: made.length });
+          };
+          open.set(id, routes);
+        }
+        if (does !== "call") continue;
+        const find = () => routing.find("/raftnode.v1.KvService/Get", { "raft-group": `${id}` });
+        if (id !== 0n && !open.has(id)) expect(find).toThrow(ConnectError);
+        else expect(made[(find()?.options.readMaxBytes ?? 0) - 1]).toBe(open.get(id));
+        expect(new Set(made).size).toBe(made.length);
+      }
+    });
+    fc.assert(property, propertyRuns(60));
+  });
+});

@@ -1,0 +1,139 @@
+// By whatever way a call comes, its handler hears when nobody waits for it any more, and its caller hears why it has ended.
+
+import { getEventListeners } from "node:events";
+import { connect } from "node:http2";
+import { Code, ConnectError, type ConnectRouter } from "@connectrpc/connect";
+import { expect, onTestFinished, test, vi } from "vitest";
+import { KvService } from "../../../src/gen/service_pb.js";
+import { CallContext } from "../../../src/rpc/calls/call-context.js";
+import { connectionOf } from "../../../src/rpc/calls/connection.js";
+import { http1OnSharedPort } from "../../../src/rpc/listeners/http1-server.js";
+import { listenHttp2 } from "../../../src/rpc/listeners/http2-server.js";
+import { RecordingLogger } from "../../transport/support/doubles.js";
+import {
+  GATEWAY,
+  type OpenCall,
+  openOnHttp1,
+  openOnHttp2,
+  timeoutHeaders,
+  WAYS,
+  type Way,
+} from "../support/ways.js";
+
+/** More than timers hold. */
+const MONTH_MS = 30 * 24 * 3_600_000;
+
+/** A node whose handlers wait until they are told that nobody else does. */
+async function waitingNode() {
+  const signals: AbortSignal[] = [];
+  const wait = (signal: AbortSignal): Promise<never> => {
+    signals.push(signal);
+    return new Promise((_, reject) => {
+      if (signal.aborted) reject(signal.reason);
+      signal.addEventListener("abort", () => reject(signal.reason), { once: true });
+    });
+  };
+  const options = {
+    ...{ host: "127.0.0.1", port: 0, logger: new RecordingLogger(), gateway: GATEWAY },
+    shutdownGraceMs: 20_000,
+    routes: (router: ConnectRouter) =>
+      router.service(KvService, {
+        get: (_, { signal }) => wait(signal),
+        async *watch(_, { signal }) {
+          yield {};
+          await wait(signal);
+        },
+      }),
+  };
+  const listener = await listenHttp2({ ...options, http1: http1OnSharedPort(options) });
+  const { port } = listener.address;
+  const session = connect(`http://127.0.0.1:${port}`);
+  onTestFinished(async () => {
+    session.destroy();
+    await listener.close();
+  });
+  const call = (way: Way, timeoutMs = 0): OpenCall => {
+    const headers = timeoutHeaders(way, timeoutMs);
+    const opened = way.http === "2" ? openOnHttp2(session, way, headers) : openOnHttp1(port, way, headers);
+    // Some calls end without an answer.
+    opened.answer.catch(() => undefined);
+    opened.request.end(way.body(timeoutMs));
+    return opened;
+  };
+  return { signals, call, close: () => listener.close() };
+}
+
+/** Everything that its caller is told: headers, body and trailers. */
+async function wordsOf({ request, answer, closed }: OpenCall): Promise<string> {
+  const said: string[] = [];
+  request.on("trailers", (trailers) => said.push(JSON.stringify(trailers)));
+  const { body } = await answer;
+  body.on("data", (piece: Buffer) => said.push(piece.toString()));
+  await closed;
+  return said.join("\n");
+}
+
+test.each(WAYS)("by %s", async (_, way) => {
+  const { signals, call, close } = await waitingNode();
+  const long = call(way, MONTH_MS);
+  await expect.poll(() => signals.length, { interval: 1 }).toBe(1);
+  expect(await wordsOf(call(way, 20))).toContain("the operation timed out");
+  await expect.poll(() => signals.slice(1).every(({ aborted }) => aborted), { interval: 1 }).toBe(true);
+  expect(signals[0]?.aborted).toBe(false);
+  long.leave();
+  await expect.poll(() => signals[0]?.aborted, { interval: 1 }).toBe(true);
+  const begun = signals.length;
+  const last = wordsOf(call(way));
+  await expect.poll(() => signals.length, { interval: 1 }).toBe(begun + 1);
+  const closed = close();
+  expect(await last).toContain("this node is shutting down");
+  await closed;
+});
+
+test("who asks for the signal of a call only when that is over finds out at once", () => {
+  const shutdown = new AbortController();
+  const signalOf = (hasEnded: boolean): AbortSignal => {
+    const context = new CallContext({
+      ...{ method: KvService.method.get, protocolName: "connect", headers: {}, deadlineMs: undefined },
+      ...{ connection: connectionOf({}, () => undefined), shutdownSignal: shutdown.signal },
+      caller: { hasEnded, onEnd: () => () => undefined },
+    });
+    expect(context.hasEnded).toBe(hasEnded || shutdown.signal.aborted);
+    return context.signal;
+  };
+  expect(signalOf(false).aborted).toBe(false);
+  expect(signalOf(true).reason).toMatchObject({ code: Code.Canceled });
+  shutdown.abort(new ConnectError("this node is shutting down", Code.Unavailable));
+  expect(signalOf(false).reason).toMatchObject({ code: Code.Unavailable });
+});
+
+test("a signal that is first asked for after the answer has fired, and does not wait for the node to close", () => {
+  const shutdownSignal = new AbortController().signal;
+  const context = new CallContext({
+    ...{ method: KvService.method.get, protocolName: "connect", headers: {}, deadlineMs: undefined },
+    ...{ connection: connectionOf({}, () => undefined), shutdownSignal },
+    // As on an exchange, which goes on.
+    caller: { hasEnded: false, onEnd: () => () => undefined },
+  });
+  context.finish();
+  expect([context.signal.aborted, getEventListeners(shutdownSignal, "abort")]).toEqual([true, []]);
+});
+
+test.each([0, 600, 999])(
+  "the signal of a call fires at its deadline, whenever it is asked for: after %d ms",
+  (askedMs) => {
+    vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout", "performance"] });
+    onTestFinished(() => void vi.useRealTimers());
+    const context = new CallContext({
+      ...{ method: KvService.method.get, protocolName: "connect", headers: {}, deadlineMs: 1_000 },
+      ...{ connection: connectionOf({}, () => undefined), shutdownSignal: new AbortController().signal },
+      caller: { hasEnded: false, onEnd: () => () => undefined },
+    });
+    vi.advanceTimersByTime(askedMs);
+    const { signal } = context;
+    vi.advanceTimersByTime(999 - askedMs);
+    expect([signal.aborted, context.timeoutMs()]).toEqual([false, 1]);
+    vi.advanceTimersByTime(1);
+    expect(signal.reason).toMatchObject({ code: Code.DeadlineExceeded });
+  },
+);

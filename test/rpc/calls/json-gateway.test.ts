@@ -1,0 +1,231 @@
+// Calls in plain JSON come from programs and browsers that send all sorts of headers and fields unasked.
+
+import { connect } from "node:http2";
+import { text } from "node:stream/consumers";
+import { Code, ConnectError, type ConnectRouter, type ServiceImpl } from "@connectrpc/connect";
+import { describe, expect, onTestFinished, test } from "vitest";
+import { Lease } from "../../../src/gen/etcd/rpc_pb.js";
+import { KvService } from "../../../src/gen/service_pb.js";
+import { http1OnSharedPort } from "../../../src/rpc/listeners/http1-server.js";
+import { listenHttp2 } from "../../../src/rpc/listeners/http2-server.js";
+import { RecordingLogger } from "../../transport/support/doubles.js";
+import { GATEWAY, openOnHttp1, openOnHttp2 } from "../support/ways.js";
+import { type NearNodeOptions, nearNode, settle } from "./near-node.js";
+
+/** Large enough to be worth compressing. */
+const VALUE = Buffer.alloc(4_096, "v");
+const SERVED = { status: 200, answer: { value: VALUE.toString("base64") }, keys: ["k"] };
+const refused = (status: number, words: string) => ({
+  ...{ status, keys: [] },
+  answer: expect.objectContaining({ message: expect.stringContaining(words) }),
+});
+
+interface Case {
+  readonly what: string;
+  readonly headers?: Readonly<Record<string, string>>;
+  readonly body?: object;
+  readonly expected: object;
+}
+
+const CASES: readonly Case[] = [
+  {
+    what: "accepts compressed answers, as most HTTP libraries do",
+    ...{ headers: { "accept-encoding": "gzip, deflate, br" }, expected: SERVED },
+  },
+  { what: "has a field of a later version", body: { key: "k", later: 1 }, expected: SERVED },
+  {
+    what: "has a deadline that is none",
+    ...{ headers: { "grpc-timeout": "1week" }, expected: refused(400, "1week") },
+  },
+  {
+    what: "is too large",
+    ...{ body: { key: "k".repeat(30_000) }, expected: refused(429, "larger than configured readMaxBytes") },
+  },
+];
+
+async function ask(http: "1.1" | "2", { headers, body = { key: "k" } }: Pick<Case, "headers" | "body">) {
+  const keys: string[] = [];
+  const options = {
+    ...{ host: "127.0.0.1", port: 0, logger: new RecordingLogger(), shutdownGraceMs: 20, gateway: GATEWAY },
+    limits: { maxMessageBytes: 1_000, maxEnvelopeBytes: 1_000 },
+    routes: (router: ConnectRouter) =>
+      router.rpc(KvService.method.get, ({ key }) => {
+        keys.push(key);
+        return { value: VALUE };
+      }),
+  };
+  const listener = await listenHttp2({ ...options, http1: http1OnSharedPort(options) });
+  const { port } = listener.address;
+  const session = http === "2" ? connect(`http://127.0.0.1:${port}`) : undefined;
+  onTestFinished(async () => {
+    session?.destroy();
+    await listener.close();
+  });
+  const way = { path: "/json/get", type: "application/json" };
+  const call = session === undefined ? openOnHttp1(port, way, headers) : openOnHttp2(session, way, headers);
+  call.request.end(JSON.stringify(body));
+  const { status, body: said } = await call.answer;
+  const answer: unknown = JSON.parse(await text(said));
+  return { status, answer, keys };
+}
+
+test.each(CASES.flatMap((each) => (["1.1", "2"] as const).map((http) => ({ ...each, http }))))(
+  "a request that $what, on HTTP/$http",
+  async ({ http, expected, ...request }) => {
+    expect(await ask(http, request)).toEqual(expected);
+  },
+);
+
+// Browsers speak HTTP/2 wherever there is TLS, and its listener leaves this check to the gateway.
+test.each([
+  ["text/plain", false],
+  ["application/x-www-form-urlencoded", false],
+  ["text/plain; application/json", false],
+  ["application/json-seq", false],
+  ["application/json; charset=utf-8", true],
+  ["Application/JSON", true],
+])("a web page sends %s on HTTP/2, for which its browser has asked first: %s", async (type, hasAsked) => {
+  const headers = { "content-type": type, origin: "http://elsewhere" };
+  expect(await ask("2", { headers })).toEqual(hasAsked ? SERVED : refused(403, "web pages"));
+});
+
+const GET = { path: "/json/get", type: "application/json" };
+const WATCH = { ...GET, path: "/json/watch" };
+const HEADERS = { "content-type": "application/json", "cache-control": "no-store" };
+
+const nodeOf = (store: Partial<ServiceImpl<typeof KvService>>, options: NearNodeOptions = {}) =>
+  nearNode({ routes: (router) => router.service(KvService, store), ...options });
+
+describe("a single call", () => {
+  const echo = () => nodeOf({ get: ({ key }) => ({ value: Buffer.from(key), modRevision: 7n }) });
+
+  test.each([
+    ["one object", '{"key":"ü"}', '{"value":"w7w=","mod_revision":"7"}'],
+    ["nothing", "", '{"mod_revision":"7"}'],
+    ["nothing but space", " \r\n", '{"mod_revision":"7"}'],
+  ])(
+    "of %s is answered with the names that fields have in the schema, for no cache",
+    async (_, sent, body) => {
+      // As curl says it, unless it is told otherwise.
+      const call = echo().open({ ...GET, type: "application/x-www-form-urlencoded" });
+      const headers = [{ ":status": "200", ...HEADERS, "content-length": `${body.length}` }];
+      expect(await call.finish(sent)).toMatchObject({ headers, body });
+    },
+  );
+
+  test.each(["7587862072907194123", "9223372036854775807", "-9007199254740993"])(
+    "keeps every digit of the JSON number %s",
+    async (id) => {
+      const { leaseGrant } = Lease.method;
+      const { open } = nearNode({
+        gateway: new Map([[GET.path, leaseGrant]]),
+        routes: (router) => router.rpc(leaseGrant, ({ ID }) => ({ ID })),
+      });
+      const { body } = await open(GET).finish(`{"note":"\\" ${id}","ID":${id}}`);
+      expect(body).toBe(`{"ID":"${id}"}`);
+    },
+  );
+
+  test("may be as large as any other, either way", async () => {
+    const key = "k".repeat(99_000);
+    const { open } = nodeOf(
+      { get: ({ key }) => ({ value: Buffer.from(key) }) },
+      { maxResponseBytes: 200_000 },
+    );
+    const { body } = await open(GET).finish(JSON.stringify({ key }));
+    expect(JSON.parse(body)).toMatchObject({ value: btoa(key) });
+  });
+
+  test.each(['{"key":7}', '{"key"}', "}", "key=k"])("of %s is the caller's fault", async (sent) => {
+    const { open, logger } = echo();
+    const { headers, body } = await open(GET).finish(sent);
+    expect([headers[0]?.[":status"], JSON.parse(body).code]).toEqual(["400", Code.InvalidArgument]);
+    expect(logger.lines).toEqual([]);
+  });
+
+  test.each(["GET", "PUT", "DELETE"])("by %s is told what is served", async (method) => {
+    expect(await echo().open(GET, { ":method": method }).finish()).toMatchObject({
+      headers: [{ ":status": "405", allow: "POST" }],
+      body: '{"error":"only POST is served here"}',
+    });
+  });
+
+  test("is refused before its body has come, also by a guard that takes its time", async () => {
+    const guard = () => Promise.reject(new ConnectError("who are you?", Code.Unauthenticated));
+    const { stream, heard } = nodeOf({}, { guard }).open(GET);
+    stream.take(Buffer.from("{"));
+    await settle();
+    expect(heard.headers).toMatchObject([{ ":status": "401" }]);
+  });
+
+  test("that fails unexpectedly outside of its handler is in the log", async () => {
+    const { open, logger } = nodeOf({}, { guard: () => Promise.reject(new Error("a bug")) });
+    expect((await open(GET).finish("{}")).headers).toMatchObject([{ ":status": "500" }]);
+    expect(logger.lines).toMatchObject([{ level: "warn", fields: { error: "a bug" } }]);
+  });
+});
+
+describe("a stream", () => {
+  test.each([0, 2])("of %i answers has a line for each", async (count) => {
+    const { open } = nodeOf({
+      async *watch() {
+        for (let nth = 1; nth <= count; nth += 1) yield { revision: BigInt(nth) };
+      },
+    });
+    const lines = ['{"result":{"revision":"1"}}\n', '{"result":{"revision":"2"}}\n'];
+    expect(await open(WATCH).finish('{"of a later version":1}')).toMatchObject({
+      headers: [{ ":status": "200", ...HEADERS }],
+      body: lines.slice(0, count).join(""),
+    });
+  });
+
+  test("is not for a web page whose browser has not asked first, either", async () => {
+    const call = nodeOf({}).open({ ...WATCH, type: "text/plain" }, { origin: "http://elsewhere" });
+    expect((await call.finish("{}")).headers).toMatchObject([{ ":status": "403" }]);
+  });
+
+  test("that fails before its first answer says so by its status", async () => {
+    const { headers } = await nodeOf({}).open(WATCH).finish("{}");
+    expect(headers).toMatchObject([{ ":status": "501" }]);
+  });
+
+  test("of requests has each answered as soon as it is whole", async () => {
+    const { leaseKeepAlive } = Lease.method;
+    const { open } = nearNode({
+      gateway: new Map([[WATCH.path, leaseKeepAlive]]),
+      routes: (router) =>
+        router.rpc(leaseKeepAlive, async function* (requests) {
+          for await (const { ID } of requests) yield { ID };
+        }),
+    });
+    const { stream, heard, finish } = open(WATCH);
+    stream.take(Buffer.from('{"ID":1}{"ID"'));
+    await expect.poll(() => heard.body, { interval: 1 }).toBe('{"result":{"ID":"1"}}\n');
+    expect((await finish(":2}")).body).toBe('{"result":{"ID":"1"}}\n{"result":{"ID":"2"}}\n');
+  });
+
+  test.each(["reads on", "leaves"])("waits for a client that reads nothing, until that %s", async (does) => {
+    const MANY = 30;
+    const events = [{ entry: { value: Buffer.alloc(30_000) } }];
+    const made = { count: 0, isOver: false };
+    const { open } = nodeOf({
+      async *watch() {
+        try {
+          for (; made.count < MANY; made.count += 1) yield { events };
+        } finally {
+          made.isOver = true;
+        }
+      },
+    });
+    const { stream, finish, widen } = open(WATCH, {}, 0);
+    const ended = finish("{}");
+    await settle();
+    expect(made.count).toBeLessThan(MANY / 2);
+    if (does === "leaves") stream.close();
+    else {
+      widen(Number.POSITIVE_INFINITY);
+      expect((await ended).body.match(/\n/g)).toHaveLength(MANY);
+    }
+    await expect.poll(() => made.isOver, { interval: 1 }).toBe(true);
+  });
+});

@@ -1,0 +1,66 @@
+// A request in JSON may have many objects, and comes in pieces that are cut anywhere.
+
+import { Code } from "@connectrpc/connect";
+import fc from "fast-check";
+import { expect, test } from "vitest";
+import { JsonObjects } from "../../../src/rpc/protocols/json-gateway.js";
+import { propertyRuns } from "../../support/property.js";
+
+/** Cuts bytes into pieces of these sizes, and the rest. */
+async function* inPieces(bytes: Buffer, sizes: readonly number[]) {
+  let at = 0;
+  for (const size of [...sizes, bytes.length]) {
+    yield bytes.subarray(at, at + size);
+    at += size;
+  }
+}
+
+async function read(text: string, sizes: readonly number[], maxBytes: number): Promise<unknown[]> {
+  const objects: unknown[] = [];
+  const reader = new JsonObjects(maxBytes);
+  for await (const piece of inPieces(Buffer.from(text), sizes)) {
+    for (const { body } of reader.push(piece)) objects.push(JSON.parse(Buffer.from(body).toString()));
+  }
+  reader.end();
+  return objects;
+}
+
+test("every object comes as it was written, however the request is cut", async () => {
+  // Braces, quotes and backslashes within texts are no ends.
+  const text = fc.string({ unit: fc.constantFrom("{", "}", '"', "\\", "a", "ü", "\n"), maxLength: 8 });
+  const object = fc.dictionary(text, fc.oneof(text, fc.dictionary(text, text, { maxKeys: 2 })), {
+    ...{ maxKeys: 3, noNullPrototype: true },
+  });
+  const property = fc.asyncProperty(
+    fc.array(object, { maxLength: 5 }),
+    fc.constantFrom("", "\n", " \r\n\t"),
+    fc.array(fc.nat(30), { maxLength: 8 }),
+    async (objects, space, sizes) => {
+      const written = objects.map((each) => JSON.stringify(each) + space);
+      // Only what waits to be whole counts.
+      const maxBytes = Math.max(1, ...written.map((each) => Buffer.byteLength(each)));
+      expect(JSON.stringify(await read(written.join(""), sizes, maxBytes))).toBe(JSON.stringify(objects));
+    },
+  );
+  await fc.assert(property, propertyRuns(200));
+});
+
+test("an object may have as many bytes as the limit, and no more, wherever it is cut", async () => {
+  const text = `{"a":"${"x".repeat(42)}"}`;
+  for (let cut = 0; cut <= text.length; cut += 1) {
+    expect(await read(text, [cut], text.length)).toHaveLength(1);
+    await expect(read(text, [cut], text.length - 1), `cut at ${cut}`).rejects.toMatchObject({
+      name: "FrameTooLarge",
+    });
+  }
+});
+
+test.each([
+  ["too large a one without an end", `{"a":"${"x".repeat(100)}`, { name: "FrameTooLarge" }],
+  ["an object that is too large", `{"a":"${"x".repeat(100)}"}`, { name: "FrameTooLarge" }],
+  ["too large a one after others", `{}{}{"a":"${"x".repeat(100)}"}`, { name: "FrameTooLarge" }],
+  ["an object without an end", '{"a":1}{"b":', { code: Code.InvalidArgument }],
+  ["something else", "[1]", { code: Code.InvalidArgument }],
+])("%s is refused", async (_, text, error) => {
+  await expect(read(text, [20, 20, 20, 20], 50)).rejects.toMatchObject(error);
+});

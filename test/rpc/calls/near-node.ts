@@ -1,0 +1,63 @@
+// All that a listener serves calls with, without the listener: requests come on streams that the test holds.
+
+import { Socket } from "node:net";
+import { http1Adapter } from "../../../src/rpc/adapters/http1-adapter.js";
+import { serveHttp2 } from "../../../src/rpc/adapters/http2-adapter.js";
+import type { Pipeline } from "../../../src/rpc/calls/pipeline.js";
+import { buildRouting, type RoutingOptions } from "../../../src/rpc/calls/routing.js";
+import type { RequestHeaders } from "../../../src/rpc/http2/request-headers.js";
+import { RecordingLogger } from "../../transport/support/doubles.js";
+import { budgetOf, connectionMemory } from "../support/memory.js";
+import { nearHttp1 } from "../support/near-http1.js";
+import { type Heard, nearStream } from "../support/streams.js";
+import { GATEWAY, type Way } from "../support/ways.js";
+
+export const CALLER = { remoteAddress: "192.0.2.7", remotePort: 4_711 };
+
+/** Nothing here waits for a socket or a time: this lets all happen that can. */
+export async function settle(): Promise<void> {
+  for (let turns = 0; turns < 3; turns += 1) await new Promise((resolve) => setImmediate(resolve));
+}
+
+/** Everything that a caller was told: headers, body and trailers. */
+export function wordsOf({ headers, body }: Heard): string {
+  return `${JSON.stringify(headers)} ${body}`;
+}
+
+export type NearNodeOptions = Partial<RoutingOptions & Pick<Pipeline, "gateway" | "fallback">>;
+
+export function nearNode(options: NearNodeOptions = {}) {
+  const logger = new RecordingLogger();
+  const routing = buildRouting({
+    ...{ routes: () => undefined, maxBytes: 100_000, shutdownSignal: new AbortController().signal, logger },
+    ...options,
+  });
+  const budget = budgetOf(24_000_000);
+  const pipeline = { gateway: GATEWAY, ...options, routing, logger };
+  const onHttp1 = nearHttp1(http1Adapter(pipeline, budget));
+  const socket = Object.defineProperties(new Socket(), {
+    remoteAddress: { value: CALLER.remoteAddress },
+    remotePort: { value: CALLER.remotePort },
+  });
+  return {
+    logger,
+    /** The bytes that are charged to the memory budget. */
+    held: (): number => budget.usedBytes,
+    /** @param room for the answer */
+    open: (
+      { http = "2", path, type }: Pick<Way, "path" | "type"> & Partial<Way>,
+      headers: RequestHeaders = {},
+      room?: number,
+    ) => {
+      const memory = connectionMemory(http === "2" ? budget : undefined);
+      const call = nearStream(
+        { ":path": path, "content-type": type, te: "trailers", ...headers },
+        room,
+        memory,
+      );
+      if (http === "2") serveHttp2(call.stream, socket, pipeline);
+      else onHttp1(call.stream, socket);
+      return call;
+    },
+  };
+}

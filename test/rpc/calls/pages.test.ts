@@ -1,0 +1,166 @@
+// Requests on HTTP/2 that no route serves: pages get them as they were sent, and what cannot be served is told why.
+
+import type { IncomingMessage } from "node:http";
+import { constants } from "node:http2";
+import type { Writable } from "node:stream";
+import { text } from "node:stream/consumers";
+import { endStreamFlag, endStreamFromJson } from "@connectrpc/connect/protocol-connect";
+import { describe, expect, test } from "vitest";
+import { KvService } from "../../../src/gen/service_pb.js";
+import { connectionOfRequest } from "../../../src/rpc/adapters/pages.js";
+import { FrameReader } from "../../../src/rpc/wire/message-frames.js";
+import { CALLER, nearNode, wordsOf } from "./near-node.js";
+
+const PAGE = { path: "/page?a=1", type: "text/plain" };
+const GET = "/raftnode.v1.KvService/Get";
+const TEXT = "text/plain; charset=utf-8";
+
+test.each([
+  [{}, "node"],
+  [{ host: "own.name" }, "own.name"],
+])("a page is told who asks for what, and its client all that it answers: %j", async (shown, host) => {
+  const asked: unknown[] = [];
+  const { open } = nearNode({
+    fallback: async (request, response) => {
+      const { method, url, headers, socket }: Pick<IncomingMessage, "method" | "url" | "headers" | "socket"> =
+        request;
+      const { remoteAddress, remotePort } = socket;
+      asked.push({
+        ...{ method, url, headers, body: await text(request), socket: { remoteAddress, remotePort } },
+        isEncrypted: "encrypted" in socket && socket.encrypted,
+        connection: connectionOfRequest(request),
+      });
+      response.writeHead(418, { "x-answer": "1" });
+      response.end("tea");
+    },
+  });
+  const heard = await open(PAGE, { ":method": "PUT", "x-asked": "1", ...shown }).finish("coffee");
+  expect(asked).toMatchObject([
+    {
+      ...{ method: "PUT", url: PAGE.path, headers: { host, "x-asked": "1" }, body: "coffee" },
+      ...{ socket: CALLER, isEncrypted: false, connection: { remoteAddress: CALLER.remoteAddress } },
+    },
+  ]);
+  expect(heard).toMatchObject({
+    headers: [{ ":status": "418", "x-answer": "1" }],
+    body: "tea",
+    ends: ["with data"],
+  });
+});
+
+test.each(["before", "within"])(
+  "a page that gives up %s its answer is not said to have done nothing",
+  async (when) => {
+    const { open } = nearNode({
+      fallback: (_, response: Writable) => {
+        if (when === "before") response.destroy();
+        else response.write("the beginning", () => setImmediate(() => response.destroy()));
+      },
+    });
+    expect((await open(PAGE).finish()).ends).toEqual([{ reset: constants.NGHTTP2_INTERNAL_ERROR }]);
+  },
+);
+
+test("a page that fails within its answer is not followed by another answer", async () => {
+  const { open } = nearNode({
+    fallback: (_, response) => {
+      response.writeHead(200);
+      setImmediate(() => response.end("the page"));
+      throw new Error("no");
+    },
+  });
+  expect(await open(PAGE).finish()).toMatchObject({ headers: [{ ":status": "200" }], body: "the page" });
+});
+
+test.each([["a path that nobody serves", { ":path": "/page" }, "404", "no such path"]])(
+  "%s is told so, and is nothing to warn of",
+  async (_, headers, status, words) => {
+    const { open, logger } = nearNode({ routes: (router) => router.service(KvService, {}) });
+    const heard = await open({ path: GET, type: "text/plain" }, headers).finish();
+    expect(heard).toMatchObject({
+      headers: [{ ":status": status, "content-type": TEXT }],
+      body: expect.stringContaining(words),
+    });
+    expect(logger.lines.filter(({ level }) => level !== "debug")).toEqual([]);
+  },
+);
+
+test("the end of a stream that is refused may have any letters in it", async () => {
+  const call = nearNode().open({ path: GET, type: "application/connect+json" }, { "raft-group": "fünf" });
+  const frames = [...new FrameReader(1_000).push(Buffer.from((await call.finish()).body, "latin1"))];
+  expect(frames.map(({ flags, body }) => [flags, endStreamFromJson(body).error?.rawMessage])).toEqual([
+    [endStreamFlag, expect.stringContaining('not "fünf"')],
+  ]);
+});
+
+test("a host stands in for the authority of a call", async () => {
+  const { open } = nearNode({
+    routes: (router) => router.rpc(KvService.method.get, (_, { url }) => ({ value: Buffer.from(url) })),
+  });
+  const call = open(
+    { path: `${GET}?a=1`, type: "application/json" },
+    { ":authority": undefined, host: "own.name" },
+  );
+  expect(JSON.parse((await call.finish("{}")).body)).toEqual({ value: btoa(`http://own.name${GET}?a=1`) });
+});
+
+test("a stream is served whatever its authority is", async () => {
+  const { open } = nearNode({
+    routes: (router) => router.rpc(KvService.method.watch, async function* () {}),
+  });
+  const way = { path: "/raftnode.v1.KvService/Watch", type: "application/grpc" };
+  const heard = await open(way, { ":authority": "10.0.0.1:1%2C10.0.0.2:1" }).finish(Buffer.alloc(5));
+  expect(wordsOf(heard)).toContain('"grpc-status":"0"');
+});
+
+describe.each(["2", "1.1"] as const)("on HTTP/%s", (http) => {
+  const words = "group 9 is not open here";
+  const inHeaders = {
+    "grpc-status": "5",
+    "grpc-message": words,
+    "grpc-status-details-bin": expect.any(String),
+  };
+
+  test.each([
+    ["application/grpc", { ":status": "200", "content-type": "application/grpc", ...inHeaders }, /^$/],
+    [
+      "application/grpc-web+json",
+      { ":status": "200", "content-type": "application/grpc-web", ...inHeaders },
+      /^$/,
+    ],
+    [
+      "application/connect+json",
+      { ":status": "200", "content-type": "application/connect+json" },
+      /^.{5}\{"error":\{"code":"not_found".*"details"/s,
+    ],
+    [
+      "application/proto",
+      { ":status": "404", "content-type": "application/json" },
+      /^\{"code":"not_found".*"details"/,
+    ],
+  ])(
+    "a call in %s for a group that is not open is refused in its own protocol",
+    async (type, headers, body) => {
+      const heard = await nearNode().open({ http, path: GET, type }, { "raft-group": "9" }).finish();
+      expect(heard).toMatchObject({ headers: [headers], body: expect.stringMatching(body) });
+      // gRPC looks for a status among the headers only where nothing follows them.
+      if (http === "2") expect(heard.ends).toEqual([heard.body === "" ? "with headers" : "with data"]);
+    },
+  );
+
+  test.each([
+    ["application/grpc", /"grpc-status":"12"/],
+    ["application/grpc-web+proto", /"grpc-status":"12"/],
+    ["application/connect+proto", /":status":"404"/],
+  ])("an unknown method is unimplemented for a client that sends %s", async (type, status) => {
+    expect(wordsOf(await nearNode().open({ http, path: "/a.B/C", type }).finish())).toMatch(status);
+  });
+
+  test.each([GET, "/json/get"])("a query is no part of the path %s", async (path) => {
+    const { open } = nearNode({
+      routes: (router) => router.rpc(KvService.method.get, () => ({ found: true })),
+    });
+    const { body } = await open({ http, path: `${path}?a=1?b`, type: "application/json" }).finish("{}");
+    expect(body).toBe('{"found":true}');
+  });
+});

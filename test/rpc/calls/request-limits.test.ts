@@ -1,0 +1,108 @@
+// What a request may cost before and while it is decoded, in every protocol.
+
+import { gzipSync } from "node:zlib";
+import { Code, ConnectError, type ConnectRouter } from "@connectrpc/connect";
+import { describe, expect, test } from "vitest";
+import { KV } from "../../../src/gen/etcd/rpc_pb.js";
+import { KvService } from "../../../src/gen/service_pb.js";
+import { type CallGuard, UNAUTHENTICATED } from "../../../src/rpc/calls/call-guard.js";
+import { EXCHANGE_PATH, encodeRequest } from "../../../src/rpc/exchange/exchange-codec.js";
+import { framed } from "../../../src/rpc/wire/message-frames.js";
+import { WAYS, type Way } from "../support/ways.js";
+import { nearNode, settle, wordsOf } from "./near-node.js";
+
+const GET = "/raftnode.v1.KvService/Get";
+const EXHAUSTED = /resource_exhausted|(grpc-status|code)\W+8|larger than configured|too many fields/;
+
+function nodeWith(guard?: CallGuard, maxBytes = 100_000) {
+  const served: string[] = [];
+  const routes = (router: ConnectRouter): void => {
+    router.service(KvService, {
+      get: () => ({ found: served.push("get") > 0 }),
+      async *watch() {
+        yield { revision: BigInt(served.push("watch")) };
+      },
+    });
+    router.rpc(KV.method.txn, () => ({ succeeded: served.push("txn") > 0 }));
+  };
+  return { ...nearNode({ routes, guard, maxBytes }), served };
+}
+
+function bodyOf({ path, type }: Way, binary: Buffer, json: string): Buffer {
+  if (path === EXCHANGE_PATH) {
+    return Buffer.concat(encodeRequest([{ id: 1, path: GET, headers: {}, body: binary, timeoutMs: 0 }], []));
+  }
+  const message = type.endsWith("json") ? Buffer.from(json) : binary;
+  return /grpc|connect/.test(type) ? framed(message) : message;
+}
+
+/** One unknown field of 16 KiB. */
+const LARGE = [
+  Buffer.concat([Buffer.from([0xfa, 0x07, 0x80, 0x80, 0x01]), Buffer.alloc(16_384)]),
+  `{"unknown":"${"x".repeat(16_384)}"}`,
+] as const;
+
+describe.each(WAYS)("%s", (_, way) => {
+  test("refuses an unknown caller without decoding its request", async () => {
+    const { open } = nodeWith(() => {
+      throw new ConnectError("unknown caller", Code.Unauthenticated);
+    });
+    const malformed = bodyOf(way, Buffer.from([0xff]), "{x}");
+    expect(wordsOf(await open(way).finish(malformed))).toContain("unknown caller");
+  });
+
+  test("takes only small requests for a method that needs no credentials", async () => {
+    const [login, other] = [nodeWith(() => UNAUTHENTICATED), nodeWith()];
+    await other.open(way).finish(bodyOf(way, ...LARGE));
+    expect(wordsOf(await login.open(way).finish(bodyOf(way, ...LARGE)))).toMatch(EXHAUSTED);
+    expect([login.served.length, other.served.length]).toEqual([0, 1]);
+  });
+
+  test("refuses a request of very many fields before it is decoded", async () => {
+    const { open, served } = nodeWith();
+    const nested = `{"unknown":${"[".repeat(20_000)}${"]".repeat(20_000)}}`;
+    const body = bodyOf(way, Buffer.alloc(60_000, Buffer.from([0xf8, 0x07, 0])), nested);
+    expect(wordsOf(await open(way).finish(body))).toContain("too many fields");
+    expect(served).toEqual([]);
+  });
+});
+
+test.each([
+  ["as messages", [0x0a, 0]],
+  // protobuf-es goes by the schema, and reads these as messages too.
+  ["as numbers", [0x08, 0]],
+])("many empty comparisons are refused when they are tagged %s", async (_, field) => {
+  const call = nodeWith().open({ path: "/etcdserverpb.KV/Txn", type: "application/proto" });
+  expect(wordsOf(await call.finish(Buffer.alloc(8_000, Buffer.from(field))))).toContain("too many fields");
+});
+
+test("a compressed login may not expand beyond the small limit", async () => {
+  const { open, served } = nodeWith(() => UNAUTHENTICATED);
+  const call = open({ path: GET, type: "application/proto" }, { "content-encoding": "gzip" });
+  expect(wordsOf(await call.finish(gzipSync(LARGE[0])))).toMatch(EXHAUSTED);
+  expect(served).toEqual([]);
+});
+
+test("a large first call on an exchange is charged to the share of clients while it arrives", async () => {
+  const { open, served } = nodeWith(() => undefined, 5_000_000);
+  // One unknown field of 4 MiB: twice the share of unauthenticated callers.
+  const body = Buffer.concat([
+    Buffer.from([0xfa, 0x07, 0x80, 0x80, 0x80, 0x02]),
+    Buffer.alloc(4 * 1024 ** 2),
+  ]);
+  const { stream } = open({ path: EXCHANGE_PATH, type: "application/connect+proto" });
+  const bytes = Buffer.concat(encodeRequest([{ id: 1, path: GET, headers: {}, body, timeoutMs: 0 }], []));
+  for (let at = 0; at < bytes.length; at += 65_536) {
+    stream.take(Buffer.from(bytes.subarray(at, at + 65_536)));
+    stream.memory.enforce();
+  }
+  await settle();
+  expect(served).toEqual(["get"]);
+});
+
+test("an exchange ends at a call with very many headers", async () => {
+  const headers = Object.fromEntries(Array.from({ length: 10_000 }, (_, nth) => [`h${nth}`, ""]));
+  const calls = encodeRequest([{ id: 1, path: GET, headers, body: Buffer.alloc(0), timeoutMs: 0 }], []);
+  const call = nodeWith().open({ path: EXCHANGE_PATH, type: "application/connect+proto" });
+  expect(wordsOf(await call.finish(Buffer.concat(calls)))).toContain("headers of a call exceed");
+});

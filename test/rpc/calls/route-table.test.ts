@@ -1,0 +1,141 @@
+// What routes set for themselves holds for them, whether connect-es frames their calls or not; for all else the table's limits do.
+
+import { create, toBinary } from "@bufbuild/protobuf";
+import { Code, ConnectError, type ConnectRouter, type Interceptor } from "@connectrpc/connect";
+import type { UniversalHandlerOptions } from "@connectrpc/connect/protocol";
+import { describe, expect, test, vi } from "vitest";
+import { GetRequestSchema, KvService } from "../../../src/gen/service_pb.js";
+import type { CallGuard } from "../../../src/rpc/calls/call-guard.js";
+import type { Routes } from "../../../src/rpc/calls/routing.js";
+import { nearNode, wordsOf } from "./near-node.js";
+
+type Own = Partial<UniversalHandlerOptions>;
+
+const { get } = KvService.method;
+const path = "/raftnode.v1.KvService/Get";
+const BINARY = { path, type: "application/proto" };
+/** Tag and length of the one field. */
+const FIELD_BYTES = 2;
+const requestOf = (bytes: number) =>
+  toBinary(GetRequestSchema, create(GetRequestSchema, { key: "k".repeat(bytes - FIELD_BYTES) }));
+
+const REGISTERED: Readonly<Record<string, (answer: () => object, own: Own) => Routes>> = {
+  "as a service": (answer, own) => (router) => router.service(KvService, { get: answer }, own),
+  "as a method": (answer, own) => (router) => router.rpc(get, answer, own),
+};
+
+describe.each(Object.entries(REGISTERED))("a route that is registered %s", (_, routesOf) => {
+  test.each([
+    [{}, 50, 50],
+    [{ readMaxBytes: 70 }, 70, 50],
+    [{ writeMaxBytes: 70 }, 50, 70],
+    [{ readMaxBytes: 20, writeMaxBytes: 30, interceptors: [] }, 20, 30],
+  ])("with %j takes %i bytes and answers %i", async (own, read, written) => {
+    for (const http of ["2", "1.1"] as const) {
+      const ask = async (requestBytes: number, answerBytes: number) => {
+        const routes = routesOf(() => ({ value: Buffer.alloc(answerBytes - FIELD_BYTES) }), own);
+        const call = nearNode({ routes, maxBytes: 50 }).open({ ...BINARY, http });
+        return wordsOf(await call.finish(requestOf(requestBytes)));
+      };
+      expect(await ask(read, written)).toContain('":status":"200"');
+      expect(await ask(read + 1, written)).toMatch(new RegExp(`resource_exhausted.*readMaxBytes ${read}`));
+      expect(await ask(read, written + 1)).toMatch(
+        new RegExp(`resource_exhausted.*writeMaxBytes ${written}`),
+      );
+    }
+  });
+
+  test("passes its guard and then its interceptors, in their order", async () => {
+    const passed: string[] = [];
+    const interceptors = ["first", "second"].map(
+      (name): Interceptor =>
+        (next) =>
+        (request) => {
+          passed.push(name);
+          return next(request);
+        },
+    );
+    const answer = () => {
+      passed.push("handler");
+      return {};
+    };
+    const { open } = nearNode({
+      routes: routesOf(answer, { interceptors, readMaxBytes: 100 }),
+      guard: () => ({
+        authorizeRequest: () => void passed.push("guard"),
+        onWithdrawn: () => () => undefined,
+      }),
+    });
+    await open(BINARY).finish();
+    expect(passed).toEqual(["guard", "first", "second", "handler"]);
+  });
+
+  test("can require the version header of Connect", async () => {
+    const { open } = nearNode({ routes: routesOf(() => ({}), { requireConnectProtocolHeader: true }) });
+    expect(wordsOf(await open(BINARY).finish())).toContain("missing required header");
+  });
+});
+
+test.each([
+  ["its own", { readMaxBytes: 5, writeMaxBytes: 5 }, 100],
+  ["the table's", {}, 5],
+])("a stream has limits, too: %s", async (_, own, maxBytes) => {
+  async function* watch() {
+    yield { revision: 2n ** 60n };
+  }
+  const { open } = nearNode({ routes: (router) => router.rpc(KvService.method.watch, watch, own), maxBytes });
+  const ask = async (bytes: number) => {
+    const call = open({ path: "/raftnode.v1.KvService/Watch", type: "application/grpc" });
+    return wordsOf(await call.finish(Buffer.from([0, 0, 0, 0, bytes, ...Buffer.alloc(bytes)])));
+  };
+  expect(await ask(0)).toContain("writeMaxBytes 5");
+  expect(await ask(6)).toContain("readMaxBytes 5");
+});
+
+test("routes can be chained and listed, and the last one for a path counts", async () => {
+  let paths: string[] = [];
+  const routes = (router: ConnectRouter): void => {
+    const { handlers } = router.service(KvService, {}).rpc(get, () => ({ found: true }));
+    paths = handlers.map(({ requestPath }) => requestPath);
+  };
+  const { body } = await nearNode({ routes }).open({ path, type: "application/json" }).finish("{}");
+  expect(body).toBe('{"found":true}');
+  expect(paths).toEqual(KvService.methods.map(({ name }) => `/raftnode.v1.KvService/${name}`));
+});
+
+test("an answer by Connect says how long it is", async () => {
+  const { open } = nearNode({ routes: (router) => router.rpc(get, () => ({ found: true })) });
+  const { headers, body } = await open(BINARY).finish();
+  expect(headers).toEqual([
+    { ":status": "200", "content-type": BINARY.type, "content-length": `${body.length}` },
+  ]);
+});
+
+test("a guard is asked once about a request that arrives whole, and sees the message that the handler gets", async () => {
+  const authorizeRequest = vi.fn();
+  const guard = vi.fn<CallGuard>(() => ({ authorizeRequest, onWithdrawn: () => () => undefined }));
+  const { open } = nearNode({ routes: (router) => router.rpc(get, () => ({})), guard });
+  await open(BINARY).finish(requestOf(5));
+  expect(guard.mock.calls.map(([{ method }]) => method.name)).toEqual(["Get"]);
+  expect(authorizeRequest.mock.calls).toMatchObject([[{ key: "kkk" }]]);
+});
+
+test.each([
+  ["answers", undefined, Code.Canceled],
+  ["fails", new ConnectError("no", Code.NotFound), Code.NotFound],
+])(
+  "what a handler has left running hears that the call is over when the handler %s",
+  async (_, error, code) => {
+    const signals: AbortSignal[] = [];
+    const routes: Routes = (router) =>
+      router.rpc(get, (_, { signal }) => {
+        signals.push(signal);
+        return error === undefined ? {} : Promise.reject(error);
+      });
+    // The client takes nothing, so that its stream stays open.
+    const { finish, heard } = nearNode({ routes }).open({ path, type: "application/grpc" }, {}, 0);
+    void finish(Buffer.alloc(5));
+    await expect.poll(() => heard.headers, { interval: 1 }).not.toEqual([]);
+    expect(signals.map(({ reason }) => reason)).toMatchObject([{ code }]);
+  },
+);

@@ -1,0 +1,67 @@
+// A stream on which both sides send at the same time: whoever waits for room is in nobody's way. Real HTTP/2.
+
+import { createClient } from "@connectrpc/connect";
+import { createGrpcTransport } from "@connectrpc/connect-node";
+import { expect, onTestFinished, test } from "vitest";
+import { Watch } from "../../../src/gen/etcd/rpc_pb.js";
+import { listenHttp2 } from "../../../src/rpc/listeners/http2-server.js";
+import { RecordingLogger } from "../../transport/support/doubles.js";
+
+/** More than the client takes before it has read. */
+const LARGE = "x".repeat(1024 * 1024);
+
+/** Hands out what was pushed, in order. */
+class Queue<T> implements AsyncIterable<T> {
+  readonly #items: T[] = [];
+  #wake = (): void => {};
+
+  push(item: T): void {
+    this.#items.push(item);
+    this.#wake();
+  }
+
+  async *[Symbol.asyncIterator](): AsyncGenerator<T> {
+    for (;;) {
+      const next = this.#items.shift();
+      if (next !== undefined) yield next;
+      else await new Promise<void>((resolve) => (this.#wake = resolve));
+    }
+  }
+}
+
+test("requests are still heard after an answer had to wait for its reader", async () => {
+  const server = await listenHttp2({
+    ...{ host: "127.0.0.1", port: 0, logger: new RecordingLogger(), shutdownGraceMs: 50 },
+    routes: (router) =>
+      router.service(Watch, {
+        watch: async function* (requests) {
+          const heard = new Queue<bigint>();
+          const listening = (async () => {
+            for await (const { requestUnion } of requests) {
+              if (requestUnion.case === "cancelRequest") heard.push(requestUnion.value.watchId);
+            }
+          })();
+          listening.catch(() => undefined);
+          for await (const watchId of heard) yield { watchId, cancelReason: LARGE };
+        },
+      }),
+  });
+  onTestFinished(() => server.close());
+  const client = createClient(
+    Watch,
+    createGrpcTransport({
+      baseUrl: `http://127.0.0.1:${server.address.port}`,
+      nodeOptions: { settings: { initialWindowSize: 1_000 } },
+    }),
+  );
+  const asked = new Queue<{ requestUnion: { case: "cancelRequest"; value: { watchId: bigint } } }>();
+  const ended = new AbortController();
+  const answers = client.watch(asked, { signal: ended.signal })[Symbol.asyncIterator]();
+  for (const watchId of [1n, 2n, 3n]) {
+    asked.push({ requestUnion: { case: "cancelRequest", value: { watchId } } });
+    const { value } = await answers.next();
+    expect([value?.watchId, value?.cancelReason.length]).toEqual([watchId, LARGE.length]);
+  }
+  ended.abort();
+  await answers.next().catch(() => undefined);
+});

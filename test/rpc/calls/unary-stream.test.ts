@@ -1,0 +1,372 @@
+// Calls that are served on their HTTP/2 stream and connect-node's own adapter get the same requests, well-formed and not, and must
+// give the same answers: status, headers, body, trailers. connect-node is right by definition.
+
+import { EventEmitter, once } from "node:events";
+import { type ClientHttp2Session, connect, createServer, type IncomingHttpHeaders } from "node:http2";
+import type { AddressInfo } from "node:net";
+import { brotliCompressSync, gzipSync } from "node:zlib";
+import { create, toBinary } from "@bufbuild/protobuf";
+import { Code, ConnectError, type ConnectRouter, createClient } from "@connectrpc/connect";
+import { connectNodeAdapter, createConnectTransport, createGrpcTransport } from "@connectrpc/connect-node";
+import { afterAll, beforeAll, describe, expect, it } from "vitest";
+import {
+  ErrorDetailSchema,
+  GetRequestSchema,
+  KvService,
+  RaftMetricsService,
+} from "../../../src/gen/service_pb.js";
+import { type Http2Listener, listenHttp2 } from "../../../src/rpc/listeners/http2-server.js";
+import { RecordingLogger } from "../../transport/support/doubles.js";
+
+const MAX_BYTES = 2_000;
+let listener: Http2Listener;
+let sessions: { ours: ClientHttp2Session; stock: ClientHttp2Session };
+const cleanups: (() => Promise<void>)[] = [];
+/** Says "call" with the signal of each call that waits. */
+const waiting = new EventEmitter();
+
+function routes(router: ConnectRouter): void {
+  router.service(
+    KvService,
+    {
+      get: async (request, context) => {
+        switch (request.key) {
+          case "refused":
+            throw new ConnectError("grüße: no", Code.FailedPrecondition, { "x-meta": "a" }, [
+              { desc: ErrorDetailSchema, value: { reason: "notLeader", leaderId: 3n } },
+            ]);
+          case "relayed":
+            // As a client of Connect throws it: with the headers of the answer that it got.
+            throw new ConnectError("no", Code.NotFound, {
+              "content-type": "application/json",
+              "content-length": "3",
+              "x-meta": "a",
+            });
+          case "unexpected":
+            throw new Error("secret");
+          case "headers":
+            context.responseHeader.set("x-header", context.requestHeader.get("x-request") ?? "none");
+            context.responseTrailer.set("x-trailer", `${context.protocolName} ${context.method.name}`);
+            return { found: true };
+          case "headers, and refused":
+            context.responseHeader.set("x-header", "a");
+            context.responseTrailer.set("x-trailer", "b");
+            throw new ConnectError("no", Code.NotFound, { "x-meta": "c" });
+          case "unfit":
+            // Of a connection, which HTTP/2 has no place for.
+            context.responseHeader.set("keep-alive", "1");
+            return { found: true };
+          case "waits":
+            waiting.emit("call", context.signal);
+            await once(context.signal, "abort");
+            throw context.signal.reason;
+          case "large":
+            return { value: new Uint8Array(MAX_BYTES + 1) };
+          default:
+            return { found: true, value: new TextEncoder().encode(request.key), version: 7n };
+        }
+      },
+    },
+    { readMaxBytes: MAX_BYTES, writeMaxBytes: MAX_BYTES },
+  );
+  router.service(
+    RaftMetricsService,
+    { leader: () => ({ leaderId: 1n }) },
+    { interceptors: [(next) => next] },
+  );
+}
+
+beforeAll(async () => {
+  listener = await listenHttp2({
+    host: "127.0.0.1",
+    port: 0,
+    routes,
+    logger: new RecordingLogger(),
+    shutdownGraceMs: 50,
+  });
+  const stock = createServer(connectNodeAdapter({ routes }));
+  await new Promise<void>((resolve) => stock.listen(0, "127.0.0.1", () => resolve()));
+  sessions = {
+    ours: connect(`http://127.0.0.1:${listener.address.port}`),
+    stock: connect(`http://127.0.0.1:${(stock.address() as AddressInfo).port}`),
+  };
+  cleanups.push(async () => {
+    sessions.ours.destroy();
+    sessions.stock.destroy();
+    await listener.close();
+    await new Promise<void>((resolve) => stock.close(() => resolve()));
+  });
+});
+
+afterAll(async () => {
+  for (const cleanup of cleanups) await cleanup();
+});
+
+interface Answer {
+  readonly headers: Record<string, unknown>;
+  readonly trailers: Record<string, unknown>;
+  readonly body: string;
+}
+
+function plain(headers: IncomingHttpHeaders): Record<string, unknown> {
+  const result: Record<string, unknown> = { ...headers };
+  for (const name of ["date", "content-length", "accept-encoding", "grpc-accept-encoding", "grpc-encoding"])
+    delete result[name];
+  // Escaped as gRPC asks for here, as for a URL there: grpc-message.test.ts.
+  if (typeof result["grpc-message"] === "string") {
+    result["grpc-message"] = withoutSize(decodeURIComponent(result["grpc-message"]));
+  }
+  return result;
+}
+
+/** Which of them knows how large a message is that is too large depends on how it came. */
+function withoutSize(message: string): string {
+  return message.replace(/message size \d+ is/, "message size is");
+}
+
+function exchange(
+  session: ClientHttp2Session,
+  headers: Record<string, string>,
+  body: Uint8Array,
+): Promise<Answer> {
+  return new Promise((resolve, reject) => {
+    const stream = session.request({ ":method": "POST", ":path": "/raftnode.v1.KvService/Get", ...headers });
+    let answered: IncomingHttpHeaders = {};
+    let trailers: IncomingHttpHeaders = {};
+    const chunks: Buffer[] = [];
+    stream.on("response", (received) => {
+      answered = received;
+    });
+    stream.on("trailers", (received) => {
+      trailers = received;
+    });
+    stream.on("data", (chunk: Buffer) => chunks.push(chunk));
+    stream.on("error", reject);
+    stream.on("close", () => {
+      const text = Buffer.concat(chunks);
+      const isJson = String(answered["content-type"]).includes("json");
+      resolve({
+        headers: plain(answered),
+        trailers: plain(trailers),
+        body: isJson ? withoutSize(JSON.stringify(JSON.parse(text.toString()))) : text.toString("hex"),
+      });
+    });
+    stream.end(body);
+  });
+}
+
+function request(key: string): Uint8Array {
+  return toBinary(GetRequestSchema, create(GetRequestSchema, { key }));
+}
+
+function frame(message: Uint8Array, flags = 0): Uint8Array {
+  const prefix = Buffer.alloc(5);
+  prefix[0] = flags;
+  prefix.writeUInt32BE(message.length, 1);
+  return Buffer.concat([prefix, message]);
+}
+
+const CONNECT = { "content-type": "application/proto", "connect-protocol-version": "1" };
+const GRPC = { "content-type": "application/grpc+proto", te: "trailers" };
+const JSON_TYPE = { "content-type": "application/json" };
+
+interface Case {
+  readonly title: string;
+  readonly headers: Record<string, string>;
+  readonly body: Uint8Array;
+}
+
+const KEYS = ["a", "", "refused", "unexpected", "headers", "headers, and refused", "large"];
+const CASES: readonly Case[] = [
+  ...KEYS.map((key) => ({
+    title: `Connect, ${key || "an empty message"}`,
+    headers: CONNECT,
+    body: request(key),
+  })),
+  ...KEYS.map((key) => ({
+    title: `gRPC, ${key || "an empty message"}`,
+    headers: GRPC,
+    body: frame(request(key)),
+  })),
+  { title: "an error of another server", headers: CONNECT, body: request("relayed") },
+  { title: "request headers", headers: { ...CONNECT, "x-request": "seen" }, body: request("headers") },
+  {
+    title: "gRPC request headers",
+    headers: { ...GRPC, "x-request": "seen" },
+    body: frame(request("headers")),
+  },
+  {
+    title: "gRPC without +proto",
+    headers: { ...GRPC, "content-type": "application/grpc" },
+    body: frame(request("a")),
+  },
+  { title: "no protocol version", headers: { "content-type": "application/proto" }, body: request("a") },
+  {
+    title: "a wrong protocol version",
+    headers: { ...CONNECT, "connect-protocol-version": "9" },
+    body: request("a"),
+  },
+  { title: "JSON", headers: JSON_TYPE, body: Buffer.from('{"key":"a"}') },
+  { title: "malformed JSON", headers: JSON_TYPE, body: Buffer.from('{"key":') },
+  { title: "a gRPC body without a message", headers: GRPC, body: new Uint8Array(0) },
+  { title: "a truncated gRPC frame", headers: GRPC, body: frame(request("a")).subarray(0, 6) },
+  { title: "a truncated gRPC prefix", headers: GRPC, body: frame(request("a")).subarray(0, 3) },
+  {
+    title: "two gRPC messages",
+    headers: GRPC,
+    body: Buffer.concat([frame(request("a")), frame(request("a"))]),
+  },
+  { title: "a compressed gRPC frame without an encoding", headers: GRPC, body: frame(request("a"), 1) },
+  {
+    title: "gzip over gRPC",
+    headers: { ...GRPC, "grpc-encoding": "gzip" },
+    body: frame(gzipSync(request("a")), 1),
+  },
+  { title: "gzip", headers: { ...CONNECT, "content-encoding": "gzip" }, body: gzipSync(request("a")) },
+  {
+    title: "Brotli",
+    headers: { ...CONNECT, "content-encoding": "br" },
+    body: brotliCompressSync(request("a")),
+  },
+  { title: "an unknown compression", headers: { ...CONNECT, "content-encoding": "zip" }, body: request("a") },
+  {
+    title: "an unknown compression over gRPC",
+    headers: { ...GRPC, "grpc-encoding": "zip" },
+    body: frame(request("a")),
+  },
+  {
+    title: "a deadline that is met",
+    headers: { ...CONNECT, "connect-timeout-ms": "9000" },
+    body: request("a"),
+  },
+  {
+    title: "a deadline that is not",
+    headers: { ...CONNECT, "connect-timeout-ms": "20" },
+    body: request("waits"),
+  },
+  {
+    title: "a gRPC deadline that is not",
+    headers: { ...GRPC, "grpc-timeout": "20m" },
+    body: frame(request("waits")),
+  },
+  {
+    title: "a deadline that is no number",
+    headers: { ...CONNECT, "connect-timeout-ms": "soon" },
+    body: request("a"),
+  },
+  {
+    title: "a gRPC deadline that is none",
+    headers: { ...GRPC, "grpc-timeout": "1week" },
+    body: frame(request("a")),
+  },
+  { title: "a message at the limit", headers: CONNECT, body: request("k".repeat(MAX_BYTES - 3)) },
+  { title: "a gRPC message at the limit", headers: GRPC, body: frame(request("k".repeat(MAX_BYTES - 3))) },
+  { title: "a message just beyond the limit", headers: CONNECT, body: request("k".repeat(MAX_BYTES - 2)) },
+  {
+    title: "a gRPC message just beyond the limit",
+    headers: GRPC,
+    body: frame(request("k".repeat(MAX_BYTES - 2))),
+  },
+  { title: "an unknown content type", headers: { "content-type": "text/plain" }, body: request("a") },
+  { title: "no content type", headers: {}, body: request("a") },
+  { title: "gRPC-web", headers: { "content-type": "application/grpc-web+proto" }, body: frame(request("a")) },
+  { title: "PUT", headers: { ...CONNECT, ":method": "PUT" }, body: request("a") },
+  {
+    title: "a method that is not implemented",
+    headers: { ...CONNECT, ":path": "/raftnode.v1.KvService/Set" },
+    body: request("a"),
+  },
+  {
+    title: "a service behind an interceptor",
+    headers: { ...CONNECT, ":path": "/raftnode.v1.RaftMetricsService/Leader" },
+    body: new Uint8Array(0),
+  },
+  {
+    title: "a query on the path",
+    headers: { ...CONNECT, ":path": "/raftnode.v1.KvService/Get?x=1" },
+    body: request("a"),
+  },
+];
+
+describe("a unary call on a stream of its own", () => {
+  it.each(CASES)("is answered as connect-node does: $title", async ({ headers, body }) => {
+    const [ours, theirs] = [
+      await exchange(sessions.ours, headers, body),
+      await exchange(sessions.stock, headers, body),
+    ];
+    expect(ours).toEqual(theirs);
+    expect(Number(ours.headers[":status"])).toBeGreaterThan(0);
+  });
+
+  it("with a body far beyond the limit is answered without reading all of it, where connect-node leaves it open", async () => {
+    const huge = request("k".repeat(10_000_000));
+    const connect = await exchange(sessions.ours, CONNECT, huge);
+    expect(connect.headers[":status"]).toBe(429);
+    expect(connect.body).toMatch(/resource_exhausted.*readMaxBytes/);
+    const grpc = await exchange(sessions.ours, GRPC, frame(huge));
+    expect(grpc.trailers).toMatchObject({ "grpc-status": "8" });
+    const json = await exchange(sessions.ours, JSON_TYPE, Buffer.from(`{"key":"${"k".repeat(10_000_000)}"}`));
+    expect(json.headers[":status"]).toBe(429);
+  });
+
+  it.each([
+    ["Connect", CONNECT, request("unfit")],
+    ["gRPC", GRPC, frame(request("unfit"))],
+    ["JSON", JSON_TYPE, Buffer.from('{"key":"unfit"}')],
+  ])("is given up when its answer cannot be written: %s", async (_, headers, body) => {
+    await expect(exchange(sessions.ours, headers, body)).rejects.toThrow("INTERNAL_ERROR");
+  });
+
+  it("is the caller's fault when the message is none, as with JSON", async () => {
+    const none = new Uint8Array([0xff, 0xff]);
+    const connect = await exchange(sessions.ours, CONNECT, none);
+    expect(connect.headers[":status"]).toBe(400);
+    expect(connect.body).toMatch(/invalid_argument.*not a valid raftnode\.v1\.GetRequest/);
+    const grpc = await exchange(sessions.ours, GRPC, frame(none));
+    expect(grpc.trailers).toMatchObject({ "grpc-status": "3" });
+  });
+
+  it("is understood by connect-node's clients", async () => {
+    const baseUrl = `http://127.0.0.1:${listener.address.port}`;
+    for (const transport of [
+      createConnectTransport({ baseUrl, httpVersion: "2" }),
+      createGrpcTransport({ baseUrl }),
+    ]) {
+      const client = createClient(KvService, transport);
+      expect((await client.get({ key: "a" })).version).toBe(7n);
+      const error = ConnectError.from(
+        await client.get({ key: "refused" }).catch((thrown: unknown) => thrown),
+      );
+      expect(error.code).toBe(Code.FailedPrecondition);
+      expect(error.rawMessage).toBe("grüße: no");
+      expect(error.findDetails(ErrorDetailSchema)[0]?.leaderId).toBe(3n);
+      expect(error.metadata.get("x-meta")).toBe("a");
+    }
+  });
+
+  it("aborts the signal of a handler whose client went away, and lives on", async () => {
+    const stream = sessions.ours.request({
+      ":method": "POST",
+      ":path": "/raftnode.v1.KvService/Get",
+      ...CONNECT,
+    });
+    stream.on("error", () => {});
+    const called = once(waiting, "call");
+    stream.end(request("waits"));
+    const [signal] = await called;
+    stream.close(8);
+    await once(signal, "abort");
+    const half = sessions.ours.request({
+      ":method": "POST",
+      ":path": "/raftnode.v1.KvService/Get",
+      ...CONNECT,
+    });
+    half.on("error", () => {});
+    half.write(request("a"));
+    // What came before it on the connection has arrived when this is answered.
+    await exchange(sessions.ours, CONNECT, request("a"));
+    half.close(8);
+    await once(half, "close");
+    expect((await exchange(sessions.ours, CONNECT, request("a"))).headers[":status"]).toBe(200);
+  });
+});

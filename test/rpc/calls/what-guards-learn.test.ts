@@ -1,0 +1,84 @@
+// A call guard is given the same facts of a caller, by whatever protocol it calls: the token, the certificate, the address, and the
+// name by which it reached the node.
+
+import { connect } from "node:http2";
+import type { ConnectRouter } from "@connectrpc/connect";
+import { afterAll, beforeAll, expect, test } from "vitest";
+import { KvService } from "../../../src/gen/service_pb.js";
+import type { GuardedCall } from "../../../src/rpc/calls/call-guard.js";
+import { http1OnSharedPort } from "../../../src/rpc/listeners/http1-server.js";
+import { type Http2Listener, listenHttp2 } from "../../../src/rpc/listeners/http2-server.js";
+import { createAuthority } from "../../transport/support/certificates.js";
+import { RecordingLogger } from "../../transport/support/doubles.js";
+import { GATEWAY, openOnHttp1, openOnHttp2, WAYS, type Way } from "../support/ways.js";
+
+const authority = createAuthority("test authority");
+const client = authority.issue("client");
+const seen: GuardedCall[] = [];
+let open: Http2Listener;
+let secure: Http2Listener;
+
+beforeAll(async () => {
+  const options = {
+    ...{ host: "127.0.0.1", port: 0, logger: new RecordingLogger(), shutdownGraceMs: 20, gateway: GATEWAY },
+    routes: (router: ConnectRouter) =>
+      router.service(KvService, {
+        get: () => ({}),
+        async *watch() {
+          yield {};
+        },
+      }),
+    guard: (call: GuardedCall) => void seen.push(call),
+  };
+  const tls = { ...authority.issue("node"), requestCert: true, rejectUnauthorized: true };
+  open = await listenHttp2({ ...options, http1: http1OnSharedPort(options) });
+  secure = await listenHttp2({ ...options, tls, http1: http1OnSharedPort(options) });
+});
+
+afterAll(() => Promise.all([open.close(), secure.close()]));
+
+/** What a caller shows, and what that says. */
+const SHOWN: readonly (readonly [headers: Readonly<Record<string, string>>, authorization?: string])[] = [
+  [{}],
+  [{ authorization: "Bearer a" }, "Bearer a"],
+  [{ authorization: "a" }, "Bearer a"],
+  [{ token: "a" }, "Bearer a"],
+  [{ authorization: "Bearer a", token: "b" }, "Bearer a"],
+  [{ authorization: "Basic a" }, "Basic a"],
+];
+
+async function learned(way: Way, isSecure: boolean, headers: Readonly<Record<string, string>>) {
+  seen.length = 0;
+  const { port } = (isSecure ? secure : open).address;
+  const tls = isSecure ? client : undefined;
+  const session =
+    way.http === "2" ? connect(`http${isSecure ? "s" : ""}://127.0.0.1:${port}`, tls) : undefined;
+  const call =
+    session === undefined ? openOnHttp1(port, way, headers, tls) : openOnHttp2(session, way, headers);
+  call.request.end(way.body(0));
+  const { status, body } = await call.answer;
+  body.resume();
+  await call.closed;
+  session?.destroy();
+  expect(status).toBe(200);
+  expect(seen.length).toBeGreaterThan(0);
+  return { port, calls: seen.map(({ method, ...call }) => ({ ...call, method: method.name })) };
+}
+
+test.each(WAYS)("by %s", async (_, way) => {
+  const method = way.isStream ? "Watch" : "Get";
+  const remoteAddress = "127.0.0.1";
+  for (const [headers, authorization] of SHOWN) {
+    // HTTP/2 has a name of its own for it, which says nothing of web pages.
+    const host = way.http === "2" ? { host: "a.name" } : {};
+    const { port, calls } = await learned(way, false, { ...headers, ...host });
+    const connection = { remoteAddress, isEncrypted: false, isCertified: false, certificateNames: [] };
+    for (const call of calls) {
+      expect(call).toEqual({ method, connection, authorization, host: host.host ?? `127.0.0.1:${port}` });
+    }
+  }
+  const names = ["client", "client", "localhost"];
+  const connection = { remoteAddress, isEncrypted: true, isCertified: true, certificateNames: names };
+  const { calls } = await learned(way, true, { authorization: "Bearer a" });
+  for (const call of calls) expect(call).toMatchObject({ method, connection, authorization: "Bearer a" });
+});

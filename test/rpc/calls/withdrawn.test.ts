@@ -1,0 +1,149 @@
+// A permission may be withdrawn at every moment of a call of every kind. From then on nothing is begun and nothing answered, however
+// far the request has come. Only where a request has a single answer, who has sent all of it is told what became of it.
+
+import { Code, ConnectError, type ConnectRouter } from "@connectrpc/connect";
+import { createMethodUrl } from "@connectrpc/connect/protocol";
+import { expect, test } from "vitest";
+import { CallService, KvService, PlacementCenterService } from "../../../src/gen/service_pb.js";
+import type { Admission } from "../../../src/rpc/calls/call-guard.js";
+import { FrameReader } from "../../../src/rpc/wire/message-frames.js";
+import { nearNode } from "./near-node.js";
+
+/** What happens to a call, in this order. */
+const STEPS = [
+  ...["its headers came", "a part of its message came", "its message was whole", "its request ended"],
+  ...["it had an answer", "it had another answer", "it was over"],
+];
+const [FIRST_ANSWER, LAST] = [4, STEPS.length];
+
+const KINDS = {
+  unary: { method: KvService.method.get, answers: 1 },
+  server_streaming: { method: KvService.method.watch, answers: 2 },
+  client_streaming: { method: PlacementCenterService.method.installSnapshot, answers: 1 },
+  bidi_streaming: { method: CallService.method.exchange, answers: 2 },
+};
+type Kind = keyof typeof KINDS;
+
+/** A call whose steps the test takes. */
+function open(kind: Kind) {
+  const { method } = KINDS[kind];
+  const steps = STEPS.map(() => {
+    let take = (): void => undefined;
+    const taken = new Promise<void>((resolve) => {
+      take = resolve;
+    });
+    return { take, taken };
+  });
+  const listeners = new Set<Parameters<Admission["onWithdrawn"]>[0]>();
+  const seen = { hasBegun: false, answers: 0, code: "", listeners };
+  let refusal: ConnectError | undefined;
+  let hasLeft = false;
+
+  async function* answers() {
+    seen.hasBegun = true;
+    for (const step of steps.slice(FIRST_ANSWER, -1)) {
+      await step.taken;
+      yield {};
+    }
+  }
+  async function first() {
+    await answers().next();
+    return {};
+  }
+  const routes = (router: ConnectRouter) => {
+    router.service(KvService, { get: first, watch: answers });
+    router.rpc(PlacementCenterService.method.installSnapshot, async (messages) => {
+      for await (const _ of messages);
+      return first();
+    });
+    router.rpc(CallService.method.exchange, async function* (messages) {
+      for await (const _ of messages);
+      yield* answers();
+    });
+  };
+  const guard = (): Admission => {
+    if (refusal !== undefined) throw refusal;
+    return {
+      onWithdrawn: (listener) => {
+        listeners.add(listener);
+        return () => listeners.delete(listener);
+      },
+    };
+  };
+  const call = async (): Promise<void> => {
+    await steps[0]?.taken;
+    // The exchange has a path of its own only in binary.
+    const type = kind === "unary" ? "application/proto" : "application/connect+json";
+    const { stream, heard, ended } = nearNode({ routes, guard }).open({
+      path: createMethodUrl("/", method),
+      type,
+    });
+    const bytes = Buffer.from(kind === "unary" ? "\n\x01k" : "\0\0\0\0\x02{}");
+    await steps[1]?.taken;
+    stream.take(bytes.subarray(0, 2));
+    await steps[2]?.taken;
+    stream.take(bytes.subarray(2));
+    await steps[3]?.taken;
+    if (hasLeft) return stream.close();
+    stream.requestEnded();
+    await ended;
+    seen.code = /"code":"(\w+)"/.exec(heard.body)?.[1] ?? "";
+    if (kind === "unary") seen.answers = seen.code === "" ? 1 : 0;
+    else seen.answers = [...new FrameReader(1_000).push(Buffer.from(heard.body, "latin1"))].length - 1;
+  };
+  const ended = call();
+  return {
+    seen,
+    ended,
+    /** And all that follows from it. */
+    take: async (at: number) => {
+      steps[at]?.take();
+      await new Promise((resolve) => setImmediate(resolve));
+    },
+    withdraw: () => {
+      const error = new ConnectError("the token was revoked", Code.Unauthenticated);
+      refusal = error;
+      for (const listener of [...listeners]) {
+        listeners.delete(listener);
+        listener(error);
+      }
+    },
+    leave: () => {
+      hasLeft = true;
+    },
+  };
+}
+
+const MOMENTS = Object.keys(KINDS).flatMap((kind) =>
+  [...STEPS, "everything"].map((step, at) => [kind as Kind, step, at] as const),
+);
+
+test.each(MOMENTS)("a %s call whose permission is withdrawn before %s", async (kind, _, moment) => {
+  const { seen, ended, take, withdraw } = open(kind);
+  for (let at = 0; at < LAST; at += 1) {
+    if (at === moment) withdraw();
+    await take(at);
+  }
+  await ended;
+  const { answers } = KINDS[kind];
+  const isServed = moment >= FIRST_ANSWER;
+  const before = Math.min(answers, moment - FIRST_ANSWER);
+  const expected = !isServed ? 0 : answers === 1 ? 1 : before;
+  expect(seen).toMatchObject({
+    ...{ hasBegun: isServed, answers: expected },
+    code: expected === answers ? "" : "unauthenticated",
+  });
+  expect(seen.listeners.size).toBe(0);
+});
+
+test.each(Object.keys(KINDS))(
+  "a %s call is forgotten when its client leaves before it has sent all",
+  async (kind) => {
+    const { seen, ended, take, leave } = open(kind as Kind);
+    leave();
+    for (let at = 0; at < LAST; at += 1) await take(at);
+    await ended;
+    expect(seen).toMatchObject({ hasBegun: false, answers: 0 });
+    expect(seen.listeners.size).toBe(0);
+  },
+);

@@ -1,0 +1,217 @@
+// The server's side of the calls on one exchange: what their handlers are given and told, and when and how their answers leave.
+
+import { once } from "node:events";
+import { create, toBinary } from "@bufbuild/protobuf";
+import { Code, ConnectError, type HandlerContext } from "@connectrpc/connect";
+import { endStreamFromJson } from "@connectrpc/connect/protocol-connect";
+import { afterEach, beforeEach, expect, test, vi } from "vitest";
+import { GetRequestSchema, KvService } from "../../../src/gen/service_pb.js";
+import {
+  EXCHANGE_PATH,
+  encodeRequest,
+  MAX_SHARED_BYTES,
+  type OutgoingCall,
+  readResponse,
+} from "../../../src/rpc/exchange/exchange-codec.js";
+import type { RequestHeaders } from "../../../src/rpc/http2/request-headers.js";
+import { FrameReader, writeFramePrefix } from "../../../src/rpc/wire/message-frames.js";
+import { lazyContextOf } from "../../../src/services/leader/lazy-call-context.js";
+import { nearNode, settle } from "../calls/near-node.js";
+
+const MAX_BYTES = 100_000;
+const TYPE = "application/connect+proto";
+
+beforeEach(() => void vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout", "performance"] }));
+afterEach(() => void vi.useRealTimers());
+
+function callOf(id: number, key: string, more: Partial<OutgoingCall> = {}): OutgoingCall {
+  const body = toBinary(GetRequestSchema, create(GetRequestSchema, { key }));
+  return { id, path: "/raftnode.v1.KvService/Get", headers: {}, body, timeoutMs: 0, ...more };
+}
+
+/** To a node whose handler does what a key says. @param room for answers */
+function open(headers: RequestHeaders = {}, room?: number) {
+  const begun: HandlerContext[] = [];
+  const shutdown = new AbortController();
+  const node = nearNode({
+    ...{ maxBytes: MAX_BYTES, shutdownSignal: shutdown.signal },
+    routes: (router) =>
+      router.rpc(KvService.method.get, async ({ key }, context) => {
+        begun.push(context);
+        if (key === "fails") throw new ConnectError("no", Code.NotFound);
+        if (key === "waits") await once(context.signal, "abort");
+        return { value: Buffer.alloc(key === "large" ? MAX_SHARED_BYTES / 3 : 0) };
+      }),
+  });
+  const call = node.open({ path: EXCHANGE_PATH, type: TYPE }, headers, room);
+  const frames = () => [...new FrameReader(MAX_BYTES).push(Buffer.from(call.heard.body, "latin1"))];
+  return {
+    ...{ ...call, begun, shutdown, held: node.held },
+    send: (calls: readonly OutgoingCall[], cancelled: readonly number[] = []): Promise<void> => {
+      call.stream.take(Buffer.concat(encodeRequest(calls, cancelled)));
+      return settle();
+    },
+    /** Message by message: the ids of its answers, or the code with which it ends the stream. */
+    messages: () =>
+      frames().map(({ flags, body }) =>
+        flags === 0
+          ? [...readResponse(body)].map(({ id }) => id)
+          : { end: endStreamFromJson(body).error?.code },
+      ),
+  };
+}
+
+test("a stream is answered before its first call, also one that says that it is not compressed", () => {
+  expect(open({ "connect-content-encoding": "identity" }).heard.headers).toEqual([
+    { ":status": "200", "content-type": TYPE },
+  ]);
+});
+
+test("a call has its own deadline and headers, over those of its stream, and no other call has them", async () => {
+  const { begun, send } = open({ "x-a": "shared", "x-b": "shared" });
+  await send([callOf(1, "", { headers: { "x-b": "own", "x-c": "own" }, timeoutMs: 500 }), callOf(2, "")]);
+  const given = begun.map((context) => [
+    ...["x-a", "x-b", "x-c"].map((name) => context.requestHeader.get(name)),
+    { hasOwn: lazyContextOf(context)?.hasRequestHeader("x-c"), timeoutMs: context.timeoutMs() },
+  ]);
+  expect(given).toEqual([
+    ["shared", "own", "own", { hasOwn: true, timeoutMs: 500 }],
+    ["shared", "shared", null, { hasOwn: false, timeoutMs: undefined }],
+  ]);
+});
+
+test("a call is for the group of its stream, unless it names another", async () => {
+  const { send, heard, begun } = open({ "raft-group": "7" });
+  const own = (headers: Record<string, string>) => ({ headers });
+  await send([callOf(1, ""), callOf(2, "", own({ "x-a": "1" })), callOf(3, "", own({ "raft-group": "0" }))]);
+  expect(heard.body.match(/group 7 is not open/g)).toHaveLength(2);
+  expect(begun.map(({ protocolName }) => protocolName)).toEqual(["connect"]);
+});
+
+test("whoever listens for the end of a call hears of it once, and not of the end of another", async () => {
+  const { begun, stream } = open();
+  stream.take(Buffer.concat(encodeRequest([callOf(1, "waits"), callOf(2, "waits")], [])));
+  const told: string[] = [];
+  for (const [nth, context] of begun.entries()) {
+    const ending = lazyContextOf(context)?.ending;
+    ending?.onEnd(() => told.push(`call ${nth + 1}`));
+    ending?.onEnd(() => told.push("who has stopped listening"))();
+  }
+  stream.take(Buffer.concat(encodeRequest([], [2, 2, 7])));
+  expect(told).toEqual(["call 2"]);
+  stream.close();
+  expect(told).toEqual(["call 2", "call 1"]);
+  expect(begun.map(({ signal: { aborted } }) => ({ aborted }))).toEqual([
+    { aborted: true },
+    { aborted: true },
+  ]);
+});
+
+test("the id of a call that is over may be used again", async () => {
+  const { send, messages } = open();
+  await send([callOf(1, "waits")], [1]);
+  for (const key of ["fails", ""]) await send([callOf(1, key)]);
+  expect(messages()).toEqual([[1], [1]]);
+});
+
+test("answers of one turn share messages, as far as those have room", async () => {
+  const { send, messages } = open();
+  await send([1, 2, 3, 4, 5].map((id) => callOf(id, "large")));
+  expect(messages()).toEqual([[1, 2], [3, 4], [5]]);
+});
+
+test("an answer that may wait does so for 25 ms, whatever joins it, and an error does not wait", async () => {
+  const { send, messages } = open();
+  const deferrable = true;
+  await send([callOf(1, "", { deferrable })]);
+  vi.advanceTimersByTime(24);
+  await send([callOf(2, "", { deferrable })]);
+  expect(messages()).toEqual([]);
+  vi.advanceTimersByTime(1);
+  await send([callOf(3, "", { deferrable })]);
+  await send([callOf(4, "fails", { deferrable })]);
+  expect([messages(), vi.getTimerCount()]).toEqual([
+    [
+      [1, 2],
+      [3, 4],
+    ],
+    0,
+  ]);
+});
+
+test.each([
+  ["has sent all", [[1], { end: undefined }]],
+  ["leaves", []],
+])("an answer that waits when its client %s", async (does, expected) => {
+  const { stream, send, messages } = open();
+  await send([callOf(1, "", { deferrable: true })]);
+  if (does === "leaves") stream.close();
+  else {
+    stream.requestEnded();
+    vi.advanceTimersByTime(25);
+  }
+  expect([messages(), vi.getTimerCount()]).toEqual([expected, 0]);
+});
+
+test("an answer that is ready when its client has sent all leaves before the end", async () => {
+  const { stream, messages } = open();
+  stream.take(Buffer.concat(encodeRequest([callOf(1, "")], [])));
+  // After its handler, and within the same turn.
+  for (let ticks = 0; ticks < 2; ticks += 1) await new Promise((resolve) => process.nextTick(resolve));
+  expect(messages()).toEqual([]);
+  stream.requestEnded();
+  await settle();
+  expect(messages()).toEqual([[1], { end: undefined }]);
+});
+
+test("calls that wait for a slow client when the node closes are answered before the end", async () => {
+  const { send, shutdown, widen, messages } = open({}, 0);
+  for (const id of [1, 2]) await send([callOf(id, "")]);
+  shutdown.abort();
+  widen(1_000);
+  await settle();
+  expect(messages()).toEqual([[1], [2], { end: undefined }]);
+});
+
+test("what has waited behind nonsense for a slow client is not begun", async () => {
+  const { stream, begun, send, widen, messages } = open({}, 0);
+  await send([callOf(1, "")]);
+  const messageOf = (id: number) => encodeRequest([callOf(id, "")], []);
+  stream.take(Buffer.concat([...messageOf(2), Buffer.from([0, 0, 0, 0, 2, 0xff, 0xff]), ...messageOf(3)]));
+  widen(1_000);
+  await settle();
+  expect([begun.length, messages()]).toEqual([2, [[1], [2], { end: Code.InvalidArgument }]]);
+});
+
+test("a client that reads nothing can send no more than one message that waits, until it reads", async () => {
+  const { heard, begun, send, widen, messages } = open({}, 0);
+  await send([callOf(1, ""), callOf(2, "waits", { timeoutMs: 100 })]);
+  await send([callOf(3, "")]);
+  const { releasedBytes } = heard;
+  await send([callOf(4, "")]);
+  // Another answer makes no room either.
+  vi.advanceTimersByTime(100);
+  await settle();
+  expect([begun.length, heard.releasedBytes]).toEqual([2, releasedBytes]);
+  widen(1_000);
+  await settle();
+  expect(messages().flat()).toEqual([1, 2, 3, 4]);
+});
+
+test.each([
+  [0, []],
+  [1, [{ end: Code.ResourceExhausted }]],
+])("a message may be as large as one call and all that shares it: %i more", (more, expected) => {
+  const scene = open();
+  const beginning = Buffer.alloc(6);
+  writeFramePrefix(beginning, MAX_BYTES + MAX_SHARED_BYTES + more);
+  for (const piece of [beginning.subarray(0, 2), beginning.subarray(2)]) scene.stream.take(piece);
+  expect(scene.messages()).toEqual(expected);
+});
+
+test("a client that has sent nonsense and leaves is waited for no longer", () => {
+  const { stream } = open();
+  stream.take(Buffer.concat([...encodeRequest([callOf(1, "waits")], []), Buffer.from([1, 0, 0, 0, 0])]));
+  stream.close();
+  expect(vi.getTimerCount()).toBe(0);
+});

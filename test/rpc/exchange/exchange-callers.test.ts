@@ -1,0 +1,186 @@
+// Calls on one stream whose callers have gone, or have nothing to show: they are not served, and others are none the worse.
+
+import { getEventListeners } from "node:events";
+import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
+import { Code, ConnectError } from "@connectrpc/connect";
+import { expect, onTestFinished, test, vi } from "vitest";
+import {
+  ErrorDetailSchema,
+  GetRequestSchema,
+  GetResponseSchema,
+  KvService,
+} from "../../../src/gen/service_pb.js";
+import { ExchangeClient, type ExchangeClientOptions } from "../../../src/rpc/exchange/exchange-client.js";
+import { callByExchange } from "../../../src/rpc/exchange/exchange-transport.js";
+import type { UnaryCall } from "../../../src/rpc/exchange/pending-call.js";
+import { DEFAULT_TRANSPORT_LIMITS } from "../../../src/rpc/limits.js";
+import { listenHttp2 } from "../../../src/rpc/listeners/http2-server.js";
+import { Http2Session } from "../../../src/rpc/sessions/http2-session.js";
+import { TransportError } from "../../../src/rpc/transport-errors.js";
+import { RecordingLogger, systemClock } from "../../transport/support/doubles.js";
+
+/** No field can hold it. */
+const UNFIT = { desc: ErrorDetailSchema, value: { leaderId: -1n } };
+
+/** A server that notes what it is asked for, and answers `late` only when it is told to. */
+async function open(options: Partial<ExchangeClientOptions> = {}) {
+  const asked: string[] = [];
+  let answerLate = (): void => undefined;
+  const late = new Promise<void>((resolve) => {
+    answerLate = resolve;
+  });
+  const listener = await listenHttp2({
+    ...{ host: "127.0.0.1", port: 0, logger: new RecordingLogger(), shutdownGraceMs: 50 },
+    routes: (router) =>
+      router.service(KvService, {
+        get: async ({ key }, { timeoutMs }) => {
+          asked.push(key);
+          if (key === "deadline") return { value: Buffer.from(timeoutMs() === undefined ? "none" : "some") };
+          if (key.startsWith("late")) await late;
+          if (key === "no") throw new ConnectError("not here", Code.FailedPrecondition, undefined, [UNFIT]);
+          return { value: Buffer.from(key) };
+        },
+      }),
+  });
+  const session = new Http2Session({
+    ...{ authority: `http://127.0.0.1:${listener.address.port}`, clock: systemClock, random: () => 0 },
+    limits: { ...DEFAULT_TRANSPORT_LIMITS, closeGraceMs: 50 },
+  });
+  const exchange = new ExchangeClient({
+    ...{ source: session, clock: systemClock, maxResponseBytes: 1_000 },
+    ...options,
+  });
+  onTestFinished(async () => {
+    exchange.close();
+    await session.close();
+    await listener.close();
+  });
+  const get = async (key: string, call: Partial<UnaryCall> = {}): Promise<string> => {
+    const body = toBinary(GetRequestSchema, create(GetRequestSchema, { key }));
+    const answer = await exchange.call({
+      ...{ path: "/raftnode.v1.KvService/Get", headers: {}, body, deadlineMs: 60_000 },
+      ...call,
+    });
+    return Buffer.from(fromBinary(GetResponseSchema, answer).value).toString();
+  };
+  return { asked, answerLate: () => answerLate(), session, exchange, get };
+}
+
+test("a caller that has gone before its call is not served", async () => {
+  const { asked, get } = await open();
+  const signal = AbortSignal.abort(new Error("enough"));
+  await expect(get("never", { signal })).rejects.toThrow("enough");
+  expect(await get("next")).toBe("next");
+  expect([asked, getEventListeners(signal, "abort")]).toEqual([["next"], []]);
+});
+
+test("a caller that names no deadline may wait for as long as it likes, and hears that it has given up", async () => {
+  const { asked, exchange } = await open();
+  const caller = new AbortController();
+  const call = { input: { key: "late" }, headers: {}, timeoutMs: 0, signal: caller.signal };
+  const given = callByExchange(exchange, KvService.method.get, call);
+  await expect.poll(() => asked.length, { interval: 1 }).toBe(1);
+  caller.abort(new Error("enough"));
+  await expect(given).rejects.toMatchObject({ code: Code.Canceled, rawMessage: "enough" });
+});
+
+test("a caller may go when the stream takes no more calls, and others get their answers on it", async () => {
+  const { asked, answerLate, exchange, get } = await open();
+  const caller = new AbortController();
+  const given = get("late, for nobody", { signal: caller.signal });
+  const waiting = get("late");
+  await expect.poll(() => asked.length, { interval: 1 }).toBe(2);
+  exchange.close();
+  caller.abort(new Error("enough"));
+  await expect(given).rejects.toThrow("enough");
+  answerLate();
+  expect(await waiting).toBe("late");
+});
+
+test("a caller that goes before it has heard anything costs the others no new stream", async () => {
+  const { asked, session, get } = await open();
+  const opened = vi.spyOn(session, "request");
+  expect(await get("a")).toBe("a");
+  const caller = new AbortController();
+  const given = get("late", { signal: caller.signal });
+  await expect.poll(() => asked, { interval: 1 }).toEqual(["a", "late"]);
+  caller.abort(new Error("enough"));
+  await expect(given).rejects.toThrow("enough");
+  expect(await get("b")).toBe("b");
+  expect(opened).toHaveBeenCalledTimes(1);
+});
+
+test("a call that leaves in its last moment has a deadline all the same", async () => {
+  // It had to wait for its connection, and its own timer has not fired yet.
+  const { get } = await open({ clock: { ...systemClock, after: () => () => undefined } });
+  expect(await get("deadline", { deadlineMs: 0.1 })).toBe("some");
+});
+
+test("what a caller shows cannot be had for a while: its calls fail meanwhile, and nothing else does", async () => {
+  let shown: Readonly<Record<string, string>> | undefined = { authorization: "Bearer a" };
+  const streamHeaders = (): Readonly<Record<string, string>> => {
+    if (shown === undefined) throw new Error("the token cannot be read");
+    return shown;
+  };
+  const { session, get } = await open({ streamHeaders, atOnce: true });
+  expect(await get("a", { headers: streamHeaders() })).toBe("a");
+  const headers = streamHeaders();
+  shown = undefined;
+  await expect(get("b", { headers })).rejects.toThrow("the token cannot be read");
+  // The stream ends by itself, and nobody calls: an error of that would end the process.
+  session.reset(new TransportError("killed", "the peer restarted"));
+  for (let turns = 0; turns < 10; turns += 1) await new Promise((resolve) => setImmediate(resolve));
+  shown = { authorization: "Bearer b" };
+  expect(await get("c", { headers: streamHeaders() })).toBe("c");
+});
+
+test("a call that runs out of time costs the others no new stream, as long as they get answers", async () => {
+  const DEADLINE_MS = 54_321;
+  let passDeadline = (): void => undefined;
+  const { asked, session, get } = await open({
+    clock: {
+      ...systemClock,
+      after: (delayMs, run) => {
+        if (delayMs !== DEADLINE_MS) return systemClock.after(delayMs, run);
+        passDeadline = run;
+        return () => undefined;
+      },
+    },
+  });
+  const opened = vi.spyOn(session, "request");
+  const late = get("late", { deadlineMs: DEADLINE_MS });
+  await expect.poll(() => asked, { interval: 1 }).toEqual(["late"]);
+  expect(await get("a")).toBe("a");
+  passDeadline();
+  await expect(late).rejects.toMatchObject({ failure: "deadline" });
+  expect(await get("b")).toBe("b");
+  expect(opened).toHaveBeenCalledTimes(1);
+});
+
+test("a handler's error that cannot be told in full is told in part, and harms nobody else", async () => {
+  const { get } = await open();
+  const [refused, other] = [get("no"), get("a")];
+  await expect(refused).rejects.toMatchObject({ code: Code.FailedPrecondition, rawMessage: "not here" });
+  expect([await other, await get("b")]).toEqual(["a", "b"]);
+});
+
+test("an answer that is larger than it may be is given up with its stream, and the next call has another one", async () => {
+  const { get } = await open();
+  // So much may come together.
+  const most = "x".repeat(64 * 1_024);
+  expect(await get(most)).toBe(most);
+  await expect(get(most + most)).rejects.toMatchObject({ failure: "rejected" });
+  expect(await get("a")).toBe("a");
+});
+
+test("who keeps a part of an answer keeps nothing of those that came with it", async () => {
+  const { exchange } = await open();
+  const answers = await Promise.all(
+    Array.from({ length: 100 }, (_, nth) =>
+      callByExchange(exchange, KvService.method.get, {
+        ...{ input: { key: `key ${nth}` }, headers: {}, timeoutMs: 60_000, signal: undefined },
+      }),
+    ),
+  );
+  for (const { message } of answers) expect(message.value.buffer.byteLength).toBeLessThan(100);
+});

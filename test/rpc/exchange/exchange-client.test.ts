@@ -1,0 +1,391 @@
+// The client's side of an exchange, step by step: what it sends and when, which stream it takes, and what each call is told.
+
+import { Code } from "@connectrpc/connect";
+import { endStreamFlag } from "@connectrpc/connect/protocol-connect";
+import { describe, expect, test, vi } from "vitest";
+import { CallStream } from "../../../src/rpc/exchange/call-stream.js";
+import { ExchangeBySize } from "../../../src/rpc/exchange/exchange-by-size.js";
+import { ExchangeClient, type ExchangeClientOptions } from "../../../src/rpc/exchange/exchange-client.js";
+import {
+  EXCHANGE_PATH,
+  encodeResponse,
+  MAX_SHARED_BYTES,
+  readRequest,
+} from "../../../src/rpc/exchange/exchange-codec.js";
+import { PendingCall, type UnaryCall } from "../../../src/rpc/exchange/pending-call.js";
+import { SingleCalls } from "../../../src/rpc/exchange/single-calls.js";
+import { NGHTTP2_CANCEL } from "../../../src/rpc/sessions/stream-response.js";
+import { DeadlineBeforeSending } from "../../../src/rpc/transport-errors.js";
+import { FrameReader, writeFramePrefix } from "../../../src/rpc/wire/message-frames.js";
+import { ManualClock } from "../../../src/testing/manual-clock.js";
+import { HeldPeer, type HeldStream } from "../support/held-peer.js";
+
+const TYPE = "application/connect+proto";
+const LARGE = { body: new Uint8Array(MAX_SHARED_BYTES) };
+
+function open(options: Partial<ExchangeClientOptions> = {}) {
+  const [peer, clock] = [new HeldPeer(), new ManualClock()];
+  const client = new ExchangeClient({ source: peer, clock, maxResponseBytes: 1_000, ...options });
+  /** By path, of those that are over: the answer's text, or the error. */
+  const outcomes: Record<string, unknown> = {};
+  const call = (path: string, more: Partial<UnaryCall> = {}): void => {
+    void client
+      .call({ path, headers: {}, body: new Uint8Array(), deadlineMs: undefined, ...more })
+      .then(
+        (answer) => Buffer.from(answer).toString(),
+        (error: unknown) => error,
+      )
+      .then((outcome) => Object.assign(outcomes, { [path]: outcome }));
+  };
+  return {
+    ...{ peer, clock, client, outcomes, call },
+    /** In a turn of its own. */
+    send: (path: string, more: Partial<UnaryCall> = {}): Promise<void> => {
+      call(path, more);
+      return clock.settle();
+    },
+    /** Stream by stream, and message by message. */
+    sent: () => peer.streams.map((stream) => messagesOn(stream).map((parts) => parts.map(nameOf).join(" "))),
+  };
+}
+
+type Scene = ReturnType<typeof open>;
+
+function messagesOn({ sent }: HeldStream) {
+  return [...new FrameReader(1_000_000).push(sent)].map(({ body }) => [...readRequest(body)]);
+}
+
+function nameOf(part: ReturnType<typeof messagesOn>[number][number]): string {
+  return part.kind === "call" ? part.path : `cancel ${part.id}`;
+}
+
+const answerTo = (...ids: readonly number[]) =>
+  encodeResponse(ids.map((id) => ({ id, failed: false, body: Buffer.from(`answer ${id}`) })));
+const endOf = (json: string) => Buffer.from([endStreamFlag, 0, 0, 0, json.length, ...Buffer.from(json)]);
+
+describe("what is sent", () => {
+  test("is all of each call, without the headers that its stream has", async () => {
+    const shared = { authorization: "Bearer a" };
+    const { peer, call, send } = open({ streamHeaders: () => shared });
+    call("a", { headers: shared, body: Buffer.from("ab"), deadlineMs: 2 ** 31 - 1, deferrable: true });
+    await send("b", { headers: { "x-own": "1" } });
+    expect(peer.streams.map(({ headers }) => headers)).toEqual([
+      {
+        ":method": "POST",
+        ":path": EXCHANGE_PATH,
+        "content-type": TYPE,
+        "connect-protocol-version": "1",
+        ...shared,
+      },
+    ]);
+    expect(messagesOn(peer.stream)).toMatchObject([
+      [
+        { id: 1, headers: undefined, body: Buffer.from("ab"), timeoutMs: 2 ** 31 - 1, deferrable: true },
+        { id: 2, headers: { "x-own": "1" }, timeoutMs: 0, deferrable: false },
+      ],
+    ]);
+  });
+
+  test.each([
+    [undefined, ["a", "b c", "d"]],
+    [true, ["a", "b", "c", "d"]],
+  ])("in one turn shares a message, unless it is to leave at once: %s", async (atOnce, messages) => {
+    const { call, send, sent } = open({ atOnce });
+    await send("a");
+    call("b");
+    await send("c");
+    await send("d");
+    expect(sent()).toEqual([messages]);
+  });
+
+  test("waits for a peer that does not read, in its order, and without those who have gone meanwhile", async () => {
+    const { peer, clock, call, send, sent } = open();
+    await send("a");
+    peer.stream.isRead = false;
+    const caller = new AbortController();
+    call("b", LARGE);
+    call("gone", { signal: caller.signal });
+    await send("c", { deadlineMs: 1_000 });
+    await send("d");
+    caller.abort();
+    await clock.advance(300);
+    peer.stream.isRead = true;
+    await clock.settle();
+    expect(sent()).toEqual([["a", "b", "c d"]]);
+    expect(messagesOn(peer.stream).at(-1)).toMatchObject([{ timeoutMs: 700 }, { timeoutMs: 0 }]);
+  });
+
+  test("has whole milliseconds, and nothing of a call that has no time at all", async () => {
+    const { peer, clock, outcomes, call, sent } = open({ atOnce: true });
+    peer.dial = () => new Promise((resolve) => clock.after(0.4, resolve));
+    call("a", { deadlineMs: 100 });
+    call("b", { deadlineMs: 0 });
+    await clock.advance(1);
+    expect([sent(), outcomes]).toEqual([[["a"]], { b: expect.any(DeadlineBeforeSending) }]);
+    expect(messagesOn(peer.stream)).toMatchObject([[{ timeoutMs: 100 }]]);
+  });
+
+  test("says that a caller has gone, but not that a deadline has passed or after the answer", async () => {
+    const { peer, clock, call, send, sent } = open();
+    const caller = new AbortController();
+    call("answered", { signal: caller.signal });
+    call("gone", { signal: caller.signal });
+    await send("late", { deadlineMs: 100 });
+    peer.stream.push(answerTo(1));
+    await clock.advance(100);
+    caller.abort();
+    expect(sent()).toEqual([["answered gone late", "cancel 2"]]);
+  });
+
+  test("says that a caller has gone to a peer that does not read, too", async () => {
+    const { peer, clock, send, sent } = open();
+    const caller = new AbortController();
+    await send("gone", { signal: caller.signal });
+    peer.stream.isRead = false;
+    await send("b", LARGE);
+    caller.abort();
+    peer.stream.isRead = true;
+    await clock.settle();
+    expect(sent()).toEqual([["gone", "b", "cancel 1"]]);
+  });
+});
+
+describe("a stream", () => {
+  test("is opened only when a call needs it, and once for all that come meanwhile", async () => {
+    const { peer, clock, client, send, sent } = open();
+    client.close();
+    await clock.settle();
+    expect(sent()).toEqual([]);
+    peer.dial = () => new Promise((resolve) => clock.after(10, resolve));
+    for (const path of ["a", "b"]) await send(path);
+    await clock.advance(10);
+    expect(sent()).toEqual([["a b"]]);
+  });
+
+  test("that cannot be opened fails the calls that wait, and no later one", async () => {
+    const { peer, outcomes, call, send, sent } = open();
+    const error = new Error("nobody is there");
+    peer.dial = vi.fn(peer.dial).mockRejectedValueOnce(error);
+    call("a");
+    await send("b");
+    await send("c");
+    expect([outcomes, sent()]).toEqual([{ a: error, b: error }, [["c"]]]);
+  });
+
+  test.each<[string, (scene: Scene) => unknown]>([
+    ["its client closes it", ({ client }) => client.close()],
+    ["there is a newer connection", ({ peer }) => Object.assign(peer, { connection: {} })],
+    ["nothing was heard on it until a deadline passed", ({ clock }) => clock.advance(100)],
+  ])("takes no more calls when %s, and still brings its answers", async (_, happen) => {
+    const scene = open();
+    const { peer, clock, outcomes, send, sent } = scene;
+    await send("a");
+    await clock.advance(1);
+    await send("b", { deadlineMs: 100 });
+    const first = peer.stream;
+    await happen(scene);
+    await send("c");
+    expect([sent(), first.writableEnded]).toEqual([[["a", "b"], ["c"]], true]);
+    first.push(answerTo(1));
+    await clock.settle();
+    expect(outcomes).toMatchObject({ a: "answer 1" });
+  });
+
+  test("on which something was heard in the moment in which a call left is kept beyond its deadline", async () => {
+    const { clock, send, sent } = open();
+    await send("a", { deadlineMs: 100 });
+    await clock.advance(100);
+    await send("b");
+    expect(sent()).toEqual([["a", "b"]]);
+  });
+
+  test("that is silent is given back when its last caller has gone, whatever for", async () => {
+    const { peer, clock, send } = open();
+    const caller = new AbortController();
+    await send("answered");
+    peer.stream.push(answerTo(1));
+    await send("a", { signal: caller.signal });
+    await clock.advance(1);
+    await send("b", { deadlineMs: 100 });
+    await clock.advance(100);
+    expect(peer.stream.destroyed).toBe(false);
+    caller.abort();
+    expect(peer.stream.rstCode).toBe(NGHTTP2_CANCEL);
+  });
+
+  test.each([
+    [0, {}],
+    [1, { a: { failure: "rejected" } }],
+  ])("brings messages as large as one answer and all that shares it: %i more", async (more, expected) => {
+    const { peer, clock, outcomes, send } = open({ maxResponseBytes: 500_000 });
+    await send("a");
+    peer.stream.emit("response", { ":status": 200, "content-type": `${TYPE}; a=b` });
+    const beginning = Buffer.alloc(6);
+    writeFramePrefix(beginning, 500_000 + MAX_SHARED_BYTES + more);
+    peer.stream.push(beginning);
+    await clock.settle();
+    expect([outcomes, peer.streams.map(({ destroyed }) => destroyed)]).toMatchObject([expected, [more > 0]]);
+  });
+
+  test("tells its session of all that comes, so that it need not ask whether the peer lives", async () => {
+    const { peer, clock, outcomes, send } = open();
+    await send("a");
+    peer.stream.emit("response", { ":status": 200 });
+    expect(peer.signsOfLife).toBe(1);
+    // Nobody has made the first of these calls.
+    const answers = answerTo(7, 1);
+    for (const piece of [answers.subarray(0, 6), answers.subarray(6)]) peer.stream.push(piece);
+    await clock.settle();
+    expect([peer.signsOfLife, outcomes]).toEqual([3, { a: "answer 1" }]);
+  });
+
+  test.each<[string, (stream: HeldStream) => void, object]>([
+    ["the peer's end", (stream) => stream.push(endOf("{}")), { failure: "closing" }],
+    [
+      "the peer's error",
+      (stream) => stream.push(endOf('{"error":{"code":"invalid_argument","message":"no"}}')),
+      { code: Code.InvalidArgument, rawMessage: "no" },
+    ],
+    ["an end that cannot be read", (stream) => stream.push(endOf("{")), { failure: "rejected" }],
+    ["no more bytes", (stream) => stream.push(null), { failure: "killed" }],
+    ["REFUSED_STREAM", (stream) => stream.close(7), { failure: "closing" }],
+    ["an error of its session", (stream) => stream.destroy(new Error("cut")), { message: "cut" }],
+    [
+      "a proxy's 503",
+      (stream) => stream.emit("response", { ":status": 503, "content-type": TYPE }),
+      { failure: "reset" },
+    ],
+  ])("that ends with %s tells all its calls so, and is gone", async (_, end, error) => {
+    const { peer, clock, outcomes, call, send } = open();
+    call("a", { deadlineMs: 1_000 });
+    await send("b");
+    end(peer.stream);
+    await clock.settle();
+    expect(outcomes).toMatchObject({ a: error, b: error });
+    expect([peer.streams.map(({ destroyed }) => destroyed), clock.timerCount]).toEqual([[true], 0]);
+  });
+
+  test("that ends for a message that is too large takes its first call for the one", async () => {
+    const { peer, clock, outcomes, call, send } = open();
+    await send("before");
+    call("first");
+    await send("beside it");
+    await send("behind");
+    peer.stream.push(endOf('{"error":{"code":"resource_exhausted"}}'));
+    await clock.settle();
+    expect(outcomes).toMatchObject({
+      ...{ before: { failure: "killed" }, first: { code: Code.ResourceExhausted } },
+      ...{ "beside it": { failure: "closing" }, behind: { failure: "closing" } },
+    });
+  });
+});
+
+describe("a peer that refuses the stream", () => {
+  const pathsOf = ({ streams }: HeldPeer) => streams.map(({ headers }) => headers[":path"]);
+
+  async function refuse({ peer, clock }: Scene): Promise<void> {
+    peer.stream.emit("response", { ":status": 404 });
+    await clock.settle();
+  }
+
+  test("gets what was sent on it and what waited for room, in this order, all at once", async () => {
+    const scene = open();
+    await scene.send("a");
+    scene.peer.stream.isRead = false;
+    await scene.send("b", LARGE);
+    await scene.send("c");
+    await refuse(scene);
+    expect(pathsOf(scene.peer)).toEqual([EXCHANGE_PATH, "a", "b", "c"]);
+  });
+
+  test("is told that a call was cancelled, and not that its request has ended", async () => {
+    const scene = open();
+    const caller = new AbortController();
+    await scene.send("a", { signal: caller.signal });
+    await refuse(scene);
+    caller.abort();
+    expect(scene.peer.stream).toMatchObject({ headers: { ":path": "a" }, rstCode: NGHTTP2_CANCEL });
+  });
+
+  test("gets calls in their order, however many have come and gone before", async () => {
+    const scene = open();
+    const [gone, paths] = [new AbortController(), [..."abcdefgh"]];
+    for (let nth = 0; nth < 12; nth += 1) scene.call("gone", { signal: gone.signal });
+    gone.abort();
+    for (const path of paths) scene.call(path);
+    await scene.clock.settle();
+    await refuse(scene);
+    expect(pathsOf(scene.peer)).toEqual([EXCHANGE_PATH, ...paths]);
+  });
+
+  test("gets calls in order also behind one that fails, and none whose caller has gone meanwhile", async () => {
+    const scene = open({ inOrder: true });
+    const caller = new AbortController();
+    scene.call("a");
+    scene.call("gone", { signal: caller.signal });
+    await scene.send("b");
+    await refuse(scene);
+    caller.abort();
+    scene.peer.stream.close(2);
+    await scene.clock.settle();
+    expect(pathsOf(scene.peer)).toEqual([EXCHANGE_PATH, "a", "b"]);
+  });
+
+  test("is asked again on the connection that has come since", async () => {
+    const scene = open();
+    await scene.send("a");
+    scene.peer.connection = {};
+    await refuse(scene);
+    await scene.send("b");
+    expect(pathsOf(scene.peer)).toEqual([EXCHANGE_PATH, "a", EXCHANGE_PATH]);
+  });
+
+  test("does not take the stream along that has come since", async () => {
+    const { peer, clock, client, send } = open();
+    await send("a");
+    const refused = peer.stream;
+    client.close();
+    await send("b");
+    refused.emit("response", { ":status": 503 });
+    await clock.settle();
+    await send("c");
+    expect(pathsOf(peer)).toEqual([EXCHANGE_PATH, EXCHANGE_PATH]);
+  });
+
+  test("is not asked by another client of the same session", async () => {
+    const source = new HeldPeer();
+    const singleCalls = new SingleCalls({ source, clock: new ManualClock(), maxResponseBytes: 1_000 });
+    singleCalls.exchangeRefused(source.connection, 404);
+    await open({ source, singleCalls }).send("a");
+    expect(pathsOf(source)).toEqual(["a"]);
+  });
+});
+
+test("the streams for small and for large requests are closed together", async () => {
+  const [small, large] = [open(), open()];
+  for (const { send } of [small, large]) await send("a");
+  new ExchangeBySize(small.client, large.client).close();
+  expect({ small: small.peer.stream.writableEnded, large: large.peer.stream.writableEnded }).toEqual({
+    small: true,
+    large: true,
+  });
+});
+
+test("what came before and behind a message that is too large is told apart where ids begin anew", async () => {
+  const [source, clock] = [new HeldPeer(), new ManualClock()];
+  const stream = await source.request("POST", EXCHANGE_PATH, {});
+  const events = { onRoom: () => undefined, onRefused: () => undefined };
+  const callStream = new CallStream(stream, { source, clock, maxResponseBytes: 1_000 }, undefined, events);
+  const send = (id: number, bytes: number) =>
+    new Promise((resolve) => {
+      const call = { path: "a", headers: {}, body: new Uint8Array(bytes), deadlineMs: undefined };
+      callStream.send([new PendingCall(id, call, clock, resolve, resolve)]);
+    });
+  const outcomes = Promise.all([send(2 ** 32 - 1, 1), send(0, 100), send(1, 1)]);
+  source.stream.push(endOf('{"error":{"code":"resource_exhausted"}}'));
+  expect(await outcomes).toMatchObject([
+    { failure: "killed" },
+    { code: Code.ResourceExhausted },
+    { failure: "closing" },
+  ]);
+});

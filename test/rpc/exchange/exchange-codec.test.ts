@@ -1,0 +1,186 @@
+// The messages of an exchange, written and read by hand, are those that protobuf-es writes and reads.
+
+import { create, equals, fromBinary, toBinary } from "@bufbuild/protobuf";
+import { BinaryWriter, WireType } from "@bufbuild/protobuf/wire";
+import fc from "fast-check";
+import { describe, expect, it } from "vitest";
+import { ExchangeRequestSchema, ExchangeResponseSchema } from "../../../src/gen/service_pb.js";
+import {
+  encodeRequest,
+  encodeResponse,
+  inMessages,
+  MAX_SHARED_BYTES,
+  readRequest,
+  readResponse,
+} from "../../../src/rpc/exchange/exchange-codec.js";
+import { FrameReader } from "../../../src/rpc/wire/message-frames.js";
+import { propertyRuns } from "../../support/property.js";
+
+const id = fc.integer({ min: 0, max: 2 ** 32 - 1 });
+const bytes = fc.uint8Array({ maxLength: 300 });
+const large = fc.constant(new Uint8Array(MAX_SHARED_BYTES + 1).fill(7));
+const text = fc.string({ unit: "grapheme", maxLength: 40 });
+const headerName = fc.stringMatching(/^[a-z][a-z-]{0,20}$/);
+const call = fc.record({
+  id,
+  path: text,
+  headers: fc.dictionary(headerName, text, { maxKeys: 3, noNullPrototype: true }),
+  body: fc.oneof({ weight: 9, arbitrary: bytes }, large),
+  timeoutMs: id,
+  deferrable: fc.boolean(),
+});
+const answer = fc.record({ id, failed: fc.boolean(), body: bytes });
+
+/** The one message of a frame. */
+function unframed(frame: Uint8Array): Uint8Array {
+  const frames = [...new FrameReader(frame.length).push(Buffer.from(frame))];
+  expect(frames).toMatchObject([{ flags: 0 }]);
+  return Uint8Array.from(frames[0]?.body ?? []);
+}
+
+/** Arrays of this size are compared slowly. */
+function withTextOfBody<T extends object>(call: T) {
+  return "body" in call && call.body instanceof Uint8Array
+    ? { ...call, body: Buffer.from(call.body).toString("latin1") }
+    : call;
+}
+
+describe("messages of an exchange", () => {
+  it("of calls", () => {
+    fc.assert(
+      fc.property(fc.array(call, { maxLength: 5 }), fc.array(id, { maxLength: 5 }), (calls, cancelled) => {
+        const encoded = unframed(Buffer.concat(encodeRequest(calls, cancelled)));
+        const message = fromBinary(ExchangeRequestSchema, encoded);
+        const same = calls.map(({ body, ...rest }) => ({ ...rest, message: body }));
+        expect(
+          equals(ExchangeRequestSchema, message, create(ExchangeRequestSchema, { calls: same, cancelled })),
+        ).toBe(true);
+        const read = [...readRequest(toBinary(ExchangeRequestSchema, message))];
+        expect(read.map(withTextOfBody)).toEqual([
+          ...calls.map(({ headers, ...rest }) => {
+            const names = Object.entries(headers);
+            return {
+              kind: "call",
+              ...withTextOfBody(rest),
+              headers: names.length === 0 ? undefined : Object.fromEntries(names),
+            };
+          }),
+          ...cancelled.map((each) => ({ kind: "cancelled", id: each })),
+        ]);
+      }),
+    );
+  });
+
+  it("of answers", () => {
+    fc.assert(
+      fc.property(
+        fc.array(
+          answer.filter(({ failed }) => !failed),
+          { maxLength: 5 },
+        ),
+        (answers) => {
+          const encoded = unframed(encodeResponse(answers));
+          const message = fromBinary(ExchangeResponseSchema, encoded);
+          const same = answers.map(({ body, ...rest }) => ({
+            id: rest.id,
+            outcome: { case: "message" as const, value: body },
+          }));
+          expect(message).toEqual(create(ExchangeResponseSchema, { answers: same }));
+          expect([...readResponse(toBinary(ExchangeResponseSchema, message))]).toEqual(answers);
+        },
+      ),
+      propertyRuns(300),
+    );
+  });
+
+  it("of answers that are errors, also empty ones", () => {
+    const answers = [Uint8Array.of(8, 5), new Uint8Array()].map((body, id) => ({ id, failed: true, body }));
+    const encoded = unframed(encodeResponse(answers));
+    expect(fromBinary(ExchangeResponseSchema, encoded).answers).toMatchObject([
+      { id: 0, outcome: { case: "error", value: { code: 5 } } },
+      { id: 1, outcome: { case: "error" } },
+    ]);
+    expect([...readResponse(encoded)]).toEqual(answers);
+  });
+
+  it("have room for the longest numbers, and for texts of three bytes a letter", () => {
+    const [most, wide] = [2 ** 32 - 1, "語".repeat(200)];
+    const headers = Object.fromEntries([wide, ..."abcdefghijklmnop"].map((name) => [name, wide]));
+    const longest = {
+      id: most,
+      path: wide,
+      headers,
+      body: new Uint8Array(200),
+      timeoutMs: most,
+      deferrable: true,
+    };
+    const cancelled = Array.from({ length: 100 }, () => most);
+    for (const calls of [[], [longest], [{ ...longest, headers: {} }]]) {
+      const message = fromBinary(
+        ExchangeRequestSchema,
+        unframed(Buffer.concat(encodeRequest(calls, cancelled))),
+      );
+      expect(message).toMatchObject({
+        calls: calls.map(({ path, headers }) => ({ path, headers })),
+        cancelled,
+      });
+    }
+  });
+
+  it("have room for many parts that are nothing but long numbers", () => {
+    const most = 2 ** 32 - 1;
+    const part = { id: most, path: "", headers: {}, body: new Uint8Array(200), timeoutMs: most };
+    const parts = Array.from({ length: 100 }, () => ({ ...part, deferrable: true, failed: false }));
+    expect([...readRequest(unframed(Buffer.concat(encodeRequest(parts, []))))]).toHaveLength(100);
+    expect([...readResponse(unframed(encodeResponse(parts)))]).toHaveLength(100);
+  });
+
+  it("do not copy a large body that travels alone", () => {
+    const alone = { id: 1, path: "/", headers: {}, body: new Uint8Array(MAX_SHARED_BYTES + 1), timeoutMs: 0 };
+    const [head, tail] = encodeRequest([alone], []);
+    expect(tail).toBe(alone.body);
+    expect(head?.buffer.byteLength).toBeLessThanOrEqual(MAX_SHARED_BYTES);
+  });
+
+  it("are read as others may write them: with fields of later versions, names in capitals, and numbers one by one", () => {
+    const { Varint, LengthDelimited } = WireType;
+    // Their bytes would be fields of today.
+    const later = () =>
+      new BinaryWriter().tag(20, LengthDelimited).bytes(Uint8Array.of(8, 99)).tag(21, Varint).uint32(8);
+    const header = later().tag(2, LengthDelimited).string("Value").tag(1, LengthDelimited).string("X-Name");
+    const call = later().tag(5, LengthDelimited).bytes(header.finish()).tag(1, Varint).uint32(7);
+    const request = later().tag(2, Varint).uint32(3).tag(2, LengthDelimited).bytes(Uint8Array.of(4, 5));
+    expect([...readRequest(request.tag(1, LengthDelimited).bytes(call.finish()).finish())]).toMatchObject([
+      ...[3, 4, 5].map((id) => ({ kind: "cancelled", id })),
+      { kind: "call", id: 7, headers: { "x-name": "Value" } },
+    ]);
+    const response = later().tag(1, LengthDelimited).bytes(later().tag(1, Varint).uint32(7).finish());
+    expect([...readResponse(response.finish())]).toEqual([{ id: 7, failed: false, body: new Uint8Array() }]);
+  });
+
+  it("hold a bounded number of parts, however small their bodies are", () => {
+    const parts = Array.from({ length: 1_100 }, () => ({ body: new Uint8Array() }));
+    expect([...inMessages(parts)].map(({ length }) => length)).toEqual([512, 512, 76]);
+    expect([...inMessages([])]).toEqual([]);
+  });
+
+  it("hold as many parts as have room in one, in their order", () => {
+    const body = new Uint8Array(2 * MAX_SHARED_BYTES);
+    const length = fc.constantFrom(0, 10, 1_000, 20_000, 40_000, MAX_SHARED_BYTES, 2 * MAX_SHARED_BYTES);
+    const sum = (parts: readonly { readonly body: Uint8Array }[]) =>
+      parts.reduce((bytes, part) => bytes + part.body.length, 0);
+    const property = fc.property(fc.array(length, { maxLength: 30 }), (lengths) => {
+      const parts = lengths.map((bytes, id) => ({ id, body: body.subarray(0, bytes) }));
+      const messages = [...inMessages(parts)];
+      expect(messages.flat().map(({ id: nth }) => nth)).toEqual(parts.map(({ id: nth }) => nth));
+      for (const [nth, message] of messages.entries()) {
+        if (message.length !== 1) expect(sum(message)).toBeLessThanOrEqual(MAX_SHARED_BYTES);
+        const [next] = messages[nth + 1] ?? [];
+        // Each has a path and headers, too.
+        const more = 200 * (message.length + 1);
+        if (next !== undefined) expect(sum([...message, next]) + more).toBeGreaterThan(MAX_SHARED_BYTES);
+      }
+    });
+    fc.assert(property, propertyRuns(100));
+  });
+});

@@ -1,0 +1,381 @@
+// However a stream ends that calls share, each of them is told at once what became of it, and what was not sent yet goes by
+// another stream. The peer is made by hand: it ends streams as proxies, earlier versions and power cuts do.
+
+import { EventEmitter, once } from "node:events";
+import { createServer, type ServerHttp2Session, type ServerHttp2Stream } from "node:http2";
+import { type AddressInfo, createServer as createTcpServer, type Socket } from "node:net";
+import { endStreamFlag } from "@connectrpc/connect/protocol-connect";
+import { expect, onTestFinished, test } from "vitest";
+import { ConnectDialer } from "../../../src/embed/peer-dialer.js";
+import { KvService } from "../../../src/gen/service_pb.js";
+import type { Clock } from "../../../src/node/ports.js";
+import { failureOf } from "../../../src/placement/client/error.js";
+import { ExchangeClient } from "../../../src/rpc/exchange/exchange-client.js";
+import { EXCHANGE_PATH, encodeResponse, readRequest } from "../../../src/rpc/exchange/exchange-codec.js";
+import { DEFAULT_TRANSPORT_LIMITS } from "../../../src/rpc/limits.js";
+import { Http2Session } from "../../../src/rpc/sessions/http2-session.js";
+import { FRAME_PREFIX_BYTES, FrameReader, writeFramePrefix } from "../../../src/rpc/wire/message-frames.js";
+import { callUnary } from "../../../src/services/unary.js";
+import { systemClock } from "../../transport/support/doubles.js";
+
+/** More than travels together with others, but taken by a stream whose peer does not read. */
+const SOME_BYTES = 66_000;
+/** More than such a stream takes. */
+const MANY_BYTES = 500_000;
+const DEADLINE_MS = 60_000;
+/** No other time limit ends a call, however busy the machine is. */
+const DEADLINE_ONLY = { closeGraceMs: 1, connectTimeoutMs: 600_000, pingTimeoutMs: 600_000 };
+const TOO_LARGE = '{"error":{"code":"resource_exhausted","message":"too large"}}';
+const CONNECT = { ":status": 200, "content-type": "application/connect+proto" };
+
+const turn = () => new Promise<void>((resolve) => setImmediate(resolve));
+
+interface Scene {
+  readonly dialer: ConnectDialer;
+  /** Of the first calls. Nothing is read from it any more. */
+  readonly stream: ServerHttp2Stream;
+  /** Answers the call that has begun. */
+  readonly answer: () => void;
+  /** The deadline of the call that is being written. */
+  readonly passDeadline: () => void;
+}
+
+/** The last message of a stream. */
+function lastFrame(json: string): Buffer {
+  const frame = Buffer.alloc(FRAME_PREFIX_BYTES + json.length);
+  writeFramePrefix(frame, json.length, endStreamFlag);
+  frame.write(json, FRAME_PREFIX_BYTES);
+  return frame;
+}
+
+/** Calls `onCall` for whatever arrives as a whole. */
+function readCalls(stream: ServerHttp2Stream, onCall: (answer: () => void) => void): void {
+  const reader = new FrameReader(Number.POSITIVE_INFINITY);
+  stream.on("data", (piece: Buffer) => {
+    for (const { body } of reader.push(piece)) {
+      for (const { id } of readRequest(body)) {
+        onCall(() => stream.write(encodeResponse([{ id, failed: false, body: new Uint8Array() }])));
+      }
+    }
+  });
+}
+
+function refuseExchange(stream: ServerHttp2Stream): void {
+  stream.respond({ ":status": 404 }, { endStream: true });
+}
+
+function answerSingly(stream: ServerHttp2Stream, bytes: number): void {
+  const answer = Buffer.alloc(FRAME_PREFIX_BYTES + bytes);
+  writeFramePrefix(answer, bytes);
+  stream.respond({ ":status": 200, "content-type": "application/grpc+proto" }, { waitForTrailers: true });
+  stream.once("wantTrailers", () => stream.sendTrailers({ "grpc-status": "0" }));
+  stream.resume().once("end", () => stream.end(answer));
+}
+
+/**
+ * Serves all streams as it should, but the first one as told. Resolves with its address.
+ * @param serveSingle calls that come one by one
+ */
+async function peer(
+  serveFirst: (stream: ServerHttp2Stream) => void,
+  serveSingle = (stream: ServerHttp2Stream) => answerSingly(stream, 0),
+): Promise<string> {
+  const server = createServer();
+  const sessions = new Set<ServerHttp2Session>();
+  server.on("session", (session) => sessions.add(session.on("error", () => undefined)));
+  let serve = serveFirst;
+  server.on("stream", (stream, { ":path": path }) => {
+    stream.on("error", () => undefined);
+    if (path === EXCHANGE_PATH) serve(stream);
+    else serveSingle(stream);
+    serve = (next) => {
+      next.respond(CONNECT);
+      readCalls(next, (answer) => answer());
+    };
+  });
+  server.listen(0, "127.0.0.1");
+  await once(server, "listening");
+  onTestFinished(() => {
+    for (const session of sessions) session.destroy();
+    server.close();
+  });
+  return `127.0.0.1:${(server.address() as AddressInfo).port}`;
+}
+
+/** `refused`: not applied, and it would not be if it were sent again. */
+type Outcome = "answered" | "refused" | "notApplied" | "unknown";
+
+async function write(dialer: ConnectDialer, address: string, bytes: number, timeoutMs = 0): Promise<Outcome> {
+  const request = { key: "k", value: new Uint8Array(bytes) };
+  try {
+    await callUnary(dialer.dial(address), KvService.method.set, request, { timeoutMs });
+    return "answered";
+  } catch (error) {
+    const failure = failureOf(error, address, true, (failed) => dialer.neverSent(failed));
+    if (!failure.notApplied) return "unknown";
+    return failure.isRetryable ? "notApplied" : "refused";
+  }
+}
+
+interface Ending {
+  readonly how: string;
+  readonly end: (scene: Scene) => void;
+  readonly begun: Outcome;
+  readonly beingWritten: Outcome;
+  /** Default: it is answered, on another stream. */
+  readonly waiting?: Outcome;
+}
+
+const ENDINGS: readonly Ending[] = [
+  {
+    how: "the peer resets it",
+    end: ({ stream }) => stream.close(11),
+    ...{ begun: "unknown", beingWritten: "unknown" },
+  },
+  {
+    how: "the connection dies",
+    end: ({ stream }) => stream.session?.destroy(),
+    ...{ begun: "unknown", beingWritten: "unknown" },
+    // As the kernel tells it: after a reset, nothing is dialled for a moment.
+    waiting: expect.stringMatching(/answered|notApplied/),
+  },
+  {
+    how: "the peer ends it in good order",
+    end: ({ stream, answer }) => {
+      stream.respond(CONNECT);
+      answer();
+      stream.end(lastFrame("{}"));
+    },
+    ...{ begun: "answered", beingWritten: "notApplied" },
+  },
+  {
+    how: "the peer finds a message too large, and does not wait for what has begun",
+    end: ({ stream }) => {
+      stream.respond(CONNECT);
+      stream.end(lastFrame(TOO_LARGE));
+    },
+    ...{ begun: "unknown", beingWritten: "refused" },
+  },
+  {
+    how: "the answers end in the middle",
+    end: ({ stream }) => {
+      stream.respond(CONNECT);
+      stream.end();
+    },
+    ...{ begun: "unknown", beingWritten: "unknown" },
+  },
+  {
+    how: "the answers cannot be read",
+    end: ({ stream }) => {
+      stream.respond(CONNECT);
+      stream.write(Buffer.alloc(FRAME_PREFIX_BYTES, 0xff));
+    },
+    ...{ begun: "unknown", beingWritten: "unknown" },
+  },
+  {
+    how: "the error in an answer cannot be read",
+    end: ({ stream }) => {
+      stream.respond(CONNECT);
+      stream.write(encodeResponse([{ id: 1, failed: true, body: Uint8Array.of(0xff) }]));
+    },
+    ...{ begun: "unknown", beingWritten: "unknown" },
+  },
+  {
+    how: "a proxy has lost the peer",
+    end: ({ stream }) => {
+      stream.respond({ ":status": 503 });
+      stream.end();
+    },
+    ...{ begun: "unknown", beingWritten: "unknown" },
+  },
+  {
+    how: "nothing is heard until a deadline passes",
+    end: ({ passDeadline, answer, stream }) => {
+      passDeadline();
+      stream.respond(CONNECT);
+      answer();
+    },
+    ...{ begun: "answered", beingWritten: "unknown" },
+  },
+  {
+    how: "this side closes it",
+    end: ({ dialer, stream, answer }) => {
+      void dialer.close();
+      stream.respond(CONNECT);
+      answer();
+      stream.resume();
+    },
+    ...{ begun: "answered", beingWritten: "answered", waiting: "notApplied" },
+  },
+];
+
+/** A clock on which `DEADLINE_MS` have passed when the test says so. */
+function heldDeadline(): { readonly clock: Clock; readonly passDeadline: () => void } {
+  let passDeadline = (): void => undefined;
+  const clock: Clock = {
+    ...systemClock,
+    after: (delayMs, run) => {
+      if (delayMs !== DEADLINE_MS) return systemClock.after(delayMs, run);
+      passDeadline = run;
+      return () => undefined;
+    },
+  };
+  return { clock, passDeadline: () => passDeadline() };
+}
+
+test.each(ENDINGS)("every call on a stream learns the truth when $how", async ({ end, ...expected }) => {
+  const { clock, passDeadline } = heldDeadline();
+  const dialer = new ConnectDialer({ clock, limits: { closeGraceMs: 60_000 } });
+  onTestFinished(() => dialer.close());
+  let begin = (_: Pick<Scene, "stream" | "answer">): void => undefined;
+  const begun = new Promise<Pick<Scene, "stream" | "answer">>((resolve) => {
+    begin = resolve;
+  });
+  let calls = 0;
+  const address = await peer((first) =>
+    readCalls(first, (answerCall) => {
+      calls += 1;
+      if (calls > 1) answerCall();
+      else begin({ stream: first.pause(), answer: answerCall });
+    }),
+  );
+  const first = write(dialer, address, SOME_BYTES);
+  const { stream, answer } = await begun;
+  const second = write(dialer, address, MANY_BYTES, DEADLINE_MS);
+  await turn();
+  const third = write(dialer, address, SOME_BYTES);
+  await turn();
+  end({ dialer, stream, answer, passDeadline });
+  const [whenBegun, whenBeingWritten, whenWaiting] = await Promise.all([first, second, third]);
+  expect({ begun: whenBegun, beingWritten: whenBeingWritten, waiting: whenWaiting }).toEqual({
+    begun: expected.begun,
+    beingWritten: expected.beingWritten,
+    waiting: expected.waiting ?? "answered",
+  });
+});
+
+test("a write whose deadline passes while it still connects is not applied", async () => {
+  const { clock, passDeadline } = heldDeadline();
+  const dialer = new ConnectDialer({ clock, limits: DEADLINE_ONLY });
+  // As a frozen process: the kernel accepts the connection, and nobody speaks.
+  const server = createTcpServer().listen(0, "127.0.0.1");
+  await once(server, "listening");
+  const address = `127.0.0.1:${(server.address() as AddressInfo).port}`;
+  const call = callUnary(
+    dialer.dial(address),
+    KvService.method.set,
+    { key: "k" },
+    { timeoutMs: DEADLINE_MS },
+  );
+  const [socket] = (await once(server, "connection")) as [Socket];
+  onTestFinished(async () => {
+    socket.destroy();
+    server.close();
+    await dialer.close();
+  });
+  passDeadline();
+  const error = await call.catch((thrown: unknown) => thrown);
+  expect(failureOf(error, address, true, (failed) => dialer.neverSent(failed))).toMatchObject({
+    reason: "deadlineExceeded",
+    notApplied: true,
+    isRetryable: true,
+  });
+});
+
+test("a write whose deadline passes while it waits for room on its stream is not applied", async () => {
+  const { clock, passDeadline } = heldDeadline();
+  const dialer = new ConnectDialer({ clock, limits: DEADLINE_ONLY });
+  onTestFinished(() => dialer.close());
+  const opened = new EventEmitter();
+  const address = await peer((stream) => void opened.emit("stream", stream.pause()));
+  void write(dialer, address, MANY_BYTES);
+  await once(opened, "stream");
+  const waiting = write(dialer, address, SOME_BYTES, DEADLINE_MS);
+  await turn();
+  passDeadline();
+  expect(await waiting).toBe("notApplied");
+});
+
+test("a write that went by itself to a peer without exchanges is unknown after its deadline", async () => {
+  const { clock, passDeadline } = heldDeadline();
+  const dialer = new ConnectDialer({ clock, limits: DEADLINE_ONLY });
+  onTestFinished(() => dialer.close());
+  const calls = new EventEmitter();
+  const address = await peer(refuseExchange, (stream) => {
+    if (!calls.emit("call")) answerSingly(stream, 0);
+  });
+  expect(await write(dialer, address, 1)).toBe("answered");
+  const call = write(dialer, address, 1, DEADLINE_MS);
+  await once(calls, "call");
+  passDeadline();
+  expect(await call).toBe("unknown");
+});
+
+test("a stream on which nothing was heard is given back when nobody waits for it any more", async () => {
+  const { clock, passDeadline } = heldDeadline();
+  const dialer = new ConnectDialer({ clock });
+  onTestFinished(() => dialer.close());
+  let begin = (_: ServerHttp2Stream): void => undefined;
+  const begun = new Promise<ServerHttp2Stream>((resolve) => {
+    begin = resolve;
+  });
+  const address = await peer((stream) => readCalls(stream, () => begin(stream)));
+  const call = write(dialer, address, 1, DEADLINE_MS);
+  const stream = await begun;
+  passDeadline();
+  expect(await call).toBe("unknown");
+  await expect.poll(() => stream.closed, { interval: 1 }).toBe(true);
+});
+
+test.each<[string, number, readonly Outcome[]]>([
+  ["one message that is too large", SOME_BYTES + 1, ["unknown", "refused", "notApplied"]],
+  // Otherwise the peer would have come no further than to the first.
+  ["the first of several that are too large", SOME_BYTES, ["refused", "notApplied", "notApplied"]],
+])("%s is refused, and not what was sent before it and after it", async (_, secondBytes, expected) => {
+  const dialer = new ConnectDialer();
+  onTestFinished(() => dialer.close());
+  let calls = 0;
+  // As earlier versions do: at once, whatever has begun.
+  const address = await peer((stream) => {
+    stream.respond(CONNECT);
+    readCalls(stream, () => {
+      calls += 1;
+      if (calls === 3) stream.end(lastFrame(TOO_LARGE));
+    });
+  });
+  const sizes = [SOME_BYTES, secondBytes, SOME_BYTES];
+  const outcomes = await Promise.all(sizes.map((bytes) => write(dialer, address, bytes)));
+  expect(outcomes).toEqual(expected);
+});
+
+test("a write whose answer is too large is not said to be refused", async () => {
+  const dialer = new ConnectDialer({ limits: { maxMessageBytes: 1_000, maxEnvelopeBytes: 1_000 } });
+  onTestFinished(() => dialer.close());
+  const address = await peer(refuseExchange, (stream) => answerSingly(stream, 100_000));
+  expect(await write(dialer, address, 1)).toBe("unknown");
+});
+
+test("when a stream is to take no more calls, those that found no room on it go by another one at once", async () => {
+  const opened = new EventEmitter();
+  const hasBegun = once(opened, "stream");
+  const address = await peer((stream) => void opened.emit("stream", stream.pause()));
+  const limits = { ...DEFAULT_TRANSPORT_LIMITS, closeGraceMs: 50 };
+  const session = new Http2Session({
+    ...{ authority: `http://${address}`, clock: systemClock, random: () => 0, limits },
+  });
+  onTestFinished(() => session.close());
+  const exchange = new ExchangeClient({ source: session, clock: systemClock, maxResponseBytes: 1_000 });
+  const call = (bytes: number) =>
+    exchange.call({
+      path: "/a.Service/Call",
+      headers: {},
+      body: new Uint8Array(bytes),
+      deadlineMs: undefined,
+    });
+  call(MANY_BYTES).catch(() => undefined);
+  await hasBegun;
+  const waiting = call(1);
+  await turn();
+  exchange.close();
+  expect(await waiting).toHaveLength(0);
+});

@@ -1,0 +1,154 @@
+// When an exchange takes nothing in any more, nothing that comes later is begun: its client has been told so, or will be, and sends it
+// again elsewhere.
+
+import { create, toBinary } from "@bufbuild/protobuf";
+import { Code } from "@connectrpc/connect";
+import { createMethodUrl } from "@connectrpc/connect/protocol";
+import { endStreamFlag, endStreamFromJson } from "@connectrpc/connect/protocol-connect";
+import { afterEach, beforeEach, expect, test, vi } from "vitest";
+import { GetRequestSchema, KvService } from "../../../src/gen/service_pb.js";
+import { connectionOf } from "../../../src/rpc/calls/connection.js";
+import { buildRouting } from "../../../src/rpc/calls/routing.js";
+import { EXCHANGE_PATH, encodeRequest, readResponse } from "../../../src/rpc/exchange/exchange-codec.js";
+import { ExchangeStream } from "../../../src/rpc/exchange/exchange-server.js";
+import { ReceiveWindow } from "../../../src/rpc/http2/receive-window.js";
+import { ServerStream, type StreamConnection } from "../../../src/rpc/http2/server-stream.js";
+import { FrameReader } from "../../../src/rpc/wire/message-frames.js";
+import { RecordingLogger } from "../../transport/support/doubles.js";
+import { connectionMemory } from "../support/memory.js";
+
+beforeEach(() => void vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] }));
+afterEach(() => void vi.useRealTimers());
+
+const turns = async (): Promise<void> => {
+  for (let turn = 0; turn < 5; turn += 1) await new Promise((resolve) => setImmediate(resolve));
+};
+
+/** One message with one call. */
+function callOf(id: number, key: string): Buffer {
+  const body = toBinary(GetRequestSchema, create(GetRequestSchema, { key }));
+  const path = createMethodUrl("/", KvService.method.get);
+  return Buffer.concat(encodeRequest([{ id, path, headers: {}, body, timeoutMs: 0 }], []));
+}
+
+/** A stream to a node that answers `slow` when it is told to. */
+function open() {
+  const shutdown = new AbortController();
+  const begun: string[] = [];
+  let answerSlow = (): void => undefined;
+  const slow = new Promise<void>((resolve) => {
+    answerSlow = resolve;
+  });
+  const answered: number[] = [];
+  const ends: (Code | undefined)[] = [];
+  const reader = new FrameReader(1_000_000);
+  const connection: StreamConnection = {
+    memory: connectionMemory(),
+    keepUntilSent: () => undefined,
+    sendData: (_, data) => {
+      for (const { flags, body } of reader.push(Buffer.from(data))) {
+        if (flags === endStreamFlag) ends.push(endStreamFromJson(body).error?.code);
+        else answered.push(...[...readResponse(body)].map(({ id }) => id));
+      }
+    },
+    enqueue: (stream) => {
+      while (!stream.hasEnded && stream.sendFrame(16_384));
+    },
+    ...{ sendHeaders: () => undefined, sendReset: () => undefined },
+    ...{ release: () => undefined, forget: () => undefined },
+  };
+  const headers = { ":method": "POST", ":path": EXCHANGE_PATH, ":scheme": "http", ":authority": "h" };
+  const openStream = (): ServerStream => {
+    const stream = new ServerStream(connection, 1, headers, new ReceiveWindow(1_000_000), 1_000_000);
+    const routing = buildRouting({
+      routes: (router) =>
+        router.service(KvService, {
+          get: async ({ key }) => {
+            begun.push(key);
+            if (key === "slow") await slow;
+            return {};
+          },
+        }),
+      ...{ maxBytes: 100_000, shutdownSignal: shutdown.signal, logger: new RecordingLogger() },
+    });
+    stream.receive(
+      new ExchangeStream(
+        stream,
+        connectionOf({}, () => undefined),
+        routing,
+      ),
+    );
+    return stream;
+  };
+  return { begun, answered, ends, openStream, answerSlow: () => answerSlow(), close: () => shutdown.abort() };
+}
+
+const NONSENSE: readonly (readonly [what: string, bytes: Buffer, code: Code])[] = [
+  ["no message at all", Buffer.from([0, 0, 0, 0, 2, 0xff, 0xff]), Code.InvalidArgument],
+  ["a message with flags", Buffer.from([1, 0, 0, 0, 0]), Code.InvalidArgument],
+  ["the id of a call that is under way", callOf(1, "again"), Code.InvalidArgument],
+  ["a message that is too large", Buffer.from([0, 0xff, 0, 0, 0]), Code.ResourceExhausted],
+];
+
+test.each(NONSENSE)("nothing is begun behind %s", async (_, bytes, code) => {
+  const { begun, answered, ends, openStream, answerSlow } = open();
+  const stream = openStream();
+  stream.take(callOf(1, "slow"));
+  stream.take(Buffer.concat([bytes, callOf(2, "with it")]));
+  await turns();
+  for (const id of [3, 4]) stream.take(callOf(id, "later"));
+  await turns();
+  expect([begun, ends]).toEqual([["slow"], []]);
+  answerSlow();
+  await turns();
+  expect([begun, answered, ends]).toEqual([["slow"], [1], [code]]);
+  stream.requestEnded();
+  expect(vi.getTimerCount()).toBe(0);
+});
+
+test("whoever has sent nonsense waits a second at most for what is under way", async () => {
+  const { answered, ends, openStream, answerSlow } = open();
+  const stream = openStream();
+  stream.take(Buffer.concat([callOf(1, "slow"), Buffer.from([1, 0, 0, 0, 0])]));
+  vi.advanceTimersByTime(999);
+  expect(ends).toEqual([]);
+  vi.advanceTimersByTime(1);
+  answerSlow();
+  await turns();
+  expect([answered, ends]).toEqual([[], [Code.InvalidArgument]]);
+});
+
+test("nothing is begun when the node closes, however long what is under way takes", async () => {
+  const { begun, answered, ends, openStream, answerSlow, close } = open();
+  const stream = openStream();
+  stream.take(callOf(1, "slow"));
+  close();
+  for (let passes = 0; passes < 3; passes += 1) {
+    stream.take(callOf(2 + passes, "later"));
+    vi.advanceTimersByTime(10_000);
+    await turns();
+  }
+  expect([begun, ends]).toEqual([["slow"], []]);
+  answerSlow();
+  await turns();
+  expect([begun, answered, ends]).toEqual([["slow"], [1], [undefined]]);
+  // This one comes while it closes.
+  openStream().take(callOf(1, "late"));
+  await turns();
+  expect([begun, ends]).toEqual([["slow"], [undefined, undefined]]);
+});
+
+test("when the node closes, the stream of a slow client ends as soon as that has read its answers", async () => {
+  const { answered, ends, openStream, close } = open();
+  const stream = openStream();
+  stream.sendWindow = 0;
+  stream.take(callOf(1, "quick"));
+  await turns();
+  // It waits for the client, and leads to no answer.
+  stream.take(Buffer.concat(encodeRequest([], [1])));
+  close();
+  stream.sendWindow = 1_000;
+  while (stream.sendFrame(16_384));
+  await turns();
+  expect([answered, ends]).toEqual([[1], [undefined]]);
+});

@@ -1,0 +1,262 @@
+// How many calls of one stream are under way at once: a thousand while they end in time, and more when those behind them would wait
+// for what they do not need.
+
+import { create, toBinary } from "@bufbuild/protobuf";
+import { createMethodUrl } from "@connectrpc/connect/protocol";
+import { afterEach, beforeEach, expect, test, vi } from "vitest";
+import { GetRequestSchema, KvService, SetRequestSchema } from "../../../src/gen/service_pb.js";
+import { connectionOf } from "../../../src/rpc/calls/connection.js";
+import { buildRouting } from "../../../src/rpc/calls/routing.js";
+import { Exchange } from "../../../src/rpc/exchange/exchange.js";
+import { encodeRequest, readResponse } from "../../../src/rpc/exchange/exchange-codec.js";
+import { FRAME_PREFIX_BYTES, FrameReader } from "../../../src/rpc/wire/message-frames.js";
+import { RecordingLogger } from "../../transport/support/doubles.js";
+import { connectionMemory } from "../support/memory.js";
+
+const { get, set } = KvService.method;
+const PLACES = 1_024;
+/** As many writes as a node lets wait for its disk. */
+const MAX_WRITES = 16_384;
+const NOTHING = Buffer.alloc(0);
+
+beforeEach(() => void vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] }));
+afterEach(() => void vi.useRealTimers());
+
+/** A node that reads at once, and writes when its disk goes on. */
+function open() {
+  const begun = { reads: 0, writes: 0 };
+  const answered = new Set<number>();
+  let goOn = (): void => undefined;
+  let disk = Promise.resolve();
+  const client = { reads: true };
+  const exchange = new Exchange({
+    memory: connectionMemory().own,
+    routing: buildRouting({
+      routes: (router) =>
+        router.service(KvService, {
+          get: () => {
+            begun.reads += 1;
+            return {};
+          },
+          set: async () => {
+            begun.writes += 1;
+            await disk;
+            return {};
+          },
+        }),
+      ...{ maxBytes: 1_000_000, shutdownSignal: new AbortController().signal, logger: new RecordingLogger() },
+    }),
+    ...{ headers: {}, connection: connectionOf({}, () => undefined) },
+    send: (response) => {
+      for (const { body } of new FrameReader(10_000_000).push(Buffer.from(response)))
+        for (const { id } of readResponse(body)) answered.add(id);
+      return client.reads;
+    },
+    ...{ onRoom: () => undefined, onIdle: () => undefined },
+    onMalformed: (error) => expect(error).toBeUndefined(),
+  });
+  let lastId = 0;
+  const ask = (
+    method: typeof get | typeof set,
+    count: number,
+    deferrable = false,
+    value = NOTHING,
+  ): number => {
+    const body =
+      method === get
+        ? toBinary(GetRequestSchema, create(GetRequestSchema, { key: "k" }))
+        : toBinary(SetRequestSchema, create(SetRequestSchema, { key: "k", value }));
+    const calls = Array.from({ length: count }, () => {
+      lastId += 1;
+      return { id: lastId, path: createMethodUrl("/", method), headers: {}, body, timeoutMs: 0, deferrable };
+    });
+    exchange.take(Buffer.concat(encodeRequest(calls, [])).subarray(FRAME_PREFIX_BYTES));
+    return lastId;
+  };
+  return {
+    ...{ exchange, begun, answered, client, ask },
+    cancel: (id: number) =>
+      exchange.take(Buffer.concat(encodeRequest([], [id])).subarray(FRAME_PREFIX_BYTES)),
+    /** Returns how to let those go on that begin until it is called again. */
+    hangDisk: (): (() => void) => {
+      disk = new Promise((resolve) => {
+        goOn = resolve;
+      });
+      return goOn;
+    },
+    freeDisk: () => goOn(),
+    /** And all that comes of it. */
+    pass: async (ms: number) => {
+      vi.advanceTimersByTime(ms);
+      for (let turns = 0; turns < 30; turns += 1) await new Promise((resolve) => setImmediate(resolve));
+    },
+  };
+}
+
+test.each([PLACES, PLACES + 1, MAX_WRITES])(
+  "a read behind %i writes of its client does not wait for the disk that they wait for",
+  async (writes) => {
+    const { answered, ask, hangDisk, freeDisk, pass } = open();
+    hangDisk();
+    ask(set, writes);
+    const read = ask(get, 1);
+    await pass(0);
+    expect(answered.size).toBe(0);
+    for (let passedMs = 0; passedMs < 1_000; passedMs += 100) await pass(100);
+    expect([...answered]).toEqual([read]);
+    freeDisk();
+    await pass(0);
+    expect(answered.size).toBe(writes + 1);
+  },
+);
+
+test("no more calls are under way than there are places, unless some wait for long", async () => {
+  const { answered, begun, ask, hangDisk, freeDisk, pass } = open();
+  for (const round of [1, 2]) {
+    const before = begun.writes;
+    hangDisk();
+    const last = ask(set, 5 * PLACES);
+    const underWay: number[] = [];
+    for (const ms of [0, 99, 1, 99, 1, 100]) {
+      await pass(ms);
+      underWay.push((begun.writes - before) / PLACES);
+    }
+    expect([round, underWay]).toEqual([round, [1, 1, 2, 2, 4, 5]]);
+    freeDisk();
+    await pass(0);
+    expect(answered.size).toBe(last);
+  }
+  await pass(100);
+  expect(vi.getTimerCount()).toBe(0);
+});
+
+test("calls that wait for others which do end get no more places, however long it takes", async () => {
+  const { answered, begun, ask, hangDisk, freeDisk, pass } = open();
+  hangDisk();
+  const last = ask(set, 10 * PLACES);
+  for (let round = 1; round <= 10; round += 1) {
+    await pass(60);
+    expect(begun.writes - answered.size).toBe(PLACES);
+    freeDisk();
+    hangDisk();
+    await pass(0);
+  }
+  expect(answered.size).toBe(last);
+});
+
+test.each([
+  // Each gives up its place, and one of those that were added.
+  [100, 2 * PLACES - 100],
+  [PLACES, PLACES],
+])("when %i of the stuck calls end while others wait, %i are under way", async (ending, underWay) => {
+  const { answered, begun, ask, hangDisk, pass } = open();
+  const freeFirst = hangDisk();
+  ask(set, ending);
+  hangDisk();
+  ask(set, 4 * PLACES);
+  await pass(100);
+  freeFirst();
+  await pass(0);
+  expect(begun.writes - answered.size).toBe(underWay);
+});
+
+test("places that were added stay while calls are stuck in them, so that each read does not wait anew", async () => {
+  const { answered, ask, hangDisk, pass } = open();
+  hangDisk();
+  ask(set, PLACES);
+  ask(get, 1);
+  await pass(100);
+  for (const round of [1, 2, 3]) {
+    ask(get, 600);
+    await pass(0);
+    expect(answered.size).toBe(1 + round * 600);
+  }
+});
+
+test("places that were added go when few calls are under way", async () => {
+  const { begun, ask, hangDisk, freeDisk, pass } = open();
+  hangDisk();
+  ask(set, PLACES + 1);
+  await pass(100);
+  freeDisk();
+  await pass(0);
+  hangDisk();
+  ask(set, 2 * PLACES);
+  await pass(0);
+  expect(begun.writes).toBe(2 * PLACES + 1);
+});
+
+test("however long calls are stuck, no more are under way than twice as many as a node lets wait", async () => {
+  const { exchange, begun, ask, hangDisk, pass } = open();
+  hangDisk();
+  ask(set, 2 * MAX_WRITES + 1);
+  for (let times = 0; times < 8; times += 1) await pass(100);
+  expect(begun.writes).toBe(2 * MAX_WRITES);
+  exchange.abandon();
+});
+
+test("more calls are under way only while their requests take little memory", async () => {
+  const { answered, begun, ask, hangDisk, freeDisk, pass } = open();
+  hangDisk();
+  ask(set, PLACES);
+  const value = Buffer.alloc(900_000);
+  // Message by message, as they come from the socket.
+  for (let count = 0; count < 200; count += 1) ask(set, 1, false, value);
+  const last = ask(get, 1);
+  for (let times = 0; times < 10; times += 1) await pass(100);
+  expect(begun).toEqual({ reads: 0, writes: PLACES + Math.ceil((128 * 1024 ** 2) / 900_000) });
+  freeDisk();
+  await pass(0);
+  expect(answered.size).toBe(last);
+});
+
+test.each(["answered", "cancelled"])("requests that were %s no longer count as memory", async (ending) => {
+  const { answered, ask, cancel, hangDisk, freeDisk, pass } = open();
+  const value = Buffer.alloc(900_000);
+  hangDisk();
+  for (let count = 0; count < 200; count += 1) {
+    const id = ask(set, 1, false, value);
+    if (ending === "cancelled") cancel(id);
+  }
+  freeDisk();
+  await pass(0);
+  expect(answered.size).toBe(ending === "cancelled" ? 0 : 200);
+  hangDisk();
+  ask(set, PLACES);
+  const read = ask(get, 1);
+  await pass(100);
+  expect(answered, "the read behind the stuck writes").toContain(read);
+});
+
+test("for a client that does not read its answers, no more is done however long it waits", async () => {
+  const { begun, client, exchange, ask, pass } = open();
+  client.reads = false;
+  ask(get, 1);
+  await pass(0);
+  ask(set, 10);
+  for (let times = 0; times < 10; times += 1) await pass(1_000);
+  expect([begun, vi.getTimerCount()]).toEqual([{ reads: 1, writes: 0 }, 0]);
+  client.reads = true;
+  exchange.resume();
+  await pass(0);
+  expect(begun.writes).toBe(10);
+});
+
+test("what waits for a place is not begun when its client has gone", async () => {
+  const { begun, exchange, ask, hangDisk, freeDisk, pass } = open();
+  hangDisk();
+  ask(set, 2 * PLACES);
+  await pass(0);
+  exchange.abandon();
+  expect(vi.getTimerCount()).toBe(0);
+  freeDisk();
+  await pass(1_000);
+  expect([begun.writes, vi.getTimerCount()]).toEqual([PLACES, 0]);
+});
+
+test("answers that may take their time do not keep others from their places", async () => {
+  const { answered, ask, pass } = open();
+  ask(get, 3 * PLACES, true);
+  await pass(0);
+  expect(answered.size).toBeGreaterThanOrEqual(2 * PLACES);
+});

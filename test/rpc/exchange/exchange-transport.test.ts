@@ -1,0 +1,58 @@
+// Typed calls over an exchange: what is asked of it, and which of Connect's errors its failures become.
+
+import { Code, ConnectError } from "@connectrpc/connect";
+import { expect, test, vi } from "vitest";
+import { ErrorDetail_Outcome, ErrorDetailSchema, KvService } from "../../../src/gen/service_pb.js";
+import type { ExchangeClient } from "../../../src/rpc/exchange/exchange-client.js";
+import { callByExchange } from "../../../src/rpc/exchange/exchange-transport.js";
+import { TransportError } from "../../../src/rpc/transport-errors.js";
+
+const { get } = KvService.method;
+const REQUEST = {
+  input: { key: "k" },
+  headers: { "x-a": "1" },
+  timeoutMs: 0,
+  signal: new AbortController().signal,
+};
+
+test.each([
+  [undefined, undefined],
+  [0, undefined],
+  [-1, undefined],
+  [1, 1],
+])("a timeout of %s is a deadline of %s", async (timeoutMs, deadlineMs) => {
+  const call = vi.fn<ExchangeClient["call"]>().mockResolvedValue(new Uint8Array());
+  const answer = await callByExchange({ call }, get, { ...REQUEST, timeoutMs });
+  const { headers, signal } = REQUEST;
+  expect(call.mock.calls).toEqual([
+    [{ path: "/raftnode.v1.KvService/Get", headers, body: Uint8Array.of(0x0a, 1, 0x6b), deadlineMs, signal }],
+  ]);
+  expect(answer).toMatchObject({ stream: false, message: { $typeName: get.output.typeName } });
+});
+
+test.each([
+  ["deadline", Code.DeadlineExceeded],
+  ["tooLarge", Code.ResourceExhausted],
+  ["rejected", Code.Internal],
+  ["killed", Code.Unavailable],
+] as const)("the failure %s has its code, and is the cause of the error", async (failure, code) => {
+  const cause = new TransportError(failure, "no answer");
+  await expect(callByExchange({ call: () => Promise.reject(cause) }, get, REQUEST)).rejects.toMatchObject({
+    code,
+    cause,
+  });
+});
+
+test("a request that its fields cannot hold is not sent, and is known not to be applied", async () => {
+  const call = vi.fn<ExchangeClient["call"]>();
+  const sent = callByExchange({ call }, get, { ...REQUEST, input: { maxStalenessMs: -1 } });
+  const error = ConnectError.from(await sent.catch((thrown: unknown) => thrown));
+  expect(call).not.toHaveBeenCalled();
+  expect(error).toMatchObject({
+    ...{ code: Code.InvalidArgument, cause: expect.any(Error) },
+    details: [{ type: ErrorDetailSchema.typeName }],
+  });
+  expect(error.findDetails(ErrorDetailSchema)).toMatchObject([
+    { reason: "invalidArgument", outcome: ErrorDetail_Outcome.NOT_APPLIED },
+  ]);
+});

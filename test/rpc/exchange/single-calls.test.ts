@@ -1,0 +1,349 @@
+// Peers without exchanges: whatever they answer to one, their calls come by themselves, in the protocol that they speak, and
+// what a peer speaks is found out once per connection.
+
+import { EventEmitter, once } from "node:events";
+import {
+  type ClientHttp2Stream,
+  createServer,
+  type IncomingHttpHeaders,
+  type ServerHttp2Stream,
+} from "node:http2";
+import type { AddressInfo } from "node:net";
+import { Code } from "@connectrpc/connect";
+import { expect, onTestFinished, test } from "vitest";
+import { ExchangeClient } from "../../../src/rpc/exchange/exchange-client.js";
+import { EXCHANGE_PATH } from "../../../src/rpc/exchange/exchange-codec.js";
+import { DEFAULT_TRANSPORT_LIMITS } from "../../../src/rpc/limits.js";
+import { Http2Session } from "../../../src/rpc/sessions/http2-session.js";
+import type { StreamSource } from "../../../src/rpc/sessions/stream-response.js";
+import { classifyFailure } from "../../../src/rpc/transport-errors.js";
+import { systemClock } from "../../transport/support/doubles.js";
+
+type Answer = (stream: ServerHttp2Stream, body: Buffer) => void;
+
+const GRPC = "application/grpc+proto";
+const CONNECT = "application/proto";
+
+const framed = (body: Uint8Array): Buffer => Buffer.concat([Buffer.from([0, 0, 0, 0, body.length]), body]);
+
+/** Answers with what it was sent. */
+const byGrpc: Answer = (stream, body) => {
+  stream.respond({ ":status": 200, "content-type": GRPC }, { waitForTrailers: true });
+  stream.once("wantTrailers", () => stream.sendTrailers({ "grpc-status": "0" }));
+  stream.end(body);
+};
+const byConnect: Answer = (stream, body) => {
+  stream.respond({ ":status": 200, "content-type": CONNECT });
+  stream.end(body);
+};
+const status =
+  (code: number, headers = {}): Answer =>
+  (stream) => {
+    stream.respond({ ":status": code, ...headers });
+    stream.end();
+  };
+
+interface Peer {
+  readonly client: ExchangeClient;
+  /** What was asked for, in order: `exchange`, or the type of content. */
+  readonly asked: string[];
+  /** By when each of its calls wants its answer, as it came. */
+  readonly timeouts: unknown[];
+  readonly answers: { exchange: Answer; grpc: Answer; connect: Answer };
+  call(text: string, deadlineMs?: number, signal?: AbortSignal): Promise<string>;
+  /** Whenever a stream was opened, and nothing was sent on it. */
+  onOpened: (stream: ClientHttp2Stream) => void;
+  /** Time passes for the client alone. */
+  wait(ms: number): void;
+  disconnect(): Promise<void>;
+}
+
+async function peer(answers: Partial<Peer["answers"]>, inOrder = false): Promise<Peer> {
+  const asked: string[] = [];
+  const timeouts: unknown[] = [];
+  const served = { exchange: status(404), grpc: status(415), connect: status(415), ...answers };
+  const server = createServer();
+  const connections = new Set<{ destroy(): void }>();
+  server.on("session", (session) => {
+    connections.add(session);
+    session.once("close", () => connections.delete(session));
+  });
+  server.on("stream", (stream: ServerHttp2Stream, headers: IncomingHttpHeaders) => {
+    stream.on("error", () => undefined);
+    const type = headers["content-type"] ?? "";
+    asked.push(headers[":path"] === EXCHANGE_PATH ? "exchange" : type);
+    if (headers[":path"] === EXCHANGE_PATH) {
+      served.exchange(stream, Buffer.alloc(0));
+      return;
+    }
+    timeouts.push(headers["grpc-timeout"] ?? headers["connect-timeout-ms"]);
+    const pieces: Buffer[] = [];
+    stream.on("data", (piece: Buffer) => pieces.push(piece));
+    stream.on("end", () => {
+      if (!stream.closed) (type === GRPC ? served.grpc : served.connect)(stream, Buffer.concat(pieces));
+    });
+  });
+  server.listen(0, "127.0.0.1");
+  await once(server, "listening");
+  let nowMs = systemClock.nowMs();
+  const clock = { ...systemClock, nowMs: () => nowMs };
+  const session = new Http2Session({
+    authority: `http://127.0.0.1:${(server.address() as AddressInfo).port}`,
+    clock: systemClock,
+    random: () => 0,
+    limits: { ...DEFAULT_TRANSPORT_LIMITS, closeGraceMs: 50, backoffMinMs: 1, backoffMaxMs: 1 },
+  });
+  const source: StreamSource = {
+    request: async (...request) => {
+      const stream = await session.request(...request);
+      self.onOpened(stream);
+      return stream;
+    },
+    notifyResponseByteRead: (stream) => session.notifyResponseByteRead(stream),
+    isCurrent: (stream) => session.isCurrent(stream),
+    get connection() {
+      return session.connection;
+    },
+  };
+  const client = new ExchangeClient({ source, clock, maxResponseBytes: 1_000, inOrder });
+  onTestFinished(async () => {
+    client.close();
+    await session.close();
+    for (const connection of connections) connection.destroy();
+    server.close();
+  });
+  const self: Peer = {
+    client,
+    asked,
+    timeouts,
+    answers: served,
+    onOpened: () => undefined,
+    call: async (text, deadlineMs = 20_000, signal) => {
+      const call = { path: "/a.Service/Call", headers: {}, body: Buffer.from(text), deadlineMs, signal };
+      return Buffer.from(await client.call(call)).toString();
+    },
+    wait: (ms) => {
+      nowMs += ms;
+    },
+    disconnect: async () => {
+      const before = session.connection;
+      for (const connection of connections) connection.destroy();
+      while (session.connection === before) await new Promise((resolve) => setImmediate(resolve));
+    },
+  };
+  return self;
+}
+
+const failure = (call: Promise<unknown>): Promise<unknown> =>
+  call.then(
+    () => expect.unreachable("the call succeeded"),
+    (error: unknown) => error,
+  );
+
+test.each([
+  ["404", status(404)],
+  ["405", status(405)],
+  ["415", status(415)],
+  ["501", status(501)],
+  ["a page", status(200, { "content-type": "text/html" })],
+  ["200 with grpc-status 12", status(200, { "content-type": "application/grpc", "grpc-status": "12" })],
+])(
+  "a peer that answers %s to an exchange gets its calls one by one, and is asked once",
+  async (_, exchange) => {
+    for (const answers of [{ grpc: byGrpc }, { connect: byConnect }]) {
+      const { call, asked } = await peer({ exchange, ...answers });
+      expect(await Promise.all([call("a"), call("b")])).toEqual(["a", "b"]);
+      const before = asked.length;
+      expect(await call("c")).toBe("c");
+      expect(asked.slice(before)).toEqual(["grpc" in answers ? GRPC : CONNECT]);
+      expect(asked.filter((what) => what === "exchange")).toHaveLength(1);
+    }
+  },
+);
+
+test("a new connection may lead to a peer that knows more", async () => {
+  const { call, asked, disconnect } = await peer({ grpc: byGrpc });
+  await call("a");
+  await disconnect();
+  asked.length = 0;
+  await call("b");
+  expect(asked[0]).toBe("exchange");
+});
+
+test("behind a proxy, a peer that was upgraded is found out in time", async () => {
+  const { call, asked, wait } = await peer({ grpc: byGrpc });
+  await call("a");
+  asked.length = 0;
+  wait(6 * 60_000);
+  await call("b");
+  await call("c");
+  expect(asked.filter((what) => what === "exchange")).toHaveLength(1);
+});
+
+test.each([
+  ["502", status(502)],
+  ["503", status(503)],
+])(
+  "%s in the place of an exchange leaves its calls in doubt, and the next ones are tried alone",
+  async (_, exchange) => {
+    const { call, asked, wait } = await peer({ exchange, grpc: byGrpc });
+    expect(classifyFailure(await failure(call("a")))).toBe("reset");
+    expect(await call("b")).toBe("b");
+    wait(6_000);
+    await failure(call("c"));
+    // Less and less often.
+    wait(6_000);
+    expect(await call("d")).toBe("d");
+    expect(asked.filter((what) => what === "exchange")).toHaveLength(2);
+  },
+);
+
+test("a peer that speaks neither protocol is said to", async () => {
+  const { call } = await peer({});
+  expect(await failure(call("a"))).toMatchObject({ message: expect.stringContaining("HTTP 415") });
+});
+
+test("errors arrive with their code and words", async () => {
+  const refusal = { "content-type": "application/grpc", "grpc-status": "9", "grpc-message": "not%20me" };
+  const { call, answers } = await peer({ grpc: status(200, refusal) });
+  expect(await failure(call("a"))).toMatchObject({ code: Code.FailedPrecondition, rawMessage: "not me" });
+  answers.grpc = status(200, { ...refusal, "grpc-message": "100%" });
+  expect(await failure(call("b"))).toMatchObject({ code: Code.FailedPrecondition, rawMessage: "100%" });
+  answers.grpc = status(503);
+  expect(await failure(call("c"))).toMatchObject({ code: Code.Unavailable });
+  const { call: callConnect } = await peer({
+    connect: (stream) => {
+      stream.respond({ ":status": 412, "content-type": "application/json" });
+      stream.end('{"code":"failed_precondition","message":"nor me"}');
+    },
+  });
+  expect(await failure(callConnect("a"))).toMatchObject({
+    code: Code.FailedPrecondition,
+    rawMessage: "nor me",
+  });
+});
+
+test.each([
+  ["gRPC", { grpc: byGrpc }, GRPC],
+  ["Connect", { connect: byConnect }, CONNECT],
+])("an answer by %s that breaks off is none", async (_, answers, type) => {
+  const { call, answers: served } = await peer(answers);
+  await call("a");
+  const breakOff: Answer = (stream) => {
+    stream.respond({ ":status": 200, "content-type": type });
+    stream.write(framed(Buffer.from("x")), () => stream.session?.destroy());
+  };
+  Object.assign(served, { grpc: breakOff, connect: breakOff });
+  expect(["killed", "reset"]).toContain(classifyFailure(await failure(call("b"))));
+});
+
+test("an answer that is too large is not read to its end", async () => {
+  const { call, answers } = await peer({ grpc: byGrpc });
+  // As large as it may be.
+  expect(await call("a".repeat(1_000))).toHaveLength(1_000);
+  const streams: ServerHttp2Stream[] = [];
+  answers.grpc = (stream) => {
+    streams.push(stream);
+    stream.respond({ ":status": 200, "content-type": GRPC });
+    stream.write(Buffer.alloc(2_000));
+  };
+  expect(classifyFailure(await failure(call("b")))).toBe("tooLarge");
+  await expect.poll(() => streams.map(({ closed }) => closed), { interval: 1 }).toEqual([true]);
+});
+
+test("calls that need it arrive in order, each when the one before it is answered", async () => {
+  const seen: string[] = [];
+  let underWay = 0;
+  const grpc: Answer = (stream, body) => {
+    underWay += 1;
+    expect(underWay).toBe(1);
+    seen.push(body.subarray(5).toString());
+    setImmediate(() => {
+      underWay -= 1;
+      byGrpc(stream, body);
+    });
+  };
+  const { call } = await peer({ grpc }, true);
+  const texts = Array.from({ length: 20 }, (_, nth) => String(nth));
+  expect(await Promise.all(texts.map((text) => call(text)))).toEqual(texts);
+  expect(seen).toEqual(texts);
+});
+
+test.each([
+  ["gRPC", "grpc", byGrpc, 404],
+  ["Connect", "connect", byConnect, 415],
+] as const)(
+  "a call by %s that is given up before it was sent is never done",
+  async (_, protocol, answer, refusal) => {
+    // For the exchange, for the protocol that the peer does not speak, and for the one that it does.
+    for (const opened of [1, 2, 3]) {
+      const done: string[] = [];
+      const record: Answer = (stream, body) => {
+        done.push(body.toString().slice(-1));
+        answer(stream, body);
+      };
+      const self = await peer({ exchange: status(refusal), [protocol]: record });
+      const controller = new AbortController();
+      const streams: ClientHttp2Stream[] = [];
+      self.onOpened = (stream) => {
+        streams.push(stream);
+        if (streams.length === opened) controller.abort(new Error("enough"));
+      };
+      expect(await failure(self.call("a", 20_000, controller.signal))).toMatchObject({ message: "enough" });
+      expect(await self.call("b")).toBe("b");
+      expect(done).toEqual(["b"]);
+      // A request that ends without a body may be a whole one.
+      if (opened > 1) expect(streams[opened - 1]?.writableFinished).toBe(false);
+    }
+  },
+);
+
+test.each([
+  // It has room for eight digits.
+  ["gRPC", { grpc: byGrpc }, "19000m", "99999999m"],
+  ["Connect", { connect: byConnect }, "19000", "2000000000"],
+])("a peer hears by %s when its answer is of no use any more", async (_, answers, timeout, longest) => {
+  const { call, timeouts } = await peer(answers);
+  await call("a");
+  await call("b", 19_000);
+  expect(timeouts.at(-1)).toBe(timeout);
+  await call("c", 2_000_000_000);
+  expect(timeouts.at(-1)).toBe(longest);
+});
+
+test.each([
+  [15_000, "4000m"],
+  // 0 would be for ever.
+  [19_000, "1m"],
+  [30_000, "1m"],
+])(
+  "a peer hears what is left of a call's time when the call leaves, not what it had before it waited %i ms",
+  async (waitedMs, left) => {
+    const self = await peer({ grpc: byGrpc });
+    self.onOpened = () => {
+      self.onOpened = () => undefined;
+      self.wait(waitedMs);
+    };
+    await self.call("a", 19_000);
+    expect(self.timeouts.at(-1)).toBe(left);
+  },
+);
+
+test("a call that nobody waits for any more ends at the peer too", async () => {
+  const streams: ServerHttp2Stream[] = [];
+  const calls = new EventEmitter();
+  const { call, answers } = await peer({ grpc: byGrpc });
+  await call("a");
+  answers.grpc = (stream) => {
+    streams.push(stream);
+    calls.emit("begun");
+  };
+  const controller = new AbortController();
+  const begun = once(calls, "begun");
+  const given = failure(call("b", 20_000, controller.signal));
+  await begun;
+  controller.abort(new Error("enough"));
+  expect(await given).toMatchObject({ message: "enough" });
+  expect(classifyFailure(await failure(call("c", 20)))).toBe("deadline");
+  for (const stream of streams) if (!stream.closed) await once(stream, "close");
+});

@@ -1,0 +1,267 @@
+// A client of HTTP/2 that keeps to the rules and counts along, slowly: how much may be sent either way, which header fields have a
+// number by now, and what has come of each answer. Without a network: what either side sends is there at once.
+
+import { Socket } from "node:net";
+import { HeaderDecoder } from "../../../src/rpc/http2/header-decoder.js";
+import {
+  END_HEADERS,
+  END_STREAM,
+  type Frame,
+  FrameSplitter,
+  frame,
+  PADDED,
+  PREFACE,
+  REQUEST,
+  Type,
+  uint32,
+} from "./raw-client.js";
+
+type Field = readonly [name: string, value: string];
+
+const DEFAULT_WINDOW = 65_535;
+const MAX_FRAME = 16_384;
+const TABLE_BYTES = 4_096;
+const FIRST_DYNAMIC = 62;
+const PERIOD = 4_093;
+const PATTERN = Buffer.from(Array.from({ length: 70_000 }, (_, at) => ((at % PERIOD) * 31) % 251));
+
+/** What stands at a place of every body, whoever sends it. */
+export function bytesAt(at: number, length: number): Buffer {
+  return PATTERN.subarray(at % PERIOD, (at % PERIOD) + length);
+}
+
+export function must(holds: boolean, what: string): void {
+  if (!holds) throw new Error(`not so: ${what}`);
+}
+
+/** The server's end of a connection whose client is here. */
+export class NearSocket extends Socket {
+  #isRead = true;
+  #wasRead = (): void => {};
+
+  constructor(private readonly deliver: (bytes: Uint8Array) => void) {
+    super();
+  }
+
+  /** Whether the client reads what it is sent. */
+  set isRead(isRead: boolean) {
+    this.#isRead = isRead;
+    if (!isRead) return;
+    const wasRead = this.#wasRead;
+    this.#wasRead = () => {};
+    wasRead();
+  }
+
+  override _read(): void {}
+
+  override _write(piece: Uint8Array, _encoding: string, done: () => void): void {
+    this.deliver(piece);
+    if (this.#isRead) done();
+    else this.#wasRead = done;
+  }
+
+  override _writev(pieces: { readonly chunk: Uint8Array }[], done: () => void): void {
+    this._write(Buffer.concat(pieces.map(({ chunk }) => chunk)), "", done);
+  }
+
+  override _final(done: () => void): void {
+    done();
+  }
+}
+
+export interface ClientStream {
+  readonly id: number;
+  readonly fields: readonly Field[];
+  sentBytes: number;
+  hasSentAll: boolean;
+  isCancelled: boolean;
+  /** For the request. */
+  room: number;
+  /** That was given to the answer. */
+  answerRoom: number;
+  /** Before the answer, and after it. */
+  readonly answeredFields: (readonly Field[])[];
+  answeredBytes: number;
+  hasAnswer: boolean;
+  resetCode: number | undefined;
+}
+
+export class CountingClient {
+  readonly socket = new NearSocket((bytes) => this.#take(bytes));
+  readonly streams = new Map<number, ClientStream>();
+  maxStreams = 0;
+  streamWindow = 0;
+  /** For requests. */
+  room = DEFAULT_WINDOW;
+  /** For answers. */
+  answerRoom = DEFAULT_WINDOW;
+  initialAnswerRoom = DEFAULT_WINDOW;
+  /** What comes after the last one has not begun, and may be sent elsewhere. */
+  goaway: { readonly lastId: number; readonly code: number } | undefined;
+  readonly #frames = new FrameSplitter();
+  readonly #decoder = new HeaderDecoder(100_000);
+  #block: Buffer[] = [];
+  #endsStream = false;
+  /** The newest first. */
+  #table: Field[] = [];
+  #nextId = 1;
+
+  /** @param cut where the bytes come in two pieces */
+  send(bytes: Buffer, cut = 0): void {
+    const at = cut % bytes.length;
+    if (at > 0) this.socket.emit("data", bytes.subarray(0, at));
+    this.socket.emit("data", bytes.subarray(at));
+  }
+
+  begin(): void {
+    this.send(Buffer.concat([PREFACE, frame(Type.settings, 0, 0)]), 30);
+  }
+
+  open(fields: readonly Field[], isAll: boolean, cut = 0): ClientStream {
+    const stream: ClientStream = {
+      ...{
+        id: this.#nextId,
+        fields,
+        sentBytes: 0,
+        hasSentAll: isAll,
+        isCancelled: false,
+        resetCode: undefined,
+      },
+      ...{ room: this.streamWindow, answerRoom: this.initialAnswerRoom },
+      ...{ answeredFields: [], answeredBytes: 0, hasAnswer: false },
+    };
+    this.#nextId += 2;
+    this.streams.set(stream.id, stream);
+    this.#sendHeaders(stream.id, isAll, Buffer.concat([REQUEST, this.#encode(fields)]), cut);
+    return stream;
+  }
+
+  /** As much of it as there is room for. Returns how much that was. */
+  data(stream: ClientStream, wanted: number, isPadded = false, cut = 0): number {
+    const padding = isPadded ? 11 : 0;
+    const bytes = Math.min(wanted, MAX_FRAME - padding, stream.room - padding, this.room - padding);
+    if (bytes < 0) return 0;
+    const body = bytesAt(stream.sentBytes, bytes);
+    const payload = isPadded
+      ? Buffer.concat([Buffer.from([padding - 1]), body, Buffer.alloc(padding - 1)])
+      : body;
+    stream.sentBytes += bytes;
+    stream.room -= payload.length;
+    this.room -= payload.length;
+    this.send(frame(Type.data, isPadded ? PADDED : 0, stream.id, payload), cut);
+    return bytes;
+  }
+
+  finish(stream: ClientStream, trailers?: readonly Field[], cut = 0): void {
+    stream.hasSentAll = true;
+    if (trailers === undefined) this.send(frame(Type.data, END_STREAM, stream.id), cut);
+    else this.#sendHeaders(stream.id, true, this.#encode(trailers), cut);
+  }
+
+  cancel(stream: ClientStream): void {
+    stream.isCancelled = true;
+    this.send(frame(Type.rstStream, 0, stream.id, uint32(8)));
+  }
+
+  widen(stream: ClientStream | undefined, bytes: number): void {
+    (stream ?? this).answerRoom += bytes;
+    this.send(frame(Type.windowUpdate, 0, stream?.id ?? 0, uint32(bytes)));
+  }
+
+  resize(bytes: number): void {
+    for (const stream of this.streams.values()) stream.answerRoom += bytes - this.initialAnswerRoom;
+    this.initialAnswerRoom = bytes;
+    this.send(frame(Type.settings, 0, 0, [0, 4, ...uint32(bytes)]));
+  }
+
+  #sendHeaders(id: number, isAll: boolean, block: Buffer, cut: number): void {
+    const flags = isAll ? END_STREAM : 0;
+    const at = cut % (block.length + 1);
+    const frames =
+      at % 2 === 0
+        ? [frame(Type.headers, flags | END_HEADERS, id, block)]
+        : [
+            frame(Type.headers, flags, id, block.subarray(0, at)),
+            frame(Type.continuation, END_HEADERS, id, block.subarray(at)),
+          ];
+    this.send(Buffer.concat(frames), cut);
+  }
+
+  /** By number if they have one, and so that they get one if not. */
+  #encode(fields: readonly Field[]): Buffer {
+    const pieces = fields.map(([name, value]) => {
+      const known = this.#table.findIndex((field) => field[0] === name && field[1] === value);
+      if (known !== -1) return integer(0x80, 7, FIRST_DYNAMIC + known);
+      const named = this.#table.findIndex((field) => field[0] === name);
+      const start =
+        named === -1 ? [integer(0x40, 6, 0), text(name)] : [integer(0x40, 6, FIRST_DYNAMIC + named)];
+      this.#table.unshift([name, value]);
+      while (this.#table.reduce((bytes, field) => bytes + field.join("").length + 32, 0) > TABLE_BYTES)
+        this.#table.pop();
+      return Buffer.concat([...start, text(value)]);
+    });
+    return Buffer.concat(pieces);
+  }
+
+  #take(bytes: Uint8Array): void {
+    this.#frames.push(bytes);
+    for (let next = this.#frames.take(); next !== undefined; next = this.#frames.take()) this.#read(next);
+  }
+
+  #read({ type, flags, streamId, payload }: Frame): void {
+    const stream = this.streams.get(streamId);
+    must(payload.length <= MAX_FRAME, "a frame is as large as it may be");
+    must(this.#block.length === 0 || type === Type.continuation, "nothing comes between header blocks");
+    must((streamId === 0) === (stream === undefined), `stream ${streamId} was opened`);
+    if (type === Type.settings && (flags & 1) === 0) {
+      for (let at = 0; at < payload.length; at += 6) {
+        if (payload[at + 1] === 3) this.maxStreams = payload.readUInt32BE(at + 2);
+        if (payload[at + 1] === 4) this.streamWindow = payload.readUInt32BE(at + 2);
+      }
+    } else if (type === Type.windowUpdate) (stream ?? this).room += payload.readUInt32BE();
+    else if (type === Type.goaway)
+      this.goaway = { lastId: payload.readUInt32BE(), code: payload.readUInt32BE(4) };
+    else if (stream === undefined) return;
+    else if (type === Type.rstStream) {
+      must(stream.resetCode === undefined, "a stream is reset once");
+      stream.resetCode = payload.readUInt32BE();
+    } else this.#readAnswer(stream, type, flags, payload);
+  }
+
+  #readAnswer(stream: ClientStream, type: number, flags: number, payload: Buffer): void {
+    must(!stream.hasAnswer && stream.resetCode === undefined, "nothing follows the end of an answer");
+    if (type === Type.data) {
+      const { answeredBytes, answeredFields } = stream;
+      must(answeredFields.length === 1, "headers come before data");
+      must(payload.equals(bytesAt(answeredBytes, payload.length)), "the answer is what was written");
+      must(
+        payload.length <= Math.max(0, Math.min(this.answerRoom, stream.answerRoom)),
+        "there is room for data",
+      );
+      stream.answeredBytes += payload.length;
+      stream.answerRoom -= payload.length;
+      this.answerRoom -= payload.length;
+    } else {
+      this.#block.push(payload);
+      if (type === Type.headers) this.#endsStream = (flags & END_STREAM) !== 0;
+      if ((flags & END_HEADERS) === 0) return;
+      stream.answeredFields.push(this.#decoder.decode(Buffer.concat(this.#block.splice(0))) ?? []);
+      stream.hasAnswer = this.#endsStream;
+      return;
+    }
+    stream.hasAnswer = (flags & END_STREAM) !== 0;
+  }
+}
+
+function text(value: string): Buffer {
+  return Buffer.concat([integer(0, 7, value.length), Buffer.from(value, "latin1")]);
+}
+
+function integer(flags: number, bits: number, value: number): Buffer {
+  const limit = 2 ** bits - 1;
+  if (value < limit) return Buffer.from([flags | value]);
+  const bytes = [flags | limit];
+  let rest = value - limit;
+  for (; rest >= 128; rest = Math.floor(rest / 128)) bytes.push((rest % 128) + 128);
+  return Buffer.from([...bytes, rest]);
+}

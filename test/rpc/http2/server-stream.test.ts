@@ -1,0 +1,131 @@
+// What the two ends of one stream hear when its handler does something too often, or too late.
+
+import { afterEach, beforeEach, expect, test, vi } from "vitest";
+import { encodeTrailers } from "../../../src/rpc/http2/header-encoder.js";
+import type { ServerStream } from "../../../src/rpc/http2/server-stream.js";
+import { nearStream } from "../support/streams.js";
+import { OK } from "./near-connection.js";
+
+beforeEach(() => void vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] }));
+afterEach(() => void vi.useRealTimers());
+
+function open(room?: number) {
+  const near = nearStream({}, room);
+  const events: string[] = [];
+  near.stream.receive({
+    data: (piece) => events.push(`data ${piece}`),
+    end: () => events.push("end"),
+    drain: () => events.push("drain"),
+    close: () => events.push("close"),
+  });
+  return { ...near, events };
+}
+
+const ENDINGS: Readonly<Record<string, (stream: ServerStream) => void>> = {
+  "an answer without a body": (stream) => stream.respond(OK, true),
+  "an answer that waits for room": (stream) => stream.end(Buffer.from("all")),
+  "a reset": (stream) => stream.reset(2),
+  "its client has left": (stream) => stream.close(),
+};
+
+test.each(Object.entries(ENDINGS))("nothing is added, nor waited for, after %s", (_, end) => {
+  const [plain, pushed] = [open(0), open(0)];
+  expect(pushed.stream.isAnswered).toBe(false);
+  for (const { stream } of [plain, pushed]) end(stream);
+  const { stream } = pushed;
+  expect(stream.isAnswered).toBe(true);
+  stream.respond(OK);
+  expect(stream.write(Buffer.from("more"))).toBe(true);
+  stream.end(Buffer.from("more"), encodeTrailers([["x-more", "1"]]));
+  for (const { widen } of [plain, pushed]) widen(100);
+  expect(pushed.heard).toEqual(plain.heard);
+});
+
+test.each(Object.entries(ENDINGS))("nothing of the request is handed out or held after %s", (_, end) => {
+  const { stream, heard, events } = open(0);
+  stream.pause();
+  end(stream);
+  stream.take(Buffer.from("late"));
+  expect(heard.releasedBytes).toBe(4);
+  stream.resume();
+  stream.requestEnded();
+  expect(events.filter((event) => event !== "close")).toEqual([]);
+});
+
+test("a stream that is given up drops what waits either way, and tells of its end once", () => {
+  const { stream, heard, events, widen } = open(0);
+  stream.onEnd(() => events.push("listener"));
+  stream.pause();
+  stream.take(Buffer.from("held"));
+  stream.write(Buffer.from("unsent"));
+  stream.reset(2);
+  stream.reset(8);
+  stream.close();
+  stream.resume();
+  widen(100);
+  expect(heard).toEqual({ headers: [], body: "", ends: [{ reset: 2 }], releasedBytes: 4 });
+  expect([stream.hasMore, events]).toEqual([false, ["close", "listener"]]);
+});
+
+test("the end of a request is told once, however often it is resumed", () => {
+  const { stream, events } = open();
+  stream.pause();
+  stream.take(Buffer.from("a"));
+  stream.requestEnded();
+  expect(events).toEqual([]);
+  stream.resume();
+  stream.resume();
+  expect(events).toEqual(["data a", "end"]);
+});
+
+test("who pauses again at the last piece hears of the end only when it goes on", () => {
+  const { stream } = nearStream();
+  const end = vi.fn();
+  stream.receive({ data: () => stream.pause(), end });
+  stream.pause();
+  stream.take(Buffer.from("a"));
+  stream.requestEnded();
+  stream.resume();
+  expect(end).not.toHaveBeenCalled();
+  stream.resume();
+  expect(end).toHaveBeenCalledOnce();
+});
+
+test("a request that comes byte by byte while it is paused is held in a few pieces", () => {
+  const { stream, events } = open();
+  stream.pause();
+  for (let bytes = 0; bytes < 1_000; bytes += 1) stream.take(Buffer.from("a"));
+  stream.resume();
+  expect(events.length).toBeLessThan(20);
+});
+
+test("who had to wait is told of room when all that waited has left, and once", () => {
+  const { stream, events, widen } = open(0);
+  for (const text of ["ab", "cd"]) stream.write(Buffer.from(text));
+  widen(3);
+  expect(events).toEqual([]);
+  widen(100);
+  stream.write(Buffer.from("ef"));
+  expect(events).toEqual(["drain"]);
+});
+
+test("who writes when it is told of room, and has to wait again, is told again", () => {
+  const { stream, heard, widen } = nearStream({}, 0);
+  const texts = ["b", "c"];
+  const drain = () => stream.write(Buffer.from(texts.shift() ?? ""));
+  stream.receive({ data: () => undefined, end: () => undefined, drain });
+  stream.write(Buffer.from("a"));
+  for (const _ of "abc") widen(1);
+  expect(heard.body).toBe("abc");
+});
+
+test("a client that has its answer may go on sending for two seconds, and is then told to stop without an error", () => {
+  const { stream, heard, widen } = open(0);
+  stream.end(Buffer.from("all"));
+  vi.advanceTimersByTime(10_000);
+  widen(3);
+  vi.advanceTimersByTime(1_999);
+  expect(heard.ends).toEqual(["with data"]);
+  vi.advanceTimersByTime(1);
+  expect(heard.ends).toEqual(["with data", { reset: 0 }]);
+});

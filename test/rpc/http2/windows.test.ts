@@ -1,0 +1,249 @@
+// Who may send how much: answers wait for their clients, large ones share the way with small ones, and a request that is not taken
+// in holds its client back.
+
+import { afterEach, expect, test } from "vitest";
+import type { ServerStream } from "../../../src/rpc/http2/server-stream.js";
+import { body, get, OK, post, readyConnection, room, settings } from "./near-connection.js";
+import {
+  ACK,
+  END_STREAM,
+  frame,
+  PADDED,
+  PREFACE,
+  type RawClient,
+  rawClient,
+  SETTINGS,
+  Type,
+  uint32,
+} from "./raw-client.js";
+
+const WINDOW = 65_535;
+
+let client: RawClient | undefined;
+afterEach(() => client?.close());
+
+/** Reads so many bytes of answers, and says how many were of which stream, in the order in which they came. */
+async function read(bytes: number): Promise<[streamId: number, bytes: number][]> {
+  const runs: [number, number][] = [];
+  for (let left = bytes; left > 0; ) {
+    const part = await client?.next(Type.data);
+    if (part === undefined) throw new Error("the connection has ended");
+    left -= part.payload.length;
+    runs.push([part.streamId, part.payload.length]);
+  }
+  return runs;
+}
+
+test("a large answer waits for its client, and a small one comes in between", async () => {
+  let large: ServerStream | undefined;
+  client = await rawClient((stream) => {
+    if (stream.id === 1) large = stream;
+    stream.respond(OK);
+    stream.end(Buffer.alloc(stream.id === 1 ? 200_000 : 100));
+  });
+  client.send(PREFACE, SETTINGS, get(1));
+  await read(WINDOW);
+  expect(large?.hasMore).toBe(true);
+  client.send(get(3), room(1, 200_000), room(0, 200_000));
+  const rest = await read(200_000 - WINDOW + 100);
+  expect(rest.findIndex(([id]) => id === 3)).toBeLessThan(2);
+  expect(large?.hasEnded).toBe(true);
+});
+
+test("a stream without room does not hold up others, and goes on when it has some", async () => {
+  client = await rawClient((stream) => {
+    stream.respond(OK);
+    stream.end(Buffer.alloc(30_000));
+  });
+  // INITIAL_WINDOW_SIZE
+  client.send(PREFACE, frame(Type.settings, 0, 0, [0, 4, ...uint32(10_000)]), get(1), get(3));
+  expect(await read(20_000)).toEqual([
+    [1, 10_000],
+    [3, 10_000],
+  ]);
+  client.send(room(3, 20_000));
+  expect((await read(20_000)).every(([id]) => id === 3)).toBe(true);
+  // It holds for streams that are open, too, and is acknowledged before it is used.
+  client.send(frame(Type.settings, 0, 0, [0, 4, ...uint32(30_000)]));
+  expect((await client.next(Type.settings))?.flags).toBe(ACK);
+  expect((await read(20_000)).every(([id]) => id === 1)).toBe(true);
+});
+
+test("an answer whose last byte was sent can end, although its client has made the windows smaller since", async () => {
+  let answer: ServerStream | undefined;
+  client = await rawClient((stream) => {
+    answer = stream;
+    stream.respond(OK);
+    stream.write(Buffer.alloc(WINDOW));
+  });
+  client.send(PREFACE, SETTINGS, get(1));
+  await read(WINDOW);
+  // INITIAL_WINDOW_SIZE
+  client.send(frame(Type.settings, 0, 0, [0, 4, ...uint32(1)]));
+  expect((await client.next(Type.settings))?.flags).toBe(ACK);
+  answer?.end();
+  expect(answer?.hasEnded).toBe(true);
+  expect((await client.next(Type.data))?.flags).toBe(END_STREAM);
+});
+
+test("whoever writes is told when there is room again", async () => {
+  const told: string[] = [];
+  client = await rawClient((stream) => {
+    stream.receive({
+      data: () => undefined,
+      end: () => undefined,
+      drain: () => {
+        told.push("room");
+        stream.end(Buffer.from("z"));
+      },
+    });
+    stream.respond(OK);
+    told.push(String(stream.write(Buffer.alloc(WINDOW))), String(stream.write(Buffer.alloc(1))));
+  });
+  client.send(PREFACE, SETTINGS, get(1));
+  await read(WINDOW);
+  expect(told).toEqual(["true", "false"]);
+  client.send(room(1, 10), room(0, 10));
+  expect((await read(2)).length).toBe(2);
+  expect(told).toEqual(["true", "false", "room"]);
+});
+
+test("a request that is paused comes to a stop, and goes on where it was", async () => {
+  const taken: Buffer[] = [];
+  let paused: ServerStream | undefined;
+  client = await rawClient(
+    (stream) => {
+      paused = stream;
+      stream.pause();
+      stream.receive({
+        data: (piece) => taken.push(piece),
+        end: () => {
+          stream.respond(OK);
+          stream.end(Buffer.from(String(Buffer.concat(taken).length)));
+        },
+      });
+    },
+    { streamWindowBytes: 40_000 },
+  );
+  const piece = frame(Type.data, 0, 1, Buffer.alloc(10_000));
+  client.send(PREFACE, SETTINGS, post(1), piece, piece, piece, frame(Type.ping, 0, 0, Buffer.alloc(8)));
+  await client.next(Type.ping);
+  expect(taken).toEqual([]);
+  paused?.resume();
+  // Only now may more come.
+  expect((await client.next(Type.windowUpdate))?.streamId).toBe(1);
+  client.send(piece, frame(Type.data, END_STREAM, 1, Buffer.alloc(5)));
+  expect((await client.next(Type.data))?.payload.toString()).toBe("40005");
+});
+
+test("a request may fill its window to the last byte, and its client hears of room when half of it is free", async () => {
+  const { hears, stream } = await readyConnection({ streamWindowBytes: 1_000 });
+  await hears(post(1));
+  expect(await hears(body(1, 499))).toEqual([]);
+  expect(await hears(body(1, 1))).toEqual(["WINDOW_UPDATE 1: 500"]);
+  stream(1).pause();
+  expect(await hears(body(1, 1_000))).toEqual([]);
+  expect(await hears(body(1, 1))).toEqual(["RST_STREAM 1: FLOW_CONTROL_ERROR"]);
+});
+
+test.each([
+  ["has come in full", () => [frame(Type.data, END_STREAM, 1)]],
+  ["was cancelled", () => [frame(Type.rstStream, 0, 1, uint32(8))]],
+])("a request that %s is given no more room", async (_, ending) => {
+  const { hears, stream } = await readyConnection({ streamWindowBytes: 1_000 });
+  await hears(post(1));
+  stream(1).pause();
+  expect(await hears(body(1, 1_000), ...ending())).toEqual([]);
+  stream(1).resume();
+  expect(await hears()).toEqual([]);
+});
+
+test.each([
+  [70_000, 70_000],
+  // No setting makes it smaller than it is at first.
+  [1_000, WINDOW],
+])(
+  "with a session window of %i bytes, all requests together may hold %i",
+  async (sessionWindowBytes, most) => {
+    const { hears, served } = await readyConnection({ sessionWindowBytes });
+    const ids = [1, 3, 5, 7, 9];
+    await hears(...ids.map(post));
+    for (const stream of served.values()) stream.pause();
+    expect(await hears(...ids.map((id) => body(id, most / ids.length)))).toEqual([]);
+    expect(await hears(body(1, 1))).toEqual([
+      "GOAWAY after 9: FLOW_CONTROL_ERROR DATA exceeds the flow-control window of the connection",
+    ]);
+  },
+);
+
+test("the window of answers is the last one that was set, whatever else is set later", async () => {
+  const { hears, stream } = await readyConnection();
+  await hears(settings([4, 5], [4, 10], [3, 20]), get(1), settings([3, 30]), settings(), get(3));
+  for (const id of [1, 3]) stream(id).write(Buffer.alloc(100));
+  expect(await hears()).toEqual(["DATA 1: 10 bytes", "DATA 3: 10 bytes"]);
+  expect(await hears(settings([4, 25]))).toEqual(["SETTINGS, ACK", "DATA 1: 15 bytes", "DATA 3: 15 bytes"]);
+  // It owes 20 bytes now.
+  expect(await hears(settings([4, 5]), room(1, 20))).toEqual(["SETTINGS, ACK"]);
+  expect(await hears(room(1, 1))).toEqual(["DATA 1: 1 bytes"]);
+});
+
+test("answers that wait for room on the connection take turns, a frame each", async () => {
+  const { hears, stream } = await readyConnection();
+  await hears(get(1), get(3), get(5));
+  stream(1).write(Buffer.alloc(WINDOW));
+  for (const id of [3, 5]) stream(id).end(Buffer.alloc(20_000));
+  await hears();
+  expect(await hears(room(0, 40_000))).toEqual([
+    "DATA 3: 16384 bytes",
+    "DATA 5: 16384 bytes",
+    "DATA 3: 3616 bytes, END_STREAM",
+    "DATA 5: 3616 bytes, END_STREAM",
+  ]);
+});
+
+test("for a client that gives room and does not read, an answer waits where it is counted", async () => {
+  const { hears, socket, stream } = await readyConnection();
+  await hears(get(1), room(0, 1_000_000), room(1, 1_000_000));
+  socket.isRead = false;
+  stream(1).end(Buffer.alloc(1_000_000));
+  await hears();
+  expect(stream(1).memory.bytes).toBeGreaterThan(800_000);
+  socket.isRead = true;
+  await expect.poll(() => stream(1).hasEnded, { interval: 1 }).toBe(true);
+});
+
+test("padding takes room in both windows, and gives it back although the request is paused", async () => {
+  const { hears, stream } = await readyConnection({ streamWindowBytes: 400 });
+  await hears(post(1));
+  stream(1).pause();
+  const padding = frame(Type.data, PADDED, 1, Buffer.alloc(200, 199));
+  expect(await hears(padding)).toEqual(["WINDOW_UPDATE 1: 200"]);
+  expect(await hears(body(1, 201), padding)).toEqual(["RST_STREAM 1: FLOW_CONTROL_ERROR"]);
+});
+
+test("an answer without more bytes ends although others wait for room on the connection", async () => {
+  const { hears, stream } = await readyConnection();
+  await hears(get(1), get(3), room(1, 1));
+  stream(1).write(Buffer.alloc(WINDOW + 1));
+  await hears();
+  stream(3).end(undefined, OK);
+  expect(await hears()).toEqual(["HEADERS 3: 2 bytes, END_STREAM, END_HEADERS"]);
+});
+
+test("who writes again as soon as there is room does not overtake others", async () => {
+  const { hears, stream } = await readyConnection();
+  await hears(settings([4, 0]), get(1), get(3));
+  stream(1).receive({
+    data: () => undefined,
+    end: () => undefined,
+    drain: () => stream(1).end(Buffer.alloc(3)),
+  });
+  stream(1).write(Buffer.alloc(1));
+  stream(3).write(Buffer.alloc(2));
+  expect(await hears(settings([4, 100]))).toEqual([
+    "SETTINGS, ACK",
+    "DATA 1: 1 bytes",
+    "DATA 3: 2 bytes",
+    "DATA 1: 3 bytes, END_STREAM",
+  ]);
+});

@@ -1,0 +1,106 @@
+// What becomes of one connection is nothing to the others: a listener lives on when a client resets its own, at whatever moment, and when
+// the system takes no more in. An error that nobody hears would end the process.
+
+import { once } from "node:events";
+import { connect as connectHttp2 } from "node:http2";
+import { connect, type Socket } from "node:net";
+import { expect, onTestFinished, test } from "vitest";
+import { createAuthority } from "../../transport/support/certificates.js";
+import { rawServer } from "../../transport/support/sockets.js";
+import { type ListenerProtocol, listenForPages, type PageListener } from "../support/listeners.js";
+import { type OpenCall, openOnHttp1, openOnHttp2 } from "../support/ways.js";
+
+const authority = createAuthority("test authority");
+
+interface Kind {
+  readonly http: ListenerProtocol;
+  readonly isSecure: boolean;
+}
+
+const KINDS: readonly Kind[] = (["1.1", "2", "1.1 beside 2"] as const).flatMap((http) => [
+  { http, isSecure: false },
+  { http, isSecure: true },
+]);
+
+async function start({ http, isSecure }: Kind): Promise<PageListener> {
+  const listener = await listenForPages(http, isSecure ? authority.issue("node") : undefined);
+  onTestFinished(() => listener.close());
+  return listener;
+}
+
+async function ask(http: "1.1" | "2", isSecure: boolean, port: number, path: string): Promise<OpenCall> {
+  const way = { path, type: "text/plain" };
+  const tls = isSecure ? authority.issue("client") : undefined;
+  if (http === "1.1") return openOnHttp1(port, way, {}, tls);
+  const session = connectHttp2(`http${isSecure ? "s" : ""}://127.0.0.1:${port}`, tls);
+  session.on("error", () => undefined);
+  onTestFinished(() => session.destroy());
+  await once(session, "remoteSettings");
+  return openOnHttp2(session, way);
+}
+
+async function requireServes({ http, isSecure }: Kind, { address }: PageListener): Promise<void> {
+  for (const protocol of ["1.1", "2"] as const) {
+    if (!http.includes(protocol)) continue;
+    const { request, answer } = await ask(protocol, isSecure, address.port, "/");
+    request.end();
+    expect((await answer).status).toBe(404);
+  }
+}
+
+test.each(KINDS)("a listener lives on when clients reset their connections: %j", async (kind) => {
+  const uncaught: unknown[] = [];
+  const note = (error: unknown): void => void uncaught.push(error);
+  process.on("uncaughtException", note);
+  onTestFinished(() => void process.off("uncaughtException", note));
+  const listener = await start(kind);
+  /** This side's end of each connection to the listener. */
+  const ends: Socket[] = [];
+  const relay = await rawServer((client) => {
+    const end = connect(listener.address.port, "127.0.0.1");
+    end.on("error", () => undefined).on("close", () => client.destroy());
+    client.pipe(end).pipe(client);
+    ends.push(end);
+  });
+  onTestFinished(() => relay.close());
+  for (const said of [
+    "",
+    "P",
+    "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n",
+    "GET / HTTP/1.1\r\n",
+    "\x16\x03\x01\x10\x00",
+  ]) {
+    const socket = connect(relay.port, "127.0.0.1").on("error", () => undefined);
+    onTestFinished(() => void socket.destroy());
+    socket.write(Buffer.from(said, "latin1"));
+  }
+  const protocols = (["1.1", "2"] as const).filter((protocol) => kind.http.includes(protocol));
+  const requests = await Promise.all(
+    protocols.map((protocol) => ask(protocol, kind.isSecure, relay.port, "/unanswered")),
+  );
+  await Promise.all(requests.map(({ arrival }) => arrival()));
+  expect(ends).toHaveLength(5 + requests.length);
+  for (const end of ends) end.resetAndDestroy();
+  await Promise.all(requests.map(({ closed }) => closed));
+  await requireServes(kind, listener);
+  expect(uncaught).toEqual([]);
+});
+
+test.each(KINDS)("a listener lives on when the system takes no more connections in: %j", async (kind) => {
+  const listener = await start(kind);
+  for (const _ of [1, 2]) listener.server.emit("error", new Error("accept EMFILE"));
+  expect(listener.logger.lines.filter(({ level }) => level === "error")).toHaveLength(2);
+  await requireServes(kind, listener);
+});
+
+test.each(KINDS)("a client that says nothing keeps no listener open beyond its grace: %j", async (kind) => {
+  const identity = kind.isSecure ? authority.issue("node") : undefined;
+  const listener = await listenForPages(kind.http, identity, {
+    handshakeTimeoutMs: Number.POSITIVE_INFINITY,
+  });
+  const accepted = once(listener.server, "connection");
+  const socket = connect(listener.address.port, "127.0.0.1").on("error", () => undefined);
+  onTestFinished(() => void socket.destroy());
+  await accepted;
+  await listener.close();
+});

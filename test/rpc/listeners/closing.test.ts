@@ -1,0 +1,129 @@
+// Closing waits for what is under way, and for nothing else: the patience of everybody here has no end.
+
+import { EventEmitter, once } from "node:events";
+import { connect as connectHttp2 } from "node:http2";
+import { connect } from "node:net";
+import type { Readable, Writable } from "node:stream";
+import { expect, onTestFinished, test } from "vitest";
+import { http1OnSharedPort, listenHttp1 } from "../../../src/rpc/listeners/http1-server.js";
+import { listenHttp2 } from "../../../src/rpc/listeners/http2-server.js";
+import { freePorts } from "../../support/ports.js";
+import { append, heartbeat, RecordingLogger, snapshotMessage } from "../../transport/support/doubles.js";
+import { introduce, startTestNode, type TestNode } from "../../transport/support/pair.js";
+
+const PATIENCE_MS = Number.POSITIVE_INFINITY;
+
+/** What would keep the process from ending. */
+const held = (what: "Timeout" | "TCPSocketWrap") =>
+  process.getActiveResourcesInfo().filter((kind) => kind === what).length;
+
+/** Asks for a page, and keeps its connection for the next one. */
+function ask(protocol: string, port: number): Readable {
+  if (protocol === "HTTP/1.1") {
+    const socket = connect(port, "127.0.0.1");
+    onTestFinished(() => void socket.destroy());
+    socket.write("GET / HTTP/1.1\r\nHost: x\r\n\r\n");
+    return socket;
+  }
+  const session = connectHttp2(`http://127.0.0.1:${port}`);
+  onTestFinished(() => session.destroy());
+  return session.request({ ":path": "/" });
+}
+
+const LISTENERS = ["HTTP/1.1", "HTTP/2"].flatMap((protocol) =>
+  [false, true].flatMap((isShared) =>
+    ["before", "within", "after"].map((when) => ({ protocol, isShared, when })),
+  ),
+);
+
+test.each(LISTENERS)(
+  "a listener that closes $when an answer does not wait for its client to leave: $protocol, a port for both: $isShared",
+  async ({ protocol, isShared, when }) => {
+    const timersBefore = held("Timeout");
+    const page = new EventEmitter();
+    const options = {
+      ...{ host: "127.0.0.1", port: 0, routes: () => undefined, logger: new RecordingLogger() },
+      shutdownGraceMs: PATIENCE_MS,
+      limits: { idleConnectionMs: PATIENCE_MS },
+      fallback: (_: unknown, response: Writable) => void page.emit("asked", response),
+    };
+    const http1 = isShared ? http1OnSharedPort(options) : undefined;
+    const listener = await (protocol === "HTTP/1.1" && !isShared
+      ? listenHttp1(options)
+      : listenHttp2({ ...options, http1 }));
+    const asked = once(page, "asked");
+    let heard = "";
+    ask(protocol, listener.address.port).on("data", (piece: Buffer) => {
+      heard += piece.toString();
+    });
+    const hears = (text: string) => expect.poll(() => heard, { interval: 1 }).toContain(text);
+    const [response]: Writable[] = await asked;
+    if (when === "within") {
+      response?.write("the beginning");
+      await hears("the beginning");
+    }
+    const end = async (): Promise<void> => {
+      response?.end("the end");
+      await hears("the end");
+    };
+    if (when === "after") await end();
+    const closed = listener.close();
+    if (when !== "after") await end();
+    await closed;
+    // Its sockets tell a moment later that they are closed.
+    for (let turns = 0; turns < 10; turns += 1) await new Promise((resolve) => setImmediate(resolve));
+    expect(held("Timeout")).toBeLessThanOrEqual(timersBefore);
+  },
+);
+
+const HISTORIES: Readonly<Record<string, (one: TestNode, two: TestNode) => Promise<void>>> = {
+  "has said nothing": async () => undefined,
+  "has had all its answers": async (one, two) => {
+    one.transport.send([append(1n, 2n, 1n), heartbeat(1n, 2n)]);
+    two.transport.send([heartbeat(2n, 1n)]);
+    await two.inbox.until(({ stepped }) => stepped.length === 2);
+    await one.inbox.until(({ stepped }) => stepped.length === 1);
+  },
+  "has answered somebody who is no member": async (one, two) => {
+    one.transport.setMembers(new Map());
+    two.transport.send([heartbeat(2n, 1n)]);
+    await one.inbox.until(({ stepped }) => stepped.length === 1);
+    one.transport.send([heartbeat(1n, 2n)]);
+    await two.inbox.until(({ stepped }) => stepped.length === 1);
+  },
+  "has sent a snapshot": async (one) => {
+    one.snapshots.bodies.set("s-1", new Uint8Array(1_000));
+    one.transport.send([snapshotMessage(1n, 2n, "s-1", 1_000)]);
+    await one.inbox.until(({ snapshotReports }) => snapshotReports.length === 1);
+  },
+  "is sending a snapshot": async (one, two) => {
+    one.snapshots.bodies.set("s-1", new Uint8Array(1_000));
+    await new Promise<void>((resolve) => {
+      two.snapshots.beforeWrite = () => resolve();
+      one.transport.send([snapshotMessage(1n, 2n, "s-1", 1_000)]);
+    });
+  },
+  "has found nobody": async (one) => {
+    const [port = 0] = await freePorts(1);
+    one.transport.setMembers(new Map([[2n, `127.0.0.1:${port}`]]));
+    one.transport.send([append(1n, 2n, 1n)]);
+    await one.inbox.until(({ unreachable }) => unreachable.length === 1);
+  },
+};
+
+test.each(
+  Object.entries(HISTORIES).flatMap(([what, happens]) =>
+    ["first", "last"].map((when) => [what, when, happens] as const),
+  ),
+)("a node that %s closes at once, %s of two, and takes its connections along", async (_, when, happens) => {
+  const socketsBefore = held("TCPSocketWrap");
+  const patient = { limits: { closeGraceMs: PATIENCE_MS }, shutdownGraceMs: PATIENCE_MS };
+  const one = await startTestNode({ id: 1n, ...patient });
+  const two = await startTestNode({ id: 2n, ...patient });
+  introduce(one, two);
+  await happens(one, two);
+  for (const node of when === "first" ? [one, two] : [two, one]) {
+    await node.close();
+    await expect.poll(() => held("TCPSocketWrap"), { interval: 1 }).toBeLessThanOrEqual(socketsBefore);
+  }
+});

@@ -1,0 +1,373 @@
+// Connections that say nothing, or nothing of use: each has a moment, all together a bounded number of places, and
+// whoever speaks the protocol is not in their way.
+
+import { subscribe, unsubscribe } from "node:diagnostics_channel";
+import { once } from "node:events";
+import { get as getPlainly, type IncomingMessage } from "node:http";
+import { type ClientHttp2Session, connect as connectHttp2, constants } from "node:http2";
+import { get as getSecurely } from "node:https";
+import { connect, createServer, Socket } from "node:net";
+import { connect as connectTls } from "node:tls";
+import fc from "fast-check";
+import { afterEach, describe, expect, it, test, vi } from "vitest";
+import { type TransportLimits, transportLimits } from "../../../src/rpc/limits.js";
+import { ConnectionLimiter } from "../../../src/rpc/listeners/connection-limiter.js";
+import type { Listener } from "../../../src/rpc/listeners/listener.js";
+import { propertyRuns } from "../../support/property.js";
+import { inSimulatedTime } from "../../support/simulated-time.js";
+import { createAuthority } from "../../transport/support/certificates.js";
+import { RecordingLogger } from "../../transport/support/doubles.js";
+import { type ListenerProtocol, listenForPages, type PageListener } from "../support/listeners.js";
+
+const authority = createAuthority("test authority");
+const cleanups: (() => Promise<void>)[] = [];
+
+afterEach(async () => {
+  for (const cleanup of cleanups.splice(0).reverse()) await cleanup();
+});
+
+async function start(
+  kind: { readonly http: ListenerProtocol; readonly isSecure: boolean },
+  limits: Partial<TransportLimits>,
+): Promise<PageListener> {
+  const identity = kind.isSecure ? authority.issue("node") : undefined;
+  const listener = await listenForPages(kind.http, identity, limits);
+  cleanups.push(() => listener.close());
+  return listener;
+}
+
+async function open({ address }: Listener, said = ""): Promise<Socket> {
+  const socket = connect(address.port, "127.0.0.1");
+  socket.on("error", () => undefined);
+  cleanups.push(async () => void socket.destroy());
+  await once(socket, "connect");
+  socket.resume().write(Buffer.from(said, "latin1"));
+  return socket;
+}
+
+/** However the other side ends it. */
+function closed(socket: Socket): Promise<void> {
+  return new Promise((resolve) => {
+    if (socket.closed) resolve();
+    else socket.once("close", () => resolve());
+  });
+}
+
+async function openSession({ address }: Listener): Promise<ClientHttp2Session> {
+  const session = connectHttp2(`https://127.0.0.1:${address.port}`, authority.issue("client"));
+  session.on("error", () => undefined);
+  cleanups.push(async () => session.destroy());
+  await once(session, "remoteSettings");
+  return session;
+}
+
+const ping = (session: ClientHttp2Session): Promise<boolean> =>
+  new Promise((resolve) => {
+    if (session.destroyed) resolve(false);
+    else session.ping((error) => resolve(error === null));
+  });
+
+test("limits are taken by their old names too", () => {
+  const byOldNames = { newcomerMs: 1, maxNewcomers: 2, maxArrivingBytes: 3, maxUnreadBytes: 4 };
+  expect(transportLimits(byOldNames)).toMatchObject({
+    handshakeTimeoutMs: 1,
+    maxPendingHandshakes: 2,
+    maxRequestBufferBytes: 3,
+    maxResponseBufferBytes: 4,
+  });
+  expect(transportLimits({ newcomerMs: 1, handshakeTimeoutMs: 5 }).handshakeTimeoutMs).toBe(5);
+});
+
+test("connections that are refused are in the log now and then, as long as there are any", () => {
+  vi.useFakeTimers({ toFake: ["performance"] });
+  cleanups.push(async () => void vi.useRealTimers());
+  const [server, logger] = [createServer(), new RecordingLogger()];
+  new ConnectionLimiter(server, { limits: transportLimits({ logIntervalMs: 10_000 }), logger });
+  const lines = [0, 5_000, 5_000, 0, 9_999, 1, 60_000].map((ms) => {
+    vi.advanceTimersByTime(ms);
+    server.emit("drop");
+    return logger.lines.length;
+  });
+  expect(lines).toEqual([1, 1, 2, 2, 2, 3, 4]);
+});
+
+test.each([
+  { http: "2", isSecure: false },
+  { http: "2", isSecure: true },
+  { http: "1.1", isSecure: false },
+  { http: "1.1", isSecure: true },
+] as const)("the system looks whether clients are still there: HTTP/$http, TLS $isSecure", async (kind) => {
+  const asked = vi.spyOn(Socket.prototype, "setKeepAlive");
+  cleanups.push(async () => asked.mockRestore());
+  const listener = await start(kind, { handshakeTimeoutMs: 30 });
+  // The listener has seen it when it closes it.
+  await closed(await open(listener));
+  expect(asked.mock.calls).toEqual([[true, 600_000]]);
+});
+
+test("whoever comes, speaks or leaves in whatever order: the oldest of too many silent ones is closed, and no other", async () => {
+  vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] });
+  cleanups.push(async () => void vi.useRealTimers());
+  const maxPendingHandshakes = 3;
+  const steps = fc.array(fc.tuple(fc.constantFrom("comes", "comes", "speaks", "leaves"), fc.nat()), {
+    maxLength: 20,
+  });
+  const property = fc.asyncProperty(steps, async (drawn) => {
+    const server = createServer();
+    const limits = transportLimits({ maxPendingHandshakes });
+    const limiter = new ConnectionLimiter(server, { limits, logger: new RecordingLogger() });
+    const [all, silent, gone]: [Socket[], Socket[], Socket[]] = [[], [], []];
+    for (const [step, nth] of drawn) {
+      const [chosen] = step === "comes" ? [] : silent.splice(nth % silent.length, 1);
+      if (chosen === undefined) {
+        const socket = Object.defineProperty(new Socket(), "remotePort", { value: all.length });
+        all.push(socket);
+        silent.push(socket);
+        server.emit("connection", socket);
+        if (silent.length > maxPendingHandshakes) gone.push(...silent.splice(0, 1));
+      } else if (step === "speaks") limiter.handshakeDone(chosen);
+      else {
+        gone.push(chosen);
+        await once(chosen.destroy(), "close");
+      }
+      expect(all.map(({ destroyed }) => destroyed)).toEqual(all.map((socket) => gone.includes(socket)));
+    }
+  });
+  await fc.assert(property, propertyRuns(100));
+});
+
+test("a client that comes again from the same port has no more time, although its first connection ends late", async () => {
+  vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] });
+  cleanups.push(async () => void vi.useRealTimers());
+  const [server, logger] = [createServer(), new RecordingLogger()];
+  new ConnectionLimiter(server, { limits: transportLimits({ handshakeTimeoutMs: 1_000 }), logger });
+  // Neither is connected: their addresses are the same.
+  const [first, second] = [new Socket(), new Socket()];
+  for (const socket of [first, second]) server.emit("connection", socket);
+  await once(first.destroy(), "close");
+  vi.advanceTimersByTime(999);
+  expect(second.destroyed).toBe(false);
+  vi.advanceTimersByTime(1);
+  expect(second.destroyed).toBe(true);
+});
+
+test("clients with the same port on two machines are two, and only who has not spoken is cut off", async () => {
+  vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] });
+  cleanups.push(async () => void vi.useRealTimers());
+  const server = createServer();
+  const limiter = new ConnectionLimiter(server, { limits: transportLimits(), logger: new RecordingLogger() });
+  const from = (value: string) => Object.defineProperty(new Socket(), "remoteAddress", { value });
+  const [silent, speaking] = [from("192.0.2.1"), from("192.0.2.2")];
+  for (const socket of [silent, speaking]) server.emit("connection", socket);
+  limiter.handshakeDone(speaking);
+  limiter.destroyPending();
+  expect({ silent: silent.destroyed, speaking: speaking.destroyed }).toEqual({
+    silent: true,
+    speaking: false,
+  });
+  await Promise.all([silent, speaking.destroy()].map((socket) => once(socket, "close")));
+  expect(vi.getTimerCount()).toBe(0);
+});
+
+describe("a connection that does not say what it wants", () => {
+  it.each([
+    { http: "2", isSecure: false, said: "" },
+    { http: "2", isSecure: false, said: "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" },
+    { http: "2", isSecure: true, said: "" },
+    // The head of a ClientHello whose rest never comes.
+    { http: "2", isSecure: true, said: "\x16\x03\x01\x10\x00\x01" },
+    { http: "1.1", isSecure: false, said: "GET /livez HTTP/1.1\r\nHost: x\r\nx: y" },
+    { http: "1.1", isSecure: true, said: "\x16\x03\x01\x10\x00\x01" },
+    { http: "1.1 beside 2", isSecure: false, said: "GET /livez HTTP/1.1\r\nHost: x\r\nx: y" },
+  ] as const)("is closed in time: HTTP/$http, TLS $isSecure, $said", async ({ said, ...kind }) => {
+    const socket = await open(await start(kind, { handshakeTimeoutMs: 30 }), said);
+    await closed(socket);
+  });
+
+  it("makes room for others when too many wait", async () => {
+    const listener = await start({ http: "2", isSecure: true }, { maxPendingHandshakes: 3 });
+    const session = await openSession(listener);
+    const first = await open(listener);
+    const firstClosed = closed(first);
+    const others = [await open(listener), await open(listener), await open(listener)];
+    await firstClosed;
+    await ping(session);
+    for (const [nth, socket] of others.entries())
+      expect(socket.closed, `others[${nth}] is closed`).toBe(false);
+    await openSession(listener);
+    expect(await ping(session)).toBe(true);
+  });
+});
+
+describe("a connection that does", () => {
+  it("stays as long as it wants, and may be silent", async () => {
+    const listener = await start({ http: "2", isSecure: true }, { handshakeTimeoutMs: 500 });
+    await inSimulatedTime(async () => {
+      const session = await openSession(listener);
+      const silent = await open(listener);
+      await closed(silent);
+      expect(await ping(session)).toBe(true);
+    });
+  });
+
+  it.each([
+    { http: "1.1", isSecure: false },
+    { http: "1.1", isSecure: true },
+    { http: "1.1 beside 2", isSecure: false },
+    { http: "1.1 beside 2", isSecure: true },
+  ] as const)("stays between its requests as well: HTTP/$http, TLS $isSecure", async (kind) => {
+    const listener = await start(kind, { handshakeTimeoutMs: 500 });
+    const { port } = listener.address;
+    const socket = kind.isSecure
+      ? connectTls({ host: "127.0.0.1", port, ...authority.issue("client") })
+      : connect(port, "127.0.0.1");
+    cleanups.push(async () => void socket.destroy());
+    const ask = async (): Promise<string> => {
+      socket.write("GET / HTTP/1.1\r\nHost: x\r\n\r\n");
+      const answer = await Promise.race([once(socket, "data"), closed(socket)]);
+      return String(answer).slice(0, 12);
+    };
+    await inSimulatedTime(async () => {
+      expect(await ask()).toBe("HTTP/1.1 404");
+      await once(await open(listener), "close");
+      expect(await ask()).toBe("HTTP/1.1 404");
+    });
+  });
+
+  it("is refused when there are as many at work as there may be, which the log tells once", async () => {
+    const listener = await start({ http: "2", isSecure: true }, { maxConnections: 2 });
+    const sessions = [await openSession(listener), await openSession(listener)];
+    for (const session of sessions) {
+      session.request({ ":method": "POST", ":path": "/unanswered" }).on("error", () => undefined);
+      await ping(session);
+    }
+    for (let more = 0; more < 3; more += 1) await closed(await open(listener));
+    const [firstAnswers, secondAnswers] = await Promise.all(sessions.map(ping));
+    expect({ firstAnswers, secondAnswers }).toEqual({ firstAnswers: true, secondAnswers: true });
+    expect(listener.logger.lines.filter(({ level }) => level === "warn")).toHaveLength(1);
+  });
+
+  it.each([
+    { http: "1.1", isSecure: false },
+    { http: "1.1", isSecure: true },
+    { http: "1.1 beside 2", isSecure: false },
+  ] as const)("has 10 s for the head of each request, and 2 min for all of it: %j", async (kind) => {
+    // Node enforces that, and looks every half a minute.
+    const requests = vi.fn();
+    subscribe("http.server.request.start", requests);
+    cleanups.push(async () => void unsubscribe("http.server.request.start", requests));
+    const { port } = (await start(kind, {})).address;
+    const get = kind.isSecure ? getSecurely : getPlainly;
+    const request = get({ host: "127.0.0.1", port, agent: false, ...authority.issue("client") });
+    const [response]: IncomingMessage[] = await once(request, "response");
+    response?.resume();
+    expect(requests.mock.calls).toMatchObject([
+      [{ server: { headersTimeout: 10_000, requestTimeout: 120_000 } }, expect.anything()],
+    ]);
+  });
+
+  it("may wait for its next request of HTTP/1.1 longer than load balancers keep connections", async () => {
+    const { address } = await start({ http: "1.1", isSecure: false }, {});
+    const { headers } = await fetch(`http://127.0.0.1:${address.port}/`);
+    // Node keeps its connections for as long as it says here.
+    const [, seconds] = /^timeout=(\d+)$/.exec(headers.get("keep-alive") ?? "") ?? [];
+    expect(Number(seconds)).toBeGreaterThan(60);
+  });
+
+  it.each([
+    [123_000, 123],
+    // A second less than timers hold: Node adds one.
+    [Number.POSITIVE_INFINITY, 2_147_482],
+  ])("may wait for it as long as its limit says: %d ms", async (idleConnectionMs, seconds) => {
+    const { address } = await start({ http: "1.1 beside 2", isSecure: false }, { idleConnectionMs });
+    const { headers } = await fetch(`http://127.0.0.1:${address.port}/`);
+    expect(headers.get("keep-alive")).toBe(`timeout=${seconds}`);
+  });
+
+  it("makes room when it has nothing to do and others are refused, those that came first before others", async () => {
+    const listener = await start({ http: "2", isSecure: true }, { maxConnections: 3 });
+    const busy = await openSession(listener);
+    busy.request({ ":method": "POST", ":path": "/unanswered" }).on("error", () => undefined);
+    await ping(busy);
+    const first = await openSession(listener);
+    const second = await openSession(listener);
+    const firstClosed = once(first, "close");
+    await closed(await open(listener));
+    await firstClosed;
+    const answers = { busy: await ping(busy), second: await ping(second) };
+    expect(answers).toEqual({ busy: true, second: true });
+    // The place is free a moment after the client has heard of it.
+    await expect.poll(() => openSession(listener).then(ping, () => false)).toBe(true);
+  });
+
+  it("makes room for others before one that has yet to say what it wants", async () => {
+    const listener = await start({ http: "2", isSecure: false }, {});
+    const pending = await open(listener);
+    const idle = connectHttp2(`http://127.0.0.1:${listener.address.port}`);
+    idle.on("error", () => undefined);
+    cleanups.push(async () => idle.destroy());
+    await once(idle, "remoteSettings");
+    // Now the listener has its settings, too.
+    expect(await ping(idle)).toBe(true);
+    const left = Promise.race([
+      once(idle, "close").then(() => "the idle one"),
+      closed(pending).then(() => "the pending one"),
+    ]);
+    listener.server.emit("drop");
+    expect(await left).toBe("the idle one");
+  });
+
+  it("makes room for each of those that are refused at once, and no more", async () => {
+    const listener = await start({ http: "2", isSecure: true }, {});
+    const first = await openSession(listener);
+    const second = await openSession(listener);
+    const third = await openSession(listener);
+    const left = [first, second].map((session) => once(session, "close"));
+    for (const _ of left) listener.server.emit("drop");
+    await Promise.all(left);
+    expect(await ping(third)).toBe(true);
+  });
+
+  it("stays when it has asked for something since others have, whoever came first", async () => {
+    const listener = await start({ http: "2", isSecure: true }, { maxConnections: 2 });
+    const first = await openSession(listener);
+    const second = await openSession(listener);
+    const request = first.request({ ":path": "/" });
+    await once(request.resume(), "close");
+    const left = Promise.race([
+      once(first, "close").then(() => "the first"),
+      once(second, "close").then(() => "the second"),
+    ]);
+    await closed(await open(listener));
+    expect(await left).toBe("the second");
+  });
+
+  it.each(["1.1", "1.1 beside 2"] as const)(
+    "makes room while it waits for that, when others are refused: HTTP/%s",
+    async (http) => {
+      const listener = await start({ http, isSecure: false }, { maxConnections: 1 });
+      const request = "GET / HTTP/1.1\r\nHost: x\r\n\r\n";
+      const idle = await open(listener, request);
+      await once(idle, "data");
+      const idleClosed = closed(idle);
+      await closed(await open(listener));
+      await idleClosed;
+      await once(await open(listener, request), "data");
+    },
+  );
+
+  it("may cancel many calls, and is ended when it does nothing else", async () => {
+    const cancelled = async (limits: Partial<TransportLimits>, count: number): Promise<boolean> => {
+      const session = await openSession(await start({ http: "2", isSecure: true }, limits));
+      for (let call = 0; call < count && !session.destroyed; call += 1) {
+        const stream = session.request({ ":method": "POST", ":path": "/" });
+        stream.on("error", () => undefined);
+        stream.close(constants.NGHTTP2_CANCEL);
+        if (call % 100 === 0) await ping(session);
+      }
+      return await ping(session);
+    };
+    expect(await cancelled({}, 3_000)).toBe(true);
+    expect(await cancelled({ streamResetBurst: 10, streamResetsPerSecond: 1 }, 3_000)).toBe(false);
+  });
+});

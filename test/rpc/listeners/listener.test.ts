@@ -1,0 +1,170 @@
+// What all listeners have in common: the limits of their calls, how they close, and that they keep nothing of what is over.
+
+import { once } from "node:events";
+import { connect as connectHttp2 } from "node:http2";
+import { connect, createServer, type Socket } from "node:net";
+import { Code } from "@connectrpc/connect";
+import { describe, expect, onTestFinished, test, vi } from "vitest";
+import { KvService } from "../../../src/gen/service_pb.js";
+import { MAX_31_BITS, maxRequestBytes } from "../../../src/rpc/limits.js";
+import { listenHttp1 } from "../../../src/rpc/listeners/http1-server.js";
+import { listenHttp2 } from "../../../src/rpc/listeners/http2-server.js";
+import { callServices, closeServer } from "../../../src/rpc/listeners/listener.js";
+import { kept } from "../../support/garbage.js";
+import { createAuthority } from "../../transport/support/certificates.js";
+import { RecordingLogger } from "../../transport/support/doubles.js";
+import { listenForPages } from "../support/listeners.js";
+import { openOnHttp1, openOnHttp2 } from "../support/ways.js";
+
+const OPTIONS = {
+  ...{ host: "127.0.0.1", port: 0, routes: () => undefined },
+  ...{ logger: new RecordingLogger(), shutdownGraceMs: 20 },
+};
+
+test("calls may be as large as a message with its envelope, and any number of them may wait for the end", () => {
+  const { pipeline, limits } = callServices({ ...OPTIONS, limits: { maxMessageBytes: 1_000_000 } });
+  const { routing } = pipeline;
+  expect([limits.maxMessageBytes, routing.maxBytes]).toEqual([1_000_000, maxRequestBytes(limits)]);
+  const warn = vi.spyOn(process, "emitWarning");
+  onTestFinished(() => warn.mockRestore());
+  for (let calls = 0; calls < 100; calls += 1) routing.shutdownSignal.addEventListener("abort", () => calls);
+  expect(warn).not.toHaveBeenCalled();
+});
+
+describe("a listener that closes", () => {
+  /** Whose side for HTTP/1.1 is closed when the test says so. */
+  async function besideSlowHttp1() {
+    const done = new AbortController();
+    const close = async () => void (await once(done.signal, "abort"));
+    const http1 = { accept: vi.fn(), closeIdleConnections: vi.fn(), close };
+    return {
+      listener: await listenHttp2({ ...OPTIONS, shutdownGraceMs: 600_000, http1 }),
+      closeHttp1: () => done.abort(),
+    };
+  }
+
+  test.each([
+    [500, 500],
+    [Number.POSITIVE_INFINITY, MAX_31_BITS],
+  ])(
+    "ends its calls at once, and with a grace of %d ms cuts what is left after %d",
+    async (graceMs, afterMs) => {
+      vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] });
+      onTestFinished(() => void vi.useRealTimers());
+      const shutdown = new AbortController();
+      const [endIdle, destroyConnections] = [vi.fn(), vi.fn()];
+      const closed = closeServer(createServer(), { shutdown, graceMs, endIdle, destroyConnections });
+      expect(shutdown.signal.reason).toMatchObject({ code: Code.Unavailable });
+      expect(endIdle).toHaveBeenCalledOnce();
+      vi.advanceTimersByTime(afterMs - 1);
+      expect(destroyConnections).not.toHaveBeenCalled();
+      vi.advanceTimersByTime(1);
+      expect(destroyConnections).toHaveBeenCalledOnce();
+      await closed;
+    },
+  );
+
+  test.each(["1.1", "2", "1.1 beside 2"] as const)(
+    "cuts a request of HTTP/%s after its own grace",
+    async (http) => {
+      const listener = await listenForPages(http, undefined, { closeGraceMs: 600_000 });
+      const { port } = listener.address;
+      const session =
+        http === "2" ? connectHttp2(`http://127.0.0.1:${port}`).on("error", () => undefined) : undefined;
+      if (session !== undefined) await once(session, "remoteSettings");
+      const way = { path: "/unanswered", type: "text/plain" };
+      const call = session === undefined ? openOnHttp1(port, way) : openOnHttp2(session, way);
+      await call.arrival();
+      await Promise.all([listener.close(), call.closed]);
+    },
+  );
+
+  test("tells its clients on HTTP/2 at once, however long those on HTTP/1.1 take", async () => {
+    const { listener, closeHttp1 } = await besideSlowHttp1();
+    const session = connectHttp2(`http://127.0.0.1:${listener.address.port}`);
+    await once(session, "remoteSettings");
+    const closed = listener.close();
+    await once(session, "goaway");
+    closeHttp1();
+    await closed;
+  });
+
+  test("is closed when its side for HTTP/1.1 is, too", async () => {
+    const order: string[] = [];
+    const { listener, closeHttp1 } = await besideSlowHttp1();
+    const closed = listener.close().then(() => order.push("both"));
+    // It has no connection to wait for.
+    await new Promise((resolve) => setImmediate(resolve));
+    order.push("HTTP/1.1");
+    closeHttp1();
+    await closed;
+    expect(order).toEqual(["HTTP/1.1", "both"]);
+  });
+});
+
+test("a listener keeps nothing of connections that are over", async () => {
+  const sockets = new Map<string, WeakRef<object>>();
+  const listener = await listenForPages("1.1 beside 2");
+  onTestFinished(() => listener.close());
+  const { port } = listener.address;
+  const clients: Readonly<Record<string, () => Promise<unknown>>> = {
+    "one of HTTP/1.1": () =>
+      once(connect(port, "127.0.0.1").end("GET / HTTP/1.1\r\nHost: x\r\n\r\n").resume(), "close"),
+    "one of HTTP/2": async () => {
+      const session = connectHttp2(`http://127.0.0.1:${port}`);
+      await once(session.request().resume(), "close");
+      session.close();
+    },
+  };
+  for (const [name, ask] of Object.entries(clients)) {
+    const closed = new Promise<void>((resolve) =>
+      listener.server.once("connection", (socket: Socket) => {
+        sockets.set(name, new WeakRef(socket));
+        socket.once("close", () => resolve());
+      }),
+    );
+    await Promise.all([ask(), closed]);
+  }
+  expect(await kept(sockets)).toEqual([]);
+});
+
+test("a client that breaks the rules of HTTP/2 is in the log only for who debugs", async () => {
+  const listener = await listenForPages("2");
+  onTestFinished(() => listener.close());
+  const socket = connect(listener.address.port, "127.0.0.1").on("error", () => undefined);
+  await new Promise((resolve) => socket.end("hello").resume().once("close", resolve));
+  expect(listener.logger.lines[0]).toEqual({
+    ...{ level: "debug", message: "an HTTP/2 connection failed" },
+    fields: { error: "the client sent no HTTP/2 connection preface" },
+  });
+});
+
+describe("over TLS", () => {
+  const identity = createAuthority("test authority").issue("node");
+
+  test.each([
+    [{}, 200],
+    [{ requestCert: true, rejectUnauthorized: false }, 200],
+    [{ requestCert: false, rejectUnauthorized: true }, 200],
+    [{ requestCert: true, rejectUnauthorized: true }, 403],
+  ])("with %j, a call on HTTP/1.1 without a certificate is answered with %i", async (asked, status) => {
+    const listener = await listenHttp1({
+      ...{ ...OPTIONS, tls: { ...identity, ...asked } },
+      routes: (router) => router.rpc(KvService.method.get, () => ({})),
+    });
+    onTestFinished(() => listener.close());
+    const way = { path: "/raftnode.v1.KvService/Get", type: "application/proto" };
+    const { request, answer } = openOnHttp1(listener.address.port, way, {}, { ca: identity.ca });
+    request.end();
+    expect((await answer).status).toBe(status);
+  });
+
+  test.each([false, true])(
+    "(%s) or not, answers of one turn leave together and at once",
+    async (isSecure) => {
+      const listener = await listenForPages("2", isSecure ? identity : undefined);
+      onTestFinished(() => listener.close());
+      expect(listener.server).toMatchObject({ noDelay: true, highWaterMark: 128 * 1_024 });
+    },
+  );
+});

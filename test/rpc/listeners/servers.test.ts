@@ -1,0 +1,448 @@
+// The two listeners: what malformed requests come to, taken addresses, and closing while calls are under way.
+
+import { EventEmitter, once } from "node:events";
+import { request as httpRequest } from "node:http";
+import { connect as connectHttp2 } from "node:http2";
+import { connect, createServer } from "node:net";
+import type { Readable, Writable } from "node:stream";
+import { Code, ConnectError, type ConnectRouter, createClient } from "@connectrpc/connect";
+import { createConnectTransport } from "@connectrpc/connect-node";
+import { afterEach, describe, expect, it, vi } from "vitest";
+import { KvService } from "../../../src/gen/service_pb.js";
+import { listenHttp1 } from "../../../src/rpc/listeners/http1-server.js";
+import { type Http2Listener, listenHttp2 } from "../../../src/rpc/listeners/http2-server.js";
+import { ListenError, listenOn, reserveAddress } from "../../../src/rpc/listeners/listen.js";
+import type { Listener } from "../../../src/rpc/listeners/listener.js";
+import { kept } from "../../support/garbage.js";
+import { RecordingLogger } from "../../transport/support/doubles.js";
+import { openOnHttp1, openOnHttp2 } from "../support/ways.js";
+
+const cleanups: (() => Promise<void>)[] = [];
+
+afterEach(async () => {
+  for (const cleanup of cleanups.splice(0).reverse()) await cleanup();
+});
+
+let holdGets: Promise<void> | undefined;
+const requestBuffers = new EventEmitter();
+
+function routes(router: ConnectRouter): void {
+  router.service(KvService, {
+    get: async (request, context) => {
+      requestBuffers.emit(request.key);
+      if (request.key === "throws") throw new Error("secret details");
+      if (request.key === "until aborted") {
+        await once(context.signal, "abort");
+        throw context.signal.reason;
+      }
+      await holdGets;
+      return { found: true, value: new TextEncoder().encode(request.key) };
+    },
+  });
+}
+
+async function http1(fallback?: Parameters<typeof listenHttp1>[0]["fallback"]): Promise<Listener> {
+  const listener = await listenHttp1({
+    host: "127.0.0.1",
+    port: 0,
+    routes,
+    fallback,
+    logger: new RecordingLogger(),
+    shutdownGraceMs: 50,
+  });
+  cleanups.push(() => listener.close());
+  return listener;
+}
+
+async function http2(shutdownGraceMs = 50): Promise<Http2Listener> {
+  const listener = await listenHttp2({
+    host: "127.0.0.1",
+    port: 0,
+    routes,
+    logger: new RecordingLogger(),
+    shutdownGraceMs,
+  });
+  cleanups.push(() => listener.close());
+  return listener;
+}
+
+/** Writes text to a TCP connection and answers with all that comes back until the server closes it. */
+async function rawExchange(port: number, text: string): Promise<string> {
+  const socket = connect(port, "127.0.0.1");
+  socket.on("error", () => {});
+  socket.write(text);
+  let answer = "";
+  socket.on("data", (chunk) => {
+    answer += chunk.toString("latin1");
+  });
+  await once(socket, "close");
+  return answer;
+}
+
+async function get(listener: Listener, httpVersion: "1.1" | "2", key = "a"): Promise<string> {
+  const transport = createConnectTransport({
+    baseUrl: `http://127.0.0.1:${listener.address.port}`,
+    httpVersion,
+  });
+  const answer = await createClient(KvService, transport).get({ key });
+  return new TextDecoder().decode(answer.value);
+}
+
+interface WithHeaders {
+  setHeader(name: string, value: readonly string[]): unknown;
+}
+
+const PATH = "/raftnode.v1.KvService/Get";
+const BODY = '{"key":"a"}';
+const REST = `Content-Type: application/json\r\nContent-Length: ${BODY.length}\r\nConnection: close\r\n\r\n${BODY}`;
+
+describe.each([
+  ["HTTP/1.1", listenHttp1],
+  ["HTTP/2", listenHttp2],
+] as const)("a handler of pages on %s", (protocol, listen) => {
+  it.each(["before", "within"])("learns that its client has left %s the answer", async (when) => {
+    const page = new EventEmitter();
+    const listener = await listen({
+      ...{ host: "127.0.0.1", port: 0, routes, logger: new RecordingLogger(), shutdownGraceMs: 50 },
+      fallback: (_, response: Writable) => {
+        response.once("close", () => page.emit("left", response.writableFinished));
+        if (when === "within") response.write("the beginning");
+        page.emit("asked");
+      },
+    });
+    cleanups.push(() => listener.close());
+    const url = `http://127.0.0.1:${listener.address.port}`;
+    const asked = once(page, "asked");
+    const left = once(page, "left");
+    const session = protocol === "HTTP/2" ? connectHttp2(url) : undefined;
+    cleanups.push(async () => session?.destroy());
+    const request = session?.request({ ":path": "/page" }) ?? httpRequest(`${url}/page`).end();
+    request.on("error", () => {});
+    const answered = when === "within" ? once(request, "response") : undefined;
+    await Promise.all([asked, answered]);
+    request.destroy();
+    expect(await left).toEqual([false]);
+  });
+
+  it("may say of a connection what it likes, and lives on", async () => {
+    const listener = await listen({
+      ...{ host: "127.0.0.1", port: 0, routes, logger: new RecordingLogger(), shutdownGraceMs: 50 },
+      fallback: (_, response: Writable & WithHeaders) => {
+        for (const name of ["upgrade", "proxy-connection", "keep-alive", "te"])
+          response.setHeader(name, ["x"]);
+        response.end("a page");
+      },
+    });
+    cleanups.push(() => listener.close());
+    const { port } = listener.address;
+    const session = protocol === "HTTP/2" ? connectHttp2(`http://127.0.0.1:${port}`) : undefined;
+    cleanups.push(async () => session?.destroy());
+    const way = { path: "/page", type: "text/plain" };
+    const call = session === undefined ? openOnHttp1(port, way) : openOnHttp2(session, way);
+    call.request.end();
+    const { status, body } = await call.answer;
+    expect([status, Buffer.concat(await body.toArray()).toString()]).toEqual([200, "a page"]);
+  });
+
+  it.each(["before", "within"])("may give up %s its answer, which its client hears", async (when) => {
+    const page = new EventEmitter();
+    const listener = await listen({
+      ...{ host: "127.0.0.1", port: 0, routes, logger: new RecordingLogger(), shutdownGraceMs: 50 },
+      fallback: (_, response: Writable) => {
+        if (when === "before") response.destroy();
+        else response.write("the beginning");
+        response.once("error", () => undefined);
+        page.once("seen", () => response.destroy());
+      },
+    });
+    cleanups.push(() => listener.close());
+    const { port } = listener.address;
+    const session = protocol === "HTTP/2" ? connectHttp2(`http://127.0.0.1:${port}`) : undefined;
+    cleanups.push(async () => session?.destroy());
+    const way = { path: "/page", type: "text/plain" };
+    const call = session === undefined ? openOnHttp1(port, way) : openOnHttp2(session, way);
+    const heard: string[] = [];
+    const answered = call.answer.then(({ body }) => {
+      body.once("end", () => heard.push("the end"));
+      body.once("data", (piece: Buffer) => {
+        heard.push(piece.toString());
+        page.emit("seen");
+      });
+    });
+    answered.catch(() => undefined);
+    call.request.end();
+    await call.closed;
+    expect(heard).toEqual(when === "before" ? [] : ["the beginning"]);
+  });
+
+  it("gets all of each request, whose client gets all of each answer", async () => {
+    const listener = await listen({
+      ...{ host: "127.0.0.1", port: 0, routes, logger: new RecordingLogger(), shutdownGraceMs: 50 },
+      fallback: (request: Readable, response: Writable & WithHeaders) => {
+        response.setHeader("set-cookie", ["a=1", "b=2"]);
+        request.pipe(response);
+      },
+    });
+    cleanups.push(() => listener.close());
+    const { port } = listener.address;
+    const session = protocol === "HTTP/2" ? connectHttp2(`http://127.0.0.1:${port}`) : undefined;
+    cleanups.push(async () => session?.destroy());
+    const echo = async (sent: Buffer): Promise<void> => {
+      const way = { path: "/page", type: "text/plain" };
+      const { request, answer } = session === undefined ? openOnHttp1(port, way) : openOnHttp2(session, way);
+      const cookies = once(request, "response").then(([said]) => (said.headers ?? said)["set-cookie"]);
+      request.end(sent);
+      const { body } = await answer;
+      expect(await cookies).toEqual(["a=1", "b=2"]);
+      expect(sent.equals(Buffer.concat(await body.toArray()))).toBe(true);
+    };
+    // More than either side takes at once, and several beside each other.
+    const large = Buffer.alloc(1_000_000, "what is on a page, ");
+    await Promise.all([echo(large), echo(Buffer.from("small")), echo(Buffer.alloc(0))]);
+    await echo(large.subarray(1));
+  });
+});
+
+describe("the HTTP/1.1 listener", () => {
+  it.each([
+    { title: "an HTTP/1.0 request without Host", text: `POST ${PATH} HTTP/1.0\r\n${REST}` },
+    { title: "an empty Host", text: `POST ${PATH} HTTP/1.1\r\nHost: \r\n${REST}` },
+    { title: "a Host that is no host", text: `POST ${PATH} HTTP/1.1\r\nHost: a b:c:d\r\n${REST}` },
+    {
+      title: "a Host with a port that is no port",
+      text: `POST ${PATH} HTTP/1.1\r\nHost: a:99999\r\n${REST}`,
+    },
+    { title: "a path that is no path", text: `POST ${PATH}?%zz HTTP/1.1\r\nHost: [::\r\n${REST}` },
+    { title: "no HTTP at all", text: "hello\r\n\r\n" },
+  ])("answers $title with 400 and lives on", async ({ text }) => {
+    const listener = await http1();
+    expect(await rawExchange(listener.address.port, text)).toMatch(/^HTTP\/1\.1 400 /);
+    expect(await get(listener, "1.1")).toBe("a");
+  });
+
+  it("serves Connect JSON as curl sends it", async () => {
+    const listener = await http1();
+    const text = `POST ${PATH} HTTP/1.1\r\nHost: localhost\r\n${REST}`;
+    expect(await rawExchange(listener.address.port, text)).toMatch(/^HTTP\/1\.1 200 [\s\S]*"found":\s*true/);
+  });
+
+  it("does nothing for a page of another site", async () => {
+    const fallback = vi.fn();
+    const listener = await http1(fallback);
+    // It would keep its connection.
+    const rest = REST.replace("Connection: close\r\n", "");
+    for (const path of [PATH, "/page"]) {
+      const text = `POST ${path} HTTP/1.1\r\nHost: localhost\r\nOrigin: http://elsewhere\r\n${rest}`;
+      expect(await rawExchange(listener.address.port, text)).toMatch(/^HTTP\/1\.1 403 .*connection: close/s);
+    }
+    expect(fallback).not.toHaveBeenCalled();
+  });
+
+  it("hands other paths to the fallback, and answers 404 without one", async () => {
+    const text = "GET /livez HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
+    const withFallback = await http1((_request, response) => {
+      response.writeHead(200);
+      response.end("alive");
+    });
+    expect(await rawExchange(withFallback.address.port, text)).toMatch(/200 OK[\s\S]*alive/);
+    expect(await rawExchange((await http1()).address.port, text)).toMatch(/^HTTP\/1\.1 404 /);
+  });
+
+  it("answers 400 when the fallback throws", async () => {
+    const listener = await http1(() => {
+      throw new Error("no");
+    });
+    const text = "GET /livez HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
+    expect(await rawExchange(listener.address.port, text)).toMatch(/^HTTP\/1\.1 400 /);
+  });
+
+  it("closes in spite of a client that never finishes its request", async () => {
+    const listener = await http1();
+    const dawdling = httpRequest({
+      host: "127.0.0.1",
+      port: listener.address.port,
+      path: PATH,
+      method: "POST",
+    });
+    dawdling.on("error", () => {});
+    dawdling.write("{");
+    await once(dawdling, "socket");
+    await listener.close();
+  });
+});
+
+describe("the HTTP/2 listener", () => {
+  it("has pages wait for clients that do not read, and clients for pages that do not", async () => {
+    const PIECES = 400;
+    const piece = Buffer.alloc(64 * 1_024);
+    let written = 0;
+    const listener = await listenHttp2({
+      ...{ host: "127.0.0.1", port: 0, routes, logger: new RecordingLogger(), shutdownGraceMs: 50 },
+      fallback: async (_, response: Writable) => {
+        for (; written < PIECES && !response.destroyed; written += 1)
+          if (!response.write(piece)) await Promise.race([once(response, "drain"), once(response, "close")]);
+      },
+    });
+    cleanups.push(() => listener.close());
+    const session = connectHttp2(`http://127.0.0.1:${listener.address.port}`, { maxSessionMemory: 100 });
+    cleanups.push(async () => session.destroy());
+    const { request, answer } = openOnHttp2(session, { path: "/page", type: "text/plain" });
+    let taken = 0;
+    for (let sent = 0; sent < PIECES; sent += 1) request.write(piece, () => (taken += 1));
+    await answer;
+    const settled = async (count: () => number): Promise<number> => {
+      for (let before = -1; before < count(); ) {
+        before = count();
+        for (let pings = 0; pings < 20; pings += 1) await new Promise((resolve) => session.ping(resolve));
+      }
+      return count();
+    };
+    expect(await settled(() => written)).toBeLessThan(PIECES / 2);
+    expect(await settled(() => taken)).toBeLessThan(PIECES / 2);
+  });
+
+  it("lives on after garbage and after an HTTP/1.1 request", async () => {
+    const listener = await http2();
+    await rawExchange(listener.address.port, "hello, world\r\n\r\n");
+    await rawExchange(listener.address.port, `POST ${PATH} HTTP/1.1\r\nHost: localhost\r\n${REST}`);
+    await rawExchange(listener.address.port, `PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n${"\xff".repeat(100)}`);
+    expect(await get(listener, "2")).toBe("a");
+  });
+
+  it.each(["a b:c", "[::", "a:99999", ""])("lives on after the authority %j", async (authority) => {
+    const listener = await http2();
+    const session = connectHttp2(`http://127.0.0.1:${listener.address.port}`);
+    session.on("error", () => {});
+    const stream = session.request({ ":method": "POST", ":path": PATH, ":authority": authority });
+    stream.on("error", () => {});
+    stream.end(BODY);
+    stream.resume();
+    await new Promise((resolve) => stream.once("close", resolve));
+    session.destroy();
+    expect(await get(listener, "2")).toBe("a");
+  });
+
+  it("keeps the words of an unexpected error to itself", async () => {
+    const listener = await http2();
+    const error = await get(listener, "2", "throws").catch((thrown: unknown) => ConnectError.from(thrown));
+    expect(error).toMatchObject({ code: Code.Internal, rawMessage: "internal error" });
+  });
+
+  it("ends calls that wait with Unavailable when it closes, and lets the others finish", async () => {
+    const listener = await http2(5_000);
+    let release: () => void = () => {};
+    holdGets = new Promise((resolve) => {
+      release = resolve;
+    });
+    const arrived = Promise.all([once(requestBuffers, "until aborted"), once(requestBuffers, "b")]);
+    const waiting = get(listener, "2", "until aborted").catch(
+      (thrown: unknown) => ConnectError.from(thrown).code,
+    );
+    const working = get(listener, "2", "b");
+    await arrived;
+    const closing = listener.close();
+    expect(await waiting).toBe(Code.Unavailable);
+    release();
+    expect(await working).toBe("b");
+    await closing;
+    holdGets = undefined;
+  });
+
+  it("cuts what is left after the grace", async () => {
+    const listener = await http2(30);
+    holdGets = new Promise(() => {});
+    const arrived = once(requestBuffers, "b");
+    const stuck = get(listener, "2", "b").catch(() => "cut");
+    await arrived;
+    await listener.close();
+    expect(await stuck).toBe("cut");
+    holdGets = undefined;
+  });
+
+  it("refuses to reload certificates that it never had", async () => {
+    const listener = await http2();
+    expect(() => listener.reloadTls({})).toThrow(/without TLS/);
+  });
+});
+
+describe("an address that cannot be had", () => {
+  it.each(["HTTP/1.1", "HTTP/2"])("in use, over %s: the error says which and what to do", async (version) => {
+    const holder = createServer();
+    await new Promise<void>((resolve) => holder.listen(0, "127.0.0.1", resolve));
+    cleanups.push(() => new Promise<void>((resolve) => holder.close(() => resolve())));
+    const address = holder.address();
+    const port = address !== null && typeof address === "object" ? address.port : 0;
+    const left = new Map<string, WeakRef<object>>();
+    const listen = (): Promise<unknown> => {
+      const options = { host: "127.0.0.1", port, routes, logger: new RecordingLogger(), shutdownGraceMs: 50 };
+      left.set("what was to listen", new WeakRef(options));
+      return version === "HTTP/2" ? listenHttp2(options) : listenHttp1(options);
+    };
+    const error = await listen().catch((thrown: unknown) => thrown);
+    expect(error).toBeInstanceOf(ListenError);
+    expect(error).toMatchObject({ code: "addressInUse" });
+    expect(String(error)).toMatch(new RegExp(`127\\.0\\.0\\.1:${port} is in use.*another port`));
+    // Without the error: that keeps whatever its stack trace names.
+    await listen().catch(() => undefined);
+    expect(await kept(left)).toEqual([]);
+  });
+
+  it("of another machine, or a port that is none", async () => {
+    const options = { routes, logger: new RecordingLogger(), shutdownGraceMs: 50 };
+    await expect(listenHttp2({ ...options, host: "203.0.113.1", port: 0 })).rejects.toMatchObject({
+      code: "addressNotAvailable",
+    });
+    await expect(listenHttp2({ ...options, host: "127.0.0.1", port: 70_000 })).rejects.toMatchObject({
+      code: "failed",
+    });
+  });
+});
+
+describe("an address that the system refuses", () => {
+  it.each([
+    ["EACCES", "notPermitted", "no permission to listen on a.name:80: choose a port above 1023"],
+    ["ENOTFOUND", "addressNotAvailable", "a.name is not an address of this machine"],
+    ["EMFILE", "failed", "could not listen on a.name:80: Error: listen EMFILE"],
+  ])("with %s is told as %s, with its cause", async (systemCode, code, words) => {
+    const cause = Object.assign(new Error(`listen ${systemCode}`), { code: systemCode });
+    const server = createServer();
+    vi.spyOn(server, "listen").mockImplementation(() => {
+      process.nextTick(() => server.emit("error", cause));
+      return server;
+    });
+    const listening = listenOn(server, { host: "a.name", port: 80 });
+    await expect(listening).rejects.toMatchObject({ code, message: expect.stringContaining(words), cause });
+  });
+});
+
+describe("an address that is listened on", () => {
+  it("is told as the system has it, and its later errors are its owner's", async () => {
+    const server = createServer();
+    cleanups.push(async () => void server.close());
+    const address = await listenOn(server, { host: "localhost", port: 0 });
+    expect(server.address()).toMatchObject({ address: address.host, port: address.port });
+    expect([address.host, server.listenerCount("error")]).toEqual([
+      expect.stringMatching(/^(127\.0\.0\.1|::1)$/),
+      0,
+    ]);
+  });
+});
+
+describe("an address that is reserved", () => {
+  it("is nobody else's, resets callers, and is served on the same socket", async () => {
+    const reserved = await reserveAddress({ host: "127.0.0.1", port: 0 });
+    await expect(reserveAddress(reserved)).rejects.toMatchObject({ code: "addressInUse" });
+    // As when too many files are open. Without a listener, that would end the process.
+    reserved.reservation.emit("error", new Error("accept EMFILE"));
+    const [error] = await once(connect(reserved.port, "127.0.0.1"), "error");
+    expect(error).toMatchObject({ code: "ECONNRESET" });
+    const options = { ...reserved, routes, logger: new RecordingLogger(), shutdownGraceMs: 50 };
+    const listener = await listenHttp2(options);
+    expect(listener.address.port).toBe(reserved.port);
+    expect(await get(listener, "2")).toBe("a");
+    await listener.close();
+    const free = await reserveAddress({ host: "127.0.0.1", port: reserved.port });
+    free.reservation.close();
+    reserved.reservation.close();
+  });
+});

@@ -1,0 +1,46 @@
+// Which protocol a connection speaks, however its first bytes are cut.
+
+import { once } from "node:events";
+import { createServer, type Socket } from "node:net";
+import { PassThrough } from "node:stream";
+import { expect, test, vi } from "vitest";
+import { divideByProtocol } from "../../../src/rpc/listeners/shared-port.js";
+
+test.each([
+  [["GET / HTTP/1.1"], "HTTP/1.1"],
+  [["P", "OST / HTTP/1.1"], "HTTP/1.1"],
+  [["PRI", "NT / HTTP/1.1"], "HTTP/1.1"],
+  [["PRI * HTTP/2.0"], "HTTP/2"],
+  [["P", "R", "I * HTTP/2.0"], "HTTP/2"],
+  [["PR"], undefined],
+])("%j is %s, and whoever speaks it gets every byte", async (pieces, protocol) => {
+  const server = createServer();
+  const heard: (readonly [string, string])[] = [];
+  const listen = (name: string) => (socket: Socket) => heard.push([name, String(socket.read())]);
+  server.on("connection", listen("HTTP/2"));
+  divideByProtocol(server, listen("HTTP/1.1"));
+  const socket = new PassThrough();
+  let looks = 0;
+  socket.on("readable", () => {
+    looks += 1;
+  });
+  server.emit("connection", socket);
+  for (const piece of pieces) {
+    socket.write(piece);
+    for (let turn = 0; turn < 5; turn += 1) await new Promise((resolve) => setImmediate(resolve));
+  }
+  expect(heard).toEqual(protocol === undefined ? [] : [[protocol, pieces.join("")]]);
+  expect(looks).toBeLessThanOrEqual(pieces.length + 1);
+});
+
+test.each(["", "PR"])("a client that leaves after %j speaks nothing", async (said) => {
+  const server = createServer();
+  const speak = vi.fn();
+  divideByProtocol(server.on("connection", speak), speak);
+  const socket = new PassThrough();
+  server.emit("connection", socket);
+  socket.write(said);
+  await new Promise((resolve) => setImmediate(resolve));
+  await once(socket.end(), "end");
+  expect(speak).not.toHaveBeenCalled();
+});

@@ -1,0 +1,141 @@
+// Clients that ask for much and read nothing: the largest answers go, small ones and those that are read stay.
+
+import { EventEmitter, once } from "node:events";
+import { type ClientHttp2Stream, connect as connectHttp2, constants } from "node:http2";
+import { connect } from "node:net";
+import type { Writable } from "node:stream";
+import { create, toBinary } from "@bufbuild/protobuf";
+import type { ConnectRouter } from "@connectrpc/connect";
+import { afterEach, describe, expect, it } from "vitest";
+import { GetRequestSchema, KvService } from "../../../src/gen/service_pb.js";
+import { EXCHANGE_PATH, encodeRequest } from "../../../src/rpc/exchange/exchange-codec.js";
+import { http1OnSharedPort, listenHttp1 } from "../../../src/rpc/listeners/http1-server.js";
+import { listenHttp2 } from "../../../src/rpc/listeners/http2-server.js";
+import { RecordingLogger } from "../../transport/support/doubles.js";
+import { GATEWAY, openOnHttp1, openOnHttp2, WAYS } from "../support/ways.js";
+
+const PATH = "/raftnode.v1.KvService/Get";
+const ANSWER_BYTES = 1_000_000;
+const cleanups: (() => Promise<void>)[] = [];
+
+afterEach(async () => {
+  for (const cleanup of cleanups.splice(0).reverse()) await cleanup();
+});
+
+const options = () => ({
+  ...{ host: "127.0.0.1", port: 0, logger: new RecordingLogger(), shutdownGraceMs: 20 },
+  routes: (router: ConnectRouter) =>
+    router.service(
+      KvService,
+      {
+        get: ({ key }) => ({ value: Buffer.alloc(key === "small" ? 1_000 : ANSWER_BYTES) }),
+      },
+      { writeMaxBytes: 2 * ANSWER_BYTES },
+    ),
+  limits: { maxCallMemoryBytes: 4 * ANSWER_BYTES, maxMessageBytes: 1_000, maxEnvelopeBytes: 1_000 },
+});
+
+describe("answers that nobody reads", () => {
+  it.each(["application/json", "application/proto", "application/connect+proto"])(
+    "go over HTTP/2 when they are too many: %s",
+    async (type) => {
+      const listener = await listenHttp2(options());
+      cleanups.push(() => listener.close());
+      // Nothing is sent before it is asked for.
+      const session = connectHttp2(`http://127.0.0.1:${listener.address.port}`, {
+        settings: { initialWindowSize: 0 },
+      });
+      session.on("error", () => undefined);
+      cleanups.push(async () => {
+        // Node 20 never comes back from a `destroy` in the turn in which one of several open streams was reset.
+        await new Promise((resolve) => setImmediate(resolve));
+        session.destroy();
+      });
+      const ask = (key: string): ClientHttp2Stream => {
+        const isExchange = type === "application/connect+proto";
+        const path = isExchange ? EXCHANGE_PATH : PATH;
+        const stream = session.request({ ":method": "POST", ":path": path, "content-type": type });
+        stream.on("error", () => undefined);
+        const body = toBinary(GetRequestSchema, create(GetRequestSchema, { key }));
+        if (isExchange) {
+          for (const piece of encodeRequest([{ id: 1, path: PATH, headers: {}, body, timeoutMs: 0 }], []))
+            stream.write(piece);
+        } else stream.end(type === "application/json" ? JSON.stringify({ key }) : body);
+        return stream;
+      };
+      const small = ask("small");
+      const large = [ask("large"), ask("large"), ask("large")];
+      const first = await Promise.race(
+        large.map(
+          (stream) =>
+            new Promise<ClientHttp2Stream>((resolve) => stream.once("close", () => resolve(stream))),
+        ),
+      );
+      expect(first.rstCode).toBe(constants.NGHTTP2_ENHANCE_YOUR_CALM);
+      expect([small, ...large].map(({ closed }) => closed).filter(Boolean), "given up").toEqual([true]);
+    },
+  );
+
+  it.each([false, true])(
+    "go over HTTP/1.1 as well, on a port that speaks HTTP/2 too: %s",
+    async (isShared) => {
+      const answers = new EventEmitter();
+      const gone = once(answers, "close");
+      const own = {
+        ...options(),
+        fallback: (_: unknown, response: Writable) => {
+          response.once("close", () => answers.emit("close"));
+          // More than sockets hold.
+          response.end(Buffer.alloc(30_000_000));
+        },
+      };
+      const listener = await (isShared
+        ? listenHttp2({ ...own, http1: http1OnSharedPort(own) })
+        : listenHttp1(own));
+      cleanups.push(() => listener.close());
+      const socket = connect(listener.address.port, "127.0.0.1");
+      cleanups.push(async () => void socket.destroy());
+      socket.pause().write("GET / HTTP/1.1\r\nHost: x\r\n\r\n");
+      await gone;
+    },
+  );
+});
+
+const STREAMS = WAYS.filter(([, { isStream }]) => isStream);
+
+describe("answers without an end", () => {
+  it.each(STREAMS)("wait for who reads them: %s", async (_, way) => {
+    const MANY = 400;
+    const value = Buffer.alloc(100_000);
+    let made = 0;
+    let isOver = false;
+    const own = {
+      ...{ ...options(), gateway: GATEWAY, limits: {} },
+      routes: (router: ConnectRouter) =>
+        router.service(KvService, {
+          async *watch() {
+            try {
+              for (; made < MANY; made += 1) yield { events: [{ entry: { value } }] };
+            } finally {
+              isOver = true;
+            }
+          },
+        }),
+    };
+    const listener = await listenHttp2({ ...own, http1: http1OnSharedPort(own) });
+    cleanups.push(() => listener.close());
+    const session = connectHttp2(`http://127.0.0.1:${listener.address.port}`);
+    cleanups.push(async () => session.destroy());
+    const call = way.http === "2" ? openOnHttp2(session, way) : openOnHttp1(listener.address.port, way);
+    call.request.end(way.body(0));
+    await call.answer;
+    for (let before = -1; before < made; ) {
+      before = made;
+      for (let pings = 0; pings < 20; pings += 1) await new Promise((resolve) => session.ping(resolve));
+    }
+    expect(made).toBeLessThan(MANY / 2);
+    call.leave();
+    await call.closed;
+    await expect.poll(() => isOver, { interval: 1 }).toBe(true);
+  });
+});

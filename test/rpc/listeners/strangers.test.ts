@@ -1,0 +1,152 @@
+// Mutual TLS against certificates that are almost right, and sessions that are resumed: over HTTP/2 none of them gets a
+// word, over HTTP/1.1, which probes need no certificate for, none is taken for certified.
+
+import { request as httpsRequest } from "node:https";
+import type { Writable } from "node:stream";
+import { connect as connectTls } from "node:tls";
+import { createClient } from "@connectrpc/connect";
+import { createConnectTransport } from "@connectrpc/connect-node";
+import { afterAll, beforeAll, describe, expect, it } from "vitest";
+import { KvService } from "../../../src/gen/service_pb.js";
+import { type Connection, connectionKey } from "../../../src/rpc/calls/connection.js";
+import { type Http1Listener, listenHttp1 } from "../../../src/rpc/listeners/http1-server.js";
+import { type Http2Listener, listenHttp2 } from "../../../src/rpc/listeners/http2-server.js";
+import type { Listener } from "../../../src/rpc/listeners/listener.js";
+import { createAuthority, type Identity } from "../../transport/support/certificates.js";
+import { RecordingLogger } from "../../transport/support/doubles.js";
+import { GATEWAY } from "../support/ways.js";
+
+const authority = createAuthority("test authority");
+/** Of the same name, as somebody would have it who wants to be taken for the first. */
+const pretender = createAuthority("test authority");
+const node = { ...authority.issue("node-1"), requestCert: true, rejectUnauthorized: true };
+
+let http2: Http2Listener;
+let http1: Http1Listener;
+let caller: Connection | undefined;
+
+beforeAll(async () => {
+  const options = {
+    ...{ host: "127.0.0.1", port: 0, tls: node, logger: new RecordingLogger(), shutdownGraceMs: 20 },
+    gateway: GATEWAY,
+    fallback: (_: unknown, response: Writable) => void response.end(),
+    routes: (router: Parameters<Parameters<typeof listenHttp1>[0]["routes"]>[0]) =>
+      router.service(KvService, {
+        get: (_request, context) => {
+          caller = context.values.get(connectionKey);
+          return { found: true };
+        },
+      }),
+  };
+  http2 = await listenHttp2(options);
+  http1 = await listenHttp1(options);
+});
+
+afterAll(() => Promise.all([http1.close(), http2.close()]));
+
+type Shown = Partial<Identity> & { readonly session?: Buffer };
+
+/** Whether a call got an answer, and was done. */
+async function overHttp2(shown: Shown): Promise<boolean> {
+  caller = undefined;
+  const transport = createConnectTransport({
+    ...{ baseUrl: `https://127.0.0.1:${http2.address.port}`, httpVersion: "2" },
+    nodeOptions: { ...shown, ca: authority.certificate },
+  });
+  const found = await createClient(KvService, transport)
+    .get({ key: "k" })
+    .then(
+      (answer) => answer.found,
+      () => false,
+    );
+  expect(caller !== undefined).toBe(found);
+  return found;
+}
+
+/** The same by whatever path. */
+async function overHttp1(shown: Shown): Promise<number | undefined> {
+  const [status, inJson] = [
+    await statusOf("/raftnode.v1.KvService/Get", shown),
+    await statusOf("/json/get", shown),
+  ];
+  expect(inJson).toBe(status);
+  expect(await statusOf("/livez", shown), "pages are for all").toBe(200);
+  return status;
+}
+
+function statusOf(path: string, shown: Shown): Promise<number | undefined> {
+  return new Promise((resolve, reject) => {
+    const call = httpsRequest(
+      `https://127.0.0.1:${http1.address.port}${path}`,
+      {
+        ...{ method: "POST", headers: { "content-type": "application/json" }, agent: false },
+        ...{ ...shown, ca: authority.certificate },
+      },
+      (response) => {
+        response.resume();
+        resolve(response.statusCode);
+      },
+    );
+    call.once("error", reject);
+    call.end("{}");
+  });
+}
+
+/** What a listener gives its client to come back with. */
+function ticketFrom({ address }: Listener, shown: Shown): Promise<Buffer> {
+  return new Promise((resolve, reject) => {
+    const socket = connectTls({
+      ...{ host: "127.0.0.1", port: address.port, ALPNProtocols: ["h2", "http/1.1"] },
+      ...{ ...shown, ca: authority.certificate },
+    });
+    socket.once("error", reject);
+    socket.once("session", (session: Buffer) => {
+      socket.destroy();
+      resolve(session);
+    });
+  });
+}
+
+const WRONG: readonly { readonly who: string; readonly shown: Partial<Identity> }[] = [
+  { who: "no certificate", shown: {} },
+  { who: "one of another authority with the same name", shown: pretender.issue("node-1") },
+  { who: "one that has ended", shown: authority.issue("node-1", { until: "210101" }) },
+  { who: "one that has not begun", shown: authority.issue("node-1", { from: "480101" }) },
+  { who: "one for servers only", shown: authority.issue("node-1", { isForServersOnly: true }) },
+];
+
+describe("mutual TLS", () => {
+  it.each(WRONG)("lets nobody near its routes with $who", async ({ shown }) => {
+    expect(await overHttp2(shown)).toBe(false);
+    expect(await overHttp1(shown)).toBe(403);
+  });
+
+  it.each(WRONG)("forgets nothing when a session is resumed that began with $who", async ({ shown }) => {
+    const session = await ticketFrom(http1, shown);
+    expect(await overHttp1({ session })).toBe(403);
+    expect(await overHttp2({ session })).toBe(false);
+  });
+
+  it("lets in who is right, also when the session is resumed", async () => {
+    const shown = authority.issue("a-client");
+    expect(await overHttp2(shown)).toBe(true);
+    expect(await overHttp1(shown)).toBe(200);
+    expect(await overHttp1({ session: await ticketFrom(http1, shown) })).toBe(200);
+  });
+
+  it("takes nothing else for a name that a certificate holds", async () => {
+    expect(await overHttp2(authority.issue("a-client", { uri: "x, DNS:node-1, y" }))).toBe(true);
+    expect(caller?.certificateNames).toEqual(["a-client", "a-client", "localhost"]);
+  });
+
+  it("does not know the sessions of an authority that was taken out", async () => {
+    const shown = authority.issue("a-client");
+    const session = await ticketFrom(http2, shown);
+    expect(await overHttp2({ ...shown, session })).toBe(true);
+    const fromHttp1 = await ticketFrom(http1, shown);
+    for (const listener of [http1, http2]) listener.reloadTls({ ...node, ca: pretender.certificate });
+    expect(await overHttp2({ ...shown, session })).toBe(false);
+    for (const ticket of [undefined, fromHttp1])
+      expect(await overHttp1({ ...shown, ...(ticket && { session: ticket }) })).toBe(403);
+  });
+});

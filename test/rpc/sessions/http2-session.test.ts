@@ -1,0 +1,527 @@
+// The session manager against real sockets: how each state is entered and left, and that nothing which a session
+// emits late, after its calls have gone, ends the process.
+
+import { once } from "node:events";
+import { createServer, type Http2Server, type ServerHttp2Session, type ServerHttp2Stream } from "node:http2";
+import { type AddressInfo, connect } from "node:net";
+import { afterEach, beforeEach, describe, expect, it } from "vitest";
+import type { Clock } from "../../../src/node/ports.js";
+import { Http2Session, type Http2SessionLimits } from "../../../src/rpc/sessions/http2-session.js";
+import { classifyFailure, classifyReset, TransportError } from "../../../src/rpc/transport-errors.js";
+import { ManualClock } from "../../../src/testing/manual-clock.js";
+import { freePorts } from "../../support/ports.js";
+import { systemClock } from "../../transport/support/doubles.js";
+import { rawServer, wireTo } from "../../transport/support/sockets.js";
+import { type Frame, FrameSplitter, PREFACE, SETTINGS, Type, uint32 } from "../http2/raw-client.js";
+
+// Waits that only a fault may end are far longer than any test, so that a busy machine changes nothing.
+const LIMITS: Http2SessionLimits = {
+  connectTimeoutMs: 20_000,
+  pingIntervalMs: 20_000,
+  pingTimeoutMs: 20_000,
+  backoffMinMs: 40,
+  backoffMaxMs: 160,
+  streamWindowBytes: 1 << 20,
+  sessionWindowBytes: 1 << 22,
+  closeGraceMs: 200,
+};
+const IMPATIENT = { connectTimeoutMs: 100, pingIntervalMs: 60, pingTimeoutMs: 60 };
+
+const cleanups: (() => Promise<void>)[] = [];
+const uncaught: unknown[] = [];
+const noteUncaught = (error: unknown): void => {
+  uncaught.push(error);
+};
+
+beforeEach(() => {
+  uncaught.length = 0;
+  process.on("uncaughtException", noteUncaught);
+  process.on("unhandledRejection", noteUncaught);
+});
+
+afterEach(async () => {
+  for (const cleanup of cleanups.splice(0).reverse()) await cleanup();
+  await new Promise((resolve) => setImmediate(resolve));
+  process.off("uncaughtException", noteUncaught);
+  process.off("unhandledRejection", noteUncaught);
+  expect(uncaught).toEqual([]);
+});
+
+interface AnsweringServer {
+  readonly port: number;
+  readonly sessions: Set<ServerHttp2Session>;
+  readonly server: Http2Server;
+}
+
+/** Answers every call with an empty 200, unless `answers` is turned off. */
+async function answeringServer(options: { answers: boolean } = { answers: true }): Promise<AnsweringServer> {
+  const sessions = new Set<ServerHttp2Session>();
+  const server = createServer();
+  server.on("session", (session) => {
+    sessions.add(session);
+    session.on("error", () => {});
+    session.on("close", () => sessions.delete(session));
+  });
+  server.on("stream", (stream) => {
+    stream.on("error", () => {});
+    stream.resume();
+    if (!options.answers) return;
+    stream.respond({ ":status": 200 }, { endStream: true });
+  });
+  await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
+  cleanups.push(async () => {
+    for (const session of sessions) session.destroy();
+    await new Promise<void>((resolve) => server.close(() => resolve()));
+  });
+  return { port: (server.address() as AddressInfo).port, sessions, server };
+}
+
+function sessionTo(port: number, limits: Partial<Http2SessionLimits> = {}, random = () => 0): Http2Session {
+  const session = new Http2Session({
+    authority: `http://127.0.0.1:${port}`,
+    clock: systemClock,
+    random,
+    limits: { ...LIMITS, ...limits },
+  });
+  cleanups.push(() => session.close());
+  return session;
+}
+
+/** One stream with a small body, until its answer has ended. */
+async function call(session: Http2Session, deadlineMs = 1_000): Promise<void> {
+  const stream = await session.request("POST", "/any", {});
+  await new Promise<void>((resolve, reject) => {
+    const timer = setTimeout(() => reject(new TransportError("deadline", "no answer")), deadlineMs);
+    let answered = false;
+    stream.on("error", reject);
+    stream.on("response", () => {
+      answered = true;
+      session.notifyResponseByteRead(stream);
+    });
+    stream.on("close", () => {
+      clearTimeout(timer);
+      if (answered) resolve();
+      else reject(new TransportError(classifyReset(stream.rstCode), "the stream ended"));
+    });
+    stream.resume();
+    stream.end(new Uint8Array(10));
+  });
+}
+
+async function failureOf(work: Promise<unknown>): Promise<string> {
+  try {
+    await work;
+  } catch (error) {
+    return classifyFailure(error);
+  }
+  return "none";
+}
+
+function sleep(ms: number): Promise<void> {
+  return new Promise((resolve) => setTimeout(resolve, ms));
+}
+
+/** On a busy machine, the short limits of `IMPATIENT` can also end a call to a peer that is well. */
+async function callUntilAnswered(session: Http2Session): Promise<void> {
+  while ((await failureOf(call(session))) !== "none") await sleep(10);
+}
+
+describe("a session", () => {
+  it("dials when the first call comes, and is shared by all that follow", async () => {
+    const server = await answeringServer();
+    const session = sessionTo(server.port);
+    expect(session.state).toBe("idle");
+    await Promise.all([call(session), call(session), call(session)]);
+    expect(session.state).toBe("ready");
+    expect(server.sessions.size).toBe(1);
+  });
+
+  it("does not take its own process's standing still for a peer that is silent", async () => {
+    const server = await answeringServer();
+    const session = sessionTo(server.port, { connectTimeoutMs: 1_000 });
+    const called = call(session);
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1_100);
+    await called;
+    expect(session.state).toBe("ready");
+  });
+
+  it("fails at once while it backs off, without dialling", async () => {
+    const refusing = await rawServer((socket) => socket.destroy());
+    cleanups.push(() => refusing.close());
+    const session = sessionTo(refusing.port, { backoffMinMs: 60_000, backoffMaxMs: 60_000 });
+    expect(await failureOf(call(session))).toBe("refused");
+    expect(session.state).toBe("backingOff");
+    expect(await failureOf(call(session))).toBe("refused");
+    expect(refusing.accepted()).toBe(1);
+  });
+
+  it("waits twice as long after each failure in a row, up to the maximum, and by jitter up to twice that", async () => {
+    const port = (await freePorts(1))[0] ?? 0;
+    for (const [random, expected] of [
+      [0, [20, 40, 80, 80]],
+      [0.999, [40, 80, 160, 160]],
+    ] as const) {
+      let nowMs = 0;
+      const session = new Http2Session({
+        authority: `http://127.0.0.1:${port}`,
+        clock: { ...systemClock, nowMs: () => nowMs },
+        random: () => random,
+        limits: LIMITS,
+      });
+      for (const _ of ["at first", "after a reset"]) {
+        for (const waitMs of expected) {
+          const dialling = failureOf(call(session));
+          expect(session.state).toBe("connecting");
+          await dialling;
+          nowMs += waitMs - 1;
+          await failureOf(call(session));
+          expect(session.state).toBe("backingOff");
+          nowMs += 1;
+        }
+        session.reset(new TransportError("killed", "the peer restarted"));
+      }
+    }
+  });
+
+  it("waits as shortly as at first after a peer has answered", async () => {
+    const server = await answeringServer();
+    let isOpen = false;
+    const door = await rawServer((socket) => {
+      if (!isOpen) {
+        socket.destroy();
+        return;
+      }
+      const inner = connect(server.port, "127.0.0.1").on("error", () => {});
+      socket.pipe(inner).pipe(socket);
+    });
+    cleanups.push(() => door.close());
+    let nowMs = 0;
+    const session = new Http2Session({
+      authority: `http://127.0.0.1:${door.port}`,
+      clock: { ...systemClock, nowMs: () => nowMs },
+      random: () => 0,
+      limits: LIMITS,
+    });
+    cleanups.push(() => session.close());
+    for (const waitMs of [20, 40, 80]) {
+      await failureOf(call(session));
+      nowMs += waitMs;
+    }
+    isOpen = true;
+    await call(session, 60_000);
+    isOpen = false;
+    for (const each of server.sessions) each.close();
+    await expect.poll(() => session.state, { interval: 1 }).toBe("idle");
+    const dials = door.accepted();
+    await failureOf(call(session));
+    nowMs += 20;
+    await failureOf(call(session));
+    expect(door.accepted()).toBe(dials + 2);
+  });
+
+  it("gives a connect up that leads nowhere: TCP accepted, HTTP/2 never spoken", async () => {
+    const frozen = await rawServer();
+    cleanups.push(() => frozen.close());
+    const session = sessionTo(frozen.port, { connectTimeoutMs: 50 });
+    expect(await failureOf(call(session))).toBe("frozen");
+    expect(session.state).toBe("backingOff");
+  });
+
+  it("says that a peer which is no HTTP/2 server is none", async () => {
+    const other = await rawServer((socket) => socket.end("HTTP/1.1 400 Bad Request\r\n\r\n"));
+    cleanups.push(() => other.close());
+    const session = sessionTo(other.port);
+    expect(await failureOf(call(session))).toBe("refused");
+    await expect(call(session)).rejects.toThrow(/before HTTP\/2 was spoken: is it a --listen address/);
+  });
+
+  it("notices by PING that a peer froze, and reaches it again when it thaws", async () => {
+    const server = await answeringServer();
+    const wire = await wireTo(server.port);
+    cleanups.push(() => wire.close());
+    const session = sessionTo(wire.port, IMPATIENT);
+    await callUntilAnswered(session);
+    wire.freeze();
+    expect(await failureOf(call(session, 5_000))).toBe("frozen");
+    expect(session.state).toBe("backingOff");
+    wire.thaw();
+    await callUntilAnswered(session);
+    expect(session.state).toBe("ready");
+  });
+
+  it("goes on asking a peer that has answered: it may freeze later", async () => {
+    const clock = new ManualClock();
+    const server = await answeringServer();
+    const wire = await wireTo(server.port);
+    cleanups.push(() => wire.close());
+    const session = new Http2Session({
+      authority: `http://127.0.0.1:${wire.port}`,
+      clock,
+      random: () => 0,
+      limits: LIMITS,
+    });
+    await call(session, 60_000);
+    const [first] = server.sessions;
+    if (first === undefined) throw new Error("nobody has connected");
+    const asked = once(first, "ping");
+    await clock.advance(LIMITS.pingIntervalMs);
+    await asked;
+    // Its answer comes after the one to the PING.
+    await call(session, 60_000);
+    wire.freeze();
+    await clock.advance(LIMITS.pingIntervalMs + LIMITS.pingTimeoutMs);
+    expect(session.state).toBe("backingOff");
+  });
+
+  it.each([
+    ["its own", "ready"],
+    ["another", "backingOff"],
+  ])("takes what comes on %s connection for a sign of life, or not: it is %s", async (whose, state) => {
+    const clock = new ManualClock();
+    const options = { answers: true };
+    const [server, other] = [await answeringServer(options), await answeringServer(options)];
+    const wire = await wireTo(server.port);
+    cleanups.push(() => wire.close());
+    const authority = `http://127.0.0.1:${wire.port}`;
+    const session = new Http2Session({ authority, clock, random: () => 0, limits: LIMITS });
+    await call(session, 60_000);
+    options.answers = false;
+    const stream = await (whose === "another" ? sessionTo(other.port) : session).request("POST", "/any", {});
+    stream.on("error", () => {}).resume();
+    wire.freeze();
+    for (let passedMs = 0; passedMs <= LIMITS.pingIntervalMs + LIMITS.pingTimeoutMs; passedMs += 5_000) {
+      await clock.advance(5_000);
+      session.notifyResponseByteRead(stream);
+    }
+    expect(session.state).toBe(state);
+  });
+
+  it("reads what has arrived before it takes a peer for silent: it may have stood still itself", async () => {
+    const time = new ManualClock();
+    const later: (() => void)[] = [];
+    const clock: Clock = {
+      nowMs: () => time.nowMs(),
+      every: (periodMs, run) => time.every(periodMs, run),
+      // All the time for an answer has passed before anything can be read.
+      after: (delayMs, run) => {
+        if (delayMs === LIMITS.pingTimeoutMs) run();
+        return () => undefined;
+      },
+      soon: (run) => later.push(run),
+    };
+    const server = await answeringServer();
+    const authority = `http://127.0.0.1:${server.port}`;
+    const session = new Http2Session({ authority, clock, random: () => 0, limits: LIMITS });
+    cleanups.push(() => session.close());
+    await call(session, 60_000);
+    await time.advance(LIMITS.pingIntervalMs);
+    expect(later).toHaveLength(1);
+    // Its answer comes after the one to the PING.
+    await call(session, 60_000);
+    for (const run of later) run();
+    expect(session.state).toBe("ready");
+  });
+
+  it("backs off from a peer that takes connections and ends them before it has answered anything", async () => {
+    const fleeting = await rawServer((socket) => socket.end(SETTINGS));
+    cleanups.push(() => fleeting.close());
+    const session = sessionTo(fleeting.port, { backoffMinMs: 60_000, backoffMaxMs: 60_000 });
+    expect(await failureOf(call(session))).not.toBe("none");
+    await expect.poll(() => session.state, { interval: 1 }).toBe("backingOff");
+    await failureOf(call(session));
+    expect(fleeting.accepted()).toBe(1);
+  });
+
+  it("survives calls that are repeated at once while PINGs go unanswered", async () => {
+    // The scenario in which connect-node's own session manager throws uncaught.
+    const server = await answeringServer();
+    const wire = await wireTo(server.port);
+    cleanups.push(() => wire.close());
+    const session = sessionTo(wire.port, { ...IMPATIENT, backoffMinMs: 1, backoffMaxMs: 1 });
+    await callUntilAnswered(session);
+    wire.freeze();
+    const failures: string[] = [];
+    for (let attempt = 0; attempt < 30; attempt += 1) {
+      failures.push(await failureOf(Promise.race([call(session, 200), call(session, 200)])));
+    }
+    expect(failures).not.toContain("none");
+    wire.cut();
+  });
+
+  it("keeps the session when only one call runs out of time", async () => {
+    const server = await answeringServer({ answers: false });
+    const session = sessionTo(server.port);
+    expect(await failureOf(call(session, 30))).toBe("deadline");
+    expect(session.state).toBe("ready");
+  });
+
+  it("dials anew after GOAWAY, and lets open calls finish on the old session", async () => {
+    const server = await answeringServer({ answers: false });
+    const session = sessionTo(server.port);
+    const arrived = once(server.server, "stream");
+    const open = call(session);
+    const [stream]: ServerHttp2Stream[] = await arrived;
+    const [first] = server.sessions;
+    first?.goaway();
+    while (session.state === "ready") await sleep(1);
+    const second = once(server.server, "stream");
+    const next = call(session);
+    const [secondStream]: ServerHttp2Stream[] = await second;
+    expect(secondStream?.session).not.toBe(first);
+    stream?.respond({ ":status": 200 }, { endStream: true });
+    secondStream?.respond({ ":status": 200 }, { endStream: true });
+    await Promise.all([open, next]);
+  });
+
+  it("fails calls that cross a GOAWAY as closing, so that one repetition is enough", async () => {
+    const server = await answeringServer();
+    const session = sessionTo(server.port, { backoffMinMs: 0.01, backoffMaxMs: 0.01 });
+    await call(session);
+    const failures = new Set<string>();
+    for (let round = 0; round < 100; round += 1) {
+      const pending = failureOf(call(session));
+      for (const each of server.sessions) each.close();
+      failures.add(await pending);
+      expect(await failureOf(call(session))).toBe("none");
+    }
+    failures.delete("none");
+    expect([...failures]).toEqual(["closing"]);
+  });
+
+  it("fails open calls at once when it is reset, and dials without waiting", async () => {
+    const server = await answeringServer({ answers: false });
+    const session = sessionTo(server.port);
+    const pending = failureOf(call(session, 5_000));
+    while (session.state !== "ready") await sleep(1);
+    session.reset(new TransportError("killed", "the peer restarted"));
+    expect(await pending).toBe("killed");
+    expect(session.state).toBe("idle");
+  });
+
+  it("ends its streams a turn after it is reset: Node hangs where the peer has just reset one", async () => {
+    const server = await answeringServer({ answers: false });
+    const session = sessionTo(server.port);
+    const stream = await session.request("POST", "/any", {});
+    const ended = new Promise((resolve) => stream.once("error", resolve));
+    const reason = new TransportError("killed", "the peer restarted");
+    session.reset(reason);
+    expect(stream.destroyed).toBe(false);
+    expect(await ended).toBe(reason);
+  });
+
+  it("is closed for good, and closing cuts calls that do not end", async () => {
+    const server = await answeringServer({ answers: false });
+    const session = sessionTo(server.port, { closeGraceMs: 30 });
+    const pending = failureOf(call(session, 5_000));
+    while (session.state !== "ready") await sleep(1);
+    await session.close();
+    expect(await pending).toBe("stopped");
+    expect(await failureOf(call(session))).toBe("stopped");
+  });
+
+  it("takes the connections that it no longer uses along when it is closed", async () => {
+    const server = await answeringServer({ answers: false });
+    const session = sessionTo(server.port, { closeGraceMs: 30 });
+    const arrived = once(server.server, "stream");
+    const pending = failureOf(call(session, 60_000));
+    await arrived;
+    for (const each of server.sessions) each.goaway();
+    await expect.poll(() => session.state, { interval: 1 }).toBe("idle");
+    await session.close();
+    expect(await pending).toBe("stopped");
+  });
+
+  it("gives its peer as much room for answers as its limits say", async () => {
+    const said: Frame[] = [];
+    const peer = await rawServer((socket) => {
+      const frames = new FrameSplitter();
+      let preface = PREFACE.length;
+      socket.on("data", (piece: Buffer) => {
+        frames.push(piece.subarray(preface));
+        preface = Math.max(0, preface - piece.length);
+        for (let next = frames.take(); next !== undefined; next = frames.take()) said.push(next);
+      });
+      socket.write(SETTINGS);
+    });
+    cleanups.push(() => peer.close());
+    await sessionTo(peer.port).maxStreams();
+    const payloadOf = (type: number) => said.find((frame) => frame.type === type)?.payload;
+    // Of all streams together, beside the 65,535 that they have anyway.
+    await expect
+      .poll(() => payloadOf(Type.windowUpdate)?.readUInt32BE(), { interval: 1 })
+      .toBe(LIMITS.sessionWindowBytes - 65_535);
+    const settings = payloadOf(Type.settings)?.toString("hex").match(/.{12}/g);
+    expect(settings).toContain(`0004${uint32(LIMITS.streamWindowBytes).toString("hex")}`);
+  });
+
+  it("closes while it is connecting", async () => {
+    const frozen = await rawServer();
+    cleanups.push(() => frozen.close());
+    const session = sessionTo(frozen.port, { connectTimeoutMs: 60_000 });
+    const pending = failureOf(call(session, 60_000));
+    await session.close();
+    expect(await pending).toBe("stopped");
+  });
+
+  it.each([
+    ["reset", "killed", "idle"],
+    ["close", "stopped", "closed"],
+  ] as const)("lets nobody wait who called while it was connecting: %s", async (way, failure, state) => {
+    const silent = await rawServer();
+    cleanups.push(() => silent.close());
+    const clock = new ManualClock();
+    const authority = `http://127.0.0.1:${silent.port}`;
+    const session = new Http2Session({ authority, clock, random: () => 0, limits: LIMITS });
+    cleanups.push(() => session.close());
+    const calls = [failureOf(call(session)), failureOf(session.maxStreams())];
+    await expect.poll(silent.accepted).toBe(1);
+    if (way === "reset") session.reset(new TransportError("killed", "the peer restarted"));
+    else await session.close();
+    expect(await Promise.all(calls)).toEqual([failure, failure]);
+    expect([session.state, clock.timerCount]).toEqual([state, 0]);
+    const next = failureOf(call(session));
+    await (way === "reset" ? expect.poll(silent.accepted).toBe(2) : next);
+    expect(session.state).toBe(way === "reset" ? "connecting" : "closed");
+  });
+
+  it.each(["reset", "endBackoff"] as const)(
+    "dials at once when it need not back off any longer: %s",
+    async (way) => {
+      const refusing = await rawServer((socket) => socket.destroy());
+      cleanups.push(() => refusing.close());
+      const session = sessionTo(refusing.port, { backoffMinMs: 60_000, backoffMaxMs: 60_000 });
+      for (const dials of [1, 2]) {
+        expect(await failureOf(call(session))).toBe("refused");
+        expect([session.state, refusing.accepted()]).toEqual(["backingOff", dials]);
+        if (way === "reset") session.reset(new TransportError("killed", "the peer restarted"));
+        else session.endBackoff();
+        expect(session.state).toBe("idle");
+      }
+    },
+  );
+
+  it("tells once of each connection that it loses, and has no timer when it has none", async () => {
+    const server = await answeringServer();
+    const clock = new ManualClock();
+    let losses = 0;
+    const session = new Http2Session({
+      ...{ authority: `http://127.0.0.1:${server.port}`, clock, random: () => 0, limits: LIMITS },
+      onDisconnect: () => {
+        losses += 1;
+      },
+    });
+    cleanups.push(() => session.close());
+    for (const [nth, end] of (["goaway", "close", "destroy"] as const).entries()) {
+      await call(session);
+      expect(clock.timerCount).toBe(1);
+      const { connection } = session;
+      for (const each of server.sessions) each[end]();
+      await expect.poll(() => losses).toBe(nth + 1);
+      expect([session.connection === undefined, clock.timerCount]).toEqual([true, 0]);
+      session.reset(new TransportError("killed", "the peer restarted"));
+      await call(session);
+      expect(session.connection === connection).toBe(false);
+      await expect.poll(() => losses).toBe(nth + 1);
+    }
+  });
+});

@@ -1,0 +1,220 @@
+// When exactly a session leaves each of its states, and what does not make it leave one. Time moves only as the test says.
+
+import { once } from "node:events";
+import type { Socket } from "node:net";
+import { describe, expect, it, onTestFinished } from "vitest";
+import type { Http2Session } from "../../../src/rpc/sessions/http2-session.js";
+import { SharedSession } from "../../../src/rpc/sessions/shared-session.js";
+import { EarlierFailure, TransportError } from "../../../src/rpc/transport-errors.js";
+import { freePorts } from "../../support/ports.js";
+import { rawServer, wireTo } from "../../transport/support/sockets.js";
+import { expectSoon, stateOf } from "../../transport/support/waiting.js";
+import {
+  SESSION_LIMITS as LIMITS,
+  type OpenStream,
+  scriptedServer,
+  sessionInStillTime,
+} from "../support/scripted-server.js";
+
+const RESTARTED = new TransportError("killed", "the peer restarted");
+
+const failureOf = (session: Http2Session): Promise<unknown> =>
+  session.maxStreams().catch((error: unknown) => error);
+
+async function end({ here, there }: OpenStream): Promise<void> {
+  there.respond({ ":status": 200 }, { endStream: true });
+  await once(here.resume().end(), "close");
+}
+
+/** Ready, with one stream that is open. */
+async function open() {
+  const server = await scriptedServer();
+  const wire = await wireTo(server.port);
+  onTestFinished(() => wire.close());
+  let losses = 0;
+  const onDisconnect = () => {
+    losses += 1;
+  };
+  const { clock, session } = sessionInStillTime(wire.port, { onDisconnect });
+  const request = () => server.streamOf(session.request("POST", "/any", {}));
+  return { server, wire, clock, session, request, stream: await request(), losses: () => losses };
+}
+
+describe("a session that connects", () => {
+  async function dialling(onConnection?: (socket: Socket) => void) {
+    const server = await rawServer(onConnection);
+    onTestFinished(() => server.close());
+    const losses: string[] = [];
+    const { clock, session } = sessionInStillTime(server.port, { onDisconnect: () => losses.push("lost") });
+    return { clock, session, losses, failure: failureOf(session) };
+  }
+
+  it("waits as long as its limit says, and has lost no connection when it gives up", async () => {
+    const { clock, session, losses, failure } = await dialling();
+    await clock.advance(LIMITS.connectTimeoutMs - 1);
+    session.endBackoff();
+    expect(session.state).toBe("connecting");
+    await clock.advance(1);
+    expect(await failure).toMatchObject({ failure: "frozen" });
+    expect([losses, clock.timerCount]).toEqual([[], 0]);
+  });
+
+  it("has sent nothing when it is cut off, and says so again, as an earlier failure, while it backs off", async () => {
+    const { session, failure } = await dialling((socket) =>
+      socket.once("data", () => socket.resetAndDestroy()),
+    );
+    const first = await failure;
+    expect(first).toMatchObject({ failure: "refused" });
+    expect(first).not.toBeInstanceOf(EarlierFailure);
+    const again = await failureOf(session);
+    expect(again).toBeInstanceOf(EarlierFailure);
+    expect(again).toMatchObject({ failure: "refused", cause: first });
+  });
+
+  it("keeps what its socket has failed of, by which callers tell whether waiting will help", async () => {
+    const [port = 0] = await freePorts(1);
+    expect(await failureOf(sessionInStillTime(port).session)).toMatchObject({
+      cause: { code: "ECONNREFUSED" },
+    });
+  });
+
+  it.each(["time", "reset", "close"])("leaves no socket open when it is ended by: %s", async (way) => {
+    const sockets: Socket[] = [];
+    const { clock, session } = await dialling((socket) => sockets.push(socket.resume()));
+    await expectSoon(clock, () => sockets).toHaveLength(1);
+    if (way === "time") await clock.advance(LIMITS.connectTimeoutMs);
+    else if (way === "reset") session.reset(RESTARTED);
+    else await session.close();
+    await expectSoon(clock, () => sockets[0]?.destroyed).toBe(true);
+  });
+});
+
+describe("a session that is ready", () => {
+  it("opens streams as it is asked to, and takes none that its peer would push", async () => {
+    const { server, session } = await open();
+    const { here, there, headers } = await server.streamOf(
+      session.request("PUT", "/a", { ":path": "/b", token: "t" }, { endStream: true }),
+    );
+    expect(headers).toMatchObject({ ":method": "PUT", ":path": "/a", token: "t" });
+    expect([here.writableEnded, there.pushAllowed, await session.maxStreams()]).toEqual([true, false, 100]);
+    session.endBackoff();
+    expect(session.state).toBe("ready");
+  });
+
+  it("asks after an interval of silence, once, and waits for the answer as long as its limit says", async () => {
+    const { wire, clock, session, losses } = await open();
+    wire.freeze();
+    await clock.advance(LIMITS.pingIntervalMs + LIMITS.pingTimeoutMs - 1);
+    expect([session.state, clock.timerCount]).toEqual(["ready", 2]);
+    await clock.advance(1);
+    expect([session.state, clock.timerCount, losses()]).toEqual(["backingOff", 0, 1]);
+  });
+
+  it("takes the answer to a PING for a sign of life, too", async () => {
+    const { wire, clock, session } = await open();
+    wire.freeze();
+    await clock.advance(1.5 * LIMITS.pingIntervalMs);
+    wire.thaw();
+    await expectSoon(clock, () => clock.timerCount).toBe(1);
+    wire.freeze();
+    // It was heard half an interval before the next one ends.
+    await clock.advance(0.5 * LIMITS.pingIntervalMs + LIMITS.pingTimeoutMs);
+    expect(session.state).toBe("ready");
+  });
+
+  it("backs off longer each time from a peer that connects and freezes, until it has answered a call", async () => {
+    const { wire, clock, session, request, stream } = await open();
+    let { here } = stream;
+    for (const [hasAnswered, waitMs] of [
+      [false, 50],
+      [false, 100],
+      [true, 50],
+    ] as const) {
+      if (hasAnswered) session.notifyResponseByteRead(here);
+      wire.loseFarEnds();
+      await clock.advance(LIMITS.pingIntervalMs + LIMITS.pingTimeoutMs + waitMs - 1);
+      expect(await failureOf(session)).toMatchObject({ failure: "frozen" });
+      await clock.advance(1);
+      ({ here } = await request());
+    }
+  });
+
+  it.each(["cut", "close"] as const)(
+    "does not say that nothing was sent when its connection ends: %s",
+    async (way) => {
+      const { wire, clock, session } = await open();
+      await wire[way]();
+      await expectSoon(clock, () => session.state).toBe("backingOff");
+      // Which of the two is up to the kernel.
+      expect(await failureOf(session)).toMatchObject({ failure: expect.stringMatching(/^(reset|killed)$/) });
+    },
+  );
+
+  it("backs off with the error that has ended its connection, although the peer has answered on it", async () => {
+    const { clock, session, stream } = await open();
+    const cause = Object.assign(new Error("Protocol error"), { code: "ERR_HTTP2_SESSION_ERROR" });
+    session.notifyResponseByteRead(stream.here);
+    stream.here.session?.destroy(cause);
+    await expectSoon(clock, () => session.state).toBe("backingOff");
+    expect(await failureOf(session)).toMatchObject({ failure: "killed", cause: { cause } });
+  });
+
+  it.each(["GOAWAY", "reset"])("is not affected by the connection that it has left after %s", async (way) => {
+    const { server, clock, session, request, stream, losses } = await open();
+    expect(session.isCurrent(stream.here)).toBe(true);
+    const closed = new Promise((resolve) => stream.here.session?.once("close", resolve));
+    if (way === "reset") session.reset(RESTARTED);
+    else server.sessions[0]?.goaway();
+    await expectSoon(clock, () => session.state).toBe("idle");
+    const next = await request();
+    const isCurrent = { left: session.isCurrent(stream.here), next: session.isCurrent(next.here) };
+    expect(isCurrent).toEqual({ left: false, next: true });
+    server.sessions[0]?.destroy();
+    await closed;
+    expect([session.isCurrent(next.here), losses()]).toEqual([true, way === "reset" ? 0 : 1]);
+  });
+
+  it("dials anew when its connection is closing, before it has been told so", async () => {
+    const { server, session, request, stream } = await open();
+    stream.here.session?.close();
+    expect(session.isCurrent(stream.here)).toBe(false);
+    expect((await request()).there.session).toBe(server.sessions[1]);
+  });
+});
+
+describe("a session that closes", () => {
+  it.each(["earlier", "present"])(
+    "ends with the last call, on its %s connection, and is not opened again by anything",
+    async (which) => {
+      const { server, clock, session, request, stream } = await open();
+      server.sessions[0]?.goaway();
+      await expectSoon(clock, () => session.state).toBe("idle");
+      const next = await request();
+      const closing = session.close();
+      session.reset(RESTARTED);
+      session.endBackoff();
+      await clock.advance(LIMITS.closeGraceMs - 1);
+      const [first, last] = which === "present" ? [stream, next] : [next, stream];
+      const closed = once(first.here.session ?? first.here, "close");
+      await end(first);
+      await closed;
+      expect(await stateOf(closing)).toBe("under way");
+      await end(last);
+      await closing;
+      expect([session.state, clock.timerCount]).toEqual(["closed", 0]);
+    },
+  );
+});
+
+it("a shared session is given up for all its users, and waited for when it closes", async () => {
+  const { clock, session, request, stream } = await open();
+  const shared = new SharedSession(clock, () => session);
+  shared.acquire();
+  shared.reset(RESTARTED);
+  expect(await once(stream.here, "error")).toEqual([RESTARTED]);
+  const next = await request();
+  const closing = shared.close();
+  expect(await stateOf(closing)).toBe("under way");
+  await end(next);
+  await closing;
+});

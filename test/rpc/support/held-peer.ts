@@ -1,0 +1,88 @@
+// The streams that a client opens, without a connection: the test is their peer, and nothing happens unless it does it.
+
+import type { ClientHttp2Stream, IncomingHttpHeaders, OutgoingHttpHeaders } from "node:http2";
+import { Duplex } from "node:stream";
+import type { StreamSource } from "../../../src/rpc/sessions/stream-response.js";
+
+export class HeldStream extends Duplex {
+  /** With which it was reset, by either side. */
+  rstCode = 0;
+  readonly #pieces: Buffer[] = [];
+  #isRead = true;
+  #wasRead = (): void => {};
+
+  constructor(readonly headers: OutgoingHttpHeaders) {
+    super({ writableHighWaterMark: 16_384 });
+  }
+
+  /** All of the request so far. */
+  get sent(): Buffer {
+    return Buffer.concat(this.#pieces);
+  }
+
+  /** Whether the peer reads what it is sent. */
+  set isRead(isRead: boolean) {
+    this.#isRead = isRead;
+    if (isRead) this.#wasRead();
+  }
+
+  /** A whole answer. */
+  answer(
+    headers: Readonly<Record<string, string | number>>,
+    body: Uint8Array | string = "",
+    trailers: IncomingHttpHeaders = {},
+  ): void {
+    this.emit("response", headers);
+    this.emit("trailers", trailers);
+    this.push(body);
+    this.push(null);
+  }
+
+  close(code = 0): void {
+    this.rstCode = code;
+    this.destroy();
+  }
+
+  override _read(): void {}
+
+  override _write(piece: Buffer, _encoding: string, done: () => void): void {
+    this.#pieces.push(piece);
+    if (this.#isRead) done();
+    else this.#wasRead = done;
+  }
+}
+
+export class HeldPeer implements StreamSource {
+  /** In the order in which they were opened. */
+  readonly streams: HeldStream[] = [];
+  connection: object | undefined = {};
+  /** What a new stream waits for. */
+  dial: () => Promise<void> = () => Promise.resolve();
+  /** How often the session was told that its peer lives. */
+  signsOfLife = 0;
+  readonly #connections = new Map<Duplex, object | undefined>();
+
+  /** The one that was opened last. */
+  get stream(): HeldStream {
+    const stream = this.streams.at(-1);
+    if (stream === undefined) throw new Error("no stream was opened");
+    return stream;
+  }
+
+  async request(method: string, path: string, headers: OutgoingHttpHeaders): Promise<ClientHttp2Stream> {
+    await this.dial();
+    this.streams.push(new HeldStream({ ":method": method, ":path": path, ...headers }));
+    const stream: Duplex = this.stream;
+    this.#connections.set(stream, this.connection);
+    // It has all that calls use of one.
+    return stream as ClientHttp2Stream;
+  }
+
+  notifyResponseByteRead(): void {
+    this.signsOfLife += 1;
+  }
+
+  isCurrent(stream: ClientHttp2Stream): boolean {
+    return this.#connections.get(stream) === this.connection;
+  }
+}

@@ -1,0 +1,47 @@
+// A listener of any kind, that serves nothing but pages.
+
+import { Server } from "node:net";
+import { vi } from "vitest";
+import type { NodeHandler } from "../../../src/rpc/adapters/pages.js";
+import type { TransportLimits } from "../../../src/rpc/limits.js";
+import { http1OnSharedPort, listenHttp1 } from "../../../src/rpc/listeners/http1-server.js";
+import { listenHttp2 } from "../../../src/rpc/listeners/http2-server.js";
+import type { Listener } from "../../../src/rpc/listeners/listener.js";
+import type { Identity } from "../../transport/support/certificates.js";
+import { RecordingLogger } from "../../transport/support/doubles.js";
+
+export type ListenerProtocol = "1.1" | "2" | "1.1 beside 2";
+
+export interface PageListener extends Listener {
+  readonly logger: RecordingLogger;
+  /** What takes the connections in. */
+  readonly server: Server;
+}
+
+/** Serves what the routes do not. */
+const fallback: NodeHandler = ({ url }, response) => {
+  if (url !== "/unanswered") response.writeHead(404).end();
+};
+
+/** @param identity present: TLS only, for clients with a certificate */
+export async function listenForPages(
+  http: ListenerProtocol,
+  identity?: Identity,
+  limits: Partial<TransportLimits> = {},
+): Promise<PageListener> {
+  const logger = new RecordingLogger();
+  const options = {
+    ...{ host: "127.0.0.1", port: 0, routes: () => undefined, fallback },
+    ...{ logger, limits, shutdownGraceMs: 20 },
+  };
+  const tls = identity && { ...identity, requestCert: true, rejectUnauthorized: true };
+  const http1 = http === "1.1 beside 2" ? http1OnSharedPort(options) : undefined;
+  const listening = vi.spyOn(Server.prototype, "listen");
+  const listener = await (http === "1.1"
+    ? listenHttp1({ ...options, tls })
+    : listenHttp2({ ...options, tls, http1 }));
+  const server = listening.mock.contexts.at(-1);
+  listening.mockRestore();
+  if (!(server instanceof Server)) throw new Error("somebody listens");
+  return { ...listener, logger, server };
+}

@@ -1,0 +1,12 @@
+// A memory budget for tests that build parts of a listener themselves.
+
+import { type ConnectionMemory, MemoryBudget } from "../../../src/rpc/memory-budget.js";
+import { RecordingLogger } from "../../transport/support/doubles.js";
+
+export function budgetOf(maxBytes = Number.POSITIVE_INFINITY): MemoryBudget {
+  return new MemoryBudget({ maxBytes, minShareBytes: 0, logger: new RecordingLogger() });
+}
+
+export function connectionMemory(budget = budgetOf()): ConnectionMemory {
+  return budget.connect("192.0.2.7", () => undefined);
+}

@@ -1,0 +1,79 @@
+// A request on HTTP/2 without its connection: the test is its client, and sees all that is answered.
+
+import { onTestFinished } from "vitest";
+import { HeaderDecoder } from "../../../src/rpc/http2/header-decoder.js";
+import { ReceiveWindow } from "../../../src/rpc/http2/receive-window.js";
+import type { RequestHeaders } from "../../../src/rpc/http2/request-headers.js";
+import { ServerStream } from "../../../src/rpc/http2/server-stream.js";
+import { connectionMemory } from "./memory.js";
+
+export interface Heard {
+  /** Before the body, and after it. */
+  readonly headers: Record<string, string>[];
+  /** In Latin letters, one for each byte. */
+  body: string;
+  /** How the server has ended its side. */
+  readonly ends: ("with headers" | "with data" | { readonly reset: number })[];
+  /** Of the request: so much more may be sent. */
+  releasedBytes: number;
+}
+
+/** @param room for the answer, until `widen` gives more */
+export function nearStream(
+  headers: RequestHeaders = {},
+  room = Number.POSITIVE_INFINITY,
+  memory = connectionMemory(),
+) {
+  const heard: Heard = { headers: [], body: "", ends: [], releasedBytes: 0 };
+  const decoder = new HeaderDecoder(100_000);
+  let end = (): void => undefined;
+  const ended = new Promise<Heard>((resolve) => {
+    end = () => resolve(heard);
+  });
+  const endWith = (how: Heard["ends"][number]): void => {
+    heard.ends.push(how);
+    end();
+  };
+  const send = (): void => {
+    while (stream.sendFrame(16_384));
+  };
+  const stream = new ServerStream(
+    {
+      sendHeaders: (_, block, isLast) => {
+        heard.headers.push(Object.fromEntries(decoder.decode(block) ?? []));
+        if (isLast) endWith("with headers");
+      },
+      sendData: (_, data, isLast) => {
+        stream.sendWindow -= data.length;
+        heard.body += Buffer.from(data).toString("latin1");
+        if (isLast) endWith("with data");
+      },
+      sendReset: (_, reset) => endWith({ reset }),
+      release: (_, bytes) => {
+        heard.releasedBytes += bytes;
+      },
+      memory,
+      keepUntilSent: () => undefined,
+      enqueue: send,
+      forget: () => undefined,
+    },
+    1,
+    { ":method": "POST", ":scheme": "http", ":authority": "node", ":path": "/", ...headers },
+    new ReceiveWindow(1_000_000),
+    room,
+  );
+  onTestFinished(() => stream.close());
+  return {
+    ...{ stream, heard, ended },
+    /** All of the request, or the rest of it. */
+    finish: (body: Uint8Array | string = ""): Promise<Heard> => {
+      if (body.length > 0) stream.take(Buffer.from(body));
+      stream.requestEnded();
+      return ended;
+    },
+    widen: (bytes: number): void => {
+      stream.sendWindow += bytes;
+      send();
+    },
+  };
+}

@@ -1,0 +1,149 @@
+// Every way in which a call can come to a listener, as bytes on HTTP/1.1 or HTTP/2: one list for whatever must hold for all.
+
+import { once } from "node:events";
+import { type ClientRequest, request as sendRequest } from "node:http";
+import { type ClientHttp2Session, constants } from "node:http2";
+import { request as sendSecurely } from "node:https";
+import type { Readable, Writable } from "node:stream";
+import type { DescMethod } from "@bufbuild/protobuf";
+import { createMethodUrl } from "@connectrpc/connect/protocol";
+import { KvService } from "../../../src/gen/service_pb.js";
+import { EXCHANGE_PATH, encodeRequest } from "../../../src/rpc/exchange/exchange-codec.js";
+import { FRAME_PREFIX_BYTES, writeFramePrefix } from "../../../src/rpc/wire/message-frames.js";
+import type { Identity } from "../../transport/support/certificates.js";
+
+export interface Way {
+  readonly http: "1.1" | "2";
+  readonly path: string;
+  readonly type: string;
+  /** An empty message, in its frame if it has one. @param timeoutMs 0: none */
+  readonly body: (timeoutMs: number) => Buffer;
+  /** Its answer may be any number of messages. */
+  readonly isStream: boolean;
+}
+
+const { get, watch } = KvService.method;
+const GET = createMethodUrl("/", get);
+const WATCH = createMethodUrl("/", watch);
+/** For listeners: paths of the JSON gateway. */
+export const GATEWAY: ReadonlyMap<string, DescMethod> = new Map<string, DescMethod>([
+  ["/json/get", get],
+  ["/json/watch", watch],
+]);
+
+const NOTHING = Buffer.alloc(0);
+const JSON_BODY = Buffer.from("{}");
+
+function framed(message: Buffer): Buffer {
+  const prefix = Buffer.alloc(FRAME_PREFIX_BYTES);
+  writeFramePrefix(prefix, message.length);
+  return Buffer.concat([prefix, message]);
+}
+
+const plain = (path: string, type: string, body: Buffer) => ({
+  ...{ path, type, isStream: path.toLowerCase().endsWith("watch") },
+  body: () => body,
+});
+
+const ANYWHERE: Readonly<Record<string, Omit<Way, "http">>> = {
+  Connect: plain(GET, "application/proto", NOTHING),
+  "Connect in JSON": plain(GET, "application/json", JSON_BODY),
+  "gRPC-Web": plain(GET, "application/grpc-web+proto", framed(NOTHING)),
+  "a stream of Connect": plain(WATCH, "application/connect+json", framed(JSON_BODY)),
+  "a stream of gRPC-Web": plain(WATCH, "application/grpc-web+proto", framed(NOTHING)),
+  "the JSON gateway": plain("/json/get", "application/json", JSON_BODY),
+  "a stream of the JSON gateway": plain("/json/watch", "application/json", JSON_BODY),
+};
+
+const ON_HTTP2_ALONE: typeof ANYWHERE = {
+  gRPC: plain(GET, "application/grpc", framed(NOTHING)),
+  "gRPC in JSON": plain(GET, "application/grpc+json", framed(JSON_BODY)),
+  "a stream of gRPC": plain(WATCH, "application/grpc+proto", framed(NOTHING)),
+  "an exchange": {
+    ...{ path: EXCHANGE_PATH, type: "application/connect+proto", isStream: false },
+    body: (timeoutMs) =>
+      Buffer.concat(encodeRequest([{ id: 1, path: GET, headers: {}, body: NOTHING, timeoutMs }], [])),
+  },
+};
+
+export const WAYS: readonly (readonly [name: string, way: Way])[] = [
+  ...Object.entries({ ...ANYWHERE, ...ON_HTTP2_ALONE }).map(
+    ([name, way]) => [`${name} on HTTP/2`, { ...way, http: "2" }] as const,
+  ),
+  ...Object.entries(ANYWHERE).map(([name, way]) => [`${name} on HTTP/1.1`, { ...way, http: "1.1" }] as const),
+];
+
+/** How a call says its deadline, where its body does not. @param timeoutMs 0: none */
+export function timeoutHeaders({ path, type }: Way, timeoutMs: number): Record<string, string> {
+  if (timeoutMs === 0 || path === EXCHANGE_PATH) return {};
+  if (!type.includes("grpc") && !path.startsWith("/json/")) return { "connect-timeout-ms": `${timeoutMs}` };
+  return { "grpc-timeout": timeoutMs < 1_000 ? `${timeoutMs}m` : `${timeoutMs / 1_000}S` };
+}
+
+/** A request that has begun. */
+export interface OpenCall {
+  readonly request: Writable;
+  /** The listener has the request, as far as that was sent. */
+  readonly arrival: () => Promise<unknown>;
+  /** When its headers are there; nothing more is read until somebody does. Never, if the call ends before. */
+  readonly answer: Promise<{ readonly status: number; readonly body: Readable }>;
+  /** However it ended. */
+  readonly closed: Promise<void>;
+  /** The client gives the call up. */
+  leave(): void;
+}
+
+type Headers = Readonly<Record<string, string>>;
+
+const closing = (call: ClientRequest | Writable): Promise<void> =>
+  new Promise((resolve) => call.once("close", () => resolve()));
+
+export function openOnHttp2(
+  session: ClientHttp2Session,
+  { path, type }: Pick<Way, "path" | "type">,
+  headers: Headers = {},
+): OpenCall {
+  const stream = session.request({
+    ...{ ":method": "POST", ":path": path, "content-type": type, te: "trailers" },
+    ...headers,
+  });
+  stream.on("error", () => undefined);
+  return {
+    request: stream,
+    arrival: () => new Promise((resolve) => session.ping(resolve)),
+    answer: new Promise((resolve) =>
+      stream.once("response", ({ ":status": status = 0 }) => resolve({ status, body: stream })),
+    ),
+    closed: closing(stream),
+    leave: () => stream.close(constants.NGHTTP2_CANCEL),
+  };
+}
+
+/** On a connection of its own. @param tls what the client shows of itself */
+export function openOnHttp1(
+  port: number,
+  { path, type }: Pick<Way, "path" | "type">,
+  headers: Headers = {},
+  tls?: Partial<Identity>,
+): OpenCall {
+  const options = {
+    ...{ host: "127.0.0.1", port, path, method: "POST", agent: false },
+    // Answered as soon as the request has begun.
+    headers: { "content-type": type, expect: "100-continue", ...headers },
+  };
+  const request = tls === undefined ? sendRequest(options) : sendSecurely({ ...options, ...tls });
+  request.on("error", () => undefined);
+  const begun = once(request, "continue");
+  return {
+    request,
+    arrival: () => begun,
+    answer: new Promise((resolve) =>
+      request.once("response", (response) => {
+        response.on("error", () => undefined);
+        resolve({ status: response.statusCode ?? 0, body: response });
+      }),
+    ),
+    closed: closing(request),
+    leave: () => void request.destroy(),
+  };
+}

@@ -1,0 +1,54 @@
+// Messages on a stream are the same messages, however the stream is cut into pieces.
+
+import fc from "fast-check";
+import { expect, test } from "vitest";
+import {
+  FRAME_PREFIX_BYTES,
+  FrameReader,
+  FrameTooLarge,
+  writeFramePrefix,
+} from "../../../src/rpc/wire/message-frames.js";
+import { propertyRuns } from "../../support/property.js";
+
+const MAX_BYTES = 8;
+
+function prefixOf(length: number, flags?: number): Buffer {
+  const prefix = Buffer.alloc(FRAME_PREFIX_BYTES, 0xff);
+  writeFramePrefix(prefix, length, flags);
+  return prefix;
+}
+
+test("each frame is there with its last byte, and what is held is what has come of the next one", () => {
+  const frame = fc.record({ flags: fc.nat(255), body: fc.uint8Array({ maxLength: MAX_BYTES }) });
+  const property = fc.property(fc.array(frame), fc.infiniteStream(fc.nat(20)), (frames, sizes) => {
+    const encoded = frames.map(({ flags, body }) => Buffer.concat([prefixOf(body.length, flags), body]));
+    const all = Buffer.concat(encoded);
+    const ends = encoded.map((_, nth) => Buffer.concat(encoded.slice(0, nth + 1)).length);
+    const reader = new FrameReader(MAX_BYTES);
+    const read: typeof frames = [];
+    let at = 0;
+    for (const size of sizes) {
+      const piece = all.subarray(at, at + size);
+      at += piece.length;
+      for (const { flags, body } of reader.push(piece)) read.push({ flags, body: Uint8Array.from(body) });
+      const whole = ends.filter((end) => end <= at);
+      const buffered = at - (whole.at(-1) ?? 0);
+      expect([read.length, reader.heldBytes > 0]).toEqual([whole.length, buffered > 0]);
+      expect(reader.heldBytes).toBeGreaterThanOrEqual(buffered);
+      if (at === all.length) break;
+    }
+    expect(read).toEqual(frames);
+  });
+  fc.assert(property, propertyRuns(50));
+});
+
+test.each([MAX_BYTES + 1, 2 ** 31, 2 ** 32 - 1])(
+  "%i bytes are refused as soon as they are announced, after what came before",
+  (length) => {
+    const frames = new FrameReader(MAX_BYTES).push(
+      Buffer.concat([prefixOf(MAX_BYTES), Buffer.alloc(MAX_BYTES), prefixOf(length)]),
+    );
+    expect(frames.next().value).toEqual({ flags: 0, body: Buffer.alloc(MAX_BYTES) });
+    expect(() => frames.next()).toThrow(FrameTooLarge);
+  },
+);
