@@ -1,52 +1,45 @@
-// Watchers by the keys that they wait for, so that a change costs nothing to the watchers of other keys.
+// The waiting watches, indexed by their keys, so that a change costs nothing for the watches of other keys.
 
 import type { Cancel } from "../../../node/ports.js";
 import type { KeySpan } from "../kv-key-range.js";
+import { WatchIntervals } from "./watch-intervals.js";
 
-/** @param revision the first one that concerns the watch since it waits; undefined: it has to look by itself */
+/** @param revision the first revision that concerns the watch since it began to wait; undefined if that is not known */
 export type NotifyWatcher = (revision: bigint | undefined) => void;
 
 interface Watcher {
-  readonly span: KeySpan;
   readonly notify: NotifyWatcher;
   changedAt: bigint | undefined;
 }
 
 export class KvWatchers {
+  readonly #all = new Set<Watcher>();
   readonly #byKey = new Map<string, Set<Watcher>>();
-  readonly #byPrefix = new Map<string, Set<Watcher>>();
-  /** How many prefixes there are of each length. */
-  readonly #prefixLengths = new Map<number, number>();
-  /** Of an interval that is no prefix: each is asked. */
-  readonly #others = new Set<Watcher>();
-  #size = 0;
+  readonly #byInterval = new WatchIntervals<Watcher>();
   #changed: Watcher[] = [];
 
   get size(): number {
-    return this.#size;
+    return this.#all.size;
   }
 
-  /** Notifies once, at most. Returns how to cancel it. */
+  /** The watcher is notified of the first change only. The caller must always cancel it in the end. */
   add(span: KeySpan, notify: NotifyWatcher): Cancel {
-    const watcher: Watcher = { span, notify, changedAt: undefined };
-    this.#setOf(span).add(watcher);
-    this.#size += 1;
-    let waits = true;
+    const watcher: Watcher = { notify, changedAt: undefined };
+    const remove =
+      span.key === undefined ? this.#byInterval.add(span, watcher) : this.#addKey(span.key, watcher);
+    this.#all.add(watcher);
     return () => {
-      if (!waits) return;
-      waits = false;
-      this.#size -= 1;
-      this.#remove(watcher);
+      if (this.#all.delete(watcher)) remove();
     };
   }
 
   changed(key: string, revision: bigint): void {
-    if (this.#size === 0) return;
-    this.#markAll(this.#byKey.get(key), revision);
-    for (const length of this.#prefixLengths.keys()) {
-      if (length <= key.length) this.#markAll(this.#byPrefix.get(key.slice(0, length)), revision);
-    }
-    for (const watcher of this.#others) if (watcher.span.includes(key)) this.#mark(watcher, revision);
+    if (this.#all.size === 0) return;
+    const markAll = (watchers: Iterable<Watcher> = []): void => {
+      for (const watcher of watchers) this.#mark(watcher, revision);
+    };
+    markAll(this.#byKey.get(key));
+    this.#byInterval.visit(key, markAll);
   }
 
   /** Notifies the watchers of the keys that have changed since the last call. */
@@ -57,18 +50,10 @@ export class KvWatchers {
     for (const { notify, changedAt } of changed) notify(changedAt);
   }
 
-  /** For when all keys may have changed, or the store is closed. @param revision given to all of them */
+  /** Notifies every watcher, because any key may have changed or the store is closed. */
   notifyAll(revision?: bigint): void {
     this.#changed = [];
-    const all = [...this.#byKey.values(), ...this.#byPrefix.values(), this.#others].flatMap((set) => [
-      ...set,
-    ]);
-    for (const { notify } of all) notify(revision);
-  }
-
-  #markAll(watchers: ReadonlySet<Watcher> | undefined, revision: bigint): void {
-    if (watchers === undefined) return;
-    for (const watcher of watchers) this.#mark(watcher, revision);
+    for (const { notify } of [...this.#all]) notify(revision);
   }
 
   #mark(watcher: Watcher, revision: bigint): void {
@@ -77,39 +62,12 @@ export class KvWatchers {
     this.#changed.push(watcher);
   }
 
-  #setOf({ key, prefix }: KeySpan): Set<Watcher> {
-    if (key !== undefined) return setIn(this.#byKey, key);
-    if (prefix === undefined) return this.#others;
-    if (!this.#byPrefix.has(prefix)) {
-      this.#prefixLengths.set(prefix.length, (this.#prefixLengths.get(prefix.length) ?? 0) + 1);
-    }
-    return setIn(this.#byPrefix, prefix);
+  #addKey(key: string, watcher: Watcher): Cancel {
+    const watchers = this.#byKey.get(key) ?? new Set();
+    this.#byKey.set(key, watchers.add(watcher));
+    return () => {
+      watchers.delete(watcher);
+      if (watchers.size === 0) this.#byKey.delete(key);
+    };
   }
-
-  #remove(watcher: Watcher): void {
-    const { key, prefix } = watcher.span;
-    if (key !== undefined) removeIn(this.#byKey, key, watcher);
-    else if (prefix === undefined) this.#others.delete(watcher);
-    else if (removeIn(this.#byPrefix, prefix, watcher)) {
-      const left = (this.#prefixLengths.get(prefix.length) ?? 0) - 1;
-      if (left > 0) this.#prefixLengths.set(prefix.length, left);
-      else this.#prefixLengths.delete(prefix.length);
-    }
-  }
-}
-
-function setIn(map: Map<string, Set<Watcher>>, name: string): Set<Watcher> {
-  let set = map.get(name);
-  if (set === undefined) {
-    set = new Set();
-    map.set(name, set);
-  }
-  return set;
-}
-
-/** Returns whether there is no watcher left. */
-function removeIn(map: Map<string, Set<Watcher>>, name: string, watcher: Watcher): boolean {
-  const set = map.get(name);
-  set?.delete(watcher);
-  return set?.size === 0 && map.delete(name);
 }
