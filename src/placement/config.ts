@@ -84,6 +84,8 @@ export interface PlacementConfig {
   /** What a node that does not lead does with writes and linearizable reads. Default `forward`. */
   readonly forwarding?: Forwarding | undefined;
   readonly limits?: Partial<PlacementLimits> | undefined;
+  /** How often an idle watch of etcd's API gets the progress notifications that it asked for. 100 to 3,600,000; default 10,000. */
+  readonly watchProgressIntervalMs?: number | undefined;
   /**
    * Has every node forget earlier revisions by itself, with what is to be kept at least: `{ retentionMs: 3_600_000 }` or
    * `{ retentionRevisions: 10_000 }`. Default: none is forgotten before the limits of the history are reached.
@@ -115,6 +117,10 @@ export const DEFAULT_PLACEMENT_LIMITS: PlacementLimits = {
   historyRevisions: DEFAULT_HISTORY_LIMITS.maxRevisions,
   historyBytes: DEFAULT_HISTORY_LIMITS.maxBytes,
 };
+
+export const DEFAULT_WATCH_PROGRESS_INTERVAL_MS = 10_000;
+export const MIN_WATCH_PROGRESS_INTERVAL_MS = 100;
+export const MAX_WATCH_PROGRESS_INTERVAL_MS = 3_600_000;
 
 const MAX_HISTORY_REVISIONS = 10_000_000;
 const MAX_HISTORY_BYTES = 4 * 1024 * 1024 * 1024;
@@ -184,7 +190,13 @@ export function checkPlacementConfig(config: PlacementConfig): CheckedPlacementC
   if (config.advertise !== undefined) requireDialable(config.advertise, "advertise", invalid);
   if (needsMembers(config)) checkMembers(id, members, invalid);
   if (config.autoCompaction !== undefined) checkAutoCompaction(config.autoCompaction);
-  const { console = "on" } = config;
+  const { console = "on", watchProgressIntervalMs = DEFAULT_WATCH_PROGRESS_INTERVAL_MS } = config;
+  requireWhole(
+    "watchProgressIntervalMs",
+    watchProgressIntervalMs,
+    MAX_WATCH_PROGRESS_INTERVAL_MS,
+    MIN_WATCH_PROGRESS_INTERVAL_MS,
+  );
   if (!CONSOLE_MODES.includes(console)) {
     throw invalid(`console is ${JSON.stringify(console)}: give ${CONSOLE_MODES.join(", ")}`);
   }

@@ -52,7 +52,15 @@ export function findPlacementProblems(config: PlacementConfig): Promise<readonly
  */
 export async function startPlacementCenter(config: PlacementConfig): Promise<PlacementCenter> {
   const checked = checkPlacementConfig(config);
-  const { limits, space, etcd, autoCompaction, console: consoleMode, ...common } = checked;
+  const {
+    limits,
+    space,
+    etcd,
+    autoCompaction,
+    watchProgressIntervalMs: _,
+    console: consoleMode,
+    ...common
+  } = checked;
   const { logger } = common;
   const maxCommandBytes = commandLimitBytes(limits.maxValueBytes);
   const embedded = await embedRaftNode({
@@ -97,7 +105,7 @@ export async function startPlacementCenter(config: PlacementConfig): Promise<Pla
 
 /** What the store serves: its own API and etcd's, on the same writer. */
 function storeRoutes(
-  { limits, tls, autoCompaction, logger }: CheckedPlacementConfig,
+  { limits, tls, autoCompaction, watchProgressIntervalMs, logger }: CheckedPlacementConfig,
   { stateMachine: machine, formats, ...context }: EmbedContext<KvStateMachine>,
   maxCommandBytes: number,
 ): (router: ConnectRouter) => void {
@@ -115,7 +123,7 @@ function storeRoutes(
   const { maxValueBytes } = limits;
   const scheme = tls === undefined ? "http" : "https";
   const parts = { ...context, machine, writer, maxValueBytes, maxCommandBytes, clock, scheme } as const;
-  const mounts = [kvRoutes(parts), etcdRoutes(parts)];
+  const mounts = [kvRoutes(parts), etcdRoutes({ ...parts, watchProgressIntervalMs })];
   return (router) => {
     for (const mount of mounts) mount(router);
   };

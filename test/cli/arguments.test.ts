@@ -127,8 +127,8 @@ describe("the limits of numbers", () => {
     ...{ "--limit": [1n, 10n ** 9n], "--count": [1n, 10n ** 9n], "--port": [1n, 65_533n] },
     "--http-port": [1n, 65_533n],
     "--deadline-ms": [1n, 3_600_000n],
-    "lease grant --ttl-ms": [1_000n, DAY_MS, 60_000],
-    "lock --ttl-ms": [1_000n, DAY_MS, 10_000],
+    "lease grant --ttl-ms": [1_000n, 9n * 10n ** 12n, 60_000],
+    "lock --ttl-ms": [1_000n, 9n * 10n ** 12n, 10_000],
     "lock --wait-ms": [0n, 2n ** 31n - 1n],
     "doctor --wait-ms": [0n, DAY_MS, 0],
     "member replace --wait-ms": [0n, DAY_MS, 600_000],
@@ -140,6 +140,7 @@ describe("the limits of numbers", () => {
     ...{ "--min-free-bytes": [128n * MIB, MIB * MIB], "--history-bytes": [1n, 4_096n * MIB] },
     ...{ "--history-revisions": [1n, 10n ** 7n], "--compact-after-entries": [1n, 10n ** 9n] },
     ...{ "--compact-keep-entries": [0n, 10n ** 9n], "--restored-before": [0n, 1_000n] },
+    "--watch-progress-interval-ms": [100n, 3_600_000n],
   };
 
   const options = optionsTaking(/<(count|number|milliseconds|bytes|index|id|port)>/);

@@ -21,6 +21,7 @@ const TEXTS: Readonly<Record<SettingName, string>> = {
   ...{ defaultDeadlineMs: "13", historyRevisions: "14", historyBytes: "15", autoCompactionMode: "revision" },
   ...{ autoCompactionRetention: "16", logQuotaBytes: "17000000", minFreeBytes: "18000000000" },
   ...{ compactAfterEntries: "20", compactKeepEntries: "19", logLevel: "warn" },
+  watchProgressIntervalMs: "210",
 };
 
 const CONFIG: PlacementConfig = {
@@ -36,6 +37,7 @@ const CONFIG: PlacementConfig = {
   ...{ tickIntervalMs: 11, leaseReads: true, forwarding: "refuse" },
   limits: { maxValueBytes: 12, defaultDeadlineMs: 13, historyRevisions: 14, historyBytes: 15 },
   autoCompaction: { retentionRevisions: 16 },
+  watchProgressIntervalMs: 210,
   compaction: { afterEntries: 20, keepEntries: 19 },
   space: { quotaBytes: 17_000_000, minFreeBytes: 18_000_000_000 },
 };
@@ -87,6 +89,7 @@ test("a node that is told no more than it needs has no members, no TLS, and the 
       ...{ historyRevisions: 100_000, historyBytes: 32 * MIB },
     },
     compaction: { afterEntries: 10_000, keepEntries: 5_000 },
+    watchProgressIntervalMs: 10_000,
     space: { quotaBytes: 8_192 * MIB, minFreeBytes: 256 * MIB },
   };
   expect(await startedWith(...JOINING)).toEqual([[usual, "info", false]]);

@@ -260,6 +260,7 @@ describe("a configuration", () => {
     ["maxValueBytes", (maxValueBytes) => ({ limits: { maxValueBytes } }), 1, 8 * 1024 ** 2],
     ["defaultDeadlineMs", (defaultDeadlineMs) => ({ limits: { defaultDeadlineMs } }), 1, 60_000],
     ["historyRevisions", (historyRevisions) => ({ limits: { historyRevisions } }), 1, 10_000_000],
+    ["watchProgressIntervalMs", (watchProgressIntervalMs) => ({ watchProgressIntervalMs }), 100, 3_600_000],
     ["historyBytes", (historyBytes) => ({ limits: { historyBytes } }), 1, 4 * 1024 ** 3],
     [
       "autoCompaction.retentionMs",
@@ -331,6 +332,7 @@ test("every option reaches the part of the node that it is for", async () => {
     limits: { maxValueBytes: 3_000_000, defaultDeadlineMs: 700, historyRevisions: 14, historyBytes: 15_000 },
     compaction: { afterEntries: 20, keepEntries: 19 },
     space: { quotaBytes: 17_000_000, minFreeBytes: 180_000_000 },
+    watchProgressIntervalMs: 500,
     logger,
     logLevel: { levels: ["warn"], current: async () => "warn", change: async () => {} },
   };

@@ -171,6 +171,7 @@ function readPlacementConfig(given: ConfiguredSettings) {
       historyRevisions: requiredSetting(given, SETTINGS.historyRevisions),
       historyBytes: requiredSetting(given, SETTINGS.historyBytes),
     },
+    watchProgressIntervalMs: requiredSetting(given, SETTINGS.watchProgressIntervalMs),
     autoCompaction: readAutoCompaction(
       requiredSetting(given, SETTINGS.autoCompactionMode),
       requiredSetting(given, SETTINGS.autoCompactionRetention),

@@ -4,7 +4,12 @@
 import { InvalidArgumentError } from "commander";
 import { CONSOLE_MODES, type ConsoleMode } from "../../embed/http/console-files.js";
 import { DEFAULT_COMPACTION, DEFAULT_TICK_INTERVAL_MS } from "../../node/options.js";
-import { DEFAULT_PLACEMENT_LIMITS } from "../../placement/config.js";
+import {
+  DEFAULT_PLACEMENT_LIMITS,
+  DEFAULT_WATCH_PROGRESS_INTERVAL_MS,
+  MAX_WATCH_PROGRESS_INTERVAL_MS,
+  MIN_WATCH_PROGRESS_INTERVAL_MS,
+} from "../../placement/config.js";
 import { MAX_VALUE_BYTES } from "../../placement/kv/kv-limits.js";
 import { FORWARDING, type Forwarding } from "../../services/leader/forwarding.js";
 import { DEFAULT_SPACE_LIMITS } from "../../storage/space-guard.js";
@@ -228,6 +233,13 @@ export const SETTINGS = {
     description: "the memory of these changes, at most; on disk they take less",
     defaultText: String(DEFAULT_PLACEMENT_LIMITS.historyBytes),
     parse: (text) => parseCount(text, 1, MAX_HISTORY_BYTES),
+  }),
+  watchProgressIntervalMs: setting({
+    key: "watch-progress-interval-ms",
+    valueName: "milliseconds",
+    description: "how often an idle watch of etcd's API gets the progress notifications that it asked for",
+    defaultText: String(DEFAULT_WATCH_PROGRESS_INTERVAL_MS),
+    parse: (text) => parseCount(text, MIN_WATCH_PROGRESS_INTERVAL_MS, MAX_WATCH_PROGRESS_INTERVAL_MS),
   }),
   autoCompactionRetention: setting({
     key: "auto-compaction-retention",

@@ -20,6 +20,8 @@ export interface EtcdParts {
   readonly maxValueBytes: number;
   /** What the node proposes at most. */
   readonly maxCommandBytes: number;
+  /** As in PlacementConfig. */
+  readonly watchProgressIntervalMs?: number | undefined;
   /** Undefined: every client that can connect may do everything. */
   readonly tokens: EmbedContext<KvStateMachine>["tokens"];
   readonly reauthorize: EmbedContext<KvStateMachine>["reauthorize"];

@@ -1,50 +1,49 @@
-// etcd's Watch service: many watches on one stream, which begin and end as the client says.
+// etcd's Watch service: a client creates and cancels many watches on one stream.
 
 import { create, isMessage, type Message, type MessageInitShape } from "@bufbuild/protobuf";
 import { Code, type ConnectError, type HandlerContext, type ServiceImpl } from "@connectrpc/connect";
-import { type Event, Event_EventType, EventSchema } from "../../gen/etcd/kv_pb.js";
 import {
   type Watch,
   type WatchCreateRequest,
-  WatchCreateRequest_FilterType,
   type WatchRequest,
   WatchRequestSchema,
   type WatchResponse,
   WatchResponseSchema,
 } from "../../gen/etcd/rpc_pb.js";
-import { type WatchEvent, WatchEvent_Kind } from "../../gen/service_pb.js";
+import type { WatchEvent } from "../../gen/service_pb.js";
 import { RaftNodeError } from "../../node/errors.js";
 import type { Cancel } from "../../node/ports.js";
 import { ServiceError } from "../../services/connect-errors.js";
 import { delay } from "../../util/delay.js";
-import { etcdKeyValue, etcdSpan } from "../kv/commands/kv-etcd-range.js";
-import { detectIsolation, watchChanges } from "../kv/history/kv-watch.js";
+import { DEFAULT_WATCH_PROGRESS_INTERVAL_MS } from "../config.js";
+import { etcdSpan } from "../kv/commands/kv-etcd-range.js";
+import { detectIsolation, type WatchOptions, watchChanges } from "../kv/history/kv-watch.js";
 import type { KeySpan } from "../kv/kv-key-range.js";
-import { MAX_DELETED_BYTES } from "../kv/kv-limits.js";
 import { streamWithEtcdErrors } from "./etcd-errors.js";
 import { type EtcdParts, etcdHeader } from "./etcd-parts.js";
 import type { EtcdStore } from "./etcd-store.js";
+import { etcdEvents } from "./etcd-watch-events.js";
 import { Outbox } from "./outbox.js";
 
-const PROGRESS_INTERVAL_MS = 10_000;
-/** As in etcd. Some clients begin to listen only when they have heard that a watch is there, and miss what comes together with that. */
+/** A watch ends if two checks in a row find no leader, so that its client moves to another node. */
+const ISOLATION_CHECK_MS = 10_000;
+/** As in etcd. Some clients start listening only after the response to the creation, and miss events that arrive with it. */
 const CATCH_UP_DELAY_MS = 100;
 const MAX_WATCHES_PER_STREAM = 10_000;
-/** As in etcd, by default: so many looks in a row that find no leader. */
+/** As in etcd, a stream that requires a leader ends after about three election timeouts without one. */
 const LEADER_CHECK_MS = 1_000;
 const MAX_LEADERLESS_CHECKS = 3;
-/** As much as one revision can delete: clients take an event without what was there before for an error. */
-const MAX_PREVIOUS_BYTES = MAX_DELETED_BYTES;
-/** A response to a client that takes fragments. */
-const FRAGMENT_BYTES = 1024 * 1024;
-/** The response is about the stream. */
+/** Clients treat a missing `prev_kv` as an error, so the limit is generous. */
+const MAX_PREVIOUS_BYTES = 64 * 1024 * 1024;
+/** The id in responses that concern the whole stream. */
 const NO_WATCH = -1n;
 const FIRST_KEY = Buffer.alloc(1);
+const COMPACTED = "etcdserver: mvcc: required revision has been compacted";
 
-/** By what is left of the requests. */
+/** Why the guard emptied a request. */
 const refusals = new WeakMap<Message, string>();
 
-/** For the guard: a client has all of its watches on one stream, and hears of each by itself whether it may have it. */
+/** A client has all of its watches on one stream, so the guard refuses a forbidden watch without ending the stream. */
 export function filterWatchRequest(request: Message, { code, rawMessage }: ConnectError): boolean {
   if (!isMessage(request, WatchRequestSchema)) return false;
   request.requestUnion = { case: undefined };
@@ -67,7 +66,7 @@ export function etcdWatch(parts: EtcdParts, store: EtcdStore): ServiceImpl<typeo
       streamWithEtcdErrors(
         parts.calls.stream(context, (signal) => {
           const needsLeader = context.requestHeader.get("hasleader") === "true";
-          return new WatchStream(parts, signal).answer(begun(requests, context), needsLeader);
+          return new WatchStream(parts, signal).respond(begun(requests, context), needsLeader);
         }),
       ),
   };
@@ -76,13 +75,18 @@ export function etcdWatch(parts: EtcdParts, store: EtcdStore): ServiceImpl<typeo
 type ResponseInit = MessageInitShape<typeof WatchResponseSchema>;
 
 interface OpenWatch {
+  readonly id: bigint;
+  readonly request: WatchCreateRequest;
+  readonly span: KeySpan;
+  /** The first revision that the watch delivers. */
+  readonly from: bigint;
   readonly controller: AbortController;
-  /** Everything that there is has been delivered. */
+  /** The watch has delivered every event so far. */
   isIdle: boolean;
 }
 
 class WatchStream {
-  /** Responses that belong together: clients drop what another watch says between two fragments. */
+  /** Each item holds all fragments of a response: clients drop the response of another watch that comes between them. */
   readonly #outbox = new Outbox<readonly WatchResponse[]>();
   readonly #watches = new Map<bigint, OpenWatch>();
   #nextId = 0n;
@@ -97,8 +101,8 @@ class WatchStream {
     private readonly signal: AbortSignal,
   ) {}
 
-  /** @param needsLeader the client wants to hear when there is none */
-  async *answer(requests: AsyncIterable<WatchRequest>, needsLeader: boolean): AsyncGenerator<WatchResponse> {
+  /** @param needsLeader whether the stream ends while the node has no leader */
+  async *respond(requests: AsyncIterable<WatchRequest>, needsLeader: boolean): AsyncGenerator<WatchResponse> {
     if (needsLeader && this.#isLeaderless) throw noLeader();
     const stopChecks = needsLeader ? this.#checkForLeader() : undefined;
     const end = () => this.#outbox.end();
@@ -115,7 +119,7 @@ class WatchStream {
     }
   }
 
-  /** Nodes without a cluster have other things to say. */
+  /** A node that is not a member reports that instead. */
   get #isLeaderless(): boolean {
     const { leaderId, isMember } = this.parts.node;
     return isMember && leaderId === undefined;
@@ -129,11 +133,11 @@ class WatchStream {
     });
   }
 
-  /** A client that has nothing more to ask may still listen. */
+  /** Responses continue after the client has closed its side of the stream. */
   async #take(requests: AsyncIterable<WatchRequest>): Promise<void> {
     try {
       for await (const request of requests) {
-        // What had arrived before the client went can still be read.
+        // Buffered requests remain readable after the client has disconnected.
         if (this.#isOver) return;
         const refusal = refusals.get(request);
         const { requestUnion: asked } = request;
@@ -152,22 +156,22 @@ class WatchStream {
   async #create(request: WatchCreateRequest): Promise<void> {
     const { machine, calls } = this.parts;
     const { history } = machine;
-    // The client would go on elsewhere after the revision which it read here.
+    // The client would resume on another node from the stale revision in the response.
     calls.requireMember();
     const span = etcdSpan(firstKeyOf(request), request.rangeEnd);
     const refusal = this.#refusalOf(request, span);
     if (refusal !== undefined) return this.#refuse(refusal);
     const id = request.watchId === 0n ? this.#unusedId() : request.watchId;
-    const watch = { controller: new AbortController(), isIdle: false };
-    this.#watches.set(id, watch);
     const from = request.startRevision > 0n ? request.startRevision : history.head + 1n;
-    // Clients that are cut off now go on after the revision which they read here. etcd names its newest, and they miss what lies between.
-    const isBehind = from <= history.head;
-    await this.#send(id, { created: true }, isBehind ? from - 1n : history.head);
-    void this.#follow(id, watch, request, span, from, isBehind ? CATCH_UP_DELAY_MS : 0);
+    const watch = { id, request, span, from, controller: new AbortController(), isIdle: false };
+    this.#watches.set(id, watch);
+    const delayMs = from <= history.head ? CATCH_UP_DELAY_MS : 0;
+    await this.#send(id, { created: true });
+    void this.#follow(watch, delayMs);
   }
 
-  #refusalOf({ watchId }: WatchCreateRequest, { start, end }: KeySpan): string | undefined {
+  #refusalOf({ watchId, startRevision }: WatchCreateRequest, { start, end }: KeySpan): string | undefined {
+    if (startRevision < 0n) return COMPACTED;
     if (this.#watches.size >= MAX_WATCHES_PER_STREAM) {
       return `${MAX_WATCHES_PER_STREAM} watches are open on this stream: begin another one`;
     }
@@ -185,7 +189,7 @@ class WatchStream {
     if (this.#hasRequestEnded && this.#watches.size === 0) this.#outbox.end();
   }
 
-  /** Counts on: a slow client may still have to hear that the watch before has ended, and would take that for this one's end. */
+  /** Ids are not reused: a slow client could mistake the end of the earlier watch for that of the new one. */
   #unusedId(): bigint {
     while (this.#watches.has(this.#nextId)) this.#nextId += 1n;
     const id = this.#nextId;
@@ -202,7 +206,7 @@ class WatchStream {
     this.#sendProgress();
   }
 
-  /** Answered when every watch has delivered what there is. */
+  /** The response waits until every watch is idle. */
   #progress(): void {
     this.#isProgressDue = true;
     this.#sendProgress();
@@ -211,87 +215,94 @@ class WatchStream {
   #sendProgress(): void {
     if (!this.#isProgressDue || this.#isProgressScheduled) return;
     this.#isProgressScheduled = true;
-    // A watch that was woken in this turn of the event loop goes on before the next one.
+    // A watch that was woken in this turn of the event loop runs before the next turn.
     this.parts.clock.soon(() => {
       this.#isProgressScheduled = false;
-      const isBehind = [...this.#watches.values()].some(({ isIdle }) => !isIdle);
-      if (!this.#isProgressDue || isBehind) return;
+      const watches = [...this.#watches.values()];
+      if (!this.#isProgressDue || watches.some(({ isIdle }) => !isIdle)) return;
       this.#isProgressDue = false;
+      // Clients resume every watch after this revision, so it must not move one back. As in etcd, the request is then dropped.
+      const { head } = this.parts.machine.history;
+      if (watches.some(({ from }) => from > head + 1n)) return;
       void this.#send(NO_WATCH, {});
     });
   }
 
-  async #follow(
-    id: bigint,
-    watch: OpenWatch,
-    request: WatchCreateRequest,
-    span: KeySpan,
-    from: bigint,
-    delayMs: number,
-  ): Promise<void> {
-    const { machine, clock, calls, node } = this.parts;
-    if (delayMs > 0) await delay(clock, delayMs, watch.controller.signal);
-    const isolation = detectIsolation(node);
-    let next = from;
-    while (!watch.controller.signal.aborted) {
+  async #follow(watch: OpenWatch, delayMs: number): Promise<void> {
+    const { machine, clock, watchProgressIntervalMs = DEFAULT_WATCH_PROGRESS_INTERVAL_MS } = this.parts;
+    const { id, request } = watch;
+    const { signal } = watch.controller;
+    if (delayMs > 0) await delay(clock, delayMs, signal);
+    // A long interval is divided into several marks, because isolation is checked at marks.
+    const marksPerNotification = Math.ceil(watchProgressIntervalMs / ISOLATION_CHECK_MS);
+    const options = this.#watchOptions(watch, watchProgressIntervalMs / marksPerNotification);
+    let next = watch.from;
+    while (!signal.aborted) {
       try {
-        const changes = watchChanges({
-          history: machine.history,
-          span,
-          fromRevision: next,
-          previousValues: request.prevKv,
-          maxPreviousBytes: MAX_PREVIOUS_BYTES,
-          progressIntervalMs: PROGRESS_INTERVAL_MS,
-          clock,
-          signal: watch.controller.signal,
-          requireServing: () => calls.requireMember(),
-          // A client that hears that there is no leader gives up; after anything else, clients go on at another node.
-          interruption: () => isolation() && new ServiceError("shuttingDown", "watch another node"),
-          idle: (isIdle) => {
-            watch.isIdle = isIdle;
-            if (isIdle) this.#sendProgress();
-          },
-        });
-        let isFirst = true;
-        for await (const { revision, events } of changes) {
+        // The first mark only reports that the watch has begun.
+        let marks = -1;
+        for await (const { revision, events } of watchChanges({ ...options, fromRevision: next })) {
           next = revision + 1n;
-          // Nothing may follow the answer that it is cancelled.
-          if (watch.controller.signal.aborted) return;
-          if (events.length > 0) await this.#tell(id, request, revision, events);
-          else if (request.progressNotify && !isFirst) await this.#send(id, {}, revision);
-          isFirst = false;
+          // Nothing may follow the response to a cancellation.
+          if (signal.aborted) return;
+          marks = events.length > 0 ? 0 : marks + 1;
+          if (events.length > 0) await this.#sendEvents(watch, revision, events);
+          // A watch that begins in the future has made no progress yet.
+          if (marks < marksPerNotification || revision > machine.history.head) continue;
+          marks = 0;
+          if (request.progressNotify) await this.#send(id, {}, revision);
         }
       } catch (error) {
         const reason = error instanceof ServiceError ? error.reason : undefined;
-        // etcd keeps its slow watches: this one goes on from where it was until that is forgotten.
+        // etcd keeps a slow watch until its revision is compacted.
         if (reason === "watcherTooSlow") continue;
         if (reason !== "compacted") return this.#fail(error);
         this.#watches.delete(id);
         const compactRevision = machine.history.floor + 1n;
-        await this.#send(id, {
-          canceled: true,
-          compactRevision,
-          cancelReason: "etcdserver: mvcc: required revision has been compacted",
-        });
+        await this.#send(id, { canceled: true, compactRevision, cancelReason: COMPACTED });
         this.#sendProgress();
         return this.#endIfIdle();
       }
     }
   }
 
-  async #tell(
-    id: bigint,
-    request: WatchCreateRequest,
+  #watchOptions(watch: OpenWatch, progressIntervalMs: number): Omit<WatchOptions, "fromRevision"> {
+    const { machine, clock, calls, node } = this.parts;
+    const isolation = detectIsolation(node);
+    let checkedMs = clock.nowMs();
+    return {
+      history: machine.history,
+      span: watch.span,
+      previousValues: watch.request.prevKv,
+      maxPreviousBytes: MAX_PREVIOUS_BYTES,
+      progressIntervalMs,
+      clock,
+      signal: watch.controller.signal,
+      requireServing: () => calls.requireMember(),
+      interruption: () => {
+        // With frequent marks, an ordinary election would look like isolation.
+        if (clock.nowMs() - checkedMs < ISOLATION_CHECK_MS / 2) return undefined;
+        checkedMs = clock.nowMs();
+        // etcd's clients give up on "no leader", but move to another node after other errors.
+        return isolation() && new ServiceError("shuttingDown", "watch another node");
+      },
+      idle: (isIdle) => {
+        watch.isIdle = isIdle;
+        if (isIdle) this.#sendProgress();
+      },
+    };
+  }
+
+  #sendEvents(
+    { id, request }: OpenWatch,
     revision: bigint,
     changes: readonly WatchEvent[],
-  ): Promise<void> {
-    const events = changes.filter((change) => isWanted(change, request)).map(etcdEvent);
-    if (events.length === 0) return;
-    const parts = request.fragment ? fragmentsOf(events) : [events];
-    const responses = parts.map((part, at) =>
-      this.#response(id, { events: part, fragment: at < parts.length - 1 }, revision),
+  ): Promise<void> | undefined {
+    const parts = etcdEvents(changes, request);
+    if (parts.length === 0) return undefined;
+    return this.#outbox.push(
+      parts.map((events, at) => this.#response(id, { events, fragment: at < parts.length - 1 }, revision)),
     );
-    await this.#outbox.push(responses);
   }
 
   #send(id: bigint, response: ResponseInit, revision?: bigint): Promise<void> {
@@ -303,7 +314,7 @@ class WatchStream {
     return create(WatchResponseSchema, { ...response, watchId: id, header });
   }
 
-  /** The client goes on elsewhere, with all of its watches. */
+  /** Ends the stream. The client resumes all of its watches on another node. */
   #fail(error: unknown): void {
     this.#failure ??= error;
     this.#outbox.end();
@@ -316,38 +327,4 @@ function noLeader(): RaftNodeError {
 
 function firstKeyOf({ key }: WatchCreateRequest): Uint8Array {
   return key.length === 0 ? FIRST_KEY : key;
-}
-
-function isWanted({ kind }: WatchEvent, { filters }: WatchCreateRequest): boolean {
-  const filter =
-    kind === WatchEvent_Kind.DELETE
-      ? WatchCreateRequest_FilterType.NODELETE
-      : WatchCreateRequest_FilterType.NOPUT;
-  return !filters.includes(filter);
-}
-
-function etcdEvent({ kind, entry, previous }: WatchEvent): Event {
-  return create(EventSchema, {
-    type: kind === WatchEvent_Kind.DELETE ? Event_EventType.DELETE : Event_EventType.PUT,
-    ...(entry !== undefined && { kv: etcdKeyValue(entry.key, entry) }),
-    ...(previous !== undefined && { prevKv: etcdKeyValue(previous.key, previous) }),
-  });
-}
-
-function fragmentsOf(events: readonly Event[]): Event[][] {
-  const fragments: Event[][] = [[]];
-  let bytes = 0;
-  for (const event of events) {
-    const size = [event.kv, event.prevKv].reduce(
-      (sum, kv) => sum + (kv?.key.length ?? 0) + (kv?.value.length ?? 0),
-      0,
-    );
-    if (bytes > 0 && bytes + size > FRAGMENT_BYTES) {
-      fragments.push([]);
-      bytes = 0;
-    }
-    fragments.at(-1)?.push(event);
-    bytes += size;
-  }
-  return fragments;
 }

@@ -132,6 +132,9 @@ test("every watch of a stream is told what a plain list says, and leaves nothing
   const run = async (script: typeof steps extends fc.Arbitrary<infer T> ? T : never) => {
     const stream = new Stream(node);
     const open = new Map<bigint, Wanted & { readonly begin: bigint }>();
+    const isAhead = ({ begin }: { readonly begin: bigint }): boolean => begin > store.head + 1n;
+    const settle = (): Promise<readonly WatchResponse[]> =>
+      [...open.values()].some(isAhead) ? stream.settledWithoutProgress() : stream.settled();
     for (const step of script) {
       const before = store.head;
       const { timers } = node.held();
@@ -156,7 +159,7 @@ test("every watch of a stream is told what a plain list says, and leaves nothing
           expect(open.has(answer.watchId), "the id is another watch's").toBe(false);
           if (step.id !== 0n) expect(answer.watchId).toBe(step.id);
           const begin = startRevision === 0n ? before + 1n : startRevision;
-          expect(answer.header?.revision).toBe(begin <= before ? begin - 1n : before);
+          expect(answer.header?.revision).toBe(before);
           if (begin < store.kept) {
             expected.set(answer.watchId, [`forgotten before ${store.kept}`]);
           } else {
@@ -176,20 +179,25 @@ test("every watch of a stream is told what a plain list says, and leaves nothing
       } else if (step.kind === "compact") {
         await store.compact();
       } else {
-        await stream.settled();
+        await settle();
         await node.clock.advance(PROGRESS_MS);
-        for (const [watch, { progressNotify }] of open) if (progressNotify) expected.set(watch, ["progress"]);
+        for (const [watch, wanted] of open) {
+          if (wanted.progressNotify && !isAhead(wanted)) expected.set(watch, ["progress"]);
+        }
       }
       const told = new Map<bigint, string[]>();
       let isSettled = false;
-      const settled = stream.settled().finally(() => {
-        isSettled = true;
-      });
+      // A progress request waits for the watches that catch up.
+      const settled = [...open.values()].some(isAhead)
+        ? undefined
+        : stream.settled().finally(() => {
+            isSettled = true;
+          });
       if (step.kind === "create") {
         await turnsUntil(() => isSettled || node.held().timers > timers);
         await node.clock.advance(CATCH_UP_MS);
       }
-      for (const response of await settled) {
+      for (const response of await (settled ?? settle())) {
         const { watchId, canceled, compactRevision, events } = response;
         const news = told.get(watchId) ?? [];
         told.set(watchId, news);
@@ -205,6 +213,39 @@ test("every watch of a stream is told what a plain list says, and leaves nothing
   };
   await fc.assert(fc.asyncProperty(steps, run), propertyRuns(12));
 });
+
+test("a progress notification never names a revision before the start of a watch", async () => {
+  const node = await startMemoryNode(onTestFinished);
+  const store = new Store(node);
+  await store.write("a", "1");
+  const stream = new Stream(node);
+  stream.ask({ case: "createRequest", value: { key: bytes("b"), startRevision: store.head + 2n } });
+  await stream.next();
+  expect(await stream.settledWithoutProgress()).toEqual([]);
+  await store.write("a", "2");
+  stream.ask({ case: "progressRequest", value: {} });
+  expect(await stream.next()).toMatchObject({ watchId: -1n, header: { revision: store.head } });
+  await stream.leave();
+});
+
+test.each([500, 25_000])(
+  "progress notifications come at the configured interval of %i ms",
+  async (watchProgressIntervalMs) => {
+    const node = await startMemoryNode(onTestFinished);
+    Object.assign(node.parts, { watchProgressIntervalMs });
+    await new Store(node).write("a", "1");
+    const stream = new Stream(node);
+    stream.ask({ case: "createRequest", value: { key: bytes("a"), progressNotify: true } });
+    await stream.settled();
+    const counts: number[] = [];
+    for (let step = 0; step < 6; step += 1) {
+      await node.clock.advance(watchProgressIntervalMs / 3 + 1);
+      counts.push((await stream.settled()).length);
+    }
+    expect(counts).toEqual([0, 0, 1, 0, 0, 1]);
+    await stream.leave();
+  },
+);
 
 test("what is past comes a moment after the answer that the watch is there, for clients that begin to listen only then", async () => {
   const node = await startMemoryNode(onTestFinished);

@@ -43,8 +43,7 @@ describe("a client that has nothing more to ask", () => {
   test("still hears of changes", async () => {
     const { kv, open } = await start();
     const stream = open();
-    // A revision below 1 is none.
-    stream.ask({ case: "createRequest", value: { key, startRevision: -1n } });
+    stream.ask({ case: "createRequest", value: { key } });
     stream.endRequests();
     expect(await stream.next()).toMatchObject({ created: true, header: { revision: 3n } });
     await kv.put({ key });

@@ -95,21 +95,6 @@ test("a watch from a revision that is forgotten hears which is the first that is
   expect((await next()).events.map(({ kv }) => kv?.modRevision)).toEqual([16n, 17n, 18n, 19n, 20n]);
 });
 
-test("a watch begins with the revision up to which its client knows everything", async () => {
-  const { put, ask, next } = await connect();
-  const first = await put("a");
-  const last = await put("a");
-  for (const [startRevision, known] of [
-    [0n, last],
-    [first, first - 1n],
-    [last + 1n, last],
-    [last + 5n, last],
-  ] as const) {
-    ask({ case: "createRequest", value: { key: bytes("b"), startRevision } });
-    expect(await next()).toMatchObject({ created: true, header: { revision: known } });
-  }
-});
-
 test("one large revision comes in fragments to a client that takes them", async () => {
   const { put, ask, next } = await connect();
   const keys = ["a", "b", "c"];

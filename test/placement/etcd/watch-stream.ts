@@ -9,7 +9,7 @@ import {
   type WatchResponse,
 } from "../../../src/gen/etcd/rpc_pb.js";
 import { Outbox } from "../../../src/placement/etcd/outbox.js";
-import { type MemoryNode, soon } from "../memory-node.js";
+import { type MemoryNode, soon, turnsUntil } from "../memory-node.js";
 
 export class Stream {
   readonly #requests = new Outbox<WatchRequest>();
@@ -45,6 +45,19 @@ export class Stream {
       const response = await this.next();
       if (response.watchId === -1n && !response.created) return said;
       said.push(response);
+    }
+  }
+
+  /** As `settled`, for a stream whose progress request is dropped. A watch from an invalid revision marks the end. */
+  async settledWithoutProgress(): Promise<readonly WatchResponse[]> {
+    this.ask({ case: "progressRequest", value: {} });
+    await turnsUntil(() => false);
+    this.ask({ case: "createRequest", value: { startRevision: -1n } });
+    const responses: WatchResponse[] = [];
+    for (;;) {
+      const response = await this.next();
+      if (response.created && response.cancelReason.endsWith("has been compacted")) return responses;
+      responses.push(response);
     }
   }
 
