@@ -5,17 +5,18 @@ import { expect, test } from "vitest";
 import { AccessService } from "../../src/gen/service_pb.js";
 import { type ConsolePage, openConsole } from "./support/console-page.js";
 import { startStore } from "./support/console-store.js";
+import { all, fire, nameOf, textOf } from "./support/dom.js";
 
 /** Presses what shows a value in another form. */
 async function choose(page: ConsolePage, form: string): Promise<void> {
-  const label = await page.until(() => page.root.all("label").find(({ text }) => text === form));
-  label.all("input")[0]?.tick();
+  const label = await page.until(() => all("label").find((element) => textOf(element) === form));
+  all("input", label)[0]?.click();
 }
 
 test("a value is shown in each form that fits it", async () => {
   const { routes } = await startStore({ one: '{"a":1}' });
   const page = await openConsole(routes, "#/keys/one");
-  const shown = (text: string) => page.until(() => page.root.all("pre").find((pre) => pre.text === text));
+  const shown = (text: string) => page.until(() => all("pre").find((pre) => pre.textContent === text));
   await shown('{\n  "a": 1\n}');
   await choose(page, "Text");
   await shown('{"a":1}');
@@ -26,11 +27,11 @@ test("a value is shown in each form that fits it", async () => {
 test("the tree is open where the key of the address is, and folders are opened and closed", async () => {
   const { routes } = await startStore({ "a/b/deep": "1", "a/top": "2", "c/other": "3" });
   const page = await openConsole(routes, "#/keys/a%2Fb%2Fdeep");
-  const links = () => page.root.all("aside").flatMap((aside) => aside.all("a").map(({ name }) => name));
+  const links = () => all("aside").flatMap((aside) => all("a", aside).map(nameOf));
   await page.until(() => links().length === 2 || undefined);
   expect(links()).toEqual(["deep", "top"]);
   const isCurrent = (name: string) =>
-    page.root.all("a").some((link) => link.name === name && link.attribute("aria-current") === "true");
+    all("a").some((link) => nameOf(link) === name && link.getAttribute("aria-current") === "true");
   expect(["deep", "top"].filter(isCurrent), "the current links").toEqual(["deep"]);
   await page.press("c/");
   await page.until(() => links().includes("other") || undefined);
@@ -49,16 +50,16 @@ test("what a key was before is told as far as it is known, and why not further",
   const unfold = async (key: string) => {
     location.hash = `#/keys/${key}`;
     const details = await page.until(() =>
-      page.root.all("h2").some(({ text }) => text === key) ? page.root.all("details")[0] : undefined,
+      all("h2").some((element) => textOf(element) === key) ? all("details")[0] : undefined,
     );
-    details.unfold();
+    details.open = true;
   };
   await unfold("often");
   await page.says("These are the last 10.");
-  expect(page.root.all("ol")[0]?.all("li")).toHaveLength(10);
+  expect(all("ol li")).toHaveLength(10);
   await unfold("again");
   await page.says("Before that, the key did not exist.");
-  expect(page.root.all("code").map(({ text }) => text)).toEqual(["new"]);
+  expect(all("code").map(textOf)).toEqual(["new"]);
   page.intercept((method, answer) =>
     method === "Range"
       ? Promise.resolve(Response.json({ code: "out_of_range", message: "forgotten" }, { status: 400 }))
@@ -71,11 +72,7 @@ test("what a key was before is told as far as it is known, and why not further",
 test("the browser asks before what somebody writes is lost, and who logs out leaves none of it behind", async () => {
   const { routes } = await startStore({ one: "first" });
   const page = await openConsole(routes, "#/keys/one");
-  const asks = () => {
-    const event = new Event("beforeunload", { cancelable: true });
-    page.window.dispatchEvent(event);
-    return event.defaultPrevented;
-  };
+  const asks = () => !fire(window, "beforeunload");
   await page.press("Edit");
   await page.says("Save");
   expect(asks()).toBe(false);
@@ -92,7 +89,7 @@ test("the browser asks before what somebody writes is lost, and who logs out lea
   await page.until(() => !asks() || undefined);
   location.hash = "#/keys/one";
   await page.says("first");
-  expect(page.root.all("textarea")).toEqual([]);
+  expect(all("textarea")).toEqual([]);
 });
 
 test("who may see some keys alone is shown these, and begins new ones there", async () => {
@@ -105,12 +102,12 @@ test("who may see some keys alone is shown these, and begins new ones there", as
   };
   const page = await openConsole(limited, "#/keys");
   await page.says("Every change below shop/ is shown here from now on.");
-  await page.until(() => page.root.all("a").find(({ name }) => name === "a"));
-  expect(page.root.all("a").map(({ name }) => name)).not.toContain("users/");
+  await page.until(() => all("a").find((element) => nameOf(element) === "a"));
+  expect(all("a").map(nameOf)).not.toContain("users/");
   await write("users/c", "not for them");
   await page.enter("Search keys", "s");
   await page.says("1 key found in 1");
-  expect(page.root.text).not.toContain("not for them");
+  expect(page.text()).not.toContain("not for them");
   await page.press("New");
-  expect(await page.until(() => page.root.all("form")[0]?.all("input")[0]?.value)).toBe("shop/");
+  expect(await page.until(() => all("form input")[0]?.value)).toBe("shop/");
 });

@@ -5,6 +5,7 @@ import { AccessService, KvService } from "../../src/gen/service_pb.js";
 import { ServiceError, toConnectError } from "../../src/services/connect-errors.js";
 import { type ConsolePage, openConsole, outOfReach } from "./support/console-page.js";
 import { type ConsoleStore, startStore } from "./support/console-store.js";
+import { all, nameOf, textOf } from "./support/dom.js";
 
 async function openKeys(
   hash = "#/keys",
@@ -34,7 +35,7 @@ test("a key is written, changed only as it was seen, and deleted", async () => {
   await page.says('"vat": 19');
   expect(await textOf("config/shop")).toBe('{"vat":19}');
   // Whoever uses no pointer goes on where the editor was.
-  expect(page.document.activeElement.attribute("class")).toBe("opened");
+  expect(document.activeElement?.getAttribute("class")).toBe("opened");
 
   await page.press("Edit");
   await write("config/shop", "of somebody else\r\n");
@@ -56,7 +57,7 @@ test("a key is written, changed only as it was seen, and deleted", async () => {
   await page.wait(100);
   // There may be much to load: only who unfolds it wants it.
   expect(ranges()).toBe(before);
-  page.root.all("details")[0]?.unfold();
+  all("summary")[0]?.click();
   await page.says(
     /revision 3.*now mine.*revision 2.*of somebody else.*revision 1.*vat.*the store was empty/s,
   );
@@ -70,7 +71,7 @@ test("a key is written, changed only as it was seen, and deleted", async () => {
   await page.press("Delete");
   await page.press("Delete", "dialog");
   await page.says("The store is empty.");
-  expect(page.document.activeElement.attribute("class")).toBe("opened");
+  expect(document.activeElement?.getAttribute("class")).toBe("opened");
   expect(await textOf("config/shop")).toBeUndefined();
 });
 
@@ -84,7 +85,7 @@ test("a new key takes no other one's place", async () => {
   expect(await textOf("one")).toBe("first");
   await page.press("Cancel");
   await page.press("New");
-  expect(page.root.all("textarea")[0]?.value).toBe("");
+  expect(all("textarea")[0]?.value).toBe("");
 });
 
 test("what somebody writes is not lost by a look at others, and keeps its lease", async () => {
@@ -98,7 +99,7 @@ test("what somebody writes is not lost by a look at others, and keeps its lease"
   await page.press("two");
   await page.says("second");
   await page.press("one");
-  await page.until(() => page.root.all("textarea")[0]?.value === "first of all" || undefined);
+  await page.until(() => all("textarea")[0]?.value === "first of all" || undefined);
   await page.press("Save");
   await page.hides("Saving");
   expect(await textOf("one")).toBe("first of all");
@@ -144,13 +145,13 @@ test("nothing can be typed while it is saved, and a late answer takes nobody awa
   await page.enter("Value", "second");
   await page.press("Save");
   await page.says("Saving …");
-  const [field] = page.root.all("textarea");
-  expect(field?.attribute("readOnly")).toBeDefined();
+  const [field] = all("textarea");
+  expect(field?.readOnly).toBe(true);
   await page.press("one");
   await page.says("first");
   late.pop()?.();
   // It stands in the tree, too.
-  await page.until(() => page.root.all("a").find(({ name }) => name === "two"));
+  await page.until(() => all("a").find((element) => nameOf(element) === "two"));
   expect([location.hash, await textOf("two")]).toEqual(["#/keys/one", "second"]);
 
   // Whoever comes back to it before the answer goes on from there.
@@ -161,7 +162,7 @@ test("nothing can be typed while it is saved, and a late answer takes nobody awa
   await page.press("two");
   await page.says("second");
   await page.press("one");
-  await page.until(() => page.root.all("textarea")[0]?.value === "better" || undefined);
+  await page.until(() => all("textarea")[0]?.value === "better" || undefined);
   page.intercept(undefined);
   late.pop()?.();
   await page.wait(100);
@@ -178,12 +179,8 @@ test("what was loaded, and what somebody writes, stays to be seen while the node
   page.intercept(outOfReach);
   await page.press("Reload");
   await page.says("The node does not answer.");
-  expect(page.root.text).toContain("first");
-  const isDisabled = (name: string) =>
-    page.root
-      .all("button")
-      .find((button) => button.name === name)
-      ?.attribute("disabled") !== undefined;
+  expect(page.text()).toContain("first");
+  const isDisabled = (name: string) => all("button").find((button) => nameOf(button) === name)?.disabled;
   expect(["Edit", "Delete"].filter(isDisabled), "the disabled buttons").toEqual(["Edit", "Delete"]);
   page.intercept(undefined);
   await page.press("Edit");
@@ -192,7 +189,7 @@ test("what was loaded, and what somebody writes, stays to be seen while the node
   await page.press("two");
   await page.says("The node does not answer.");
   await page.press("one");
-  await page.until(() => page.root.all("textarea")[0]?.value === "better" || undefined);
+  await page.until(() => all("textarea")[0]?.value === "better" || undefined);
   await page.press("Cancel");
 });
 
@@ -206,7 +203,7 @@ test("who does not see the cluster is told, too, that nobody leads, and reads wh
   });
   await page.says("as it was");
   await page.says("No leader has answered: what is shown may be old.");
-  expect(page.document.title).toBe("Keys · placement center");
+  expect(document.title).toBe("Keys · placement center");
   await page.press("Edit");
   await page.enter("Value", "newer");
   await page.press("Save");
@@ -227,8 +224,7 @@ test("changes are followed, each once, also after the node was away, and not whi
     });
     return new Response(response.body.pipeThrough(wire), response);
   });
-  const told = () =>
-    page.root.all("ol").flatMap((list) => list.all("li").map(({ text }) => text.replace(/^.*· /, "")));
+  const told = () => all("ol li").map((element) => textOf(element).replace(/^.*· /, ""));
   await page.says("listening");
   await write("a", "one");
   await page.says("one");
@@ -270,8 +266,8 @@ test("a connection that is gone without a word is noticed, and nothing is missed
   // Nobody knows when the first one was written.
   await write("b", "and now");
   await page.says("and now");
-  const [now, missed] = page.root.all("ol")[0]?.all("li") ?? [];
-  expect([now?.text, missed?.text]).toEqual([
+  const [now, missed] = all("ol li") ?? [];
+  expect([now?.textContent, missed?.textContent]).toEqual([
     expect.stringMatching(/^\d.* · 2setband now$/),
     expect.stringMatching(/^before \d.* · 1seta/),
   ]);
@@ -314,7 +310,7 @@ test("many keys are shown page by page, and searched when somebody has typed", a
   location.hash = "#/leases";
   await page.hides("listening");
   location.hash = "#/keys";
-  const links = () => page.root.all("aside").flatMap((aside) => aside.all("a"));
+  const links = () => all("aside a");
   await page.until(() => links().length === 100 || undefined);
   await page.press("Show more");
   await page.until(() => links().length === 150 || undefined);
@@ -330,7 +326,7 @@ test("many keys are shown page by page, and searched when somebody has typed", a
 
 test("keys that others have written or deleted are there, or gone, when they are loaded again", async () => {
   const { page, write, others } = await openKeys("#/keys", { "a/one": "1", two: "2" });
-  const names = () => page.root.all("aside").flatMap((aside) => aside.all("a").map(({ name }) => name));
+  const names = () => all("aside").flatMap((aside) => all("a", aside).map(nameOf));
   await page.press("a/");
   await page.until(() => names().length === 2 || undefined);
   await write("a/new", "3");
@@ -357,7 +353,7 @@ test("a search never shows what was found before as all there is, and goes on wh
   await page.enter("Search keys", "on");
   await page.says("2 keys found in 3 …");
   await page.says("The node does not answer.");
-  expect(page.root.all("aside")[0]?.all("a")).toEqual([]);
+  expect(all("aside a")).toEqual([]);
   page.intercept(undefined);
   await page.says("1 key found in 3");
 });
@@ -365,8 +361,8 @@ test("a search never shows what was found before as all there is, and goes on wh
 test("a long value is shown in part, whole characters, and edited up to some length", async () => {
   const { page, write } = await openKeys("#/keys/long", { long: `a${"é".repeat(40_000)}` });
   await page.says("These are the first 64 KiB of 78.1 KiB.");
-  expect(page.root.all("pre")[0]?.text).toBe(`a${"é".repeat(32_767)}`);
-  const buttons = () => page.root.all("button").map(({ name }) => name);
+  expect(all("pre")[0]?.textContent).toBe(`a${"é".repeat(32_767)}`);
+  const buttons = () => all("button").map(nameOf);
   for (const [length, isEditable] of [
     [256 * 1_024, true],
     [256 * 1_024 + 1, false],
@@ -377,11 +373,7 @@ test("a long value is shown in part, whole characters, and edited up to some len
     await page.until(() => page.calls.length > calls || undefined);
     // It is not to be deleted while it is loading.
     await page.until(
-      () =>
-        page.root
-          .all("button")
-          .find(({ name }) => name === "Delete")
-          ?.attribute("disabled") === undefined || undefined,
+      () => !all("button").some((button) => nameOf(button) === "Delete" && button.disabled) || undefined,
     );
     expect(buttons().includes("Edit")).toBe(isEditable);
   }

@@ -19,6 +19,7 @@ import { RaftNodeError } from "../../src/node/errors.js";
 import { toConnectError } from "../../src/services/connect-errors.js";
 import { newBackup } from "../admin/backup/backup-files.js";
 import { openConsole, openPage } from "./support/console-page.js";
+import { all } from "./support/dom.js";
 
 interface Member {
   readonly id: bigint;
@@ -174,12 +175,12 @@ test("members are added, promoted in spite of what the node says where that is w
   await page.press("Promote");
   await page.press("Promote", "dialog");
   await page.says("It lags.");
-  expect(page.root.text).toContain("Promote it although it lags");
+  expect(page.text()).toContain("Promote it although it lags");
   await page.press("Promote", "dialog");
   await page.until(() => group.lag === 0 || undefined);
   group.lag = 1;
   await page.says("It lags.");
-  page.root.all("dialog")[0]?.all("input")[0]?.tick();
+  all("dialog input")[0]?.click();
   await page.press("Promote", "dialog");
   await page.says("Node 4 votes from now on.");
   await page.press("Transfer");
@@ -194,7 +195,7 @@ test("members are added, promoted in spite of what the node says where that is w
   await page.enter("Log level", "error");
   await page.says("It knows no such level.");
   // It shows what it has, not what was asked for.
-  await page.until(() => page.root.all("select")[0]?.value === "info" || undefined);
+  await page.until(() => all("select")[0]?.value === "info" || undefined);
   expect(group.done).toEqual(["add 4", "promote 4", "transfer 4"]);
 
   // Who stops waiting gives the call up.
@@ -203,7 +204,7 @@ test("members are added, promoted in spite of what the node says where that is w
   await page.press("Remove", "dialog");
   await page.says("Working …");
   await page.press("Stop waiting");
-  await page.until(() => page.root.all("dialog").length === 0 || undefined);
+  await page.until(() => all("dialog").length === 0 || undefined);
 });
 
 test("a backup is what the command would save, and none where a byte is missing or wrong", async () => {

@@ -12,19 +12,22 @@ import {
   RaftMetricsService,
   Role,
 } from "../../src/gen/service_pb.js";
-import { type ConsolePage, openConsole, openPage, outOfReach } from "./support/console-page.js";
+import { openConsole, openPage, outOfReach } from "./support/console-page.js";
 import { startStore } from "./support/console-store.js";
+import { all, fire, nameOf, setVisibility, textOf } from "./support/dom.js";
 
 const DAY_MS = 86_400_000n;
 const NOW_MS = 1_000n * DAY_MS;
 const MIB = 1_024n ** 2n;
 
 /** The cells of each row by the heads of their columns, or by what they are called on a phone. */
-function rowsOf(page: ConsolePage): Record<string, string>[] {
-  return page.root.all("tbody").flatMap((body) =>
-    body.all("tr").map((row) => ({
-      name: row.all("th")[0]?.text ?? "",
-      ...Object.fromEntries(row.all("td").map((cell) => [cell.attribute("data-name") ?? "", cell.text])),
+function rowsOf(): Record<string, string>[] {
+  return all("tbody").flatMap((body) =>
+    all("tr", body).map((row) => ({
+      name: all("th", row)[0]?.textContent ?? "",
+      ...Object.fromEntries(
+        all("td", row).map((cell) => [cell.getAttribute("data-name") ?? "", cell.textContent]),
+      ),
     })),
   );
 }
@@ -80,23 +83,23 @@ test("a cluster is shown node by node, with what is wrong, and as of when the no
     ...{ name: "Node 1 this pageh:1", Role: "follower", Term: "1,234", Lag: "100", Log: "3 MiB (full)" },
     ...{ "Disk free": "5 MiB", Version: "1.2.3", Certificates: "none" },
   };
-  expect(rowsOf(page)).toEqual([
+  expect(rowsOf()).toEqual([
     first,
     { ...first, name: "Node 2h:2", Role: "leader", Lag: "0", Log: "–", "Disk free": "–" },
     { name: "Node 3h:3", Role: "no answer", "": "connect ECONNREFUSED" },
   ]);
-  expect(page.root.text).toMatch(/Problem|Node 3: no answer/);
-  const graphs = page.root.all("figcaption").map(({ text }) => text);
+  expect(page.text()).toMatch(/Problem|Node 3: no answer/);
+  const graphs = all("figcaption").map(textOf);
   expect(graphs).toEqual(["Writes10 /s", "Latency of writes2 ms", "Largest lag7 entries"]);
 
   const certificates = async (endMs: bigint) => {
     answer = clusterWith(endMs);
-    const shown = rowsOf(page)[0]?.["Certificates"];
-    await page.until(() => (rowsOf(page)[0]?.["Certificates"] !== shown ? true : undefined));
-    const cell = page.root.all("td").find((each) => each.attribute("data-name") === "Certificates");
-    return [cell?.text, cell?.all("span")[0]?.attribute("class")];
+    const shown = rowsOf()[0]?.["Certificates"];
+    await page.until(() => (rowsOf()[0]?.["Certificates"] !== shown ? true : undefined));
+    const cell = all("td").find((each) => each.getAttribute("data-name") === "Certificates");
+    return [cell?.textContent, cell?.querySelector("span")?.getAttribute("class")];
   };
-  expect(await certificates(NOW_MS + 14n * DAY_MS)).toEqual(["end in 14 days", undefined]);
+  expect(await certificates(NOW_MS + 14n * DAY_MS)).toEqual(["end in 14 days", null]);
   expect(await certificates(NOW_MS + 14n * DAY_MS - 1n)).toEqual(["end in 13 days", "warning-text"]);
   expect(await certificates(NOW_MS)).toEqual(["expired", "bad-text"]);
 
@@ -120,11 +123,11 @@ test("a node is asked every second, and seldom while nobody looks", async () => 
     return page.calls.length - before;
   };
   expect(await askedIn(10_000)).toBeGreaterThanOrEqual(9);
-  page.document.visibilityState = "hidden";
+  setVisibility("hidden");
   await page.wait(1_000);
   expect(await askedIn(29_000)).toBeLessThanOrEqual(1);
-  page.document.visibilityState = "visible";
-  page.document.dispatchEvent(new Event("visibilitychange"));
+  setVisibility("visible");
+  fire(document, "visibilitychange");
   await page.wait(20);
   expect(await askedIn(2_000)).toBeGreaterThanOrEqual(1);
 
@@ -147,7 +150,7 @@ test("leases and locks are shown as they are now, and a revoked one goes with it
   }
   const page = await openConsole(routes, "#/leases");
   await page.says("lease 1a");
-  const [lock, ...leases] = rowsOf(page);
+  const [lock, ...leases] = rowsOf();
   expect(lock).toMatchObject({ name: "jobs", "Held by": "lease 1a", Waiting: "1lease 2b" });
   expect(leases.map(({ name, Keys }) => [name, Keys])).toEqual([
     ["1a", "jobs/1a-0123456789abcdef"],
@@ -159,17 +162,17 @@ test("leases and locks are shown as they are now, and a revoked one goes with it
   await page.says("Its key is deleted at once.");
   await page.press("Revoke", "dialog");
   await page.hides("lease 1a");
-  expect(rowsOf(page)[0]).toMatchObject({ name: "jobs", "Held by": "lease 2b", Waiting: "none" });
+  expect(rowsOf()[0]).toMatchObject({ name: "jobs", "Held by": "lease 2b", Waiting: "none" });
   expect(await textOf("jobs/1a-0123456789abcdef")).toBeUndefined();
   await others.revokeLease({ leaseId: 0x3cn });
   await page.hides("service");
 
   page.intercept(outOfReach);
   await page.says("The node does not answer. What you see is as of");
-  expect(page.root.text).toContain("lease 2b");
+  expect(page.text()).toContain("lease 2b");
   page.intercept(undefined);
   await page.hides("What you see is as of");
-  page.document.visibilityState = "hidden";
+  setVisibility("hidden");
   await page.wait(2_500);
   const before = page.calls.length;
   await page.wait(20_000);
@@ -184,8 +187,8 @@ test("a lock is not said to be somebody's without a warning where not all keys a
   const set = (key: string) => others.set({ key, leaseId: 0x1an });
   for (const key of keys) await set(key);
   await page.says("jobs/99");
-  expect(rowsOf(page)).toHaveLength(101);
-  expect(page.root.text).not.toContain("Some leases have more than 100 keys.");
+  expect(rowsOf()).toHaveLength(101);
+  expect(page.text()).not.toContain("Some leases have more than 100 keys.");
   await set("jobs/100/1a");
   await page.says("Some leases have more than 100 keys.");
 });
@@ -242,31 +245,26 @@ test("unhealthy groups are shown a page at a time, and each by its members", asy
   // Until a page is there, the one before it stays, and leads nowhere else.
   page.intercept((method, answer) => (method === "Groups" ? new Promise(() => {}) : answer()));
   await page.press("More");
-  await page.until(() =>
-    page.root
-      .all("button")
-      .find(({ name }) => name === "More")
-      ?.attribute("disabled"),
-  );
+  await page.until(() => all("button").find((button) => nameOf(button) === "More" && button.disabled));
   await page.says("There was no answer in time. What you see is as of");
   await page.says("Group 1Node 1 failed torn");
   page.intercept(undefined);
   await page.says("Group 21Node 1 failed torn");
   await page.press("Back");
   await page.says("Group 1Node 1 failed torn");
-  expect(rowsOf(page).slice(-2)).toEqual([
+  expect(rowsOf().slice(-2)).toEqual([
     {
       ...{ name: "Node 1 this pageh:1", Running: "11 and 12 opening", "Led here": "14", Asleep: "16" },
       ...{ "Without leader": "15", Failed: "13", Log: "–", "Disk free": "–", Version: "1.2.3" },
     },
     { name: "Node 2h:2", "": "no answer away" },
   ]);
-  const show = () => page.root.all("button").find(({ name }) => name === "Show");
+  const show = () => all("button").find((element) => nameOf(element) === "Show");
   // As in an address that somebody has typed.
   const impossible = `${2n ** 64n}`;
   location.hash = `#/groups/${impossible}`;
-  await page.until(() => page.root.all("input")[0]?.value === impossible || undefined);
-  expect(page.root.text).toContain("Unhealthy groups");
+  await page.until(() => all("input")[0]?.value === impossible || undefined);
+  expect(page.text()).toContain("Unhealthy groups");
   for (const [id, isId] of [
     ["", false],
     ["x", false],
@@ -274,13 +272,13 @@ test("unhealthy groups are shown a page at a time, and each by its members", asy
     [`${2n ** 64n - 1n}`, true],
   ] as const) {
     await page.enter("Id of a group", id);
-    await page.until(() => (show()?.attribute("disabled") === undefined) === isId || undefined);
+    await page.until(() => show()?.disabled === !isId || undefined);
   }
   await page.enter("Id of a group", "7");
   await page.press("Show");
   await page.says("Group 7");
-  await page.until(() => (rowsOf(page).length === 2 ? true : undefined));
-  expect(rowsOf(page)).toEqual([
+  await page.until(() => (rowsOf().length === 2 ? true : undefined));
+  expect(rowsOf()).toEqual([
     { name: "Node 1h:1", Role: "leader", State: "running", Term: "1,234", Applied: "34", Lag: "1" },
     { name: "Node 2h:2", Role: "voter", State: "not there", "": "away" },
   ]);

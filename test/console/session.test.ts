@@ -15,6 +15,7 @@ import {
 import { RaftNodeError } from "../../src/node/errors.js";
 import { toConnectError } from "../../src/services/connect-errors.js";
 import { openConsole, openPage, outOfReach } from "./support/console-page.js";
+import { all } from "./support/dom.js";
 
 /** A node without others. */
 const alone = { id: 1n, membership: { members: [{ id: 1n, address: "h:1" }], index: 1n } };
@@ -47,10 +48,9 @@ test("a token lets somebody in, is kept for as long as was asked for, and forgot
   await page.press("Log out");
   await page.says("This node wants a token.");
   expect(kept()).toEqual([null, null]);
-  page.root
-    .all("input")
-    .find((input) => input.attribute("type") === "checkbox")
-    ?.tick();
+  all("input")
+    .find((input) => input.getAttribute("type") === "checkbox")
+    ?.click();
   await logIn("right");
   await page.says("Log out");
   expect(kept()).toEqual([null, "right"]);
@@ -89,7 +89,7 @@ test("who looked at some of it without a token can go back to that, and late ans
   await page.says("Playground");
   answerLate();
   await page.wait(100);
-  expect(page.root.text).toContain("Playground");
+  expect(page.text()).toContain("Playground");
   expect(sessionStorage.getItem("placement-center-token")).toBeNull();
 
   // As after a night, when nobody knows it any more.
@@ -127,13 +127,13 @@ test("whose token is withdrawn is asked for another, and who may only not see th
       },
     });
   });
-  await page.until(() => page.document.title === "Cluster · shop" || undefined);
+  await page.until(() => document.title === "Cluster · shop" || undefined);
   refusal = new ConnectError("this token may not do that", Code.PermissionDenied);
   await page.says("This token may not do that. What you see is as of");
   refusal = new ConnectError("this token was withdrawn", Code.Unauthenticated);
   await page.says("This token was withdrawn.");
-  expect(page.document.title).toBe("placement center");
-  expect(page.root.text).not.toContain("shop");
+  expect(document.title).toBe("placement center");
+  expect(page.text()).not.toContain("shop");
 });
 
 test("whose login ends is asked for another on every page, and goes on with what they were writing, but nobody else does", async () => {
@@ -181,7 +181,7 @@ test("whose login ends is asked for another on every page, and goes on with what
     await logInAgain();
     location.hash = "#/keys";
     await page.press("New");
-    expect(page.root.all("textarea")[0]?.value).toBe(draft);
+    expect(all("textarea")[0]?.value).toBe(draft);
   }
 });
 
@@ -197,7 +197,7 @@ test("on every page it is said that nobody leads, or that the node is away", asy
     });
   }, "#/operate");
   await page.says("It is starting. See why");
-  expect(page.root.text).not.toContain("Asking the nodes");
+  expect(page.text()).not.toContain("Asking the nodes");
   role = Role.FOLLOWER;
   await page.says("The cluster has no leader: nothing can be written, and what is shown may be old. See why");
   role = Role.LEADER;
@@ -223,9 +223,9 @@ test("a browser that keeps nothing for pages knows the token and the colours unt
   await page.press("Log in");
   await page.press("Colours: system");
   await page.press("Colours: light");
-  delete page.document.documentElement.dataset["theme"];
+  delete document.documentElement.dataset["theme"];
   applyStoredTheme();
-  expect(page.document.documentElement.dataset["theme"]).toBe("dark");
+  expect(document.documentElement.dataset["theme"]).toBe("dark");
   await page.press("Colours: dark");
   await page.press("Log out");
   await page.says("This node wants a token.");
@@ -247,7 +247,7 @@ test("a node that does not answer at first is asked again, and its page has the 
     ["dark", "system", undefined],
   ]) {
     await page.press(`Colours: ${now}`);
-    expect([localStorage.getItem("theme"), page.document.documentElement.dataset["theme"]]).toEqual([
+    expect([localStorage.getItem("theme"), document.documentElement.dataset["theme"]]).toEqual([
       next,
       applied,
     ]);
@@ -255,7 +255,7 @@ test("a node that does not answer at first is asked again, and its page has the 
 });
 
 test("what is offered is what the roles and limits of a token allow, and the console's own mode", async () => {
-  const { document } = await openPage(() => {});
+  await openPage(() => {});
   const { rightsOf } = await import("../../src/console/session.js");
   const offered = (roles: string[], limits: { prefixes?: string[]; readOnly?: boolean } = {}) => {
     const rights = rightsOf(create(WhoAmIResponseSchema, { tokenName: "t", roles, ...limits }));

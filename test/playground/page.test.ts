@@ -9,7 +9,7 @@ import { openUrl } from "../../src/playground/page/open-story.js";
 import { pack } from "../../src/playground/session/link.js";
 import { readStory } from "../../src/playground/story/lines.js";
 import { type ConsolePage, openPage } from "../console/support/console-page.js";
-import { PageNode } from "../console/support/dom.js";
+import { all, fire, setVisibility } from "../console/support/dom.js";
 
 const LED = "cluster 1 2 3\nautomatic\ncampaign 1\nstabilize\n";
 const STORIES = {
@@ -49,8 +49,7 @@ async function openPlayground(story = LED): Promise<PlaygroundPage> {
   const page = await openPage(() => {});
   vi.stubGlobal("ResizeObserver", Observer);
   vi.stubGlobal("matchMedia", () => ({ matches: true }));
-  vi.stubGlobal("HTMLElement", PageNode);
-  vi.stubGlobal("window", { isSecureContext: true });
+  Object.assign(window, { isSecureContext: true });
   vi.stubGlobal("STORIES", STORIES);
   const playground = new Playground();
   playground.open(readStory(story, "s"), undefined);
@@ -59,8 +58,7 @@ async function openPlayground(story = LED): Promise<PlaygroundPage> {
   return {
     ...{ page, playground },
     last: () => playground.steps.at(-1)?.command,
-    key: (key) =>
-      void page.document.dispatchEvent(Object.assign(new Event("keydown", { cancelable: true }), { key })),
+    key: (key) => void document.dispatchEvent(new window.KeyboardEvent("keydown", { cancelable: true, key })),
   };
 }
 
@@ -92,11 +90,11 @@ test("a story that is too long for a link is saved as a file, which the browser 
   playground.open([{ command: "cluster 1", comment: "x".repeat(1_000_000) }], undefined);
   await page.press("Share");
   await page.says("This is too long for a link.");
-  const made = vi.spyOn(page.document, "createElement");
+  const made = vi.spyOn(document, "createElement");
   await page.press("Save as a test");
   const [link] = made.mock.results.map(({ value }) => value).filter(({ localName }) => localName === "a");
-  expect(link?.attribute("download")).toBe("story.txt");
-  const saved = () => resolveObjectURL(link?.attribute("href") ?? "");
+  expect(link?.getAttribute("download")).toBe("story.txt");
+  const saved = () => resolveObjectURL(link?.getAttribute("href") ?? "");
   await vi.advanceTimersByTimeAsync(59_000);
   expect(await saved()?.text()).toMatch(/^# x+\ncluster 1\n----\nok\n/);
   await vi.advanceTimersByTimeAsync(1_000);
@@ -134,9 +132,9 @@ test("keys for a message say when none is chosen, and that is gone with the next
 test("a message is chosen, let go of, and dealt with by its buttons and keys", async () => {
   const { page, playground, last, key } = await openPlayground();
   const message = "From node 1 to node 2: New entries";
-  await page.enter("What to write", " नमस्ते दुनिया ");
+  await page.enter("What to write", " नमस्ते जग ");
   await page.press("Write");
-  expect(last()).toBe("propose 1 नमस्ते-दुनिया");
+  expect(last()).toBe("propose 1 नमस्ते-जग");
   await page.press(message);
   await page.says("Node 1 to node 2: “New entries”");
   await page.press(message);
@@ -211,10 +209,10 @@ test("time is run, paused, and gone through step by step, until the page is left
   await page.press("Pause");
   // A tab that nobody looks at would go on for hours.
   await page.press("Run");
-  page.document.dispatchEvent(new Event("visibilitychange"));
+  fire(document, "visibilitychange");
   expect(playground.isRunning).toBe(true);
-  page.document.visibilityState = "hidden";
-  page.document.dispatchEvent(new Event("visibilitychange"));
+  setVisibility("hidden");
+  fire(document, "visibilitychange");
   expect(playground.isRunning).toBe(false);
   await page.enter("Step", "2");
   expect([playground.speed, playground.at, playground.isRunning]).toEqual([4, 2, false]);
@@ -227,7 +225,7 @@ test("the network is split and mended, nodes are added, and what was played is t
   const { page, playground, last } = await openPlayground();
   await page.press("Split the network");
   await page.says("Nodes on one side");
-  page.root.all("fieldset").at(-1)?.all("input")[2]?.tick();
+  all("fieldset").at(-1)?.querySelectorAll("input")[2]?.click();
   await page.wait(20);
   await page.press("Split");
   expect(last()).toBe("partition 1 3");
@@ -251,11 +249,9 @@ test("a file that cannot be read, or is no story, is named, and what is shown st
   const { page, playground } = await openPlayground();
   const choose = async (text: () => Promise<string>) => {
     await page.press("Stories");
-    const field = await page.until(() =>
-      page.root.all("input").find((input) => input.attribute("type") === "file"),
-    );
-    Object.assign(field, { files: [{ name: "lesson.txt", text }] });
-    field.tick();
+    const field = await page.until(() => all("input").find((input) => input.getAttribute("type") === "file"));
+    Object.defineProperty(field, "files", { value: [{ name: "lesson.txt", text }], configurable: true });
+    fire(field, "change");
   };
   await choose(() => Promise.reject(new Error("gone")));
   await page.says("That cannot be: lesson.txt cannot be read.");

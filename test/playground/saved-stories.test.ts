@@ -4,16 +4,11 @@ import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { Playground } from "../../src/playground/page/controller.js";
 import { persistStories } from "../../src/playground/page/saved-stories.js";
 import { readStory } from "../../src/playground/story/lines.js";
-import { PageStorage } from "../console/support/dom.js";
+import { installWindow } from "../console/support/dom.js";
 
 const STORY = readStory("cluster 1 2 3\nautomatic\nrun ticks=3\ncrash 1", "s");
 
-let storage = new PageStorage();
-
-beforeEach(() => {
-  storage = new PageStorage();
-  vi.stubGlobal("sessionStorage", storage);
-});
+beforeEach(installWindow);
 afterEach(() => {
   vi.unstubAllGlobals();
 });
@@ -55,7 +50,7 @@ test.each(["leave", "hide"] as const)("it can be taken up again when the page is
 
 test("a browser that keeps nothing, or something else, is no hindrance", () => {
   for (const text of ["", "{", "7", "[]", '["t","1","run"]', '["t",1,7]', '["t",1,""]', '["t",1,"run ("]']) {
-    storage.setItem("playground", text);
+    sessionStorage.setItem("playground", text);
     expect(load().recent).toEqual([]);
   }
   const refuse = () => {

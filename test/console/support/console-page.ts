@@ -6,7 +6,7 @@ import { createFetchHandler } from "@connectrpc/connect/protocol";
 import { type ComponentChild, h, options, render } from "preact";
 import { expect, onTestFinished, vi } from "vitest";
 import { SIMULATED_TIMERS } from "../../support/simulated-time.js";
-import { CountedTarget, PageDocument, PageNode, PageStorage } from "./dom.js";
+import { all, countListeners, fire, installWindow, nameOf, textOf } from "./dom.js";
 
 const TURNS_PER_STEP = 10;
 const STEP_MS = 20;
@@ -17,10 +17,8 @@ const PATIENCE_MS = 60_000;
 type Interceptor = (method: string, answer: () => Promise<Response>) => Promise<Response>;
 
 export interface ConsolePage {
-  /** All that is shown. */
-  readonly root: PageNode;
-  readonly document: PageDocument;
-  readonly window: EventTarget;
+  /** Returns all text on the page. */
+  text(): string;
   /** The names of the calls so far, in order. */
   readonly calls: readonly string[];
   /** Asked for each call from now on. */
@@ -56,9 +54,8 @@ export async function openConsole(routes: (router: ConnectRouter) => void, hash 
 
 /** Nothing is shown yet. Must come before anything of src/console is used, which looks at the document at once. */
 export async function openPage(routes: (router: ConnectRouter) => void, hash = ""): Promise<ConsolePage> {
-  const document = new PageDocument();
-  const root = document.body.appendChild(new PageNode("div"));
-  const window = new CountedTarget();
+  installWindow();
+  const root = document.body.appendChild(document.createElement("div"));
   const calls: string[] = [];
   let open = 0;
   let interceptor: Interceptor = (_, answer) => answer();
@@ -84,19 +81,17 @@ export async function openPage(routes: (router: ConnectRouter) => void, hash = "
     }
   };
   let address = hash;
-  vi.stubGlobal("document", document);
   vi.stubGlobal("fetch", fetch);
-  vi.stubGlobal("sessionStorage", new PageStorage());
-  vi.stubGlobal("localStorage", new PageStorage());
-  vi.stubGlobal("addEventListener", window.addEventListener.bind(window));
-  vi.stubGlobal("removeEventListener", window.removeEventListener.bind(window));
+  // happy-dom fires hashchange from a real timer, which would race with the simulated time.
   vi.stubGlobal("history", {
     replaceState: (_state: unknown, _unused: string, next: string) => {
       address = next.replace(/^[^#]*/, "");
     },
   });
   vi.stubGlobal("location", {
-    ...{ origin: "http://node", pathname: "/", search: "" },
+    origin: "http://node",
+    pathname: "/",
+    search: "",
     get href() {
       return `http://node/${address}`;
     },
@@ -105,11 +100,19 @@ export async function openPage(routes: (router: ConnectRouter) => void, hash = "
     },
     set hash(next: string) {
       address = next.startsWith("#") ? next : `#${next}`;
-      window.dispatchEvent(new Event("hashchange"));
+      fire(window, "hashchange");
     },
+  });
+  window.addEventListener("click", (event) => {
+    const href =
+      event.target instanceof HTMLElement ? event.target.closest("a")?.getAttribute("href") : undefined;
+    if (href?.startsWith("#") !== true || event.defaultPrevented) return;
+    event.preventDefault();
+    location.hash = href;
   });
   options.requestAnimationFrame = (run) => void setImmediate(run);
   await import("../../../src/console/app.js");
+  const listenerCounts = [window, document].map(countListeners);
   vi.useFakeTimers(SIMULATED_TIMERS);
 
   const wait = async (ms: number): Promise<void> => {
@@ -127,10 +130,10 @@ export async function openPage(routes: (router: ConnectRouter) => void, hash = "
       }
       await vi.advanceTimersByTimeAsync(STEP_MS);
     }
-    throw new Error(`it is not there, but: ${root.text}`);
+    throw new Error(`it is not there, but: ${textOf(root)}`);
   };
   const stands = (text: string | RegExp) =>
-    typeof text === "string" ? root.text.includes(text) : text.test(root.text);
+    typeof text === "string" ? textOf(root).includes(text) : text.test(textOf(root));
 
   onTestFinished(async () => {
     render(null, root);
@@ -139,7 +142,7 @@ export async function openPage(routes: (router: ConnectRouter) => void, hash = "
     await vi.advanceTimersByTimeAsync(PATIENCE_MS);
     const left = {
       timers: vi.getTimerCount(),
-      listeners: window.listenerCount + document.listenerCount,
+      listeners: listenerCounts.reduce((sum, count) => sum + count(), 0),
       open,
     };
     vi.useRealTimers();
@@ -147,7 +150,10 @@ export async function openPage(routes: (router: ConnectRouter) => void, hash = "
     expect(left).toEqual({ timers: 0, listeners: 0, open: 0 });
   });
   return {
-    ...{ root, document, window, calls, until, wait },
+    calls,
+    until,
+    wait,
+    text: () => textOf(root),
     intercept: (next = (_, answer) => answer()) => {
       interceptor = next;
     },
@@ -156,25 +162,28 @@ export async function openPage(routes: (router: ConnectRouter) => void, hash = "
     hides: async (text) => void (await until(() => !stands(text) || undefined)),
     press: async (name, within) => {
       const found = await until(() => {
-        const [place] = within === undefined ? [root] : root.all(within);
-        return ["button", "a"]
-          .flatMap((tag) => place?.all(tag) ?? [])
-          .find((node) => node.name === name && node.attribute("disabled") === undefined);
+        const place = within === undefined ? root : root.querySelector(within);
+        if (place === null) return undefined;
+        const enabled = all("button", place).filter(({ disabled }) => !disabled);
+        return [...enabled, ...all("a", place)].find((element) => nameOf(element) === name);
       });
-      found.press();
+      found.focus();
+      found.click();
     },
     enter: async (label, text) => {
-      const fields = (node: PageNode) => [
-        ...node.all("input"),
-        ...node.all("textarea"),
-        ...node.all("select"),
-      ];
-      const field = await until(
-        () =>
-          fields(root).find((node) => node.attribute("aria-label") === label) ??
-          root.all("label").flatMap((node) => (node.text.trim().startsWith(label) ? fields(node) : []))[0],
-      );
-      field.enter(text);
+      const field = await until(() => {
+        const fields = [...all("input"), ...all("textarea"), ...all("select")];
+        return (
+          fields.find((element) => element.getAttribute("aria-label") === label) ??
+          fields.find((element) => element.closest("label")?.textContent?.trim().startsWith(label))
+        );
+      });
+      // A select accepts only the value of one of its options, which may still be loading.
+      await until(() => {
+        field.value = text;
+        return field.localName !== "select" || field.value === text || undefined;
+      });
+      fire(field, field.localName === "select" ? "change" : "input");
     },
   };
 }
