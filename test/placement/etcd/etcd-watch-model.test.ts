@@ -133,8 +133,8 @@ test("every watch of a stream is told what a plain list says, and leaves nothing
     const stream = new Stream(node);
     const open = new Map<bigint, Wanted & { readonly begin: bigint }>();
     const isAhead = ({ begin }: { readonly begin: bigint }): boolean => begin > store.head + 1n;
-    const settle = (): Promise<readonly WatchResponse[]> =>
-      [...open.values()].some(isAhead) ? stream.settledWithoutProgress() : stream.settled();
+    const settle = (after?: Promise<void>): Promise<readonly WatchResponse[]> =>
+      [...open.values()].some(isAhead) ? stream.settledWithoutProgress(after) : stream.settled();
     for (const step of script) {
       const before = store.head;
       const { timers } = node.held();
@@ -187,17 +187,16 @@ test("every watch of a stream is told what a plain list says, and leaves nothing
       }
       const told = new Map<bigint, string[]>();
       let isSettled = false;
-      // A progress request waits for the watches that catch up.
-      const settled = [...open.values()].some(isAhead)
-        ? undefined
-        : stream.settled().finally(() => {
-            isSettled = true;
-          });
-      if (step.kind === "create") {
+      const catchUp = async (): Promise<void> => {
+        if (step.kind !== "create") return;
         await turnsUntil(() => isSettled || node.held().timers > timers);
         await node.clock.advance(CATCH_UP_MS);
-      }
-      for (const response of await (settled ?? settle())) {
+      };
+      const caughtUp = catchUp();
+      const responses = await settle(caughtUp);
+      isSettled = true;
+      await caughtUp;
+      for (const response of responses) {
         const { watchId, canceled, compactRevision, events } = response;
         const news = told.get(watchId) ?? [];
         told.set(watchId, news);

@@ -49,15 +49,17 @@ export class Stream {
   }
 
   /** As `settled`, for a stream whose progress request is dropped. A watch from an invalid revision marks the end. */
-  async settledWithoutProgress(): Promise<readonly WatchResponse[]> {
+  async settledWithoutProgress(after?: Promise<void>): Promise<readonly WatchResponse[]> {
     this.ask({ case: "progressRequest", value: {} });
-    await turnsUntil(() => false);
-    this.ask({ case: "createRequest", value: { startRevision: -1n } });
+    void Promise.resolve(after)
+      .then(() => turnsUntil(() => false))
+      .then(() => this.ask({ case: "createRequest", value: { startRevision: -1n } }));
     const responses: WatchResponse[] = [];
     for (;;) {
-      const response = await this.next();
-      if (response.created && response.cancelReason.endsWith("has been compacted")) return responses;
-      responses.push(response);
+      const { done, value } = await this.#responses.next();
+      if (done === true) throw new Error("the stream has ended");
+      if (value.created && value.cancelReason.endsWith("has been compacted")) return responses;
+      responses.push(value);
     }
   }
 
