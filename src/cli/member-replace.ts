@@ -21,6 +21,8 @@ export interface Replacement {
   readonly address: string;
   /** How long the new node may take to catch up. */
   readonly waitMs: number;
+  /** The old node may have other groups, and keep running. */
+  readonly isOneOfManyGroups?: boolean;
 }
 
 export interface ReplaceObserver {
@@ -62,13 +64,7 @@ async function takeSteps(
   observer: ReplaceObserver,
 ): Promise<ClusterMembers> {
   const { oldId, newId, address } = replacement;
-  // It would count as a new one that votes already, and be removed as the old one.
-  if (newId === oldId) {
-    throw new CommandError(
-      ExitStatus.usage,
-      `node ${oldId} cannot be replaced by itself: choose an id that no node of this cluster ever had`,
-    );
-  }
+  requireOtherNode(replacement);
   let members = await membersAtLeader(client, endpoints);
   const isMember = (id: bigint): boolean => members.members.some((member) => member.id === id);
   const replacing = members.members.find(({ id }) => id === newId);
@@ -102,9 +98,22 @@ async function takeSteps(
       observer.done(`leadership was transferred from node ${oldId} to node ${newId}`);
     }
     members = await client.remove(oldId);
-    observer.done(`node ${oldId} is removed: stop it, and never start it again`);
+    observer.done(
+      replacement.isOneOfManyGroups === true
+        ? `node ${oldId} is removed from this group: its program can delete the data with removeGroup`
+        : `node ${oldId} is removed: stop it, and never start it again`,
+    );
   }
   return members;
+}
+
+/** The same node would count as a new one that already votes, and be removed as the old one. */
+export function requireOtherNode({ oldId, newId }: Replacement): void {
+  if (newId !== oldId) return;
+  throw new CommandError(
+    ExitStatus.usage,
+    `node ${oldId} cannot be replaced by itself: choose an id that no node of this cluster ever had`,
+  );
 }
 
 /** Another node may not know of the newest change yet, and one that waits to be added knows nothing at all. */
@@ -163,9 +172,9 @@ function leaderAddresses(answers: readonly MetricsResponse[]): string[] {
 }
 
 /** The leader refuses while the learner lags: asking it is the surest way to know. */
-async function promoteWhenReady(
+export async function promoteWhenReady(
   client: MembershipClient,
-  { newId, waitMs }: Replacement,
+  { newId, waitMs }: Pick<Replacement, "newId" | "waitMs">,
   observer: ReplaceObserver,
 ): Promise<ClusterMembers> {
   const untilMs = performance.now() + waitMs;

@@ -2,7 +2,8 @@
 // sentence.
 
 import { maxOf } from "../core/types.js";
-import { type GroupReport, GroupState, type ProcessReport } from "../gen/service_pb.js";
+import { type GroupReport, GroupState, type Member, type ProcessReport } from "../gen/service_pb.js";
+import { isSameAddress } from "../node/membership/membership.js";
 import {
   checkClocks,
   checkVersions,
@@ -10,7 +11,6 @@ import {
   LAG_ADVICE,
   MAX_LAG_ENTRIES,
   SNAPSHOT_ADVICE,
-  START_ADVICE,
 } from "./check-cluster.js";
 import { BOOTSTRAP_ADVICE, bootstrapMismatch, checkClusterIds, checkDuplicates } from "./check-identity.js";
 import { countOf, type Finding, ok, passing, problem, warning } from "./finding.js";
@@ -33,6 +33,8 @@ interface GroupView {
   readonly up: readonly bigint[];
   /** 0: none. */
   readonly leaderId: bigint;
+  /** As the leader has them. None: there is no leader, or it runs an older version. */
+  readonly members: readonly Member[];
 }
 
 const ALL = "cluster";
@@ -57,6 +59,7 @@ export function checkGroups({ processes, groups }: HostFacts): Finding[] {
     ...checkDuplicates(results),
     ...checkBootstraps(views),
     ...checkProcesses(processes, views),
+    ...checkAddresses(processes, views),
     ...checkFailures(groups),
     ...checkImpairments(groups),
     ...checkMembers(processes, views),
@@ -90,6 +93,7 @@ function viewOf(reports: readonly GroupReport[]): GroupView {
     voters,
     up: voters.filter((id) => running.has(id)),
     leaderId: informed[0]?.leaderId ?? 0n,
+    members: informed[0]?.members ?? [],
   };
 }
 
@@ -151,8 +155,23 @@ function checkProcesses(processes: readonly ProcessReport[], views: readonly Gro
       "reachable",
       `node ${id}`,
       `no answer: ${why}; ${countOf(members, "group")} lack${members === 1 ? "s" : ""} a voter`,
-      START_ADVICE,
+      `check that it runs, and what its log says; if it has moved: placement-center member update ${id} HOST:PORT; if it is lost: placement-center member replace ${id} --with NEW-ID=HOST:PORT`,
     );
+  });
+}
+
+/** A process that has moved, and groups that still name its old address. */
+function checkAddresses(processes: readonly ProcessReport[], views: readonly GroupView[]): Finding[] {
+  return processes.flatMap(({ id, address, metrics, problem: ofPeers }) => {
+    const naming = views.flatMap(({ id: group, members }) =>
+      members.filter((member) => member.id === id).map((member) => ({ id: group, address: member.address })),
+    );
+    const outdated = naming.filter((group) => !isSameAddress(group.address, address));
+    // All groups may know it by another name than this client does, as long as that name works.
+    const isAlias = outdated.length === naming.length && ofPeers === "";
+    if (metrics === undefined || outdated.length === 0 || isAlias) return [];
+    const says = `node ${id} runs at ${address}, but the membership names ${outdated[0]?.address}`;
+    return problem("address", named(outdated), says, `placement-center member update ${id} ${address}`);
   });
 }
 
@@ -161,8 +180,9 @@ function checkFailures(groups: readonly GroupReport[]): Finding[] {
   const findings = [...groupBy(failed, causeOf).values()].map((same) => {
     const nodes = [...new Set(same.map(({ processId }) => processId))];
     const says = `failed on ${nodes.length === 1 ? "node" : "nodes"} ${nodes.join(", ")}: ${same[0]?.problem}`;
-    const advice =
-      "remove the cause, then restart the node, or have its program call createGroup again; a member that cannot be mended is removed: placement-center member remove, with --group";
+    const advice = same.every(({ damaged, id }) => damaged && id !== 0n)
+      ? `rebuild from the other members: ${nodes.map((id) => `placement-center member rebuild ${id}`).join("; ")}`
+      : "remove the cause, then restart the node, or have its program call createGroup again; a member that cannot be fixed is removed: placement-center member remove, with --group";
     return problem("failed", named(same), says, advice);
   });
   const removed = groupBy(
@@ -193,11 +213,13 @@ function checkMembers(processes: readonly ProcessReport[], views: readonly Group
     .filter(({ metrics }) => metrics !== undefined)
     .flatMap(({ id }) => {
       const lacking = views.filter(
-        ({ voters, reports }) => voters.includes(id) && reports.every(({ processId }) => processId !== id),
+        ({ voters, members, reports }) =>
+          (voters.includes(id) || members.some((member) => member.id === id)) &&
+          reports.every(({ processId }) => processId !== id),
       );
       if (lacking.length === 0) return [];
       const says = `node ${id} is a member, and does not have ${lacking.length === 1 ? "it" : "them"}`;
-      const advice = `if it stays so, remove that member, and add another node: placement-center member remove ${id} --group ${lacking[0]?.id}`;
+      const advice = `if it stays so, rebuild the replica: placement-center member rebuild ${id} --group ${lacking[0]?.id}`;
       return problem("members", named(lacking), says, advice);
     });
 }

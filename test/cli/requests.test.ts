@@ -138,8 +138,11 @@ const CALLS: Readonly<Record<string, readonly object[]>> = {
   "member promote 4 --force": [{ PromoteLearner: { nodeId: "4", force: true } }],
   "member remove 4": [{ RemoveNode: { nodeId: "4" } }],
   "member remove 4 --force": [{ RemoveNode: { nodeId: "4", force: true } }],
-  "member update 4 h:5": [{ UpdateAddress: { nodeId: "4", address: "h:5" } }],
-  "member update 4 h:5 --force": [{ UpdateAddress: { nodeId: "4", address: "h:5", force: true } }],
+  "member update 4 h:5": [{ Processes: {} }, { UpdateAddress: { nodeId: "4", address: "h:5" } }],
+  "member update 4 h:5 --force": [
+    { Processes: {} },
+    { UpdateAddress: { nodeId: "4", address: "h:5", force: true } },
+  ],
   "member set 1": [{ ChangeMembership: { members: [{ id: "1" }] } }],
   "member set 1,2=h:2 3 --learners 4=h:4,5 --force": [
     {
@@ -170,6 +173,7 @@ const CALLS: Readonly<Record<string, readonly object[]>> = {
   ],
   "member replace 3 --with 4=h:4 --wait-ms 0": [
     ...[
+      { Processes: {} },
       { Metrics: {} },
       { AddLearner: { nodeId: "4", address: "h:4" } },
       { PromoteLearner: { nodeId: "4" } },
@@ -185,6 +189,8 @@ const CALLS: Readonly<Record<string, readonly object[]>> = {
 const ELSEWHERE: readonly string[] = [
   ...["lock", "bench", "doctor", "leader balance", "snapshot save", "token login"],
   ...["status --watch", "status --interval-ms"],
+  ...["member update --dry-run", "member update --parallel", "member rebuild"],
+  ...["member replace --dry-run", "member replace --parallel"],
 ];
 
 const MEMBERSHIP = {

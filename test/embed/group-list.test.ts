@@ -57,6 +57,7 @@ const views = fc.uniqueArray(view, { selector: ({ id }) => id, maxLength: 20 }).
     .map(
       (each): GroupView => ({
         ...each,
+        addresses: new Map([[3n, "three:1"]]),
         bootstrapId: undefined,
         mismatchedPeers: [],
         ...{ isLeader: each.leaderId === 1n, voters: [1n, 2n], learners: [3n] },
@@ -95,6 +96,8 @@ test("whoever reads page by page sees every group once, or every unhealthy one",
             state: GroupState[state.toUpperCase() as Uppercase<GroupView["state"]>],
             ...{ voters: [1n, 2n], learners: [3n] },
             ...{ term: same.term, commit: same.commit, applied: same.applied },
+            members:
+              leaderId === 1n ? [{ id: 1n }, { id: 2n }, { id: 3n, address: "three:1", learner: true }] : [],
             snapshotReceivers: [...same.snapshotReceivers],
           }),
         ),
@@ -112,6 +115,7 @@ test("no page is longer than a message can bear, whatever is asked for", () => {
       isLeader: false,
       leaderId: 2n,
       isAsleep: true,
+      addresses: new Map(),
       bootstrapId: undefined,
       mismatchedPeers: [],
     } as const;

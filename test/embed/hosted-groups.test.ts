@@ -528,6 +528,7 @@ test("the pages of a process count its groups, and name those that need somebody
     voters: [],
     learners: [],
     snapshotReceivers: [],
+    addresses: new Map(),
     bootstrapId: undefined,
     mismatchedPeers: [],
   };

@@ -64,6 +64,7 @@ const OBSTACLES = [
   "full",
   "transferring",
   "joint",
+  "moved",
   "refused",
   "elsewhere",
 ] as const;
@@ -81,7 +82,11 @@ class LedGroup implements BalancedGroup {
   ) {
     this.leaderId = obstacle === "elsewhere" ? 2n : 1n;
     this.matched = obstacle === "behind" ? 4n : 5n;
-    this.membership = { voters: VOTERS, votersOutgoing: obstacle === "joint" ? [1n] : [] };
+    this.membership = {
+      voters: VOTERS,
+      votersOutgoing: obstacle === "joint" ? [1n] : [],
+      addresses: obstacle === "moved" ? new Map(VOTERS.map((id) => [id, "old:1"])) : new Map(),
+    };
   }
 
   readonly node = this;
@@ -112,7 +117,14 @@ class LedGroup implements BalancedGroup {
 
 function balanceOf(groups: readonly LedGroup[], liveness: TestLiveness, clock: ManualClock): LeaderBalance {
   const others = seenBy(1n, liveness);
-  return new LeaderBalance({ self: 1n, groups: () => groups, liveness: others, clock, logger: SILENT });
+  return new LeaderBalance({
+    self: 1n,
+    groups: () => groups,
+    addresses: () => new Map(),
+    liveness: others,
+    clock,
+    logger: SILENT,
+  });
 }
 
 function balanced() {

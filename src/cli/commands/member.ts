@@ -1,6 +1,7 @@
 // `placement-center member`: who belongs to the cluster, and changes of that.
 
 import { Command, Option } from "commander";
+import type { HostFacts } from "../../diagnosis/check-groups.js";
 import type { ClusterMember, ClusterMembers, PlacementClient } from "../../placement/client/client.js";
 import {
   addClientOptions,
@@ -14,6 +15,9 @@ import {
 } from "../arguments.js";
 import { withClient } from "../client-session.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
+import { changeEachGroup, type EachGroupOptions, type GroupPlan } from "../groups/each-group.js";
+import { planMove, planRebuild, planReplacement } from "../groups/process-plans.js";
+import { queryHost, queryOneGroup } from "../groups/query-host.js";
 import { replaceMember } from "../member-replace.js";
 import { formatTable, type Output, toJsonLine } from "../output.js";
 import { progressOn } from "../progress.js";
@@ -22,7 +26,7 @@ interface ForceOptions extends ClientOptions {
   readonly force?: boolean;
 }
 
-interface ReplaceOptions extends ClientOptions {
+interface ReplaceOptions extends EachGroupOptions {
   readonly with: readonly [bigint, string];
   readonly waitMs: number;
 }
@@ -33,6 +37,8 @@ interface SetOptions extends ForceOptions {
 
 const DEFAULT_WAIT_MS = 600_000;
 const MAX_WAIT_MS = 86_400_000;
+const DEFAULT_PARALLEL = 8;
+const MAX_PARALLEL = 64;
 
 /** Has a client ask for the members, or change them, and prints them. */
 type Show = (
@@ -47,8 +53,10 @@ export function memberCommand(output: Output): Command {
   };
   const command = new Command("member").summary("list, add, promote, remove, replace and set members");
   addCommandsForOne(command, show);
+  addUpdate(command, show, output);
   addCommandsForAll(command, show);
   addReplace(command, show, output);
+  addRebuild(command, output);
   for (const child of command.commands) {
     addClientOptions(
       child.addOption(groupOption("the group whose members they are, where nodes have several")),
@@ -83,21 +91,26 @@ function addCommandsForOne(command: Command, show: Show): void {
     });
   command
     .command("remove")
-    .description("Remove a node. It can never come back under the same id.")
+    .description("Remove a node. It can never come back under the same id, except to one of many groups.")
     .argument("<id>", "of the node", parseNodeId)
     .option("--force", "remove it although the remaining voters that answer are no majority")
     .action(async (id: bigint, options: ForceOptions) => {
       const { force = false } = options;
       await show(options, (client) => client.remove(id, { force }));
     });
-  command
-    .command("update")
-    .description("Change the address of a member. Move the node first with its data, and start it there.")
+}
+
+function addUpdate(command: Command, show: Show, output: Output): void {
+  addEachGroupOptions(command.command("update"))
+    .description(
+      "Change the address of a member, in all its groups unless --group names one. Move the node first with its data, and start it there.",
+    )
     .argument("<id>", "of the node", parseNodeId)
     .argument("<host:port>", "the address where the other nodes reach it: its --advertise", parseHostPort)
     .option("--force", "change it although no node answers there")
-    .action(async (id: bigint, address: string, options: ForceOptions) => {
+    .action(async (id: bigint, address: string, options: ForceOptions & EachGroupOptions) => {
       const { force = false } = options;
+      if (await changeAllGroups(options, (host) => planMove(host, id, address, force), output)) return;
       await show(options, (client) => client.updateAddress(id, address, { force }));
     });
 }
@@ -140,10 +153,9 @@ function addCommandsForAll(command: Command, show: Show): void {
 }
 
 function addReplace(command: Command, show: Show, output: Output): void {
-  command
-    .command("replace")
+  addEachGroupOptions(command.command("replace"))
     .description(
-      "Replace a member by a new node: adds the new one as a learner, promotes it, then removes the old one. If this is interrupted, repeat it. Start the new node with --join first.",
+      "Replace a member by a new node: adds the new one as a learner, promotes it, then removes the old one, in all its groups unless --group names one. If this is interrupted, repeat it. Start the new node with --join first.",
     )
     .argument("<id>", "the node to replace; it may be down", parseNodeId)
     .requiredOption(
@@ -151,19 +163,17 @@ function addReplace(command: Command, show: Show, output: Output): void {
       "the new node: an id that no node of this cluster ever had",
       parseMember,
     )
-    .addOption(
-      new Option("--wait-ms <milliseconds>", "how long the new node may take to catch up")
-        .default(DEFAULT_WAIT_MS)
-        .argParser((text: string) => parseCount(text, 0, MAX_WAIT_MS)),
-    )
+    .addOption(waitOption())
     .action(async (oldId: bigint, options: ReplaceOptions) => {
       const progress = progressOn();
       const [newId, address] = options.with;
+      const replacement = { oldId, newId, address, waitMs: options.waitMs };
+      if (await changeAllGroups(options, (host) => planReplacement(host, replacement), output)) return;
       await show(options, (client) =>
         replaceMember(
           client,
           options.endpoints,
-          { oldId, newId, address, waitMs: options.waitMs },
+          { ...replacement, isOneOfManyGroups: options.group !== undefined },
           {
             done: (step) => {
               progress.clear();
@@ -174,6 +184,61 @@ function addReplace(command: Command, show: Show, output: Output): void {
         ),
       ).finally(() => progress.clear());
     });
+}
+
+function addRebuild(command: Command, output: Output): void {
+  addEachGroupOptions(command.command("rebuild"))
+    .description(
+      "Rebuild the damaged replicas of a node with many groups in place: removes it from each of these groups, and adds it again. With --group, also a replica that was deleted.",
+    )
+    .argument("<id>", "the node; it must be running", parseNodeId)
+    .addOption(waitOption())
+    .action(async (id: bigint, options: EachGroupOptions & Pick<ReplaceOptions, "waitMs">) => {
+      const { group, waitMs, endpoints } = options;
+      const host = await (group === undefined ? queryHost(options, "all") : queryOneGroup(options, group));
+      if (host === undefined || group === 0n) {
+        const problem = `${endpoints.join(", ")}: no node with many groups responds, or the group is 0; use \`member replace\` for those`;
+        throw new CommandError(ExitStatus.failed, problem);
+      }
+      await changeEachGroup(
+        options,
+        host,
+        (facts) => planRebuild(facts, id, waitMs, group !== undefined),
+        output,
+      );
+    });
+}
+
+/** False: the nodes have a single group, or --group names one, and nothing was done. */
+async function changeAllGroups(
+  options: EachGroupOptions,
+  planFor: (host: HostFacts) => GroupPlan,
+  output: Output,
+): Promise<boolean> {
+  const host = options.group === undefined ? await queryHost(options, "all") : undefined;
+  if (host !== undefined) await changeEachGroup(options, host, planFor, output);
+  else if (options.dryRun === true)
+    throw new CommandError(
+      ExitStatus.usage,
+      "--dry-run is for all groups of nodes that have many, and no such node responds; nothing was changed",
+    );
+  return host !== undefined;
+}
+
+function addEachGroupOptions(command: Command): Command {
+  return command
+    .option("--dry-run", "of many groups: print the plan, and change nothing")
+    .addOption(
+      new Option("--parallel <groups>", "of many groups: how many are changed at a time")
+        .default(DEFAULT_PARALLEL)
+        .argParser((text: string) => parseCount(text, 1, MAX_PARALLEL)),
+    );
+}
+
+function waitOption(): Option {
+  return new Option("--wait-ms <milliseconds>", "how long the new node may take to catch up with a group")
+    .default(DEFAULT_WAIT_MS)
+    .argParser((text: string) => parseCount(text, 0, MAX_WAIT_MS));
 }
 
 /** `1,4=host:port` */

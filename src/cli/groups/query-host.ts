@@ -12,6 +12,7 @@ import {
   ProcessReportSchema,
   RaftHostService,
 } from "../../gen/service_pb.js";
+import { isSameAddress } from "../../node/membership/membership.js";
 import { failureOf } from "../../placement/client/error.js";
 import type { ClientOptions } from "../arguments.js";
 import { withDialer } from "../client-session.js";
@@ -62,7 +63,7 @@ export function queryHost(options: ClientOptions, selection: GroupSelection): Pr
     const { groups, silent: late, discovered } = await groupsOfAll([best, ...others], list, ask);
     // Nodes of several clusters may have the same ids.
     const known = [...groupBy([...answers, ...discovered], clusterOf)].flatMap(([clusterId, some]) => {
-      const reports = together(some.flatMap(({ answer }) => answer.processes));
+      const reports = together(some);
       return clusterId === clusterOf(best) ? reports.map((report) => withoutLate(report, late)) : reports;
     });
     const unreachable = silent.filter(({ address }) => known.every((report) => report.address !== address));
@@ -164,11 +165,24 @@ function withoutLate(report: ProcessReport, late: ReadonlySet<bigint>): ProcessR
   return create(ProcessReportSchema, { id, address, problem: "it did not list its groups in time" });
 }
 
-/** Each process once, and with what it says of itself if it was reached. */
-function together(reports: readonly ProcessReport[]): readonly ProcessReport[] {
+/**
+ * Each process once, with its own report if it was reached. One that responds at an endpoint, while its peers look for it elsewhere, has that
+ * endpoint as its address, and their error as its `problem`.
+ */
+function together(hosts: readonly HostAnswer[]): readonly ProcessReport[] {
   const known = new Map<bigint, ProcessReport>();
-  for (const report of reports) {
-    if (known.get(report.id)?.metrics === undefined) known.set(report.id, report);
+  for (const { answer } of hosts) {
+    for (const report of answer.processes) {
+      if (report.id !== answer.id && known.get(report.id)?.metrics === undefined)
+        known.set(report.id, report);
+    }
+  }
+  for (const { endpoint, answer } of hosts) {
+    const own = answer.processes.find(({ id }) => id === answer.id);
+    const byPeers = known.get(answer.id);
+    if (own === undefined || byPeers?.metrics !== undefined) continue;
+    const hasMoved = byPeers !== undefined && !isSameAddress(byPeers.address, endpoint);
+    known.set(own.id, hasMoved ? { ...own, address: endpoint, problem: byPeers.problem } : own);
   }
   return [...known.values()].sort((a, b) => Number(a.id - b.id));
 }

@@ -101,6 +101,8 @@ export interface GroupView {
   /** The members, as they are known here; none if it could not be opened. */
   readonly voters: readonly NodeId[];
   readonly learners: readonly NodeId[];
+  /** Where the group reaches each member. */
+  readonly addresses: ReadonlyMap<NodeId, string>;
   /** Identifies the members and the state that the group began with here. Undefined: unknown. */
   readonly bootstrapId: bigint | undefined;
   /** Processes whose replicas have another bootstrap id. */

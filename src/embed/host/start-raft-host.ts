@@ -3,6 +3,7 @@
 import type { GroupId, NodeId } from "../../core/types.js";
 import type { Machine } from "../../machine/machine.js";
 import { NodeRemoved } from "../../node/errors.js";
+import { isSameAddress, NO_MEMBERSHIP } from "../../node/membership/membership.js";
 import { readInvitation } from "../../node/membership/readmission.js";
 import type { StateMachine } from "../../node/ports.js";
 import type { Routes } from "../../rpc/calls/routing.js";
@@ -21,6 +22,7 @@ import {
   readMembers,
   shown,
 } from "../node-options.js";
+import { advertisedAddress } from "./addresses.js";
 import { type HostedGroup, HostedGroups } from "./groups/hosted-groups.js";
 import { LeaderBalance } from "./groups/leader-balance.js";
 import { splitGroup } from "./groups/split.js";
@@ -123,7 +125,14 @@ function balanceOf<M extends StateMachine>(host: HostProcess, groups: HostedGrou
   const { clock, logger, network, options } = host;
   const { liveness } = network.transport;
   const nodes = () => groups.list().flatMap(({ id, open }) => (open ? { id, node: open.started.node } : []));
-  const balance = new LeaderBalance({ self: options.id, groups: nodes, liveness, clock, logger });
+  const balance = new LeaderBalance({
+    self: options.id,
+    groups: nodes,
+    addresses: () => network.transport.members,
+    liveness,
+    clock,
+    logger,
+  });
   host.cleanup.add(async () => balance.stop());
   return balance;
 }
@@ -137,10 +146,14 @@ function serveGroups<M extends StateMachine>(
 ) {
   const views = () => groups.list().map(viewOf);
   const readiness = new HostReadiness(host, groups);
-  const memberAddress = () =>
-    groups
+  const memberAddress = (): string | undefined => {
+    const named = groups
       .list()
-      .flatMap(({ open }) => open?.started.node.membership.addresses.get(host.options.id) || [])[0];
+      .flatMap(({ open }) => open?.started.node.membership.addresses.get(host.options.id) || []);
+    // After a move, some groups still name the old address.
+    const own = advertisedAddress(host.options);
+    return named.find((address) => isSameAddress(address, own)) ?? named[0];
+  };
   const hostRoutes = hostServiceRoutes(host, {
     groups: views,
     memberAddress,
@@ -207,6 +220,7 @@ function viewOf<M extends StateMachine>({ id, state, error, open }: HostedGroup<
     isAsleep: node?.isAsleep === true,
     voters: node?.membership.voters ?? [],
     learners: node?.membership.learners ?? [],
+    addresses: node?.membership.addresses ?? NO_MEMBERSHIP.addresses,
     bootstrapId: node?.membership.bootstrapId,
     mismatchedPeers: node?.mismatchedPeers ?? [],
   };

@@ -1,7 +1,10 @@
 // Replicas that return to a process. Real LMDB and HTTP/2 on this machine.
 
+import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { gunzipSync } from "node:zlib";
 import { expect, test } from "vitest";
-import { addressesFor, onceAllAnswer } from "../../services/nodes.js";
+import { addressesFor, onceAllAnswer, temporaryFolder } from "../../services/nodes.js";
 import { SHARD, start, textOf } from "./hosts.js";
 
 const FAST = { ...SHARD, tickIntervalMs: 20 };
@@ -17,7 +20,7 @@ test("a group returns to a process that has deleted it, kept it, or restarted wi
   const moveThereAndAway = async (): Promise<void> => {
     expected = (await write("+")).result.toString();
     await node.addLearner(second.id, second.address);
-    await expect.poll(() => other.host.group(7)?.stateMachine.text).toBe(expected);
+    await expect.poll(() => other.host.groups()).toMatchObject([{ state: "running", learners: [2n] }]);
     expect(await other.host.group(7)?.read(textOf)).toBe(expected);
     await onceAllAnswer(() => node.removeNode(second.id));
     await expect.poll(() => other.host.groups()).toMatchObject([{ state: "removed" }]);
@@ -37,4 +40,22 @@ test("a group returns to a process that has deleted it, kept it, or restarted wi
   await restart();
   await moveThereAndAway();
   expect(expected).toBe("0+++++");
+});
+
+test("a folder without bootstrap ids opens whole, and a group returns despite its empty tombstone", async () => {
+  const [first, second] = await addressesFor(2);
+  if (first === undefined || second === undefined) throw new Error("there are two");
+  const dataDir = temporaryFolder();
+  const written = new URL("../../storage/log/folders/groups-409ad198.mdb.gz", import.meta.url);
+  mkdirSync(join(dataDir, "log"));
+  writeFileSync(join(dataDir, "log", "raft.mdb"), gunzipSync(readFileSync(written)));
+  const { host: old } = await start(second, dataDir, () => FAST);
+  expect((await old.group(8)?.write(", new"))?.result.toString()).toBe("old, new");
+  await expect(old.createGroup({ id: 7 })).rejects.toMatchObject({ code: "removed" });
+
+  const { host } = await start(first, undefined, () => FAST);
+  const { node, write } = await host.createGroup({ id: 7, members: [first] });
+  await write("back");
+  await node.addLearner(second.id, second.address);
+  await expect.poll(() => old.group(7)?.stateMachine.text).toBe("back");
 });

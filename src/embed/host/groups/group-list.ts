@@ -7,6 +7,8 @@ import {
   GroupReportSchema,
   GroupState,
   type GroupsRequest,
+  type Member,
+  MemberSchema,
 } from "../../../gen/service_pb.js";
 import { isDamage } from "../../../storage/storage-fault.js";
 import type { GroupView } from "../raft-host.js";
@@ -65,6 +67,12 @@ export function isUnhealthy({ state, leaderId, impairment, mismatchedPeers }: Gr
   return state === "failed" || state === "removed" || (state === "running" && leaderId === undefined);
 }
 
+function membersOf({ voters, learners, addresses }: GroupView): Member[] {
+  return [...voters, ...learners].map((id) =>
+    create(MemberSchema, { id, address: addresses.get(id) ?? "", learner: learners.includes(id) }),
+  );
+}
+
 function reportOf(processId: NodeId, group: GroupView): GroupReport {
   const { id, term, commit, applied } = group;
   return create(GroupReportSchema, {
@@ -72,6 +80,7 @@ function reportOf(processId: NodeId, group: GroupView): GroupReport {
     state: STATES[group.state],
     problem: group.error?.message ?? "",
     impairment: group.impairment?.message ?? "",
+    members: group.isLeader ? membersOf(group) : [],
     damaged: isDamage(group.error),
     leaderId: group.leaderId ?? 0n,
     asleep: group.isAsleep,

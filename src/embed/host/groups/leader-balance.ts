@@ -3,7 +3,7 @@
 
 import type { ProgressStatus } from "../../../core/status.js";
 import type { GroupId, NodeId } from "../../../core/types.js";
-import type { Membership } from "../../../node/membership/membership.js";
+import { isSameAddress, type Membership } from "../../../node/membership/membership.js";
 import type { Cancel, Clock, Logger, PeerLiveness } from "../../../node/ports.js";
 import type { CallOptions } from "../../../node/requests/calls.js";
 import { canTakeOver } from "../../../node/requests/transfer.js";
@@ -13,7 +13,7 @@ import { delay } from "../../../util/delay.js";
 /** What is asked of a group's member here; a RaftNode fits. */
 export interface BalancedNode {
   readonly isLeader: boolean;
-  readonly membership: Pick<Membership, "voters" | "votersOutgoing">;
+  readonly membership: Pick<Membership, "voters" | "votersOutgoing" | "addresses">;
   status(): Pick<NodeStatus, "commit" | "firstIndex" | "transferringTo"> & {
     readonly progress: readonly Pick<ProgressStatus, "id" | "state" | "matched" | "committedIndex">[];
   };
@@ -29,6 +29,8 @@ export interface BalancedGroup {
 export interface LeaderBalanceOptions {
   readonly self: NodeId;
   readonly groups: () => readonly BalancedGroup[];
+  /** Where the other processes are reached. */
+  readonly addresses: () => ReadonlyMap<NodeId, string>;
   readonly liveness: PeerLiveness;
   readonly clock: Clock;
   readonly logger: Logger;
@@ -135,6 +137,7 @@ export class LeaderBalance {
     const { self, groups, clock, logger } = this.#options;
     let moved = 0;
     let waiting = 0;
+    const addresses = this.#options.addresses();
     const misplaced = groups().values();
     const transferNext = async (): Promise<void> => {
       for (const { id, node } of misplaced) {
@@ -142,7 +145,9 @@ export class LeaderBalance {
         const { voters } = node.membership;
         const to = preferredLeader(id, voters, (voter) => voter === self || mayLead(voter));
         if (to === undefined || to === self) continue;
-        if (isReady(node, to) && (await this.#move(node, to))) moved += 1;
+        // Followers forward writes to the address in the membership, which is outdated until a move has reached this group.
+        const hasMoved = !isSameAddress(node.membership.addresses.get(to), addresses.get(to));
+        if (!hasMoved && isReady(node, to) && (await this.#move(node, to))) moved += 1;
         else waiting += 1;
         // Each group whose leader changes is awake for a while: so many more would keep the processes from all else.
         await delay(clock, PAUSE_MS);

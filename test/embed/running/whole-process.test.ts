@@ -1,0 +1,102 @@
+// Commands that change all groups of a process. Real LMDB and HTTP/2 on this machine.
+
+import { readFileSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { expect, test } from "vitest";
+import { runInProcess } from "../../cli/recorded-output.js";
+import { addressesFor, type TestAddress } from "../../services/nodes.js";
+import { damaged } from "../../storage/stored-records.js";
+import { byId, createEverywhere, SHARD, start, type TestHost, textOf } from "./hosts.js";
+
+const GROUPS = [1, 2, 3];
+const FAST = { ...SHARD, tickIntervalMs: 50 };
+
+function startAt(at: TestAddress, dataDir?: string): Promise<TestHost> {
+  return start(at, dataDir, () => FAST, { balanceLeaders: false });
+}
+
+/** Three processes with all groups, and one more address. */
+async function cluster() {
+  const addresses = await addressesFor(4);
+  const hosts = await Promise.all(addresses.slice(0, 3).map((at) => startAt(at)));
+  const first = byId(hosts, 1n);
+  await Promise.all(GROUPS.map((id) => createEverywhere(hosts, id)));
+  const writeAll = (text: string) =>
+    Promise.all(GROUPS.map((id) => first.host.group(id)?.write(`${text} ${id};`)));
+  await writeAll("written to");
+  const run = async (...args: readonly string[]) => {
+    const { status, lines, notes } = await runInProcess(...args, "--endpoints", first.at.address);
+    return { status, says: [...lines, notes].join("\n") };
+  };
+  /** As an operator would: an election may be in progress. */
+  const repeat = (...args: readonly string[]) => expect.poll(() => run(...args)).toMatchObject({ status: 0 });
+  return { first, third: byId(hosts, 3n), spare: addresses[3]?.address ?? "", run, repeat, writeAll };
+}
+
+function readAll({ host }: TestHost): Promise<unknown[]> {
+  return Promise.all(GROUPS.map((id) => host.group(id)?.read(textOf)));
+}
+
+const WRITTEN = GROUPS.map((id) => `written to ${id};`);
+
+test("a lost process is replaced in all its groups, and an interrupted replacement is finished", async () => {
+  const { first, third, spare, run, repeat } = await cluster();
+  await third.host.close();
+  const fresh = await startAt({ id: 4n, address: spare });
+  const replace = ["member", "replace", "3", "--with", `4=${spare}`];
+  expect((await run("doctor")).says).toContain("placement-center member replace 3 --with");
+  await expect
+    .poll(() => run(...replace, "--dry-run"))
+    .toEqual({
+      status: 0,
+      says: "groups 1, 2, 3: replace voter 3 with node 4\n0 groups changed\n",
+    });
+  expect(fresh.host.groups()).toEqual([]);
+
+  await repeat("member", "add", "4", spare, "--group", "1");
+  await repeat(...replace);
+  expect(await readAll(fresh)).toEqual(WRITTEN);
+  const members = () => first.host.groups().map(({ voters, learners }) => `${voters}|${learners}`);
+  await expect.poll(members).toEqual(GROUPS.map(() => "1,2,4|"));
+  await repeat("doctor");
+});
+
+test("doctor notices a process that has moved, and one command gives all its groups the new address", async () => {
+  const { first, third, spare, run, repeat } = await cluster();
+  await third.host.close();
+  const moved = await startAt({ id: 3n, address: spare }, third.dataDir);
+  const advice = `placement-center member update 3 ${spare}`;
+  const both = async () =>
+    (await runInProcess("doctor", "--endpoints", `${first.at.address},${spare}`)).lines.join("\n");
+  await expect.poll(both).toContain(advice);
+  await repeat("member", "update", "3", spare, "--group", "1");
+  await expect
+    .poll(async () => (await run("doctor")).says)
+    .toMatch(/problem +address +groups 2, 3: node 3 runs at/);
+
+  await repeat("member", "update", "3", spare, "--parallel", "1");
+  expect(await readAll(moved)).toEqual(WRITTEN);
+  expect(moved.host.groups().map(({ addresses }) => addresses.get(3n))).toEqual(GROUPS.map(() => spare));
+  await repeat("doctor");
+});
+
+test("a replica with a damaged log, and one that was deleted, are rebuilt in place", async () => {
+  const { third, run, repeat } = await cluster();
+  await readAll(third);
+  await third.host.removeGroup(1);
+  await third.host.close();
+  const file = join(third.dataDir, "log", "raft.mdb");
+  writeFileSync(file, damaged(readFileSync(file), Buffer.from("written to 2;")));
+  const again = await startAt(third.at, third.dataDir);
+  const doctor = async () => (await run("doctor")).says;
+  await expect
+    .poll(doctor)
+    .toMatch(/group 2: failed on node 3[\s\S]*member rebuild 3\n[\s\S]*member rebuild 3 --group 1/);
+
+  await repeat("member", "rebuild", "3");
+  await repeat("member", "rebuild", "3", "--group", "1");
+  await again.host.close();
+  const last = await startAt(third.at, third.dataDir);
+  expect(await readAll(last)).toEqual(WRITTEN);
+  expect(last.host.groups().map(({ voters }) => voters.join())).toEqual(GROUPS.map(() => "1,2,3"));
+});
