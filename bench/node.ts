@@ -4,6 +4,7 @@
 import type { Latencies, Memory, TakenOver } from "./node/calls.js";
 import { BenchCluster, type BenchNode, sleep, until } from "./node/cluster.js";
 import { quantile } from "./node/load.js";
+import { durableState, typedWrites } from "./node/typed.js";
 import { yardsticks } from "./node/yardsticks.js";
 import type { Benchmark, Options, Report } from "./report.js";
 
@@ -19,17 +20,27 @@ export const node: Benchmark = {
     seconds: { text: "how long each load is measured", default: 5 },
     kills: { text: "leaders that are killed", default: 30 },
     "snapshot-mib": { text: "size of the state that a new node is given", default: 1_024 },
+    "durable-keys": {
+      text: "keys in the durable machine that restarts and sends its snapshot",
+      default: 1_000_000,
+    },
   },
   lists: {
     nodes: { text: "sizes of the groups that are written to", default: [1, 3, 5] },
     "in-flight": { text: "how many proposals are under way at once", default: [1, 64, 256, 1_024] },
+    "typed-in-flight": {
+      text: "concurrent typed commands that are compared with `write`",
+      default: [1, 64, 1_024],
+    },
   },
   async run(report, note, options, lists) {
     note("what the machine can do");
     await yardsticks(report);
-    for (const size of lists["nodes"] ?? []) {
+    for (const size of (lists["nodes"] ?? []).filter((nodes) => nodes > 0)) {
       await writes(size, lists["in-flight"] ?? [], report, note, options);
     }
+    await typedWrites(lists["typed-in-flight"] ?? [], report, note, options);
+    await durableState(report, note, options);
     await failover(report, note, options);
     await slowFollower(report, note, options);
     await snapshot(report, note, options);

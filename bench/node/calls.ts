@@ -51,8 +51,16 @@ export type Calls = {
   addLearner: { args: { readonly id: number; readonly address: string }; answer: true };
 };
 
+/**
+ * - `propose`, `raw`: `node.propose` and `replica.write` on a state machine that does nothing.
+ * - `json`: `replica.write` on a map with hand-written JSON commands.
+ * - `typed`, `durable`: typed commands on a map in memory, and on a table on disk.
+ */
+export type WorkloadName = "propose" | "raw" | "json" | "typed" | "durable";
+
 /** How a node is started. */
 export interface NodeSettings extends ProcessSettings {
+  readonly workload: WorkloadName;
   readonly dataDir: string;
   /** Empty: waits to be added. */
   readonly members: readonly { readonly id: number; readonly address: string }[];

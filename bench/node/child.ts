@@ -1,41 +1,40 @@
 // One node in a process of its own, as an embedder would run it; it does what the benchmark asks over IPC.
 
 import { readFileSync } from "node:fs";
-import { embedRaftNode } from "../../src/embed/embed-raft-node.js";
-import type { EmbeddedNode } from "../../src/embed/embedded-node.js";
 import { type Handlers, ownSettings, serveCalls } from "../bench-process.js";
 import type { Calls, Memory, NodeSettings } from "./calls.js";
 import { Load } from "./load.js";
-import { BenchMachine } from "./machine.js";
+import { startWorkload, type Workload } from "./workloads.js";
 
 const MEMORY_SAMPLE_MS = 50;
 
 /** Runs until the process is killed or its parent goes away. */
 export async function runBenchNode(): Promise<void> {
   const settings = ownSettings<NodeSettings>();
-  const embedded = await embedRaftNode({
+  // The durable workload reports the memory of its start too.
+  const memory = new PeakMemory();
+  if (settings.workload === "durable") memory.take();
+  const options = {
     dataDir: settings.dataDir,
     id: BigInt(settings.id),
     clusterId: "bench",
     listen: { host: "127.0.0.1", port: settings.port },
     members: settings.members.map(({ id, address }) => ({ id: BigInt(id), address })),
-    stateMachine: async () => new BenchMachine(settings.stateBytes, settings.durableState),
-  });
+  };
+  const embedded = await startWorkload(options, settings);
   void embedded.node.fatal.then((error) => {
     console.error(`node ${settings.id} failed`, error);
     process.exit(1);
   });
-  serveCalls<Calls>(handlersOf(embedded));
+  serveCalls<Calls>(handlersOf(embedded, memory));
 }
 
-function handlersOf({ node, metrics }: EmbeddedNode<BenchMachine>): Handlers<Calls> {
+function handlersOf({ node, metrics, writer }: Workload, memory: PeakMemory): Handlers<Calls> {
   let load: Load | undefined;
-  let peak: Memory = { rssBytes: 0, ownBytes: 0 };
   let waiting = false;
-  let sampling = false;
   return {
     startLoad: async ({ inFlight, bytes }) => {
-      load = new Load([node], inFlight, bytes);
+      load = new Load([writer], inFlight, bytes);
       return true;
     },
     endLoad: async () => {
@@ -52,18 +51,7 @@ function handlersOf({ node, metrics }: EmbeddedNode<BenchMachine>): Handlers<Cal
       };
     },
     position: async () => ({ leads: node.isLeader, applied: Number(node.status().applied) }),
-    peakMemory: async () => {
-      const before = higher(peak, memoryNow());
-      // A sample costs a millisecond on some machines: it is only taken on request.
-      if (!sampling) {
-        sampling = true;
-        setInterval(() => {
-          peak = higher(peak, memoryNow());
-        }, MEMORY_SAMPLE_MS);
-      }
-      peak = memoryNow();
-      return before;
-    },
+    peakMemory: async () => memory.take(),
     proposeWhenLeading: async () => {
       for (waiting = true; waiting; ) {
         if (node.isLeader) {
@@ -88,6 +76,21 @@ function handlersOf({ node, metrics }: EmbeddedNode<BenchMachine>): Handlers<Cal
       return true;
     },
   };
+}
+
+class PeakMemory {
+  #peak: Memory = { rssBytes: 0, ownBytes: 0 };
+  #timer: NodeJS.Timeout | undefined;
+
+  /** Returns the peak since the last call. Sampling starts with the first call, because a sample can cost a millisecond. */
+  take(): Memory {
+    const peak = higher(this.#peak, memoryNow());
+    this.#timer ??= setInterval(() => {
+      this.#peak = higher(this.#peak, memoryNow());
+    }, MEMORY_SAMPLE_MS);
+    this.#peak = memoryNow();
+    return peak;
+  }
 }
 
 /** As Linux counts it; elsewhere all of it counts as own. */

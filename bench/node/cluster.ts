@@ -5,7 +5,7 @@ import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { BenchProcess } from "../bench-process.js";
-import type { Calls, NodeSettings } from "./calls.js";
+import type { Calls, NodeSettings, WorkloadName } from "./calls.js";
 
 const SETTLE_POLL_MS = 5;
 const SETTLE_LIMIT_MS = 600_000;
@@ -13,6 +13,7 @@ const SETTLE_LIMIT_MS = 600_000;
 export type BenchNode = BenchProcess<Calls>;
 
 export interface ClusterOptions {
+  readonly workload?: WorkloadName;
   readonly stateBytes?: number;
   readonly durableState?: boolean;
 }
@@ -53,6 +54,7 @@ export class BenchCluster {
       dataDir: join(this.dir, `node-${id}`),
       port: Number((member?.address ?? this.spareAddress).split(":")[1]),
       members: member === undefined ? [] : this.members,
+      workload: this.options.workload ?? "propose",
       stateBytes: this.options.stateBytes ?? 0,
       durableState: this.options.durableState ?? true,
     };

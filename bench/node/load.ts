@@ -1,7 +1,11 @@
 // A closed loop of proposals: so many at once, the next one as soon as one is answered.
 
-import type { RaftNode } from "../../src/node/raft-node.js";
 import type { Latencies } from "./calls.js";
+
+/** A RaftNode fits. */
+export interface Writer {
+  propose(data: Uint8Array): Promise<unknown>;
+}
 
 export class Load {
   readonly #startedMs = performance.now();
@@ -12,7 +16,7 @@ export class Load {
 
   constructor(
     /** Leaders, written to in turn. */
-    private readonly nodes: readonly RaftNode[],
+    private readonly nodes: readonly Writer[],
     inFlight: number,
     bytes: number,
   ) {
