@@ -1,28 +1,26 @@
-// A replicated service: seats that are taken once, whichever node is asked. Each node is a process of its own:
+// A replicated web service in which every seat is booked once, on any node. After `npm install fastify zod`, start each node:
 //   MEMBERS=1=127.0.0.1:7001,2=127.0.0.1:7002,3=127.0.0.1:7003 ID=1 PORT=8001 DATA=data/1 node seats.mjs
+//   curl -X PUT -H 'content-type: application/json' -d '{"name":"Ada"}' http://127.0.0.1:8001/seats/12
 
 import Fastify from "fastify";
-import { embedRaftNode, MemoryStateMachine, parsePeers, RaftNodeError } from "raft-node";
+import { defineMachine, embedRaftNode, parsePeers, RaftNodeError } from "raft-node";
+import { z } from "zod";
 
-/** The state that every node holds. Commands come from the routes below, which let nothing else through. */
-class Seats {
-  holders = new Map();
-
-  apply(command) {
-    const { seat, name } = JSON.parse(command.toString());
-    // The holder of the seat gets the same answer again: a command may safely come twice.
-    if (!this.holders.has(seat)) this.holders.set(seat, name);
-    return this.holders.get(seat);
-  }
-
-  snapshot() {
-    return JSON.stringify([...this.holders]);
-  }
-
-  restore(snapshot) {
-    this.holders = new Map(JSON.parse(snapshot.toString()));
-  }
-}
+const machine = defineMachine({
+  initial: () => ({ holders: new Map() }),
+  commands: {
+    book: {
+      input: z.object({ seat: z.string(), name: z.string().min(1).max(100) }),
+      apply({ holders }, { seat, name }, { reject }) {
+        const holder = holders.get(seat) ?? name;
+        if (holder !== name) return reject("taken", `seat ${seat} is taken by ${holder}`);
+        holders.set(seat, name);
+        return { seat, name };
+      },
+    },
+  },
+  queries: { holders: ({ holders }) => Object.fromEntries(holders) },
+});
 
 const { ID, MEMBERS = "", PORT, DATA = "data" } = process.env;
 const id = Number(ID);
@@ -36,51 +34,38 @@ const replica = await embedRaftNode({
   dataDir: DATA,
   listen,
   members,
-  stateMachine: () => new MemoryStateMachine(new Seats()),
+  machine,
   logger: app.log,
 });
 
-const body = {
-  type: "object",
-  required: ["name"],
-  properties: { name: { type: "string", minLength: 1, maxLength: 100 } },
-};
-
-app.put("/seats/:seat", { schema: { body } }, async (request, reply) => {
-  const { seat } = request.params;
-  const { name } = request.body;
-  const { result } = await replica.write(JSON.stringify({ seat, name }), { deadlineMs: 3_000 });
-  const holder = result.toString();
-  return holder === name
-    ? { seat, name }
-    : reply.code(409).send({ error: `seat ${seat} is taken by ${holder}` });
-});
-
-app.get("/seats", () =>
-  replica.read(({ state }) => Object.fromEntries(state.holders), { deadlineMs: 3_000 }),
+app.put("/seats/:seat", ({ params, body }) =>
+  replica.commands.book({ seat: params.seat, name: body?.name }, { deadlineMs: 3_000 }),
 );
+
+app.get("/seats", () => replica.queries.holders(undefined, { deadlineMs: 3_000 }));
 
 app.get("/status", async () => replica.node.status());
 
 app.setErrorHandler((error, request, reply) => {
+  if (replica.commands.book.isRejection(error)) return reply.code(409).send({ error: error.message });
   if (!(error instanceof RaftNodeError)) return reply.send(error);
   request.log.warn({ code: error.code }, error.message);
   const { code, message, mayBeApplied } = error;
   if (code === "invalidArgument" || code === "tooLarge") return reply.code(400).send({ error: message });
-  // No majority, an election that takes long, a node that stops: another try, here or elsewhere, may succeed.
+  // The cluster has no majority or no leader, or this node is stopping. A retry may succeed, here or on another node.
   return reply.code(503).header("retry-after", "1").send({ error: message, code, mayBeApplied });
 });
 
 let stopping;
 function stop() {
-  // Requests under way end first; then leadership is transferred, and the files are closed.
+  // Requests in flight finish first. Then leadership is transferred, and the files are closed.
   stopping ??= app.close().then(() => replica.close());
   return stopping;
 }
 process.on("SIGTERM", stop);
 process.on("SIGINT", stop);
 replica.node.fatal.then((error) => {
-  // The disk failed, or the state threw. Nothing was acknowledged after that: end, and be started again.
+  // The node cannot continue, for example because its disk failed. A supervisor should restart the process.
   app.log.fatal(error);
   process.exit(1);
 });

@@ -1,30 +1,29 @@
-// A state machine out of plain data and three functions: keeps the index, pins and restores snapshots, and has the log compacted
-// up to them.
+// Turns an object with three functions into a StateMachine: tracks the applied index, and writes and restores snapshots.
 
 import type { LogIndex } from "../core/types.js";
 import { messageOf } from "../util/thrown.js";
-import type { Command, StateMachine, StateMachineSnapshot } from "./ports.js";
+import type { Command, CommandFormats, StateMachine, StateMachineSnapshot } from "./ports.js";
 
 /**
- * A state that every node holds in memory. Its methods answer at once, never with a promise, and depend on nothing but the
- * state and what they are given: no clock, no chance, no settings. Then it is the same on every node.
+ * A state that every node holds in memory. Its methods must be synchronous and deterministic: they may not depend on a clock, random
+ * values or settings. `defineMachine` offers typed commands instead of bytes.
  */
 export interface MemoryState {
   /**
-   * Changes the state by one command, whose memory it may keep; returns what the writer gets. A command that makes no sense
-   * gets an answer that says so. After a throw the state cannot be trusted: the node stops (`fatal`), as does every
-   * other when it comes to this command, so that none differs from another. With a program that bears the command
-   * they go on where they stopped: nothing is lost.
+   * Applies one command and returns the writer's result. It may keep the buffer. Return an error result for an invalid command: if
+   * it throws, every node stops at this command (`fatal`) until it is started with a program that handles the command.
    */
   apply(command: Buffer): Uint8Array | string | undefined;
-  /** The whole state. It is made between two commands: what takes long holds the node up. */
+  /** Returns the whole state. The node does nothing else meanwhile. */
   snapshot(): Uint8Array | string;
-  /** Puts what `snapshot` returned, here or on another node, into the place of the state. */
+  /** Replaces the state with what `snapshot` returned on this or another node. */
   restore(snapshot: Buffer): void;
-  /** Answers `RaftClientService.Read`, and changes nothing. Programs that embed the node read the state itself. */
+  /** Serves `RaftClientService.Read` without changing the state. */
   query?(query: Buffer): Uint8Array | string | undefined;
-  /** False: no caller waits on this node for what `apply` does, so that followers may hear of it later. See `StateMachine`. */
+  /** Set it to false if no caller waits on this node for the effects of `apply`. Followers may then apply commands later. */
   readonly isWatched?: boolean | undefined;
+  /** The formats of the commands, for rolling upgrades. `allowed` is part of the state, so snapshots must include it. */
+  readonly commandFormats?: CommandFormats | undefined;
 }
 
 const CHUNK_BYTES = 1024 * 1024;
@@ -36,6 +35,7 @@ export class MemoryStateMachine<S extends MemoryState = MemoryState> implements 
   readonly inMemory = true;
   readonly durableIndex = 0n;
   readonly query?: NonNullable<StateMachine["query"]>;
+  readonly commandFormats: CommandFormats | undefined;
   #appliedIndex: LogIndex = 0n;
 
   /** @throws TypeError for a state that was given to another one before, or lacks a function */
@@ -50,6 +50,7 @@ export class MemoryStateMachine<S extends MemoryState = MemoryState> implements 
       );
     }
     taken.add(state);
+    this.commandFormats = liveFormats(state);
     if (state.query !== undefined) {
       this.query = (query) => ownBytes(state.query?.(Buffer.from(query)), "query");
     }
@@ -108,6 +109,19 @@ export class MemoryStateMachine<S extends MemoryState = MemoryState> implements 
       );
     }
   }
+}
+
+/** The runtime keeps this object, whereas the state may replace its own, for example in `restore`. */
+function liveFormats(state: MemoryState): CommandFormats | undefined {
+  const first = state.commandFormats;
+  if (first === undefined) return undefined;
+  return {
+    newest: first.newest,
+    get allowed() {
+      return (state.commandFormats ?? first).allowed;
+    },
+    allow: (format) => (state.commandFormats ?? first).allow(format),
+  };
 }
 
 /** A copy, so that the state may go on changing what it returned. */

@@ -117,6 +117,7 @@ test("compiles under strict settings that look into declarations too, and runs",
   programs.push('export { ManualClock } from "raft-node/testing";\n', LIBRARY);
   const names = programs.map((_, at) => `program-${at}`);
   for (const [at, name] of names.entries()) project.write(`${name}.ts`, programs[at] ?? "");
+  symlinkSync(join(PROJECT_ROOT, "node_modules/zod"), join(project.folder, "node_modules/zod"));
   const compiler = join(PROJECT_ROOT, "node_modules/typescript/bin/tsc");
   const settings = [
     "--module",

@@ -205,3 +205,19 @@ test("a snapshot is written no faster than its sink takes it, and fails with it"
   await expect(write(sink)).rejects.toThrow("no room");
   expect(sink).toHaveBeenCalledOnce();
 });
+
+test("the command formats of a state reach the runtime, also after the state has replaced them", () => {
+  const formats = (allowed: number) => ({
+    newest: 2,
+    allowed,
+    allow: (format: number) => Uint8Array.of(format),
+  });
+  const state = Object.assign(new Bytes(), { commandFormats: formats(1) });
+  const { commandFormats } = new MemoryStateMachine(state);
+  state.commandFormats = formats(2);
+  expect([commandFormats?.newest, commandFormats?.allowed, commandFormats?.allow(2)]).toEqual([
+    2,
+    2,
+    Uint8Array.of(2),
+  ]);
+});

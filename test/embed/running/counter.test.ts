@@ -1,4 +1,4 @@
-// The example of an embedder that the README shows, started on real disks.
+// The example of a state machine that works on bytes, started on real disks.
 
 import { expect, onTestFinished, test } from "vitest";
 import { startCounter } from "../../../examples/counter.js";

@@ -1,8 +1,15 @@
 import * as v from "valibot";
-import { expect, expectTypeOf, test } from "vitest";
+import { expect, expectTypeOf, onTestFinished, test } from "vitest";
 import { z } from "zod";
 import { MemberAddressSchema } from "../../../src/gen/records_pb.js";
-import { defineMachine, embedRaftNode, startRaftHost } from "../../../src/index.js";
+import {
+  defineDurableMachine,
+  defineMachine,
+  embedRaftNode,
+  startRaftHost,
+  table,
+} from "../../../src/index.js";
+import { addressesFor } from "../../services/nodes.js";
 import { temporaryFolder } from "../host.js";
 
 const machine = defineMachine({
@@ -99,4 +106,69 @@ test("each group of a host has its own typed state, also after a restart", async
   expect(await host.group(1)?.commands.add({ amount: 1 }, { idempotencyKey: "first" })).toEqual({ total: 1 });
   expect([await host.group(1)?.queries.total(), await host.group(2)?.queries.total()]).toEqual([1, 2]);
   expect(opened.toSorted()).toEqual([1n, 1n, 2n, 2n]);
+});
+
+test("closing a node ends its change feeds and aborts its leader tasks", async () => {
+  const replica = await embedRaftNode({ ...hostOptions(), members: SELF, machine, tickIntervalMs: 10 });
+  const signal = await new Promise<AbortSignal>((resolve) =>
+    replica.whileLeader((context) => resolve(context.signal)),
+  );
+  const ended = expect(replica.changes().next()).rejects.toMatchObject({ code: "nodeStopped" });
+  await replica.close();
+  await ended;
+  expect(signal.aborted).toBe(true);
+  await expect(replica.commands.reset()).rejects.toMatchObject({ mayBeApplied: false });
+});
+
+const journal = defineDurableMachine({
+  tables: { lines: table<bigint, number>() },
+  commands: { append: { input: z.number(), apply: ({ lines }, line, { index }) => lines.put(index, line) } },
+  queries: { all: ({ lines }) => [...lines.range()].map(([, line]) => line) },
+});
+
+test("a durable machine applies each command once while its leader fails, which then catches up from a snapshot", async () => {
+  const [folder, members] = [temporaryFolder(), await addressesFor(3)];
+  const start = async ({ id, address }: (typeof members)[number]) => {
+    const options = { id, clusterId: "journal", dataDir: `${folder}/${id}`, listen: address, members };
+    const replica = await embedRaftNode({
+      ...options,
+      machine: journal,
+      callBudget: { defaultDeadlineMs: 60_000 },
+    });
+    onTestFinished(() => replica.close());
+    return replica;
+  };
+  const replicas = await Promise.all(members.map(start));
+  await replicas[0]?.commands.append(0, { idempotencyKey: "first" });
+  const leader = replicas.find(({ node }) => node.isLeader) ?? replicas[0];
+  const [caller, other] = replicas.filter((replica) => replica !== leader);
+  if (leader === undefined || caller === undefined || other === undefined)
+    throw new Error("expected three nodes");
+
+  const lines = Array.from({ length: 200 }, (_, at) => at + 1);
+  void leader
+    .changes()
+    .next()
+    .then(() => leader.node.fail(new Error("the disk is gone")));
+  await Promise.all(lines.map((line) => caller.commands.append(line)));
+  await leader.close();
+  for (const { node, queries, stateMachine } of [caller, other]) {
+    await queries.all();
+    await expect.poll(() => stateMachine.durableIndex).toBe(node.applied);
+    await node.compact({ upTo: node.applied });
+  }
+
+  const restarted = await start({ id: leader.node.id, address: `127.0.0.1:${leader.address.port}` });
+  await restarted.commands.append(0, { idempotencyKey: "first" });
+  expect((await restarted.queries.all()).toSorted((a, b) => a - b)).toEqual([0, ...lines]);
+  expect(restarted.node.metrics.counters.snapshotsInstalled).toBe(1);
+});
+
+test("machine must be a defined machine, and excludes stateMachine", async () => {
+  const start = (options: object) =>
+    Reflect.apply(embedRaftNode, undefined, [{ ...hostOptions(), ...options }]);
+  await expect(start({ machine: { commands: {} } })).rejects.toThrow(
+    "machine must be the result of defineMachine",
+  );
+  await expect(start({ machine, stateMachine: () => {} })).rejects.toThrow("pass only one of them");
 });

@@ -1,0 +1,78 @@
+import { expect, test, vi } from "vitest";
+import { z } from "zod";
+import { defineMachine, type LeaderContext } from "../../src/machine/index.js";
+import { SILENT } from "../../src/node/options.js";
+import { testCluster } from "../../src/testing.js";
+
+const machine = defineMachine({
+  initial: { total: 0 },
+  commands: { add: { input: z.number(), apply: (state, amount) => (state.total += amount) } },
+  queries: { total: (state) => state.total },
+});
+
+test("commands that are in flight when the leader crashes are applied once and return their first results", async () => {
+  await using cluster = await testCluster({ machine });
+  const leader = await cluster.leader();
+  const caller = cluster.node((leader.id % 3n) + 1n);
+  // The leader dies when it has applied the commands, before their responses can leave.
+  void leader
+    .changes()
+    .next()
+    .then(() => cluster.crash(leader.id));
+
+  expect(await Promise.all([1, 2, 3].map((amount) => caller.commands.add(amount)))).toEqual([1, 3, 6]);
+  expect([cluster.nodes.length, await caller.queries.total()]).toEqual([2, 6]);
+});
+
+test("whileLeader starts after earlier entries are applied, and is aborted when the leader is cut off", async () => {
+  const runs: (LeaderContext & { id: bigint; total: number })[] = [];
+  await using cluster = await testCluster({
+    machine,
+    onOpen: (node) =>
+      node.whileLeader((context) => runs.push({ ...context, id: node.id, total: node.state.total })),
+  });
+  const first = await cluster.leader();
+  await first.commands.add(5);
+  cluster.partition(
+    [first.id],
+    [1n, 2n, 3n].filter((id) => id !== first.id),
+  );
+  await cluster.tick(50);
+
+  expect(runs.map(({ id, total, signal }) => [id, total, signal.aborted])).toEqual([
+    [first.id, 0, true],
+    [(await cluster.leader()).id, 5, false],
+  ]);
+  expect(runs[1]?.term).toBeGreaterThan(runs[0]?.term ?? 0n);
+});
+
+test("a whileLeader task that throws is logged and restarted, and stop waits for it", async () => {
+  const error = vi.fn();
+  await using cluster = await testCluster({ size: 1, machine, logger: { ...SILENT, error } });
+  const events: string[] = [];
+  const task = cluster.node(1).whileLeader(async ({ sleep }) => {
+    if (events.push("start") < 3) throw new Error("not yet");
+    await sleep(60_000).finally(() => events.push("end"));
+  });
+  await cluster.tick(10);
+  await task.stop();
+
+  expect(events).toEqual(["start", "start", "start", "end"]);
+  expect(error).toHaveBeenCalledTimes(2);
+});
+
+test("a whileLeader task does not start again before its previous run has ended", async () => {
+  await using cluster = await testCluster({ machine });
+  const leader = await cluster.leader();
+  const finish: (() => void)[] = [];
+  leader.whileLeader(() => new Promise<void>((resolve) => finish.push(resolve)));
+  await cluster.tick(2);
+  for (const id of [(leader.id % 3n) + 1n, leader.id]) {
+    await cluster.run(leader.raft.transferLeadership(id));
+    await cluster.tick(5);
+  }
+  expect(finish.length).toBe(1);
+  finish[0]?.();
+  await cluster.tick(2);
+  expect(finish.length).toBe(2);
+});
