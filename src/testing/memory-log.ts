@@ -10,7 +10,7 @@ import { SnapshotDescriptorSchema } from "../gen/records_pb.js";
 import { systemClock } from "../node/loop/system-clock.js";
 import { bootstrapRecord, type InitialMember } from "../node/membership/initialize.js";
 import { NO_MEMBERSHIP, toRecord } from "../node/membership/membership.js";
-import type { Clock, DurableLog, LogWrite, MembershipRecord } from "../node/ports.js";
+import type { Clock, DurableLog, LogWrite, MembershipRecord, Snapshot } from "../node/ports.js";
 
 export interface MemoryLogOptions {
   /** Writes become durable in this clock's next turn. Default: real time. */
@@ -26,6 +26,7 @@ export interface MemoryLogOptions {
 interface Contents {
   readonly storage: MemoryStorage;
   membership: MembershipRecord;
+  installedSnapshot?: Snapshot | undefined;
 }
 
 interface PendingWrite {
@@ -72,6 +73,10 @@ export class MemoryLog implements DurableLog {
     return this.#written.membership;
   }
 
+  get installedSnapshot(): Snapshot | undefined {
+    return this.#written.installedSnapshot;
+  }
+
   /** Descriptions of the writes that are not durable yet, oldest first. */
   get waiting(): readonly string[] {
     return this.#pending.map(({ description }) => description);
@@ -86,6 +91,7 @@ export class MemoryLog implements DurableLog {
     return this.#write(describeAppend(write), (contents) => {
       if (snapshot !== undefined) {
         contents.storage.applySnapshot(snapshot);
+        contents.installedSnapshot = snapshot;
         contents.membership =
           fromBinary(SnapshotDescriptorSchema, snapshot.data).membership ?? contents.membership;
       }
@@ -165,7 +171,7 @@ function initialContents(members: MemoryLogOptions["members"]): Contents {
   return { storage: MemoryStorage.withConfState({ voters, learners }), membership };
 }
 
-function copyOf({ storage: from, membership }: Contents): Contents {
+function copyOf({ storage: from, ...rest }: Contents): Contents {
   const storage = new MemoryStorage();
   const { hardState, confState } = from.initialState();
   const boundary = from.firstIndex() - 1n;
@@ -174,5 +180,5 @@ function copyOf({ storage: from, membership }: Contents): Contents {
   storage.append(from.entries(boundary + 1n, from.lastIndex() + 1n, Number.POSITIVE_INFINITY, context));
   storage.setHardState(hardState);
   storage.setConfState(confState);
-  return { storage, membership };
+  return { ...rest, storage };
 }

@@ -6,7 +6,7 @@ import { setImmediate } from "node:timers/promises";
 import { deserialize, serialize } from "node:v8";
 import { describe, expect, test } from "vitest";
 import { z } from "zod";
-import { defineMachine } from "../../src/machine/index.js";
+import { defineDurableMachine, defineMachine, table } from "../../src/machine/index.js";
 import { type MemoryState, MemoryStateMachine } from "../../src/node/memory-state-machine.js";
 import type { Command, StateMachine, StateMachineSnapshot } from "../../src/node/ports.js";
 import { intercept } from "../../src/testing/cluster/intercept.js";
@@ -241,6 +241,35 @@ describe("typed machines", () => {
       ),
     );
     expect(message).toContain("the invariant must not change the state");
+  });
+});
+
+describe("durable machines", () => {
+  const offsets = (time: (now: number) => number) =>
+    simulate({
+      machine: defineDurableMachine({
+        tables: { offsets: table<[topic: string, partition: number], number>() },
+        commands: {
+          commit: {
+            input: z.number(),
+            apply: ({ offsets }, partition, { now }) =>
+              offsets.delete(["t", partition]) || offsets.put(["t", partition], time(now)),
+          },
+        },
+      }),
+      seeds: 1,
+      steps: 30,
+      workload: ({ node, random }) => node.commands.commit(random.int(0, 4)),
+      invariant: ({ offsets }) => [...offsets.range()].length <= 4,
+    });
+
+  test("a correct one passes", async () => {
+    expect((await offsets((now) => now)).commands).toBeGreaterThan(15);
+  });
+
+  test("a difference names the table and the key", async () => {
+    const { message } = await failureOf(offsets(() => Date.now()));
+    expect(message).toMatch(/state\.offsets\.get\(\["t", \d\]\): \d+ vs \d+/);
   });
 });
 

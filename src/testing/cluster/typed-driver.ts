@@ -1,6 +1,7 @@
 // Creates and inspects the replicas of a typed machine.
 
 import { inspect } from "node:util";
+import { RecordTable } from "../../machine/durable/table.js";
 import { decodeEntry, Outcome } from "../../machine/entry-format.js";
 import { CommandRejected } from "../../machine/errors.js";
 import type { Machine } from "../../machine/machine.js";
@@ -17,7 +18,7 @@ export function typedDriver(machine: Machine, logger: Logger | undefined): Machi
       return {
         stateMachine,
         isStateComplete: true,
-        state: () => stateMachine.state,
+        state: () => plainState(stateMachine.state),
         subject: () => stateMachine.state,
         connect: (process, raft) => new TestReplica(process, raft, stateMachine),
       };
@@ -37,6 +38,15 @@ export function typedDriver(machine: Machine, logger: Logger | undefined): Machi
     exceptionIn: (result) => (result.startsWith(Outcome.failed) ? detailOf(result) : undefined),
     isRejection: (error) => error instanceof CommandRejected,
   };
+}
+
+/** Replaces the tables of a durable machine by their contents. */
+function plainState(state: unknown): unknown {
+  const fields = Object.entries(Object(state));
+  const tables = fields.flatMap(([name, value]) =>
+    value instanceof RecordTable ? [[name, new Map(value.range())]] : [],
+  );
+  return tables.length > 0 ? Object.fromEntries(tables) : state;
 }
 
 function detailOf(result: string): string {

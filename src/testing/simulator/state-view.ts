@@ -88,17 +88,15 @@ type Child = readonly [step: string, value: unknown];
 
 function childrenOf(value: object, ancestors: Set<object>): [kind: string, children: Child[]] {
   if (Array.isArray(value)) return ["an array", value.map((item, at) => [`[${at}]`, item])];
-  const keyText = (key: unknown): string =>
-    linesOf("", key, ancestors).join(",").replaceAll(SEPARATOR, " ").trim();
   if (types.isMap(value)) {
     return [
       "a Map",
-      sorted([...value].map(([key, item]) => [`.get(${keyText(key)})`, item ?? String(item)])),
+      sorted([...value].map(([key, item]) => [`.get(${keyText(key, ancestors)})`, item ?? String(item)])),
     ];
   }
   if (types.isSet(value)) {
     const items = [...value].filter((item) => typeof item !== "function");
-    return ["a Set", sorted(items.map((item) => [`.has(${keyText(item)})`, true]))];
+    return ["a Set", sorted(items.map((item) => [`.has(${keyText(item, ancestors)})`, true]))];
   }
   const fields = Object.entries(value).filter(
     ([key]) => !(value instanceof EventEmitter && EMITTER_FIELDS.has(key)),
@@ -106,6 +104,13 @@ function childrenOf(value: object, ancestors: Set<object>): [kind: string, child
   const step = (key: string): string =>
     /^[a-z_$][\w$]*$/i.test(key) ? `.${key}` : `[${JSON.stringify(key)}]`;
   return ["an object", sorted(fields.map(([key, item]) => [step(key), item]))];
+}
+
+function keyText(key: unknown, ancestors: Set<object>): string {
+  if (typeof key !== "object" || key === null) return primitiveText(key);
+  const isTuple = Array.isArray(key) && key.every((part) => typeof part !== "object");
+  if (isTuple) return `[${key.map(primitiveText).join(", ")}]`;
+  return linesOf("", key, ancestors).join(", ").replaceAll(SEPARATOR, " ").trim();
 }
 
 function sorted(children: Child[]): Child[] {

@@ -1,0 +1,90 @@
+// Runs the tests that the docs and the placement center example show, against the built package and with Node's own test runner.
+
+import { spawnSync } from "node:child_process";
+import { cpSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { buildSync } from "esbuild";
+import { describe, expect, onTestFinished, test } from "vitest";
+import { PROJECT_ROOT, readText } from "../support/source-files.js";
+
+function newProject(): string {
+  const folder = mkdtempSync(join(tmpdir(), "raft-node-user-tests-"));
+  onTestFinished(() => rmSync(folder, { recursive: true, force: true }));
+  mkdirSync(join(folder, "node_modules"));
+  symlinkSync(PROJECT_ROOT, join(folder, "node_modules/raft-node"));
+  for (const name of ["node_modules/zod", "node_modules/@bufbuild"]) {
+    symlinkSync(join(PROJECT_ROOT, name), join(folder, name));
+  }
+  return folder;
+}
+
+function runTests(cwd: string, ...words: string[]): string {
+  const args = ["--test", "--test-reporter=tap", ...words];
+  return spawnSync(process.execPath, args, { cwd, encoding: "utf8" }).stdout;
+}
+
+test("the tests of docs/testing-your-machine.md pass, and the simulator finds the bug that the page plants", () => {
+  const folder = newProject();
+  const files = [
+    ...readText("docs/testing-your-machine.md").matchAll(/\sas\s+`([\w.]+\.mjs)`[^\n]*\n\n```js\n(.*?)```/gs),
+  ];
+  const write = (edit: (code: string) => string): void => {
+    for (const [, name = "", code = ""] of files) writeFileSync(join(folder, name), edit(code));
+  };
+  write((code) => code.replace("seeds: 10", "seeds: 2"));
+  expect(runTests(folder)).toMatch(/# pass 7\n# fail 0\n/);
+  write((code) => code.replace("now + 5000", "Date.now() + 5000"));
+  expect(runTests(folder, "simulation.test.mjs")).toMatch(
+    /seed 1: apply is not deterministic.*command acquire\(.*called Date\.now\(\)/s,
+  );
+});
+
+describe("examples/placement-center", () => {
+  function testExample(edit: (machine: string) => string, ...words: string[]): string {
+    const folder = newProject();
+    cpSync(join(PROJECT_ROOT, "examples/placement-center"), folder, { recursive: true });
+    writeFileSync(join(folder, "machine.ts"), edit(readText("examples/placement-center/machine.ts")));
+    buildSync({
+      entryPoints: [join(folder, "machine.test.ts")],
+      outfile: join(folder, "tests.mjs"),
+      bundle: true,
+      format: "esm",
+      packages: "external",
+    });
+    return runTests(folder, ...words, "tests.mjs");
+  }
+
+  test("passes its own tests", () => {
+    expect(testExample((machine) => machine)).toMatch(/# pass 3\n# fail 0\n/);
+  });
+
+  test.each([
+    {
+      bug: "a clock read in apply",
+      find: "registeredAt: now",
+      replace: "registeredAt: Date.now()",
+      report:
+        /seed \d+: apply is not deterministic.*command registerBroker\(.*registeredAt: \d+ vs \d+.*Date\.now\(\)/s,
+    },
+    {
+      bug: "a field missing from the snapshot",
+      find: "  commands: {",
+      replace: "  snapshot: ({ brokers }) => ({ brokers }),\n$&",
+      report:
+        /seed \d+: the snapshot omits.*command createTopic\(.*state\.topics\.get\("topic-\d"\): an array vs \(missing\)/s,
+    },
+    {
+      bug: "a broken invariant",
+      find: /(state\.brokers\.delete\(id\);\s+return \{ placements: )place\(state\)/,
+      replace: "$1[]",
+      report: /seed \d+: the invariant is violated.*command expireBroker\(.*is on the dead broker/s,
+    },
+  ])("its simulation finds $bug", ({ find, replace, report }) => {
+    const output = testExample(
+      (machine) => machine.replace(find, replace),
+      "--test-name-pattern=every partition",
+    );
+    expect(output).toMatch(report);
+  });
+});
