@@ -42,6 +42,7 @@ export const PARTS = [
     // A mutant of the first two could delete files. The tests of the others are elsewhere, or not run here.
     notMutated: [
       "src/placement/kv/disk",
+      "src/placement/kv/tables",
       "src/placement/kv/kv-state-machine.ts",
       "src/placement/kv/commands/kv-etcd-check.ts",
       "src/placement/kv/commands/kv-etcd-range.ts",

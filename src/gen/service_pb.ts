@@ -479,7 +479,7 @@ export const WriteIdSchema: GenMessage<WriteId> = /*@__PURE__*/
  */
 export type SetRequest = Message<"raftnode.v1.SetRequest"> & {
   /**
-   * Not empty; at most 1,024 bytes of UTF-8.
+   * Not empty; at most 16,384 bytes of UTF-8.
    *
    * @generated from field: string key = 1;
    */

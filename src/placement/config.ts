@@ -25,7 +25,7 @@ import type { Forwarding } from "../services/leader/forwarding.js";
 import type { SpaceLimits } from "../storage/space-guard.js";
 import type { AutoCompaction } from "./kv/history/kv-auto-compaction.js";
 import { DEFAULT_HISTORY_LIMITS } from "./kv/history/kv-history.js";
-import { MAX_VALUE_BYTES } from "./kv/kv-limits.js";
+import { DEFAULT_MAX_VALUE_BYTES, MAX_VALUE_BYTES } from "./kv/kv-limits.js";
 
 /** A configuration that must not run; the message says which value is wrong and what would be right. */
 export class PlacementConfigInvalid extends Error {
@@ -33,13 +33,13 @@ export class PlacementConfigInvalid extends Error {
 }
 
 export interface PlacementLimits {
-  /** Bytes; a larger value is refused with ResourceExhausted. Default 1 MiB; at most 8 MiB. */
+  /** Bytes; a larger value is refused with ResourceExhausted. Default 1.5 MiB; at most 8 MiB. */
   readonly maxValueBytes: number;
   /** For clients that name no deadline. Default 5,000. */
   readonly defaultDeadlineMs: number;
-  /** Recent changes kept in memory for watches and for ranges of an earlier revision. Default 100,000. */
+  /** Revisions that a node keeps at most, for watches and for ranges of earlier revisions. Default 1,000,000; with `autoCompaction`, no limit. */
   readonly historyRevisions: number;
-  /** Their approximate memory in bytes, at most. Default 32 MiB; at most 4 GiB. */
+  /** Their size on disk in bytes, at most. Default 1 GiB; with `autoCompaction`, no limit. */
   readonly historyBytes: number;
 }
 
@@ -112,7 +112,7 @@ export interface CheckedPlacementConfig
 }
 
 export const DEFAULT_PLACEMENT_LIMITS: PlacementLimits = {
-  maxValueBytes: 1024 * 1024,
+  maxValueBytes: DEFAULT_MAX_VALUE_BYTES,
   defaultDeadlineMs: 5_000,
   historyRevisions: DEFAULT_HISTORY_LIMITS.maxRevisions,
   historyBytes: DEFAULT_HISTORY_LIMITS.maxBytes,
@@ -122,8 +122,13 @@ export const DEFAULT_WATCH_PROGRESS_INTERVAL_MS = 10_000;
 export const MIN_WATCH_PROGRESS_INTERVAL_MS = 100;
 export const MAX_WATCH_PROGRESS_INTERVAL_MS = 3_600_000;
 
-const MAX_HISTORY_REVISIONS = 10_000_000;
-const MAX_HISTORY_BYTES = 4 * 1024 * 1024 * 1024;
+export const MAX_HISTORY_REVISIONS = 1_000_000_000_000;
+export const MAX_HISTORY_BYTES = 1024 ** 5;
+/** The default limits protect a store that nobody compacts. They must not cut a retention short. */
+const WITH_AUTO_COMPACTION: Partial<PlacementLimits> = {
+  historyRevisions: MAX_HISTORY_REVISIONS,
+  historyBytes: MAX_HISTORY_BYTES,
+};
 /** Where etcd's clients look unless they are told otherwise. */
 const ETCD_PORT = 2379;
 const MIN_RETENTION_MS = 1_000;
@@ -208,7 +213,11 @@ export function checkPlacementConfig(config: PlacementConfig): CheckedPlacementC
     http: config.http === undefined ? undefined : readAddress(config.http, "http", invalid),
     etcd: config.etcd === undefined ? undefined : readEtcdAddress(config.etcd),
     console,
-    limits: checkLimits({ ...DEFAULT_PLACEMENT_LIMITS, ...defined(config.limits ?? {}) }),
+    limits: checkLimits({
+      ...DEFAULT_PLACEMENT_LIMITS,
+      ...(config.autoCompaction && WITH_AUTO_COMPACTION),
+      ...defined(config.limits ?? {}),
+    }),
   };
 }
 

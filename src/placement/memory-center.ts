@@ -2,7 +2,6 @@
 // stands in for a cluster that never fails; what it lacks are nodes, a log and a disk.
 
 import { createRouterTransport, type Interceptor, type Transport } from "@connectrpc/connect";
-import type { KvRecord } from "../gen/records_pb.js";
 import { RaftNodeError } from "../node/errors.js";
 import { systemClock } from "../node/loop/system-clock.js";
 import { encodeInput } from "../rpc/exchange/exchange-transport.js";
@@ -15,6 +14,7 @@ import { encodeAllowFormat, NEWEST_COMMAND_FORMAT } from "./kv/commands/kv-comma
 import { commandLimitBytes, DEFAULT_MAX_VALUE_BYTES } from "./kv/kv-limits.js";
 import { kvRoutes } from "./kv/kv-service.js";
 import { type KvRangeQuery, KvState } from "./kv/kv-state.js";
+import { finish } from "./kv/kv-work.js";
 
 const NODE = { id: 1n, leaderId: 1n, leaderAddress: "in-memory:1", isLeader: true, term: 1n } as const;
 const MAX_COMMAND_BYTES = commandLimitBytes(DEFAULT_MAX_VALUE_BYTES);
@@ -26,27 +26,13 @@ const refuseUnsendable: Interceptor = (next) => async (request) => {
 };
 
 export class MemoryPlacementCenter implements AsyncDisposable {
-  readonly #records = new Map<string, KvRecord>();
-  readonly #state: KvState;
+  readonly #state = new KvState();
   readonly #clients = new Set<PlacementClient>();
   readonly #transport: Transport;
   #appliedIndex = 0n;
   #stop: () => void = () => {};
 
   constructor() {
-    const records = this.#records;
-    this.#state = new KvState(
-      {
-        get: (key) => records.get(key),
-        put: (key, record) => {
-          if (record === undefined) records.delete(key);
-          else records.set(key, record);
-        },
-        stored: () => [],
-        changes: (span) => new Map([...records].filter(([key]) => span.includes(key))),
-      },
-      undefined,
-    );
     this.#state.commandFormat = NEWEST_COMMAND_FORMAT;
     this.#transport = createRouterTransport(this.#routes(), {
       transport: { interceptors: [refuseUnsendable] },
@@ -88,8 +74,9 @@ export class MemoryPlacementCenter implements AsyncDisposable {
       propose: async (data: Uint8Array) => this.#apply(data),
     };
     const machine = {
-      get: (key: string) => this.#records.get(key),
-      exists: (key: string) => this.#records.has(key),
+      get: (key: string) => state.get(key),
+      exists: (key: string) => state.get(key) !== undefined,
+      read: state.read.bind(state),
       range: (query: KvRangeQuery) => state.range(query),
       get revision() {
         return state.revision;
@@ -121,7 +108,8 @@ export class MemoryPlacementCenter implements AsyncDisposable {
     }
     this.#appliedIndex += 1n;
     const index = this.#appliedIndex;
-    const [result = new Uint8Array()] = this.#state.apply([{ index, term: NODE.term, data }]);
+    const [result = new Uint8Array()] = finish(this.#state.apply([{ index, term: NODE.term, data }]));
+    while (this.#state.history.clean());
     this.#state.history.wake();
     return { index, result };
   }

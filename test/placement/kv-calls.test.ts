@@ -176,7 +176,7 @@ test("bad ranges and transactions are refused with what is wrong", async () => {
   const failures = await Promise.all(
     [
       client.range({ start: "b", end: "a" }),
-      client.range({ prefix: "x".repeat(1_025) }),
+      client.range({ prefix: "x".repeat(16_385) }),
       client.range({ prefix: "" }, { limit: 10_001 }),
       client.range({ prefix: "" }, { pageToken: Buffer.from("nonsense") }),
       client.range({ prefix: "" }, { revision: 99n }),
@@ -193,11 +193,11 @@ test("bad ranges and transactions are refused with what is wrong", async () => {
   );
   expect(failures.map(({ reason, outcome, message }) => `${reason} ${outcome}: ${message}`)).toEqual([
     'invalidArgument notApplied: the interval from "b" to "a" is empty: its end must come behind its start',
-    "invalidArgument notApplied: prefix has more than 1,024 bytes of UTF-8: no key is that long",
+    "invalidArgument notApplied: prefix has more than 16,384 bytes of UTF-8: no key is that long",
     "invalidArgument notApplied: limit is 10001, at most 10,000 is allowed",
     "invalidArgument notApplied: page_token is not one that a page of a range came with",
     "invalidArgument notApplied: revision 99 is in the future: the store's is 0",
-    "invalidArgument notApplied: success[0]: key is empty: give 1 to 1,024 bytes of UTF-8",
+    "invalidArgument notApplied: success[0]: key is empty: give 1 to 16,384 bytes of UTF-8",
     'invalidArgument notApplied: failure[1]: key "a" is written twice',
     "invalidArgument notApplied: compare[0]: exists can only be EQUAL or NOT_EQUAL",
     "invalidArgument notApplied: compare has 129 comparisons, at most 128 are allowed",

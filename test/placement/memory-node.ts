@@ -6,6 +6,7 @@ import type { Cancel, Clock } from "../../src/node/ports.js";
 import { RaftNode } from "../../src/node/raft-node.js";
 import type { EtcdParts } from "../../src/placement/etcd/etcd-parts.js";
 import { etcdRoutes } from "../../src/placement/etcd/etcd-routes.js";
+import { encodeAllowFormat, NEWEST_COMMAND_FORMAT } from "../../src/placement/kv/commands/kv-command.js";
 import type { KvHistoryLimits } from "../../src/placement/kv/history/kv-history.js";
 import { kvRoutes } from "../../src/placement/kv/kv-service.js";
 import { KvStateMachine } from "../../src/placement/kv/kv-state-machine.js";
@@ -160,4 +161,13 @@ export async function startMemoryNode(
     return held();
   };
   return { transport, parts, clock, held, left };
+}
+
+/** A node whose members all support the newest format of commands. */
+export async function startUpgradedNode(
+  ...given: Parameters<typeof startMemoryNode>
+): ReturnType<typeof startMemoryNode> {
+  const started = await startMemoryNode(...given);
+  await started.parts.writer.propose(encodeAllowFormat(NEWEST_COMMAND_FORMAT), {});
+  return started;
 }

@@ -2,8 +2,8 @@
 
 import { detectIsolation, watchChanges } from "../../src/placement/kv/history/kv-watch.js";
 import { keySpan } from "../../src/placement/kv/kv-key-range.js";
-import { readRange } from "../../src/placement/kv/ranges/kv-range-pages.js";
 import { ServiceError } from "../../src/services/connect-errors.js";
+import { readRange } from "../placement/kv/read-at-once.js";
 import { type CallWorld, callHost } from "./calls.js";
 import type { Host, Up } from "./host.js";
 import type { Random } from "./random.js";

@@ -9,7 +9,7 @@ import {
   encodeSet,
 } from "../../src/placement/kv/commands/kv-command.js";
 import type { KvWriter } from "../../src/placement/kv/kv-writer.js";
-import { readRange } from "../../src/placement/kv/ranges/kv-range-pages.js";
+import { readRange } from "../placement/kv/read-at-once.js";
 import { type Answer, type CallWorld, callHost } from "./calls.js";
 import type { Host, Up } from "./host.js";
 import type { Observation } from "./observation.js";

@@ -3,7 +3,7 @@
 
 import { create } from "@bufbuild/protobuf";
 import { type KeyValue, RangeRequestSchema } from "../../src/gen/service_pb.js";
-import { readRange } from "../../src/placement/kv/ranges/kv-range-pages.js";
+import { readRange } from "../placement/kv/read-at-once.js";
 import { type CallWorld, callHost } from "./calls.js";
 import type { Host } from "./host.js";
 import type { Random } from "./random.js";

@@ -4,7 +4,7 @@
 import { create } from "@bufbuild/protobuf";
 import { type KeyValue, RangeRequestSchema, WatchEvent_Kind } from "../../src/gen/service_pb.js";
 import type { KvStateMachine } from "../../src/placement/kv/kv-state-machine.js";
-import { readRange } from "../../src/placement/kv/ranges/kv-range-pages.js";
+import { readRange } from "../placement/kv/read-at-once.js";
 
 export const ALL = create(RangeRequestSchema, { range: { range: { case: "prefix", value: "" } } });
 
@@ -49,7 +49,7 @@ export class StoreCopy {
   }
 
   /** The copy is what this node has. */
-  agreesWith(machine: Pick<KvStateMachine, "range" | "revision">): boolean {
+  agreesWith(machine: Pick<KvStateMachine, "read" | "revision">): boolean {
     if (machine.revision !== this.#revision) return false;
     const { entries } = readRange(machine, ALL);
     return (

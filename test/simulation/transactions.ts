@@ -11,8 +11,8 @@ import {
   TxnRequestSchema,
 } from "../../src/gen/etcd/rpc_pb.js";
 import { type KvResult, KvResultSchema } from "../../src/gen/records_pb.js";
-import { RaftNodeError } from "../../src/node/errors.js";
 import { ETCD_TRANSACTIONS, encodeEtcdTxn } from "../../src/placement/kv/commands/kv-command.js";
+import { readTxn } from "../placement/kv/read-at-once.js";
 import type { Up } from "./host.js";
 import type { Random } from "./random.js";
 
@@ -76,7 +76,6 @@ export async function transact(
   const isReadOnly = [...txn.success, ...txn.failure].every(({ request }) => request.case === "requestRange");
   if (!isReadOnly) return writer.propose(encodeEtcdTxn(txn), { deadlineMs }, ETCD_TRANSACTIONS);
   await node.readIndex({ deadlineMs });
-  const etcdTxn = machine.readTxn(txn);
-  if (typeof etcdTxn === "string") throw new RaftNodeError("invalidArgument", etcdTxn);
+  const etcdTxn = readTxn(machine, txn);
   return create(KvResultSchema, { revision: machine.revision, etcdTxn });
 }

@@ -37,7 +37,10 @@ export function deleteCommand(output: Output, end: (status: ExitStatus) => void)
         .argParser(parseRevision)
         .conflicts("inParts"),
     )
-    .option("--in-parts", "of a range: at several revisions, if it has too many keys for one");
+    .option(
+      "--in-parts",
+      "of a range: 10,000 keys at each revision, so that other writes proceed in between",
+    );
   return addClientOptions(addIntervalOptions(command)).action(
     async (key: string | undefined, options: DeleteOptions) => {
       const isInterval = options.from !== undefined || options.to !== undefined;

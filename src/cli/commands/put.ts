@@ -22,7 +22,7 @@ export function putCommand(output: Output, end: (status: ExitStatus) => void): C
     new Command("put")
       .summary("write a key")
       .description("Write a key; done when a majority of the cluster has it on disk.")
-      .argument("<key>", "1 to 1,024 bytes of UTF-8")
+      .argument("<key>", "1 to 16,384 bytes of UTF-8")
       .argument("[value]", "text; `-` reads standard input; behind `--` it may begin with a dash")
       .option("-f, --file <path>", "take the value from a file, byte for byte")
       .option("--if-absent", "only if the key does not exist")

@@ -168,8 +168,13 @@ function readPlacementConfig(given: ConfiguredSettings) {
     limits: {
       maxValueBytes: requiredSetting(given, SETTINGS.maxValueBytes),
       defaultDeadlineMs: requiredSetting(given, SETTINGS.defaultDeadlineMs),
-      historyRevisions: requiredSetting(given, SETTINGS.historyRevisions),
-      historyBytes: requiredSetting(given, SETTINGS.historyBytes),
+      // Their defaults depend on whether the store is compacted automatically.
+      ...(given.has(SETTINGS.historyRevisions.key) && {
+        historyRevisions: requiredSetting(given, SETTINGS.historyRevisions),
+      }),
+      ...(given.has(SETTINGS.historyBytes.key) && {
+        historyBytes: requiredSetting(given, SETTINGS.historyBytes),
+      }),
     },
     watchProgressIntervalMs: requiredSetting(given, SETTINGS.watchProgressIntervalMs),
     autoCompaction: readAutoCompaction(

@@ -7,9 +7,12 @@ import { DEFAULT_COMPACTION, DEFAULT_TICK_INTERVAL_MS } from "../../node/options
 import {
   DEFAULT_PLACEMENT_LIMITS,
   DEFAULT_WATCH_PROGRESS_INTERVAL_MS,
+  MAX_HISTORY_BYTES,
+  MAX_HISTORY_REVISIONS,
   MAX_WATCH_PROGRESS_INTERVAL_MS,
   MIN_WATCH_PROGRESS_INTERVAL_MS,
 } from "../../placement/config.js";
+
 import { MAX_VALUE_BYTES } from "../../placement/kv/kv-limits.js";
 import { FORWARDING, type Forwarding } from "../../services/leader/forwarding.js";
 import { DEFAULT_SPACE_LIMITS } from "../../storage/space-guard.js";
@@ -42,8 +45,6 @@ export type LogLevel = (typeof LOG_LEVELS)[number];
 
 const MAX_TICK_MS = 60_000;
 const MAX_DEADLINE_MS = 60_000;
-const MAX_HISTORY_REVISIONS = 10_000_000;
-const MAX_HISTORY_BYTES = 4 * 1024 ** 3;
 const MIB = 1024 ** 2;
 const MAX_QUOTA_BYTES = 1024 ** 4;
 const MAX_LOG_ENTRIES = 1_000_000_000;
@@ -223,14 +224,15 @@ export const SETTINGS = {
     key: "history-revisions",
     valueName: "count",
     description:
-      "recent changes kept, in memory and on disk, for watches and for ranges of earlier revisions",
+      "revisions that a node keeps at most, for watches and for ranges of earlier revisions; no limit by default if `auto-compaction-retention` is set",
     defaultText: String(DEFAULT_PLACEMENT_LIMITS.historyRevisions),
     parse: (text) => parseCount(text, 1, MAX_HISTORY_REVISIONS),
   }),
   historyBytes: setting({
     key: "history-bytes",
     valueName: "bytes",
-    description: "the memory of these changes, at most; on disk they take less",
+    description:
+      "the size of these revisions on disk, at most; no limit by default if `auto-compaction-retention` is set",
     defaultText: String(DEFAULT_PLACEMENT_LIMITS.historyBytes),
     parse: (text) => parseCount(text, 1, MAX_HISTORY_BYTES),
   }),

@@ -1,10 +1,10 @@
-// Deletes more keys than one revision may lose: part by part, and what is deleted stays so whatever becomes of the rest.
+// Deletes a range in parts. What is deleted stays so, whatever happens to the rest.
 
 import type { PlacementClient } from "../../placement/client/client.js";
 import type { DeletedRange, KeySelection } from "../../placement/client/kv.js";
 import { partlyDone } from "../client-session.js";
 
-/** As many as one revision may lose. */
+/** The most that a deletion with a limit deletes. */
 const PART_KEYS = 10_000;
 
 /** @throws PlacementError when nothing was deleted; else CommandError, which says how much was */

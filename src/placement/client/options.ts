@@ -57,7 +57,7 @@ export interface DeleteRangeOptions extends RequestOptions {
   readonly ifUnchangedSince?: bigint | undefined;
   /** Have what was deleted in the answer, which must then fit into one message. */
   readonly previousEntries?: boolean | undefined;
-  /** The first keys in order, at most so many; 1 or more. Default: all, or none if there are too many for one revision (`tooLarge`). */
+  /** The first keys in order, at most so many; 1 or more. Default: all. */
   readonly limit?: number | undefined;
 }
 

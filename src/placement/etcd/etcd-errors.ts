@@ -83,6 +83,10 @@ export function etcdError(
   return new ConnectError(sentence, code, undefined, [{ desc: ErrorDetailSchema, value: detail }]);
 }
 
+export function futureRevision(): ConnectError {
+  return etcdError("etcdserver: mvcc: required revision is a future revision", Code.OutOfRange);
+}
+
 /** For the guard, which refuses calls before they reach a service. */
 export function etcdRefusal(method: DescMethod, refusal: ConnectError, isAnonymous: boolean): ConnectError {
   if (!ETCD_PACKAGES.some((name) => method.parent.typeName.startsWith(name))) return refusal;

@@ -93,14 +93,14 @@ export function etcdMaintenance(
     hash: (_, context) =>
       withEtcdErrors(() =>
         calls.own(context, async () => {
-          const { hash, revision } = await store.hash(0n);
+          const { hash, revision } = await store.hash(0n, context);
           return { header: etcdHeader(parts, revision), hash };
         }),
       ),
     hashKV: (request, context) =>
       withEtcdErrors(() =>
         calls.own(context, async () => {
-          const { hash, revision } = await store.hash(request.revision);
+          const { hash, revision } = await store.hash(request.revision, context);
           return {
             header: etcdHeader(parts, machine.revision),
             hash,

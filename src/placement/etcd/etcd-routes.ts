@@ -11,6 +11,7 @@ import { etcdLease } from "./etcd-lease.js";
 import { etcdElection, etcdLock } from "./etcd-lock.js";
 import { etcdMaintenance } from "./etcd-maintenance.js";
 import type { EtcdParts } from "./etcd-parts.js";
+import { MAX_RANGE_RESPONSE_BYTES } from "./etcd-reads.js";
 import { EtcdStore } from "./etcd-store.js";
 import { etcdWatch } from "./etcd-watch.js";
 
@@ -21,7 +22,7 @@ export function etcdRoutes(parts: EtcdParts): (router: ConnectRouter) => void {
   const auth = etcdAuth(parts);
   const maintenance = etcdMaintenance(parts, store);
   return (router) => {
-    router.service(KV, etcdKv(parts, store));
+    router.service(KV, etcdKv(store), { writeMaxBytes: MAX_RANGE_RESPONSE_BYTES });
     router.service(Watch, etcdWatch(parts, store));
     router.service(Lease, etcdLease(parts));
     router.service(Auth, auth);

@@ -1,13 +1,14 @@
 // Reads and transactions by etcd's rules: what its KV service offers, and its locks and elections are made of.
 
 import { isUtf8 } from "node:buffer";
-import { create, toBinary } from "@bufbuild/protobuf";
+import { create } from "@bufbuild/protobuf";
 import { Code, type ConnectError, type HandlerContext } from "@connectrpc/connect";
-import { KeyValueSchema } from "../../gen/etcd/kv_pb.js";
 import {
   type CompactionRequest,
   type CompactionResponse,
   CompactionResponseSchema,
+  type DeleteRangeRequest,
+  type DeleteRangeResponse,
   KV,
   type PutRequest,
   type PutResponse,
@@ -27,36 +28,33 @@ import { RaftNodeError } from "../../node/errors.js";
 import type { ProposeOptions } from "../../node/requests/proposals.js";
 import { ServiceError } from "../../services/connect-errors.js";
 import { callUnary } from "../../services/unary.js";
-import { crc32 } from "../../storage/checksum.js";
-import { ETCD_TRANSACTIONS, encodeDelete, encodeEtcdTxn, encodeSet } from "../kv/commands/kv-command.js";
+import {
+  ETCD_TRANSACTIONS,
+  encodeDelete,
+  encodeEtcdTxn,
+  encodeSet,
+  MULTI_VERSION,
+} from "../kv/commands/kv-command.js";
 import { etcdNestingProblem, etcdRangeProblem, etcdTxnProblem } from "../kv/commands/kv-etcd-check.js";
-import { etcdKeyValue, isPlainGet, type ReadPage, readEtcdRange } from "../kv/commands/kv-etcd-range.js";
-import { txnLeasedValueProblem } from "../kv/commands/kv-etcd-txn.js";
+import { etcdKeyValue, isPlainGet } from "../kv/commands/kv-etcd-range.js";
 import { keyText } from "../kv/kv-key.js";
-import { type KeySpan, prefixSpan } from "../kv/kv-key-range.js";
-import { keyLengthProblem, leasedValueProblem } from "../kv/kv-limits.js";
-import { spanAfter } from "../kv/ranges/kv-page-token.js";
-import { etcdError } from "./etcd-errors.js";
+import { keyLengthProblem } from "../kv/kv-limits.js";
+import type { KvReadView } from "../kv/kv-state.js";
+import { runInTurns, type Work } from "../kv/kv-work.js";
+import { etcdError, futureRevision } from "./etcd-errors.js";
 import { type EtcdParts, etcdHeader } from "./etcd-parts.js";
-
-/** Of one answer. A client that needs more reads it in parts, by `limit`. */
-const MAX_RANGE_BYTES = 64 * 1024 * 1024;
-
-/** Of what takes longer to read than it is remembered. */
-const MAX_ATTEMPTS = 5;
-
-const EVERY_KEY = prefixSpan("");
-/** Read at once: others have their turn in between. */
-const HASHED_ENTRIES = 1_000;
-const HASHED_BYTES = 1024 * 1024;
+import {
+  type Checksum,
+  type EarlierRanges,
+  readChecksum,
+  readEarlierRanges,
+  readEtcdRange,
+  readEtcdTxn,
+  withEarlierRanges,
+} from "./etcd-reads.js";
 
 /** A key that no client would choose. */
 const NO_KEY = "\0";
-
-interface Checksum {
-  readonly hash: number;
-  readonly revision: bigint;
-}
 
 /** Its methods throw what LeaderCalls does. */
 export class EtcdStore {
@@ -72,11 +70,13 @@ export class EtcdStore {
       reauthorize(context, request);
     }
     const consistency = request.serializable ? ReadConsistency.SERIALIZABLE : ReadConsistency.LINEARIZABLE;
-    return calls.read(context, { consistency }, () =>
-      isPlainGet(request)
-        ? this.#get(request.key)
-        : retryCompacted(request.revision, () => this.#read(request)),
-    );
+    return calls.read(context, { consistency }, () => {
+      if (isPlainGet(request)) return this.#get(request.key);
+      const parts = this.parts;
+      return this.#read(context, function* (view) {
+        return { ...(yield* readEtcdRange(view, request)), header: etcdHeader(parts, view.revision) };
+      });
+    });
   }
 
   /**
@@ -107,9 +107,9 @@ export class EtcdStore {
       withoutSignal: true,
       here: async (call) => {
         await this.#skipFirstRevision(call);
-        await this.#checkLeasedValue(request, call);
-        const essential = putsOf(request).length === 0;
-        const command = encodeEtcdTxn(request);
+        const earlier = await this.#readEarlierRanges(request, call, context);
+        const essential = !operationsOf(request).some((operation) => operation.case === "requestPut");
+        const command = encodeEtcdTxn(earlier?.txn ?? request);
         if (command.length > maxCommandBytes) throw requestTooLarge();
         const { etcdTxn, revision } = await writer.propose(
           command,
@@ -117,6 +117,7 @@ export class EtcdStore {
           ETCD_TRANSACTIONS,
         );
         if (etcdTxn === undefined) throw new Error("the store gave no answer to a transaction");
+        if (earlier !== undefined) withEarlierRanges(request, etcdTxn, earlier.responses);
         return withHeaders(etcdTxn, etcdHeader(this.parts, revision));
       },
       there: (transport, call) => callUnary(transport, KV.method.txn, request, call),
@@ -125,18 +126,32 @@ export class EtcdStore {
 
   /** As a range is read: without the log, and from this node's own state. */
   #readTxn(request: TxnRequest, context: HandlerContext): Promise<TxnResponse> {
-    const { calls, machine } = this.parts;
+    const { parts } = this;
     const operations = operationsOf(request);
     // A client that only compares wants the present state.
     const isSerializable =
       operations.length > 0 &&
       operations.every(({ case: kind, value }) => kind === "requestRange" && value.serializable);
     const consistency = isSerializable ? ReadConsistency.SERIALIZABLE : ReadConsistency.LINEARIZABLE;
-    return calls.read(context, { consistency }, () => {
-      const answer = machine.readTxn(request);
-      if (typeof answer === "string") throw new RaftNodeError("invalidArgument", answer);
-      return withHeaders(answer, etcdHeader(this.parts, machine.revision));
-    });
+    return parts.calls.read(context, { consistency }, () =>
+      this.#read(context, function* (view) {
+        return withHeaders(yield* readEtcdTxn(view, request), etcdHeader(parts, view.revision));
+      }),
+    );
+  }
+
+  /** Undefined if no range of the transaction names a revision. */
+  async #readEarlierRanges(
+    request: TxnRequest,
+    call: ProposeOptions,
+    context: HandlerContext,
+  ): Promise<EarlierRanges | undefined> {
+    const namesRevision = (operation: RequestOp["request"]): boolean =>
+      operation.case === "requestRange" && operation.value.revision > 0n;
+    if (!operationsOf(request).some(namesRevision)) return undefined;
+    // A new leader may not have applied that revision yet.
+    await this.parts.node.readIndex(call);
+    return this.#read(context, (view) => readEarlierRanges(view, request));
   }
 
   /** At the leader. Most puts are nothing but a Set, which is written and applied for a fraction of a transaction's price. */
@@ -165,6 +180,12 @@ export class EtcdStore {
     throw new Error("the store answered a put with another operation");
   }
 
+  async deleteRange(request: DeleteRangeRequest, context: HandlerContext): Promise<DeleteRangeResponse> {
+    const response = await this.single({ case: "requestDeleteRange", value: request }, context);
+    if (response.case === "responseDeleteRange") return response.value;
+    throw new Error("the store responded to a deletion with another operation");
+  }
+
   /** A transaction of one operation. */
   async single(request: RequestOp["request"], context: HandlerContext): Promise<ResponseOp["response"]> {
     const success = [create(RequestOpSchema, { request })];
@@ -190,54 +211,13 @@ export class EtcdStore {
    * A checksum of every key and what it had at a revision, the same on every node.
    * @param given 0n: now
    */
-  hash(given: bigint): Promise<Checksum> {
-    return retryCompacted(given, () => this.#hashOnce(given));
-  }
-
-  async #hashOnce(given: bigint): Promise<Checksum> {
-    const { machine, clock } = this.parts;
-    const revision = given > 0n ? given : machine.revision;
-    if (revision > machine.revision) throw futureRevision();
-    let hash = 0;
-    for (let span: KeySpan | undefined = EVERY_KEY; span !== undefined; ) {
-      const page = machine.range({
-        span,
-        revision,
-        limit: HASHED_ENTRIES,
-        maxBytes: HASHED_BYTES,
-        keysOnly: false,
-      });
-      for (const { key, ...record } of page.entries) {
-        hash = crc32(toBinary(KeyValueSchema, etcdKeyValue(key, record)), hash);
-      }
-      const last = page.more ? page.entries.at(-1) : undefined;
-      span = last && spanAfter(EVERY_KEY, last.key);
-      await new Promise<void>((resolve) => clock.soon(resolve));
-    }
-    return { hash, revision };
-  }
-
-  /** What is on its way meanwhile is not seen: two writes at the same time can still bring a large value under a lease. */
-  async #checkLeasedValue(txn: TxnRequest, call: ProposeOptions): Promise<void> {
-    if (this.#leasedValueProblemOf(txn) === undefined) return;
-    // A new leader may not have applied yet what allows it.
-    await this.parts.node.readIndex(call);
-    const problem = this.#leasedValueProblemOf(txn);
-    if (problem !== undefined) throw new RaftNodeError("invalidArgument", problem);
-  }
-
-  #leasedValueProblemOf(txn: TxnRequest): string | undefined {
-    if (!putsOf(txn).some(({ ignoreValue, ignoreLease }) => ignoreValue !== ignoreLease)) return undefined;
-    const { machine } = this.parts;
-    const { restoredRevisions } = machine;
-    const read = (key: string) => machine.get(key);
-    return txnLeasedValueProblem({ restoredRevisions, read, records: (span) => machine.records(span) }, txn);
+  async hash(given: bigint, context: HandlerContext): Promise<Checksum> {
+    return this.#read(context, (view) => readChecksum(view, given));
   }
 
   /**
    * A new etcd is at revision 1, and clients rely on that: a client that campaigns or wants a lock creates a key, and waits for
-   * those that were created before. For a key of revision 1, that would be up to revision 0, which means "up to any". So the
-   * first ones are made by a key that comes and goes.
+   * those that were created before. For a key of revision 1, that would be up to revision 0, which means "up to any".
    */
   async #skipFirstRevision(call: ProposeOptions): Promise<void> {
     const { machine, node, writer } = this.parts;
@@ -245,7 +225,10 @@ export class EtcdStore {
     // A new leader may not have applied yet what was written.
     await node.readIndex(call);
     if (machine.revision > 0n) return;
-    const commands = [encodeSet(NO_KEY, new Uint8Array(0)), encodeDelete(NO_KEY)];
+    // Until every member has reported its version, only a key that comes and goes can use up a revision.
+    const commands = (await writer.supports(MULTI_VERSION))
+      ? [encodeEtcdTxn(create(TxnRequestSchema))]
+      : [encodeSet(NO_KEY, new Uint8Array(0)), encodeDelete(NO_KEY)];
     await Promise.all(commands.map((command) => writer.propose(command, call)));
   }
 
@@ -262,42 +245,10 @@ export class EtcdStore {
     };
   }
 
-  async #read(request: RangeRequest): Promise<RangeResponse> {
+  #read<T>(context: HandlerContext, work: (view: KvReadView) => Work<T>): T | Promise<T> {
     const { machine, clock } = this.parts;
-    const newest = machine.revision;
-    const revision = request.revision > 0n ? request.revision : newest;
-    if (revision > newest) {
-      throw futureRevision();
-    }
-    const read: ReadPage = (span, limit, maxBytes, keysOnly) =>
-      machine.range({ span, revision, limit, maxBytes, keysOnly });
-    const reading = readEtcdRange(read, request);
-    for (;;) {
-      const step = reading.next();
-      if (step.done === true) return { ...step.value, header: etcdHeader(this.parts, newest) };
-      if (step.value.bytes > MAX_RANGE_BYTES) {
-        const problem = "the range holds more than 64 MiB: ask for it in parts, with a limit";
-        throw new RaftNodeError("tooLarge", problem);
-      }
-      await new Promise<void>((resolve) => clock.soon(resolve));
-    }
+    return runInTurns(machine.read(work), clock, context);
   }
-}
-
-/** @param revision that is read; 0n: the newest, which may be forgotten before all is read, and then there is a newer one */
-async function retryCompacted<T>(revision: bigint, read: () => Promise<T>): Promise<T> {
-  for (let attempts = 1; ; attempts += 1) {
-    try {
-      return await read();
-    } catch (error) {
-      const isOutdated = error instanceof ServiceError && error.reason === "compacted";
-      if (!isOutdated || revision > 0n || attempts === MAX_ATTEMPTS) throw error;
-    }
-  }
-}
-
-function futureRevision(): ConnectError {
-  return etcdError("etcdserver: mvcc: required revision is a future revision", Code.OutOfRange);
 }
 
 function requestTooLarge(): ConnectError {
@@ -316,10 +267,9 @@ function withHeaders(txn: TxnResponse, header: ResponseHeader): TxnResponse {
 
 /** Whether a Set does the same. What cannot be done at all is no such put: the transaction refuses it in etcd's words. */
 function isPlainPut(request: PutRequest, maxValueBytes: number): boolean {
-  const { key, value, lease, prevKv, ignoreValue, ignoreLease } = request;
+  const { key, value, prevKv, ignoreValue, ignoreLease } = request;
   if (prevKv || ignoreValue || ignoreLease || value.length > maxValueBytes) return false;
-  const isSetKey = key.length > 0 && keyLengthProblem(key.length) === undefined && isUtf8(key);
-  return isSetKey && leasedValueProblem(lease, value) === undefined;
+  return key.length > 0 && keyLengthProblem(key.length) === undefined && isUtf8(key);
 }
 
 function checkTxn(txn: TxnRequest, maxValueBytes: number): void {
@@ -341,10 +291,6 @@ function operationsOf({ success, failure }: TxnRequest): RequestOp["request"][] 
 
 function isReadOnly(txn: TxnRequest): boolean {
   return operationsOf(txn).every((request) => request.case === "requestRange");
-}
-
-function putsOf(txn: TxnRequest): PutRequest[] {
-  return operationsOf(txn).flatMap((request) => (request.case === "requestPut" ? [request.value] : []));
 }
 
 function refuse(problem: string | undefined): void {

@@ -4,7 +4,7 @@
 import { isUtf8 } from "node:buffer";
 import type { KeyRange } from "../../gen/service_pb.js";
 import { keyBytes } from "./kv-key.js";
-import { keyProblem, MAX_KEY_BYTES } from "./kv-limits.js";
+import { type CommandLimits, keyProblem, LIMITS } from "./kv-limits.js";
 
 export interface KeySpan {
   /** The first key that may belong. */
@@ -19,16 +19,16 @@ export interface KeySpan {
 }
 
 /** What is wrong with a range, as a sentence; undefined when nothing is. Every node must decide alike. */
-export function keyRangeProblem(range: KeyRange | undefined): string | undefined {
+export function keyRangeProblem(range: KeyRange | undefined, limits = LIMITS): string | undefined {
   const chosen = range?.range;
   switch (chosen?.case) {
     case "key":
-      return keyProblem(chosen.value);
+      return keyProblem(chosen.value, limits);
     case "prefix":
-      return lengthProblem("prefix", chosen.value);
+      return lengthProblem("prefix", chosen.value, limits);
     case "interval": {
       const { start, end } = chosen.value;
-      const problem = lengthProblem("start", start) ?? lengthProblem("end", end);
+      const problem = lengthProblem("start", start, limits) ?? lengthProblem("end", end, limits);
       if (problem !== undefined || end === "") return problem;
       if (Buffer.compare(Buffer.from(start), Buffer.from(end)) < 0) return undefined;
       return `the interval from ${JSON.stringify(start)} to ${JSON.stringify(end)} is empty: its end must come behind its start`;
@@ -84,7 +84,7 @@ function isWithin(key: Buffer, start: Buffer, end: Buffer | undefined): boolean 
   return Buffer.compare(start, key) <= 0 && (end === undefined || Buffer.compare(key, end) < 0);
 }
 
-function lengthProblem(name: string, text: string): string | undefined {
-  if (Buffer.byteLength(text, "utf8") <= MAX_KEY_BYTES) return undefined;
-  return `${name} has more than ${MAX_KEY_BYTES.toLocaleString("en")} bytes of UTF-8: no key is that long`;
+function lengthProblem(name: string, text: string, { maxKeyBytes }: CommandLimits): string | undefined {
+  if (Buffer.byteLength(text, "utf8") <= maxKeyBytes) return undefined;
+  return `${name} has more than ${maxKeyBytes.toLocaleString("en")} bytes of UTF-8: no key is that long`;
 }

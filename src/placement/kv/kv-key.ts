@@ -44,6 +44,11 @@ export function keyBytes(text: string): Buffer {
   return bytes.subarray(0, length);
 }
 
+/** The length of `keyBytes`. */
+export function keyLength(text: string): number {
+  return text.isWellFormed() ? Buffer.byteLength(text, "utf8") : keyBytes(text).length;
+}
+
 /** How many bytes from here on are one character; 0: none. */
 function sequenceAt(key: Buffer, at: number): number {
   const first = key[at] ?? 0;

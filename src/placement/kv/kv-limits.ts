@@ -1,10 +1,10 @@
 // How large keys, values, transactions, sessions and pages may be. What is part of the replicated state machine is no
 // option: every node must draw the same line.
 
-/** Bytes of UTF-8. LMDB could take 1,978. */
-export const MAX_KEY_BYTES = 1_024;
-/** Bytes. An option of the service, not of the state machine. */
-export const DEFAULT_MAX_VALUE_BYTES = 1024 * 1024;
+/** Bytes of UTF-8. */
+export const MAX_KEY_BYTES = 16 * 1024;
+/** Bytes, as for a request of etcd. An option of the service, not of the state machine. */
+export const DEFAULT_MAX_VALUE_BYTES = 1.5 * 1024 * 1024;
 /** The most that this option may allow. */
 export const MAX_VALUE_BYTES = 8 * 1024 * 1024;
 
@@ -17,23 +17,56 @@ export function commandLimitBytes(maxValueBytes: number): number {
   return Math.max(MIN_COMMAND_LIMIT_BYTES, maxValueBytes + COMMAND_OVERHEAD_BYTES);
 }
 
+/** The limits that depend on the format of commands. */
+export interface CommandLimits {
+  readonly maxKeyBytes: number;
+  readonly maxLeasedValueBytes: number;
+  /** Whether every deletion of a range is bounded, and not only one that has a limit or returns its entries. */
+  readonly boundsDeletions: boolean;
+  /** Of what an etcd transaction that writes may return. It is encoded on every node, and must fit into a forwarded response. */
+  readonly maxEtcdResultBytes: number;
+  /** Whether that counts previous values and the overhead of entries too. */
+  readonly measuresWholeResult: boolean;
+}
+
+export const LIMITS: CommandLimits = {
+  maxKeyBytes: MAX_KEY_BYTES,
+  maxLeasedValueBytes: Number.POSITIVE_INFINITY,
+  boundsDeletions: false,
+  maxEtcdResultBytes: 12 * 1024 * 1024,
+  measuresWholeResult: true,
+};
+
+export const LIMITS_BEFORE_FORMAT_5: CommandLimits = {
+  maxKeyBytes: 1_024,
+  maxLeasedValueBytes: 16 * 1024,
+  boundsDeletions: true,
+  maxEtcdResultBytes: 4 * 1024 * 1024,
+  measuresWholeResult: false,
+};
+
 /** What is wrong with a key, as a sentence; undefined when nothing is. */
-export function keyProblem(key: string): string | undefined {
-  if (key === "") return `key is empty: give 1 to ${MAX_KEY_BYTES.toLocaleString("en")} bytes of UTF-8`;
+export function keyProblem(key: string, limits = LIMITS): string | undefined {
+  const { maxKeyBytes } = limits;
+  if (key === "") return `key is empty: give 1 to ${maxKeyBytes.toLocaleString("en")} bytes of UTF-8`;
   // No string is longer in UTF-16 units than in UTF-8 bytes: spares counting a hopeless one.
-  return keyLengthProblem(key.length > MAX_KEY_BYTES ? key.length : Buffer.byteLength(key, "utf8"));
+  return keyLengthProblem(key.length > maxKeyBytes ? key.length : Buffer.byteLength(key, "utf8"), limits);
 }
 
 /** Likewise, of one that is given as bytes. */
-export function keyLengthProblem(bytes: number): string | undefined {
-  if (bytes <= MAX_KEY_BYTES) return undefined;
-  return `key has more than ${MAX_KEY_BYTES.toLocaleString("en")} bytes of UTF-8 (at least ${bytes.toLocaleString("en")}): use a shorter one`;
+export function keyLengthProblem(bytes: number, { maxKeyBytes } = LIMITS): string | undefined {
+  if (bytes <= maxKeyBytes) return undefined;
+  return `key has more than ${maxKeyBytes.toLocaleString("en")} bytes of UTF-8 (at least ${bytes.toLocaleString("en")}): use a shorter one`;
 }
 
 /** What is wrong with a value under this lease, as a sentence; undefined when nothing is. */
-export function leasedValueProblem(leaseId: bigint, value: Uint8Array): string | undefined {
-  if (leaseId === 0n || value.length <= MAX_LEASED_VALUE_BYTES) return undefined;
-  const [size, limit] = [value.length, MAX_LEASED_VALUE_BYTES].map((bytes) => bytes.toLocaleString("en"));
+export function leasedValueProblem(
+  leaseId: bigint,
+  value: Uint8Array,
+  limits: CommandLimits,
+): string | undefined {
+  if (leaseId === 0n || value.length <= limits.maxLeasedValueBytes) return undefined;
+  const [size, limit] = [value.length, limits.maxLeasedValueBytes].map((bytes) => bytes.toLocaleString("en"));
   return `value has ${size} bytes, with a lease at most ${limit} are allowed: keep larger ones without a lease`;
 }
 
@@ -44,10 +77,7 @@ export const MAX_TXN_OPERATIONS = 128;
 export const MAX_TXN_RANGE_ENTRIES = 1_000;
 export const MAX_TXN_RESULT_BYTES = 4 * 1024 * 1024;
 
-/**
- * What one command may delete, however it names the keys. Part of the replicated state machine too. The values are in memory
- * for a moment; the events of one revision are told in one message, and so is what a client wants to have back.
- */
+/** What the bounded deletions of one command may delete: see `CommandLimits.boundsDeletions`. Part of the replicated state machine too. */
 export const MAX_DELETED_KEYS = 10_000;
 export const MAX_DELETED_BYTES = 64 * 1024 * 1024;
 export const MAX_DELETED_EVENT_BYTES = 3.5 * 1024 * 1024;
@@ -63,13 +93,9 @@ export const MAX_SESSION_RESULTS = 1_024;
 /** Of one result; a larger one is remembered without its answer. */
 export const MAX_KEPT_RESULT_BYTES = 16 * 1024;
 
-/**
- * Leases: part of the replicated state machine too. The values that go when a lease does are in memory for a moment, all
- * at once, which is why they are small and few.
- */
+/** Leases: part of the replicated state machine too. */
 export const MAX_KEYS_PER_LEASE = 10_000;
 export const MAX_LEASED_KEYS = 1_000_000;
-export const MAX_LEASED_VALUE_BYTES = 16 * 1024;
 
 /** Users, roles and what they open, together: part of the replicated state machine too. Written with every change of the store. */
 export const MAX_AUTH_BYTES = 256 * 1024;

@@ -26,7 +26,7 @@ export function kvMetrics(machine: KvStateMachine): (text: PrometheusText) => vo
       "The oldest revision from which a watch can start.",
       history.floor + 1n,
     );
-    text.gauge("mvcc_history_bytes", "Memory of the recent changes kept for watches.", history.bytes);
+    text.gauge("mvcc_history_bytes", "Size of the change log, which holds the history.", history.bytes);
     text.gauge("mvcc_watchers_total", "Watches on this node.", history.listeners);
   };
 }

@@ -1,12 +1,15 @@
 // A record of the store as the services show it.
 
-import { NO_BYTES } from "../../core/messages.js";
 import type { KvRecord } from "../../gen/records_pb.js";
 import type { KeyValue } from "../../gen/service_pb.js";
+import type { KeyRecord } from "./tables/kv-reader.js";
 
-export function keyValue(key: string, record: KvRecord, keysOnly = false): KeyValue {
-  const { createRevision, modRevision, version, leaseId } = record;
-  const value = keysOnly ? NO_BYTES : record.value;
+export function keyValues(entries: readonly KeyRecord[]): KeyValue[] {
+  return entries.map(({ key, record }) => keyValue(key, record));
+}
+
+export function keyValue(key: string, record: KvRecord): KeyValue {
+  const { value, createRevision, modRevision, version, leaseId } = record;
   return {
     $typeName: "raftnode.v1.KeyValue",
     key,

@@ -29,15 +29,16 @@ import {
   encodeTxn,
   RANGE_DELETIONS,
 } from "./commands/kv-command.js";
-import { txnProblem } from "./commands/kv-transaction.js";
+import { txnProblem } from "./commands/kv-service-txn.js";
 import { detectIsolation, watchChanges } from "./history/kv-watch.js";
 import { keyRangeProblem, keySpan } from "./kv-key-range.js";
-import { DEFAULT_MAX_VALUE_BYTES, keyProblem, leasedValueProblem } from "./kv-limits.js";
+import { DEFAULT_MAX_VALUE_BYTES, keyProblem } from "./kv-limits.js";
 import type { KvStateMachine } from "./kv-state-machine.js";
 import { type IdentifiedStore, requireSameStore } from "./kv-store-id.js";
+import { runInTurns } from "./kv-work.js";
 import { KvWriter, type ProposingNode } from "./kv-writer.js";
 import { leaseCalls } from "./leases/kv-lease-calls.js";
-import { checkRange, readRange } from "./ranges/kv-range-pages.js";
+import { checkRange, readRangePage } from "./ranges/kv-range-pages.js";
 import { limitTxnResponse, splitResponse, txnResponseProblem } from "./ranges/kv-response-limits.js";
 
 export interface KvRoutesOptions {
@@ -50,6 +51,7 @@ export interface KvRoutesOptions {
     | "get"
     | "exists"
     | "range"
+    | "read"
     | "revision"
     | "restoredRevisions"
     | "history"
@@ -58,7 +60,7 @@ export interface KvRoutesOptions {
     | "commandFormats"
   > &
     IdentifiedStore;
-  /** Default 1 MiB. */
+  /** Default 1.5 MiB. */
   readonly maxValueBytes?: number | undefined;
   /** Watches on this node at a time; more are refused with `inboxFull`. Default 10,000. */
   readonly maxWatches?: number | undefined;
@@ -87,7 +89,6 @@ export function kvRoutes(options: KvRoutesOptions): (router: ConnectRouter) => v
         calls.local("write", context, () => {
           checkKey(request.key);
           checkValue(request.value, maxValueBytes);
-          refuse(leasedValueProblem(request.leaseId, request.value));
         });
         return calls.write(context, {
           withoutSignal: true,
@@ -174,7 +175,9 @@ export function kvRoutes(options: KvRoutesOptions): (router: ConnectRouter) => v
         const { revision } = calls.local("read", context, () => checkRange(request));
         // This node may not be as far as the one that gave the page before.
         const isBehind = revision !== undefined && revision > machine.revision;
-        return calls.read(context, isBehind ? {} : request, () => readRange(machine, request));
+        return calls.read(context, isBehind ? {} : request, () =>
+          runInTurns(readRangePage(machine, request), clock, context),
+        );
       },
       watch: (request, context) => watches.watch(request, context),
       ...leaseCalls({ calls, writer, machine }),

@@ -1,16 +1,16 @@
-// The key-value store as a replicated state machine. Commands take effect in memory at once and reach LMDB a little
-// later (`disk/kv-write-behind.ts`): a write is acknowledged on the strength of the log alone, which keeps every command
-// until `durableIndex` has passed it, so a crash loses nothing: the commands are applied again.
+// The key-value store as a replicated state machine. Commands take effect in memory at once and reach LMDB later
+// (`disk/kv-write-behind.ts`). A write is acknowledged when the log has it, and the log keeps every command until
+// `durableIndex` has passed it, so after a crash the commands are applied again.
 
 import { randomBytes } from "node:crypto";
 import { statSync } from "node:fs";
 import { rm } from "node:fs/promises";
 import { join } from "node:path";
 import { InvariantViolation } from "../../core/errors.js";
-import type { LogIndex } from "../../core/types.js";
-import type { TxnRequest, TxnResponse } from "../../gen/etcd/rpc_pb.js";
-import type { KvRecord, KvStoreState } from "../../gen/records_pb.js";
+import { type LogIndex, minOf } from "../../core/types.js";
+import type { KvRecord } from "../../gen/records_pb.js";
 import { RaftNodeError } from "../../node/errors.js";
+import { systemClock } from "../../node/loop/system-clock.js";
 import type {
   Command,
   CommandFormats,
@@ -21,24 +21,24 @@ import type {
 import { isMissing, makeFolderDurable } from "../../storage/storage-files.js";
 import { toError } from "../../util/thrown.js";
 import type { KvAuth } from "../users/auth.js";
-import { encodeAllowFormat, type KvPage, type KvView, NEWEST_COMMAND_FORMAT } from "./commands/kv-command.js";
+import { encodeAllowFormat, NEWEST_COMMAND_FORMAT } from "./commands/kv-command.js";
 import { KvFileCompaction } from "./disk/kv-file-compaction.js";
-import { KvStore } from "./disk/kv-store.js";
+import type { KvStore } from "./disk/kv-store.js";
 import { KvStoreBuilder } from "./disk/kv-store-builder.js";
+import { openRecovered } from "./disk/kv-store-recovery.js";
 import { KvWriteBehind } from "./disk/kv-write-behind.js";
-import { KvWriteBuffer } from "./disk/kv-write-buffer.js";
 import type { KvWriteLimits } from "./disk/kv-write-limits.js";
 import type { KvHistory, KvHistoryLimits } from "./history/kv-history.js";
-import type { KeySpan } from "./kv-key-range.js";
 import type { KvSessions } from "./kv-sessions.js";
-import { type KvRangeQuery, KvState } from "./kv-state.js";
+import { type KvPage, type KvRangeQuery, type KvReadView, KvState } from "./kv-state.js";
+import { runInSlices, type Work } from "./kv-work.js";
 import type { LeaseReader } from "./leases/kv-leases.js";
 
 export interface KvStateMachineOptions extends KvWriteLimits {
   /** A folder of its own; made if it does not exist. */
   readonly dir: string;
   readonly logger?: Logger | undefined;
-  /** How many recent changes are kept in memory, for watchers and for reading at an earlier revision. */
+  /** How much history this node keeps at most, for watches and for reads of earlier revisions. */
   readonly history?: Partial<KvHistoryLimits> | undefined;
 }
 
@@ -49,34 +49,29 @@ export class KvStateMachine implements StateMachine {
   readonly commandFormats: CommandFormats;
   readonly #dir: string;
   readonly #logger: Logger | undefined;
-  readonly #writeBuffer = new KvWriteBuffer();
   readonly #state: KvState;
   /** Undefined for the moment in which one file takes the place of another. */
   #store: KvStore | undefined;
   readonly #writes: KvWriteBehind;
   readonly #compaction: KvFileCompaction;
+  /** As of the last call of `apply` that has ended. */
+  #appliedIndex: LogIndex = 0n;
+  #isCleaning = false;
+  /** The file is being closed or replaced, so nothing more may be written to it. */
+  #isStopping = false;
   #failure: Error | undefined;
 
   private constructor(options: KvStateMachineOptions, store: KvStore) {
     this.#dir = options.dir;
     this.#logger = options.logger;
-    this.#state = new KvState(
-      {
-        get: (key) => this.get(key),
-        put: (key, record) => this.#writeBuffer.put(key, record),
-        stored: (span) => this.#openStore().range(span),
-        changes: (span) => this.#writeBuffer.within(span),
-      },
-      options.history,
-    );
+    this.#state = new KvState(options.history, () => this.#openStore());
     this.#writes = new KvWriteBehind(
       {
         state: this.#state,
-        buffer: this.#writeBuffer,
         store: () => this.#openStore(),
         throwIfFailed: () => this.#throwIfFailed(),
         fail: (error) => this.#fail(error),
-        written: (changes, metadata, state) => this.#compaction.written(changes, metadata, state),
+        written: (rows, state) => this.#compaction.written(rows, state),
       },
       options,
     );
@@ -84,7 +79,6 @@ export class KvStateMachine implements StateMachine {
       dir: options.dir,
       store: () => this.#openStore(),
       betweenWrites: (run) => this.#writes.betweenWrites(run),
-      history: () => this.#writes.durableHistory(),
       replace: (replacement) => {
         this.#store = replacement;
       },
@@ -110,7 +104,7 @@ export class KvStateMachine implements StateMachine {
     await KvStoreBuilder.discardLeftovers(options.dir);
     await KvFileCompaction.discardLeftovers(options.dir);
     if (isMissing(storePath(options.dir))) await beginBlank(options.dir);
-    const store = await KvStore.open(storePath(options.dir));
+    const store = await openRecovered(storePath(options.dir));
     try {
       return new KvStateMachine(options, store);
     } catch (error) {
@@ -120,11 +114,11 @@ export class KvStateMachine implements StateMachine {
   }
 
   get appliedIndex(): LogIndex {
-    return this.#writes.appliedIndex;
+    return this.#appliedIndex;
   }
 
   get durableIndex(): LogIndex {
-    return this.#writes.durableIndex;
+    return minOf(this.#writes.durableIndex, this.#appliedIndex);
   }
 
   /** Of the last write applied; 0 for a store that was never written to. */
@@ -182,7 +176,7 @@ export class KvStateMachine implements StateMachine {
     return this.#state.auth;
   }
 
-  /** The recent changes. To be read only. */
+  /** To be read only. */
   get history(): KvHistory {
     return this.#state.history;
   }
@@ -192,40 +186,33 @@ export class KvStateMachine implements StateMachine {
   }
 
   /**
-   * The first entries of a span, in key order, as of `appliedIndex` or of an earlier revision.
-   * @throws StorageFault; ServiceError `compacted` when the revision is too long ago.
+   * The first entries of a span in key order, as of `revision` or an earlier one. It reads without a pause: use `read` for much.
+   * @throws StorageFault; ServiceError `compacted`
    */
   range(query: KvRangeQuery): KvPage {
     return this.#state.range(query);
   }
 
-  /** The record under `key` as of `appliedIndex`. Do not change its bytes. @throws StorageFault */
+  /** Work on a consistent view of the store, which the caller may pause. It must run to its end, or until it throws. */
+  read<T>(work: (view: KvReadView) => Work<T>): Work<T> {
+    return this.#state.read(work);
+  }
+
+  /** The record of a key as of `revision`. Do not change its bytes. @throws StorageFault */
   get(key: string): KvRecord | undefined {
-    const known = this.#lookUp(key);
-    return known === undefined ? this.#openStore().read(key) : known.record;
-  }
-
-  /** All of a span as of `appliedIndex`, in key order. To be walked in one go; do not change their bytes. @throws StorageFault */
-  records(span: KeySpan): ReturnType<KvView["records"]> {
-    return this.#state.records(span);
-  }
-
-  /** The answer to a transaction of etcd's API that only reads, as of `appliedIndex`, or why there is none. @throws StorageFault */
-  readTxn(txn: TxnRequest): TxnResponse | string {
-    return this.#state.readTxn(txn);
+    return this.#state.get(key);
   }
 
   exists(key: string): boolean {
-    const known = this.#lookUp(key);
-    return known === undefined ? this.#openStore().has(key) : known.record !== undefined;
+    return this.#state.get(key) !== undefined;
   }
 
   apply(
     commands: readonly Command[],
     appliedIndex: LogIndex,
   ): readonly Uint8Array[] | Promise<readonly Uint8Array[]> {
-    if (this.#writes.hasRoom) return this.#applyNow(commands, appliedIndex);
-    return this.#writes.waitForRoom().then(() => this.#applyNow(commands, appliedIndex));
+    if (this.#writes.hasCapacity) return this.#applyInSlices(commands, appliedIndex);
+    return this.#writes.waitForCapacity().then(() => this.#applyInSlices(commands, appliedIndex));
   }
 
   /** Resolves when everything applied before the call is on disk. */
@@ -270,6 +257,7 @@ export class KvStateMachine implements StateMachine {
   }
 
   async close(): Promise<void> {
+    this.#isStopping = true;
     await this.#compaction.stop();
     try {
       if (this.#failure === undefined) await this.flush();
@@ -285,6 +273,7 @@ export class KvStateMachine implements StateMachine {
   }
 
   async #replaceStore(replace: (path: string) => Promise<void>): Promise<void> {
+    this.#isStopping = true;
     await this.#compaction.stop();
     // Nothing is applied meanwhile, so from here on no write begins by itself.
     await this.flush();
@@ -293,14 +282,18 @@ export class KvStateMachine implements StateMachine {
     try {
       await old.close();
       await replace(storePath(this.#dir));
-      this.#adopt(await KvStore.open(storePath(this.#dir)));
+      this.#adopt(await openRecovered(storePath(this.#dir)));
     } catch (error) {
       throw this.#fail(error);
     }
+    this.#isStopping = false;
     this.#compaction.resume();
   }
 
-  #applyNow(commands: readonly Command[], appliedIndex: LogIndex): readonly Uint8Array[] {
+  #applyInSlices(
+    commands: readonly Command[],
+    appliedIndex: LogIndex,
+  ): readonly Uint8Array[] | Promise<readonly Uint8Array[]> {
     this.#throwIfFailed();
     const first = commands[0]?.index ?? appliedIndex;
     if (appliedIndex < this.appliedIndex || first <= this.appliedIndex) {
@@ -308,42 +301,67 @@ export class KvStateMachine implements StateMachine {
         `asked to apply ${first} to ${appliedIndex}, but the state already contains ${this.appliedIndex}`,
       );
     }
-    const results = this.#applyWhole(commands);
-    this.#writes.applied(appliedIndex);
-    this.#state.history.wake();
-    this.#writes.schedule();
-    return results;
+    return runInSlices(this.#apply(commands, appliedIndex), {
+      clock: systemClock,
+      mustPause: () => this.#writes.isBatchFull,
+      pause: () => {
+        this.#state.history.wake();
+        return this.#pause();
+      },
+    });
   }
 
-  /** Or the store ends here: what a part of the commands has changed must not reach the disk, where all of them are still to come. */
-  #applyWhole(commands: readonly Command[]): readonly Uint8Array[] {
+  /** Any error ends the store, so that the effects of a command that failed halfway never count as applied on disk. */
+  *#apply(commands: readonly Command[], appliedIndex: LogIndex): Work<readonly Uint8Array[]> {
     try {
-      return this.#state.apply(commands);
+      const results = yield* this.#state.apply(commands);
+      this.#state.appliedIndex = appliedIndex;
+      this.#appliedIndex = appliedIndex;
+      this.#state.history.wake();
+      this.#cleanHistory();
+      this.#writes.schedule();
+      return results;
     } catch (error) {
-      throw this.#fail(error);
+      throw this.#failure ?? this.#fail(error);
     }
   }
 
-  /** What is in memory about a key; undefined: ask the disk. */
-  #lookUp(key: string): { readonly record: KvRecord | undefined } | undefined {
-    return this.#writeBuffer.lookUp(key) ?? this.#state.history.latest(key);
+  /** Between two slices of work that changes the tables. */
+  async #pause(): Promise<void> {
+    this.#writes.schedule();
+    await new Promise<void>((resolve) => systemClock.soon(resolve));
+    await this.#writes.waitForCapacity();
+    this.#throwIfFailed();
+  }
+
+  /** Cleans one page at once, and the rest in the background. */
+  #cleanHistory(): void {
+    if (this.#isCleaning || !this.#state.history.clean()) return;
+    this.#isCleaning = true;
+    const options = {
+      clock: systemClock,
+      mustPause: () => this.#writes.isBatchFull,
+      pause: () => this.#pause(),
+    };
+    void runInSlices(this.#cleanRemainingHistory(), options);
+  }
+
+  *#cleanRemainingHistory(): Work<void> {
+    try {
+      while (!this.#isStopping && this.#state.history.clean()) yield;
+      if (!this.#isStopping) this.#writes.schedule();
+    } catch (error) {
+      if (this.#failure === undefined) this.#fail(error);
+    } finally {
+      this.#isCleaning = false;
+    }
   }
 
   #adopt(store: KvStore): void {
-    const state: KvStoreState = store.readState();
-    this.#writeBuffer.clear();
     this.#store = store;
-    this.#writes.begin(state);
-    this.#state.revision = state.revision;
-    this.#state.recordCount = state.recordCount;
-    this.#state.commandFormat = Math.max(state.commandFormat, 1);
-    this.#state.storeId = state.storeId;
-    this.#state.sessions.load(state, store.readMetadata("session"));
-    this.#state.leases.load(store.readMetadata("lease"), store.leasedKeys);
-    this.#state.history.load(state.revision, store.readHistory(), (key) => store.read(key));
-    this.#state.compact(state.compactedRevision);
-    this.#state.restoredRevisions = state.restoredRevisions;
-    this.#state.auth.load(state.auth);
+    this.#state.load(store, store.summary);
+    this.#appliedIndex = this.#state.appliedIndex;
+    this.#writes.begin();
   }
 
   #openStore(): KvStore {

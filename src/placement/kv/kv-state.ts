@@ -1,157 +1,216 @@
-// The replicated state apart from the records: revisions, leases, users, sessions and recent changes; applies commands to all of it.
-// Records are behind an interface: the state machine has them in a file, the placement center for tests in a map.
+// The replicated state: the versions of all keys, leases, users and sessions. It applies commands, and serves reads. The state
+// machine gives it a file; without one, everything stays in memory.
 
-import type { TxnRequest, TxnResponse } from "../../gen/etcd/rpc_pb.js";
+import type { LogIndex } from "../../core/types.js";
 import type { KvRecord } from "../../gen/records_pb.js";
+import type { KeyValue } from "../../gen/service_pb.js";
+import { RaftNodeError } from "../../node/errors.js";
+import { systemClock } from "../../node/loop/system-clock.js";
 import type { Command } from "../../node/ports.js";
 import { StorageFault } from "../../storage/storage-fault.js";
 import { KvAuth } from "../users/auth.js";
 import {
   applyEncodedCommand,
   commandFormatProblem,
-  type KvPage,
   type KvView,
+  limitsOf,
+  MULTI_VERSION,
 } from "./commands/kv-command.js";
-import { readEtcdTxn } from "./commands/kv-etcd-txn.js";
+import type { ComparedStore } from "./commands/kv-comparison.js";
+import { persistentTables } from "./disk/kv-file-format.js";
+import { readMetadata } from "./disk/kv-metadata.js";
+import type { StoreFileSummary } from "./disk/kv-store-check.js";
 import { ValueArena } from "./disk/value-arena.js";
-import { type KvEvent, KvHistory, type KvHistoryLimits } from "./history/kv-history.js";
+import { KvHistory, type KvHistoryLimits } from "./history/kv-history.js";
 import type { KeySpan } from "./kv-key-range.js";
+import { keyValues } from "./kv-record.js";
 import { KvSessions } from "./kv-sessions.js";
+import { finish, type Work } from "./kv-work.js";
 import { KvLeases } from "./leases/kv-leases.js";
-import { merge, readPage } from "./ranges/kv-range.js";
+import { readRange } from "./ranges/kv-range.js";
+import { KvReader } from "./tables/kv-reader.js";
+import { KvVersions } from "./tables/kv-versions.js";
+import type { TableFile } from "./tables/rows.js";
 
-/** Part of a span of keys. */
+/** A part of a span of keys. */
 export interface KvRangeQuery {
   readonly span: KeySpan;
-  /** As the store was then; undefined: as it is. */
+  /** Undefined: the present one. */
   readonly revision?: bigint | undefined;
   readonly limit: number;
-  /** Keys and values; the first entry always fits. */
+  /** Of keys and values. The first entry always fits. */
   readonly maxBytes: number;
   readonly keysOnly: boolean;
 }
 
-export interface KvRecords {
-  get(key: string): KvRecord | undefined;
-  /** Undefined deletes. */
-  put(key: string, record: KvRecord | undefined): void;
-  /** In key order, without what `changes` has. */
-  stored(span: KeySpan): Iterable<{ readonly key: Buffer; readonly open: () => KvRecord }>;
-  /** What takes the place of `stored`; undefined stands for "deleted". */
-  changes(span: KeySpan): Map<string, KvRecord | undefined>;
+export interface KvPage {
+  readonly entries: readonly KeyValue[];
+  /** Whether `limit` or `maxBytes` left entries out. */
+  readonly more: boolean;
+  /** Of keys and values, approximately. */
+  readonly bytes: number;
+}
+
+/** The store as it was when a read began. It stays so until the read ends, whatever is written or compacted. */
+export interface KvReadView extends ComparedStore {
+  readonly revision: bigint;
+  /** @param revision not above that of the view. @throws ServiceError `compacted` */
+  at(revision: bigint): KvReader;
 }
 
 export class KvState {
   readonly sessions = new KvSessions();
   readonly leases = new KvLeases();
   readonly auth = new KvAuth();
+  readonly versions: KvVersions;
   readonly history: KvHistory;
-  /** Of the last write applied. */
-  revision = 0n;
+  /** This and the following numbers do not include a command that is still being applied. */
+  appliedIndex: LogIndex = 0n;
   recordCount = 0n;
   commandFormat = 1;
   storeId = 0n;
   compactedRevision = 0n;
   /** With which it began each time that it was restored from a backup. */
   restoredRevisions: readonly bigint[] = [];
+  readonly #file: (() => TableFile) | undefined;
   readonly #arena = new ValueArena();
-  readonly #records: KvRecords;
+  /** By the command that is being applied. */
+  #addedRecords = 0;
+  #loads = 0;
 
-  constructor(records: KvRecords, history: Partial<KvHistoryLimits> | undefined) {
-    this.#records = records;
-    this.history = new KvHistory(history);
+  constructor(history?: Partial<KvHistoryLimits>, file?: () => TableFile) {
+    this.#file = file;
+    this.versions = new KvVersions(file);
+    this.history = new KvHistory(history, systemClock, this.versions);
   }
 
-  /** @throws ServiceError `compacted` when the revision is too long ago; what the records throw */
-  range(query: KvRangeQuery): KvPage {
-    const { span, revision = this.revision } = query;
-    const changes = this.#records.changes(span);
-    if (revision < this.revision) {
-      for (const [key, record] of this.history.undo(revision, (key) => span.includes(key))) {
-        changes.set(key, record);
+  /** Of the last write applied. */
+  get revision(): bigint {
+    return this.history.head;
+  }
+
+  /** Replaces everything by the contents of a file. @throws StorageFault */
+  load(file: TableFile, summary: StoreFileSummary): void {
+    const { state } = summary;
+    this.#loads += 1;
+    this.appliedIndex = state.appliedIndex;
+    this.recordCount = state.recordCount;
+    this.commandFormat = Math.max(state.commandFormat, 1);
+    this.storeId = state.storeId;
+    this.compactedRevision = state.compactedRevision;
+    this.restoredRevisions = state.restoredRevisions;
+    this.sessions.load(state, readMetadata(file, "session"));
+    this.leases.load(readMetadata(file, "lease"), summary.leasedKeys);
+    this.versions.load(state.revision, summary, persistentTables(this.commandFormat));
+    this.history.load(state.revision, state.compactedRevision);
+    this.auth.load(state.auth);
+  }
+
+  /** @throws StorageFault */
+  get(key: string): KvRecord | undefined {
+    return this.versions.recordAt(key, this.revision);
+  }
+
+  /** @throws what `work` throws; RaftNodeError `readDropped` if a snapshot replaces the state meanwhile */
+  *read<T>(work: (view: KvReadView) => Work<T>): Work<T> {
+    const { revision, restoredRevisions } = this;
+    const loads = this.#loads;
+    const releases: (() => void)[] = [];
+    const at = (wanted: bigint): KvReader => {
+      releases.push(this.history.hold(wanted));
+      return new KvReader(this.versions, wanted);
+    };
+    try {
+      const reading = work({ revision, restoredRevisions, reader: at(revision), at });
+      for (;;) {
+        const step = reading.next();
+        if (step.done === true) return step.value;
+        yield;
+        if (this.#loads !== loads)
+          throw new RaftNodeError("readDropped", "the state was replaced by a snapshot; retry");
       }
+    } finally {
+      for (const release of releases) release();
     }
-    return readPage(this.#records.stored(span), changes, query);
   }
 
-  /** As `readEtcdTxn`. */
-  readTxn(txn: TxnRequest): TxnResponse | string {
-    return readEtcdTxn(this.#view([]), txn);
+  /** Reads without a pause. @throws StorageFault; ServiceError `compacted` */
+  range(query: KvRangeQuery): KvPage {
+    const { revision = this.revision } = query;
+    const { entries, more, bytes } = finish(this.read(({ at }) => readRange(at(revision), query)));
+    return { entries: keyValues(entries), more, bytes };
   }
 
-  /** Watches are notified by `history.wake`. @throws StorageFault when the members use commands that are not known here */
-  apply(commands: readonly Command[]): readonly Uint8Array[] {
-    const events: KvEvent[] = [];
-    const view = this.#view(events);
-    const results = commands.map((command) => {
-      const result = applyEncodedCommand(view, this.sessions, command);
-      if (view.revision === this.revision) return result;
-      this.revision = view.revision;
-      // Of the right size: an array that has grown keeps room for more.
-      this.history.append(events.slice());
-      events.length = 0;
-      return result;
-    });
-    this.commandFormat = view.commandFormat;
+  /**
+   * The caller notifies the watches by `history.wake`, at every pause and at the end.
+   * @throws StorageFault if the members use commands that this version does not know
+   */
+  *apply(commands: readonly Command[]): Work<readonly Uint8Array[]> {
+    const view = this.#view();
+    const results: Uint8Array[] = [];
+    for (const command of commands) {
+      this.appliedIndex = command.index - 1n;
+      const applying = applyEncodedCommand(view, this.sessions, command);
+      // A file of an earlier format must never hold a part of a revision.
+      results.push(this.commandFormat >= MULTI_VERSION ? yield* applying : finish(applying));
+      this.#complete(view, command.index);
+    }
+    return results;
+  }
+
+  #complete(view: KvView, index: LogIndex): void {
+    this.appliedIndex = index;
     this.storeId = view.storeId;
+    if (this.#addedRecords !== 0) this.recordCount += BigInt(this.#addedRecords);
+    this.#addedRecords = 0;
+    if (view.revision > this.revision) this.history.commit();
+    if (view.compactedRevision > this.compactedRevision) {
+      this.compactedRevision = view.compactedRevision;
+      this.history.compact(view.compactedRevision);
+    }
+    if (view.commandFormat === this.commandFormat) return;
     const problem = commandFormatProblem(view.commandFormat);
     if (problem !== undefined) {
       const remedy = "start the node with the version of the other members";
       throw new StorageFault("version", { file: "the log", problem, remedy });
     }
-    if (view.compactedRevision > this.compactedRevision) this.compact(view.compactedRevision);
-    return results;
+    this.commandFormat = view.commandFormat;
+    view.limits = limitsOf(view.commandFormat);
+    if (this.#file !== undefined) this.versions.persist(persistentTables(view.commandFormat));
   }
 
-  compact(revision: bigint): void {
-    this.compactedRevision = revision;
-    this.history.compact(revision);
-  }
-
-  /** In key order. To be walked in one go. */
-  *records(span: KeySpan): Generator<{ readonly key: string; readonly record: KvRecord }> {
-    const changes = this.#records.changes(span);
-    for (const { key, open } of merge(this.#records.stored(span), changes)) yield { key, record: open() };
-  }
-
-  /** @param events what is written through it */
-  #view(events: KvEvent[]): KvView {
+  #view(): KvView {
     const view: KvView = {
       revision: this.revision,
       commandFormat: this.commandFormat,
+      limits: limitsOf(this.commandFormat),
       storeId: this.storeId,
       compactedRevision: this.compactedRevision,
       restoredRevisions: this.restoredRevisions,
       leases: this.leases,
       auth: this.auth,
-      read: (key) => this.#records.get(key),
-      write: (key, value, before, leaseId) =>
-        events.push(this.#change(key, value, before, view.revision, leaseId)),
-      range: (span, limit, maxBytes, keysOnly) => this.range({ span, limit, maxBytes, keysOnly }),
-      records: (span) => this.records(span),
+      reader: new KvReader(this.versions),
+      put: (key, value, leaseId, previous) => {
+        const modRevision = this.revision + 1n;
+        const record: KvRecord = {
+          $typeName: "raftnode.records.v1.KvRecord",
+          value: this.#arena.copy(value),
+          createRevision: previous?.createRevision ?? modRevision,
+          modRevision,
+          version: (previous?.version ?? 0n) + 1n,
+          leaseId,
+        };
+        this.#write(view, key, record, previous);
+      },
+      remove: (key, previous) => this.#write(view, key, undefined, previous),
     };
     return view;
   }
 
-  #change(
-    key: string,
-    value: Uint8Array | undefined,
-    previous: KvRecord | undefined,
-    revision: bigint,
-    leaseId: bigint,
-  ): KvEvent {
-    this.leases.move(key, previous?.leaseId ?? 0n, leaseId);
-    if (previous === undefined) this.recordCount += 1n;
-    if (value === undefined) this.recordCount -= 1n;
-    const record: KvRecord | undefined = value && {
-      $typeName: "raftnode.records.v1.KvRecord",
-      value: this.#arena.copy(value),
-      createRevision: previous?.createRevision ?? revision,
-      modRevision: revision,
-      version: (previous?.version ?? 0n) + 1n,
-      leaseId,
-    };
-    this.#records.put(key, record);
-    return { key, record, previous };
+  #write(view: KvView, key: string, record: KvRecord | undefined, previous: KvRecord | undefined): void {
+    view.revision = this.revision + 1n;
+    this.leases.move(key, previous?.leaseId ?? 0n, record?.leaseId ?? 0n);
+    this.#addedRecords += Number(record !== undefined) - Number(previous !== undefined);
+    this.history.write({ key, record, previous });
   }
 }

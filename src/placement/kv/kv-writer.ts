@@ -13,7 +13,13 @@ import type { CommandFormatMonitor } from "../../services/command-formats.js";
 import { ServiceError } from "../../services/connect-errors.js";
 import type { AuthorizedCall } from "../../services/leader/current-rules.js";
 import { type AccessState, callerOf, denialOf, throwIfDenied, withCaller } from "../users/command-caller.js";
-import { COMPACTIONS, decodeResult, encodeCompact, MULTI_VERSION } from "./commands/kv-command.js";
+import {
+  COMPACTIONS,
+  decodeResult,
+  encodeCompact,
+  exceedsEarlierLimits,
+  MULTI_VERSION,
+} from "./commands/kv-command.js";
 import { Lessor, type LessorNode, type LessorOptions, leaseNotFound } from "./leases/kv-lessor.js";
 
 /** What is asked of the node here; a RaftNode fits. */
@@ -61,8 +67,10 @@ export class KvWriter {
    * @param format of the command; see `NEWEST_COMMAND_FORMAT`
    */
   propose(command: Uint8Array, call: ProposeOptions & AuthorizedCall, format = 1): Promise<KvResult> {
-    if (format <= this.#options.machine.commandFormats.allowed) return this.#propose(command, call);
-    return this.#requireFormat(format).then(() => this.#propose(command, call));
+    const { allowed } = this.#options.machine.commandFormats;
+    const needed = allowed < MULTI_VERSION && exceedsEarlierLimits(command) ? MULTI_VERSION : format;
+    if (needed <= allowed) return this.#propose(command, call);
+    return this.#requireFormat(needed).then(() => this.#propose(command, call));
   }
 
   /** Renews a lease, if the caller may write the keys that it has now. @throws as `Lessor.keep` */
@@ -91,6 +99,13 @@ export class KvWriter {
     const { access } = this.#options;
     if (authorized === undefined || access?.isInUse() !== true) return undefined;
     return callerOf(access.identify(authorized.context), authorized.rulesRevision);
+  }
+
+  /** On the leader: whether every member is known to read commands of this format. */
+  async supports(format: number): Promise<boolean> {
+    const { commandFormats } = this.#options.machine;
+    if (commandFormats.allowed < format) await this.#requireFormat(format).catch(() => undefined);
+    return commandFormats.allowed >= format;
   }
 
   async #requireFormat(format: number): Promise<void> {

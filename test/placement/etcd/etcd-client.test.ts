@@ -169,7 +169,7 @@ test("errors are those that etcd's clients know", async () => {
   const etcd = clientOf(cluster);
   const failures = [
     [etcd.put("").value("x"), "etcdserver: key is not provided"],
-    [etcd.put("a").value(Buffer.alloc(1024 * 1024 + 1)), "etcdserver: request is too large"],
+    [etcd.put("a").value(Buffer.alloc(1.5 * 1024 * 1024 + 1)), "etcdserver: request is too large"],
     [etcd.put("a").value("x").lease(404), "etcdserver: requested lease not found"],
     [etcd.get("a").revision(1_000), "etcdserver: mvcc: required revision is a future revision"],
   ] as const;

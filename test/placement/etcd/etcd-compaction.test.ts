@@ -30,7 +30,7 @@ test("no node tells what was before the revision, also after a restart", async (
   const follower = (await cluster.follower()).node.id;
   const kv = kvOf(cluster, follower);
   for (let write = 3; write <= 6; write += 1) await kv.put({ key: bytes("a"), value: bytes(`${write}`) });
-  expect(await messageOf(kv.compact({ revision: 7n }))).toBe(
+  expect(await messageOf(kv.compact({ revision: 6n }))).toBe(
     "etcdserver: mvcc: required revision is a future revision",
   );
   expect(await messageOf(kv.compact({ revision: 4n }))).toBe("ok");
@@ -64,10 +64,10 @@ test("nodes that are told how long to keep revisions forget them by themselves",
   const kv = kvOf(cluster, 1n);
   await kv.put({ key: bytes("a") });
   for (const { node } of cluster.nodes) {
-    const past = () => messageOf(kvOf(cluster, node.id).range({ key: bytes("a"), revision: 2n }));
+    const past = () => messageOf(kvOf(cluster, node.id).range({ key: bytes("a"), revision: 1n }));
     await expect.poll(past).toBe(COMPACTED);
   }
-  expect(await messageOf(kv.range({ key: bytes("a"), revision: 3n }))).toBe("ok");
+  expect(await messageOf(kv.range({ key: bytes("a"), revision: 2n }))).toBe("ok");
 });
 
 test("nodes that hold the same have the same hash, at any revision", async () => {
@@ -83,7 +83,7 @@ test("nodes that hold the same have the same hash, at any revision", async () =>
     });
     return new Set(await Promise.all(found));
   };
-  const [before, now] = [await hashes(4n), await hashes(5n)];
+  const [before, now] = [await hashes(3n), await hashes(4n)];
   expect([before.size, now.size]).toEqual([1, 1]);
   expect(now).not.toEqual(before);
   expect(await hashes(0n)).toEqual(now);

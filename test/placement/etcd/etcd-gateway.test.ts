@@ -41,7 +41,7 @@ async function read(response: Response): Promise<Readonly<Record<string, unknown
 test("keys are written and read with bytes in base64, long numbers as text and etcd's own names", async () => {
   const { call } = await start();
   expect(await call("kv/put", { key: base64("a"), value: base64("1"), prev_kv: true })).toEqual({
-    header: expect.objectContaining({ revision: "3", member_id: "1", cluster_id: expect.any(String) }),
+    header: expect.objectContaining({ revision: "2", member_id: "1", cluster_id: expect.any(String) }),
   });
   const success = [{ request_put: { key: base64("a"), value: base64("2") } }];
   const compare = [{ key: base64("a"), target: "VALUE", result: "EQUAL", value: base64("1") }];
@@ -52,7 +52,7 @@ test("keys are written and read with bytes in base64, long numbers as text and e
   expect(await call("kv/range", { key: base64("a"), range_end: base64("b"), sort_order: "DESCEND" })).toEqual(
     {
       header: expect.anything(),
-      kvs: [{ key: base64("a"), create_revision: "3", mod_revision: "4", version: "2", value: base64("2") }],
+      kvs: [{ key: base64("a"), create_revision: "2", mod_revision: "3", version: "2", value: base64("2") }],
       count: "1",
     },
   );

@@ -1,11 +1,13 @@
-// A store in which nothing was ever written: etcd's clients never see its revision 0 or 1, nor the key that makes these.
+// A store in which nothing was ever written. etcd's clients never see its revision 0.
 
 import { type Client, createClient, createRouterTransport, type Transport } from "@connectrpc/connect";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { KV, type ResponseHeader } from "../../../src/gen/etcd/rpc_pb.js";
 import { KvService } from "../../../src/gen/service_pb.js";
 import { RaftNodeError } from "../../../src/node/errors.js";
-import { startMemoryNode } from "../memory-node.js";
+import { eventsAt } from "../kv/read-at-once.js";
+import { inChunks, snapshotBytes } from "../kv/support.js";
+import { startMemoryNode, startUpgradedNode } from "../memory-node.js";
 import { followerOf } from "./follower.js";
 import { Stream } from "./watch-stream.js";
 
@@ -24,16 +26,24 @@ const FIRST_CALLS: Readonly<Record<string, readonly [First, bigint]>> = {
   "a put that wants an answer": [(kv) => kv.put({ key, prevKv: true }), 1n],
 };
 
-test.each(Object.entries(FIRST_CALLS))("%s finds it empty, at revision 2", async (_, [call, written]) => {
-  const { transport, parts } = await startMemoryNode(onTestFinished);
+test.each(Object.entries(FIRST_CALLS))("%s finds it empty, at revision 1", async (_, [call, written]) => {
+  const { transport, parts } = await startUpgradedNode(onTestFinished);
   const { header } = await call(createClient(KV, transport));
   expect({ revision: header?.revision, keys: parts.machine.recordCount }).toEqual({
-    revision: 2n + written,
+    revision: 1n + written,
     keys: written,
   });
 });
 
-test("a watch of all keys begins at revision 2, and is told of no key but those of clients", async () => {
+test("the first revision has no events, also after a snapshot is restored", async () => {
+  const { transport, parts } = await startUpgradedNode(onTestFinished);
+  const { machine } = parts;
+  await createClient(KV, transport).put({ key });
+  await machine.restore(machine.appliedIndex, inChunks(await snapshotBytes(machine), 100));
+  expect([1n, 2n].map((revision) => eventsAt(machine.history, revision).length)).toEqual([0, 1]);
+});
+
+test("before all members are upgraded, a watch of all keys begins at revision 2", async () => {
   const node = await startMemoryNode(onTestFinished);
   const stream = new Stream(node);
   stream.ask({ case: "createRequest", value: { rangeEnd: Uint8Array.of(0) } });

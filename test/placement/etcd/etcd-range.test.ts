@@ -17,7 +17,10 @@ import {
   RequestOpSchema,
   TxnRequestSchema,
 } from "../../../src/gen/etcd/rpc_pb.js";
-import { ServiceError } from "../../../src/services/connect-errors.js";
+import { KvRecordSchema } from "../../../src/gen/records_pb.js";
+import { readEtcdRange } from "../../../src/placement/etcd/etcd-reads.js";
+import { finish } from "../../../src/placement/kv/kv-work.js";
+import { KvReader } from "../../../src/placement/kv/tables/kv-reader.js";
 import { crc32 } from "../../../src/storage/checksum.js";
 import { startMemoryNode } from "../memory-node.js";
 
@@ -93,39 +96,26 @@ test("a range has as many keys as its limit allows, however many pages are read 
   }
 });
 
-test("a range that no answer holds is refused while it is read; its beginning and its number can be had", async () => {
-  const { kv, parts } = await start();
-  const range = parts.machine.range.bind(parts.machine);
-  // As if each page held 40 MiB.
-  const large = vi
-    .spyOn(parts.machine, "range")
-    .mockImplementation((query) => ({ ...range({ ...query, limit: 300 }), bytes: 40 * 2 ** 20 }));
-  onTestFinished(() => large.mockRestore());
+test("a range of more than 64 MiB is cut if it has a limit, and refused if it has none", async () => {
+  const { transport, parts } = await startMemoryNode(onTestFinished);
+  const kv = createClient(KV, transport);
+  await kv.put({ key: bytes("a") });
+  const record = create(KvRecordSchema, { value: new Uint8Array(8 * 2 ** 20) });
+  const chunks = Array.from({ length: 10 }, (_, at) => [{ key: `k${at}`, record }]);
+  const scan = vi.spyOn(KvReader.prototype, "scan").mockImplementation(function* () {
+    yield* chunks;
+  });
+  onTestFinished(() => scan.mockRestore());
   const keys = { key: bytes("k"), rangeEnd: bytes("l") };
-  await expect(kv.range(keys)).rejects.toThrow("more than 64 MiB: ask for it in parts, with a limit");
-  expect(large).toHaveBeenCalledTimes(2);
-  expect(await kv.range({ ...keys, limit: 10n })).toMatchObject({ kvs: { length: 10 }, count: BigInt(KEYS) });
-  expect(await kv.range({ ...keys, countOnly: true })).toMatchObject({ count: BigInt(KEYS) });
-});
-
-test("what is there now is read and summed up, also when its revision is forgotten meanwhile", async () => {
-  const { kv, maintenance, parts } = await start();
-  const keys = { key: bytes("k"), rangeEnd: bytes("\0") };
-  const compact = async () => {
-    const { header } = await kv.put({ key: bytes("z") });
-    await kv.compact({ revision: header?.revision ?? 0n });
-  };
-  const meanwhile = async <T>(read: () => Promise<T>): Promise<T> => {
-    const pause = vi.spyOn(parts.clock, "soon").mockImplementationOnce((goOn) => void compact().then(goOn));
-    try {
-      return await read();
-    } finally {
-      pause.mockRestore();
-    }
-  };
-  expect((await meanwhile(() => kv.range(keys))).count).toBe(BigInt(KEYS + 1));
-  const { hash, hashRevision } = await meanwhile(() => maintenance.hashKV({}));
-  expect(await maintenance.hashKV({})).toMatchObject({ hash, hashRevision });
+  const refusal = "more than 64 MiB: read it in parts, with a limit";
+  await expect(kv.range(keys)).rejects.toThrow(refusal);
+  await expect(kv.txn({ success: [{ request: { case: "requestRange", value: keys } }] })).rejects.toThrow(
+    refusal,
+  );
+  const page = finish(
+    parts.machine.read((view) => readEtcdRange(view, create(RangeRequestSchema, { ...keys, limit: 100n }))),
+  );
+  expect([page.kvs.length, page.more]).toEqual([8, true]);
 });
 
 test("a checksum is of the revision that its answer names, whatever is written meanwhile", async () => {
@@ -137,51 +127,14 @@ test("a checksum is of the revision that its answer names, whatever is written m
   expect((await maintenance.hash({})).hash).toBe((await maintenance.hashKV({ revision: now ?? 0n })).hash);
 });
 
-test("a checksum is that of all entries in order, however many pages they are: nodes of all versions must agree", async () => {
-  const { transport, parts } = await startMemoryNode(onTestFinished);
+test("a checksum is that of all entries in order, because nodes of all versions must agree", async () => {
+  const { transport } = await startMemoryNode(onTestFinished);
   const [kv, maintenance] = [createClient(KV, transport), createClient(Maintenance, transport)];
   for (const key of ["\0", "a", "b", "b\0", "c", "a"]) await kv.put({ key: bytes(key), value: bytes(key) });
   const { kvs } = await kv.range({ key: bytes("\0"), rangeEnd: bytes("\0") });
   const hash = kvs.reduce((sum, entry) => crc32(toBinary(KeyValueSchema, entry), sum), 0);
-  const range = parts.machine.range.bind(parts.machine);
-  const pauses = vi.spyOn(parts.clock, "soon");
-  for (const limit of [1, 2, 5]) {
-    vi.spyOn(parts.machine, "range").mockImplementation((query) => range({ ...query, limit }));
-    pauses.mockClear();
-    expect(await maintenance.hash({}), `pages of ${limit}`).toMatchObject({ hash });
-    expect(pauses, "others have their turn").toHaveBeenCalledTimes(Math.ceil(kvs.length / limit));
-  }
-  const { revision } = parts.machine;
-  pauses.mockImplementationOnce((goOn) => void kv.put({ key: bytes("meanwhile") }).then(goOn));
-  expect(await maintenance.hash({})).toMatchObject({ hash, header: { revision } });
+  expect(await maintenance.hash({})).toMatchObject({ hash });
 });
-
-test.each([
-  { reason: "compacted", revision: 0n, attempts: 5 },
-  { reason: "compacted", revision: 3n, attempts: 1 },
-  { reason: "shuttingDown", revision: 0n, attempts: 1 },
-] as const)(
-  "a range or checksum of revision $revision that ends with $reason is read $attempts times",
-  async ({ reason, revision, attempts }) => {
-    const { transport, parts } = await startMemoryNode(onTestFinished);
-    const [kv, maintenance] = [createClient(KV, transport), createClient(Maintenance, transport)];
-    await kv.put({ key: bytes("a") });
-    for (const read of [
-      () => kv.range({ key: bytes("a"), rangeEnd: bytes("b"), revision }),
-      () => maintenance.hashKV({ revision }),
-    ]) {
-      const pages = vi.spyOn(parts.machine, "range");
-      for (let page = 0; page < 10; page += 1) {
-        pages.mockImplementationOnce(() => {
-          throw new ServiceError(reason, "not now");
-        });
-      }
-      await expect(read()).rejects.toThrow("etcdserver: ");
-      expect(pages).toHaveBeenCalledTimes(attempts);
-      pages.mockRestore();
-    }
-  },
-);
 
 test("an earlier revision is read under the header of the newest, one below 1 is the newest, and the next is not there yet", async () => {
   const { transport } = await startMemoryNode(onTestFinished);

@@ -2,12 +2,11 @@
 
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import { Code, createClient, createRouterTransport } from "@connectrpc/connect";
-import { expect, onTestFinished, test, vi } from "vitest";
+import { expect, onTestFinished, test } from "vitest";
 import {
   type CompareSchema,
   Compare_CompareResult as Is,
   KV,
-  Lease,
   type RequestOpSchema,
   Compare_CompareTarget as The,
   TxnRequestSchema,
@@ -18,10 +17,9 @@ import {
   encodeEtcdTxn,
   encodeGrantLease,
 } from "../../../src/placement/kv/commands/kv-command.js";
-import { MAX_LEASED_VALUE_BYTES } from "../../../src/placement/kv/kv-limits.js";
 import { KvStateMachine } from "../../../src/placement/kv/kv-state-machine.js";
 import { entriesAt, snapshotBytes, temporaryFolder } from "../kv/support.js";
-import { startMemoryNode } from "../memory-node.js";
+import { startMemoryNode, startUpgradedNode } from "../memory-node.js";
 
 type Operation = MessageInitShape<typeof RequestOpSchema>;
 
@@ -268,13 +266,35 @@ test("a transaction that is nested too deeply for its response is refused before
   expect(parts.node.status().lastIndex).toBe(lastIndex);
 });
 
-test("what reads more than one answer holds is refused in the same words, whether or not it writes", async () => {
-  const kv = createClient(KV, (await startMemoryNode(onTestFinished)).transport);
-  await kv.put({ key: bytes("a"), value: new Uint8Array(1024 * 1024) });
-  const reads = Array.from({ length: 8 }, () => range("a"));
-  const refusal = (success: Operation[]) => kv.txn({ success }).then(() => "done", String);
-  expect(await refusal(reads)).toContain("[invalid_argument]");
-  expect(await refusal(reads)).toBe(await refusal([...reads, put("b", "")]));
+test("a transaction whose previous values would not fit into its response is refused without effect", async () => {
+  const { transport, parts } = await startUpgradedNode(onTestFinished);
+  const kv = createClient(KV, transport);
+  const keys = [..."abcdefghijklm"];
+  for (const key of keys) await kv.put({ key: bytes(key), value: new Uint8Array(1_000_000) });
+  const { revision } = parts.machine;
+  const success = keys.map((key) => put(key, "", { prevKv: true }));
+  await expect(kv.txn({ success })).rejects.toThrow("more than 12,582,912 bytes");
+  expect(parts.machine.revision).toBe(revision);
+});
+
+test.each([
+  ["only reads", []],
+  ["writes", [put("b", "")]],
+])("a range in a transaction that %s is of the revision that it names", async (_, writes) => {
+  const kv = createClient(KV, (await startUpgradedNode(onTestFinished)).transport);
+  for (const value of ["old", "new", "newest"]) await kv.put({ key: bytes("a"), value: bytes(value) });
+  const read = (revision: bigint) =>
+    kv.txn({ success: [...writes, within({ success: [range("a", "b", { revision })] })] });
+  const { responses } = await read(2n);
+  const kvs = [{ value: bytes("old"), modRevision: 2n }];
+  expect(responses.at(-1)?.response.value).toMatchObject({
+    responses: [{ response: { value: { kvs, count: 1n } } }],
+  });
+  await kv.compact({ revision: 3n });
+  const before = (await kv.range({ key: bytes("b") })).header?.revision;
+  await expect(read(2n)).rejects.toThrow("required revision has been compacted");
+  await expect(read(99n)).rejects.toThrow("required revision is a future revision");
+  expect((await kv.range({ key: bytes("b") })).header?.revision).toBe(before);
 });
 
 test("a put keeps the value or the lease that it is told to keep", async () => {
@@ -286,56 +306,4 @@ test("a put keeps the value or the lease that it is told to keep", async () => {
   await txn({ success: [put("a", "", { ignoreValue: true })] });
   expect(machine.get("a")).toMatchObject({ leaseId: 0n, version: 3n, value: bytes("2") });
   expect(machine.leases.keyCount).toBe(0);
-});
-
-test("no put brings a value under a lease that is too large for one, whatever it keeps of the key", async () => {
-  const { transport } = await startMemoryNode(onTestFinished);
-  const kv = createClient(KV, transport);
-  const { ID: lease } = await createClient(Lease, transport).leaseGrant({ TTL: 60n });
-  const key = bytes("k");
-  const [small, large] = [new Uint8Array(MAX_LEASED_VALUE_BYTES), new Uint8Array(MAX_LEASED_VALUE_BYTES + 1)];
-  const before = [
-    { value: small, lease },
-    { value: small, lease: 0n },
-    { value: large, lease: 0n },
-  ];
-  const values = [{ value: small }, { value: large }, { ignoreValue: true }];
-  const leases = [{ lease: 0n }, { lease }, { ignoreLease: true }];
-  const puts = values.flatMap((one) => leases.map((other) => ({ ...one, ...other })));
-  for (const [first, old] of before.entries()) {
-    for (const [second, put] of puts.entries()) {
-      const after = { ...old, ...put };
-      const outcome = after.lease !== 0n && after.value === large ? /with a lease/ : /^done$/;
-      const success = [{ request: { case: "requestPut", value: { key, ...put } } } as const];
-      for (const run of [() => kv.put({ key, ...put }), () => kv.txn({ success: [within({ success })] })]) {
-        await kv.put({ key, ...old });
-        const answer = run().then(() => "done", String);
-        expect(await answer, `put ${second} after put ${first}`).toMatch(outcome);
-      }
-    }
-  }
-  // What is not done does no harm: programs ask for the lease first.
-  await kv.put({ key, value: small, lease });
-  const compare = [{ key, target: The.LEASE, result: Is.EQUAL }];
-  const success = [
-    { request: { case: "requestPut", value: { key, value: large, ignoreLease: true } } } as const,
-  ];
-  expect((await kv.txn({ compare, success })).succeeded).toBe(false);
-});
-
-test("a new leader that has not applied all yet refuses no put for what its key had before", async () => {
-  const { transport, parts } = await startMemoryNode(onTestFinished);
-  const kv = createClient(KV, transport);
-  const { ID: lease } = await createClient(Lease, transport).leaseGrant({ TTL: 60n });
-  const key = bytes("k");
-  await kv.put({ key, value: new Uint8Array(MAX_LEASED_VALUE_BYTES + 1) });
-  const readIndex = parts.node.readIndex.bind(parts.node);
-  // What was written last is applied here only now.
-  const caughtUp = vi.spyOn(parts.node, "readIndex").mockImplementationOnce(async (...given) => {
-    await kv.put({ key, value: bytes("small") });
-    return readIndex(...given);
-  });
-  onTestFinished(() => caughtUp.mockRestore());
-  await kv.put({ key, ignoreValue: true, lease });
-  expect((await kv.range({ key })).kvs).toMatchObject([{ value: bytes("small"), lease }]);
 });

@@ -10,6 +10,7 @@ import type { KvState } from "../../../src/placement/kv/kv-state.js";
 import { propertyRuns } from "../../support/property.js";
 import { type PlainEntry, PlainStore } from "./plain-store.js";
 import { encodeRandom, randomCommand } from "./random-commands.js";
+import { eventsAt } from "./read-at-once.js";
 import { memoryStore } from "./support.js";
 
 type State = ReadonlyMap<string, PlainEntry>;
@@ -30,7 +31,7 @@ function shown(entry: PlainEntry | undefined): string {
 /** What watchers hear of a revision: of a key that is written and deleted again, nothing has to come. */
 function told({ history }: KvState, revision: bigint): string[] {
   const net = new Map<string, readonly [string, string]>();
-  for (const { key, previous, record } of history.at(revision)?.events ?? []) {
+  for (const { key, previous, record } of eventsAt(history, revision)) {
     net.set(hex(key), [net.get(hex(key))?.[0] ?? shown(previous), shown(record)]);
   }
   return [...net]
@@ -96,7 +97,9 @@ test("every command has the answer, and every revision the entries, of a plain l
         expect(page.entries.map((entry) => `${hex(entry.key)} ${shown(entry)}`)).toEqual(
           [...entries].sort(([a], [b]) => (a < b ? -1 : 1)).map(([key, entry]) => `${key} ${shown(entry)}`),
         );
-        expect(told(state, revision)).toEqual(changes(plain.states[at - 1], entries));
+        // What the compacted revision replaced is gone.
+        if (revision > plain.compactedRevision)
+          expect(told(state, revision)).toEqual(changes(plain.states[at - 1], entries));
       }
     }),
     propertyRuns(30),

@@ -44,25 +44,25 @@ const LIMITS: Readonly<
     ]
   >
 > = {
-  "key to set": [(client, size) => client.set({ key: "k".repeat(size) }), 1_024, 1_025],
-  "key to delete": [(client, size) => client.delete({ key: "k".repeat(size) }), 1_024, 1_025],
-  "key to get": [(client, size) => client.get({ key: "k".repeat(size) }), 1_024, 1_025],
+  "key to set": [(client, size) => client.set({ key: "k".repeat(size) }), 16_384, 16_385],
+  "key to delete": [(client, size) => client.delete({ key: "k".repeat(size) }), 16_384, 16_385],
+  "key to get": [(client, size) => client.get({ key: "k".repeat(size) }), 16_384, 16_385],
   "key to look for": [(client, size) => client.exists({ key: "k".repeat(size) }), 1, 0],
-  "letters of two bytes": [(client, size) => client.get({ key: "ü".repeat(size) }), 512, 513],
+  "letters of two bytes": [(client, size) => client.get({ key: "ü".repeat(size) }), 8_192, 8_193],
   prefix: [
     (client, size) => client.range({ range: { range: { case: "prefix", value: "k".repeat(size) } } }),
-    1_024,
-    1_025,
+    16_384,
+    16_385,
   ],
   "prefix of letters of two bytes": [
     (client, size) => client.deleteRange({ range: { range: { case: "prefix", value: "ü".repeat(size) } } }),
-    512,
-    513,
+    8_192,
+    8_193,
   ],
-  "start of an interval": [(client, size) => client.range(interval("k".repeat(size), "")), 1_024, 1_025],
-  "end of an interval": [(client, size) => client.range(interval("a", "k".repeat(size))), 1_024, 1_025],
+  "start of an interval": [(client, size) => client.range(interval("k".repeat(size), "")), 16_384, 16_385],
+  "end of an interval": [(client, size) => client.range(interval("a", "k".repeat(size))), 16_384, 16_385],
   "interval without a key": [(client, size) => client.range(interval("k", "k".repeat(size))), 2, 1],
-  "keys to watch": [(client, size) => firstOf(client.watch(interval("k".repeat(size), ""))), 1_024, 1_025],
+  "keys to watch": [(client, size) => firstOf(client.watch(interval("k".repeat(size), ""))), 16_384, 16_385],
   value: [
     (client, size) => client.set({ key: "k", value: bytes(size) }),
     MAX_VALUE_BYTES,
@@ -80,11 +80,6 @@ const LIMITS: Readonly<
     MAX_VALUE_BYTES,
     MAX_VALUE_BYTES + 1,
     "tooLarge",
-  ],
-  "value under a lease": [
-    (client, size) => client.set({ key: "k", value: bytes(size), leaseId: 1n }),
-    16_384,
-    16_385,
   ],
   "entries of a page": [(client, limit) => client.range({ range: ALL, limit }), 10_000, 10_001],
   "revision of a page": [(client, at) => client.range({ range: ALL, revision: BigInt(at) }), 1, 1_000],
@@ -137,10 +132,10 @@ test.each(Object.entries(LIMITS))(
   },
 );
 
-test("a value may have a mebibyte, unless the service is told otherwise", async () => {
+test("a value may have 1.5 MiB, unless the service is told otherwise", async () => {
   const { client } = startService({ maxValueBytes: undefined });
-  expect(await outcomeOf(client.set({ key: "k", value: bytes(1_048_576) }))).toBe("ok");
-  expect(await outcomeOf(client.set({ key: "k", value: bytes(1_048_577) }))).toBe("tooLarge");
+  expect(await outcomeOf(client.set({ key: "k", value: bytes(1_572_864) }))).toBe("ok");
+  expect(await outcomeOf(client.set({ key: "k", value: bytes(1_572_865) }))).toBe("tooLarge");
 });
 
 const write = { value: bytes(1), writeId: { clientId: bytes(16), sequence: 1n } };

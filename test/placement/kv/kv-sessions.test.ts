@@ -23,6 +23,7 @@ import {
 import { MAX_SESSION_IDLE_ENTRIES } from "../../../src/placement/kv/kv-limits.js";
 import { KvSessions, writeIdProblem } from "../../../src/placement/kv/kv-sessions.js";
 import { KvStateMachine } from "../../../src/placement/kv/kv-state-machine.js";
+import { finish } from "../../../src/placement/kv/kv-work.js";
 import { propertyRuns } from "../../support/property.js";
 import { inChunks, memoryStore, snapshotBytes, temporaryFolder, textOf } from "./support.js";
 
@@ -360,7 +361,9 @@ test("all sessions that are idle for too long go at once, and the revision up to
 test("every command of the log has idle sessions forgotten, also one that makes no sense", () => {
   const { state, apply } = memoryStore();
   apply(set("k", "1", writeId(1, 1n)));
-  state.apply([{ index: 2n + BigInt(MAX_SESSION_IDLE_ENTRIES), term: 1n, data: Uint8Array.of(0xff) }]);
+  finish(
+    state.apply([{ index: 2n + BigInt(MAX_SESSION_IDLE_ENTRIES), term: 1n, data: Uint8Array.of(0xff) }]),
+  );
   expect([state.sessions.count, state.sessions.forgottenRevision]).toEqual([0, 1n]);
 });
 

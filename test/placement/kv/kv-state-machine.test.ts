@@ -6,7 +6,6 @@ import { open as openFile } from "node:fs/promises";
 import { join } from "node:path";
 import { create } from "@bufbuild/protobuf";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
-import { KvRecordSchema, KvStoreStateSchema } from "../../../src/gen/records_pb.js";
 import { DeleteRangeRequestSchema } from "../../../src/gen/service_pb.js";
 import {
   decodeResult,
@@ -17,7 +16,7 @@ import {
 import { bodyForNewStore } from "../../../src/placement/kv/disk/kv-snapshot-format.js";
 import { KvStore } from "../../../src/placement/kv/disk/kv-store.js";
 import { KvStoreBuilder } from "../../../src/placement/kv/disk/kv-store-builder.js";
-import { keySpan, prefixSpan } from "../../../src/placement/kv/kv-key-range.js";
+import { keySpan } from "../../../src/placement/kv/kv-key-range.js";
 import { KvStateMachine, type KvStateMachineOptions } from "../../../src/placement/kv/kv-state-machine.js";
 import { RecordingLogger } from "../../transport/support/doubles.js";
 import {
@@ -176,28 +175,6 @@ describe("commands", () => {
     ]);
   });
 
-  test("what was written lately is read and written again without the disk", async () => {
-    const { machine } = await openMachine();
-    await applyAll(machine, [setCommand(1n, "a", "1")]);
-    await machine.flush();
-    const reading = vi.spyOn(KvStore.prototype, "read");
-    onTestFinished(() => reading.mockRestore());
-    expect(textOf(machine, "a")).toBe("1");
-    await applyAll(machine, [setCommand(2n, "a", "2")]);
-    expect(reading).not.toHaveBeenCalled();
-  });
-
-  test("the records of a span are those on the disk and those in memory", async () => {
-    const { machine } = await openMachine();
-    await applyAll(
-      machine,
-      ["a", "b1", "b3"].map((key, at) => setCommand(BigInt(at + 1), key, "1")),
-    );
-    await machine.flush();
-    await applyAll(machine, [setCommand(4n, "b2", "1"), deleteCommand(5n, "b3")]);
-    expect([...machine.records(prefixSpan("b"))].map(({ key }) => key)).toEqual(["b1", "b2"]);
-  });
-
   test("entries without a command move the applied index", async () => {
     const { machine } = await openMachine();
     expect(await machine.apply([], 9n)).toEqual([]);
@@ -351,7 +328,12 @@ describe("a step that fails", () => {
   /** What has been done is done: it is the answer that is bad. */
   const STEPS = {
     "writing changes": () => {
-      vi.spyOn(KvStore.prototype, "write").mockRejectedValueOnce(new Error("the disk is broken"));
+      const { write } = KvStore.prototype;
+      vi.spyOn(KvStore.prototype, "write").mockImplementation(function (this: KvStore, ...given) {
+        return this.path.endsWith("state.mdb")
+          ? Promise.reject(new Error("the disk is broken"))
+          : write.apply(this, given);
+      });
     },
     "closing the file that is replaced": () => {
       const { close } = KvStore.prototype;
@@ -412,10 +394,10 @@ describe("a step that fails", () => {
     const { dir, machine } = await openMachine();
     const commands = ["a", "b", "c"].map((key, at) => setCommand(BigInt(at + 1), key, key));
     await applyAll(machine, commands.slice(0, 1));
-    const { read } = KvStore.prototype;
-    vi.spyOn(KvStore.prototype, "read").mockImplementation(function (this: KvStore, key) {
+    const { get } = KvStore.prototype;
+    vi.spyOn(KvStore.prototype, "get").mockImplementation(function (this: KvStore, table, key) {
       if (key === "c") throw new Error("the disk is broken");
-      return read.call(this, key);
+      return get.call(this, table, key);
     });
     expect(() => machine.apply(commands.slice(1), 3n)).toThrow("the disk is broken");
     await expect(machine.flush()).rejects.toThrow("the disk is broken");
@@ -492,39 +474,4 @@ describe("damaged files", () => {
     await file.close();
     await expect(KvStateMachine.open({ dir })).rejects.toThrow(/key "a": the record is not what was written/);
   });
-});
-
-test("what has piled up while the disk was slow is written a part at a time, and others have their turn", async () => {
-  const store = await KvStore.create(join(temporaryFolder(onTestFinished), "state.mdb"));
-  onTestFinished(() => store.close());
-  let [inTurn, most, total] = [0, 0, 0];
-  const value = Buffer.from("v");
-  const record = Object.defineProperty(create(KvRecordSchema, { version: 1n }), "value", {
-    get: () => {
-      total += 1;
-      inTurn += 1;
-      most = Math.max(most, inTurn);
-      return value;
-    },
-  });
-  const keys = Array.from({ length: 8_000 }, (_, at) => `k${at}`);
-  const revisions = keys.map((key, at) => ({
-    revision: BigInt(at) + 1n,
-    events: [{ key, record: undefined, previous: record }],
-    bytes: 0,
-  }));
-  const state = create(KvStoreStateSchema);
-  const written = store
-    .write(new Map(keys.map((key) => [key, record])), [], undefined, state)
-    .then(() => store.write(new Map(), [], { floor: 0n, revisions }, state));
-  let isOver = false;
-  void written.finally(() => {
-    isOver = true;
-  });
-  while (!isOver) {
-    await new Promise((resolve) => setImmediate(resolve));
-    inTurn = 0;
-  }
-  await written;
-  expect(most * 4).toBeLessThan(total);
 });

@@ -22,7 +22,7 @@ export const bytes = (length: number) => new Uint8Array(length);
 
 /** @param leader where a node that does not lead sends its calls */
 export function startService(options: Partial<KvRoutesOptions> = {}, leader?: Transport) {
-  const { state, records, apply } = memoryStore();
+  const { state, apply } = memoryStore();
   const clock = new ManualClock();
   const seen = { essential: [] as boolean[], losesAnswers: 0, catchUp: () => {}, stop: () => {} };
   /** What came with each proposal, and with each question for the leader's index. */
@@ -55,8 +55,9 @@ export function startService(options: Partial<KvRoutesOptions> = {}, leader?: Tr
     },
   };
   const machine = {
-    get: (key: string) => records.get(key),
-    exists: (key: string) => records.has(key),
+    get: (key: string) => state.get(key),
+    exists: (key: string) => state.get(key) !== undefined,
+    read: state.read.bind(state),
     range: (query: KvRangeQuery) => state.range(query),
     history: state.history,
     leases: state.leases,

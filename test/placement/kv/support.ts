@@ -4,7 +4,7 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
-import { AuthCommandSchema, type KvRecord } from "../../../src/gen/records_pb.js";
+import { AuthCommandSchema, type KvRecord, KvRecordSchema } from "../../../src/gen/records_pb.js";
 import type { Command } from "../../../src/node/ports.js";
 import {
   decodeResult,
@@ -14,10 +14,17 @@ import {
   encodeSet,
   NEWEST_COMMAND_FORMAT,
 } from "../../../src/placement/kv/commands/kv-command.js";
-import type { KvHistory, KvHistoryLimits } from "../../../src/placement/kv/history/kv-history.js";
+import { RecordArena } from "../../../src/placement/kv/disk/kv-record-codec.js";
+import type { KvEvent, KvHistory, KvHistoryLimits } from "../../../src/placement/kv/history/kv-history.js";
 import { keySpan } from "../../../src/placement/kv/kv-key-range.js";
 import { KvState } from "../../../src/placement/kv/kv-state.js";
 import type { KvStateMachine } from "../../../src/placement/kv/kv-state-machine.js";
+import { finish } from "../../../src/placement/kv/kv-work.js";
+import { encodeRow } from "../../../src/placement/kv/tables/buffered-table.js";
+import { RECORD_CODEC } from "../../../src/placement/kv/tables/codecs.js";
+import { KvReader } from "../../../src/placement/kv/tables/kv-reader.js";
+import type { StoredRow } from "../../../src/placement/kv/tables/rows.js";
+import { eventsAt } from "./read-at-once.js";
 
 /** A folder that is gone when the test is over. */
 export function temporaryFolder(onTestFinished: (run: () => void) => void): string {
@@ -79,11 +86,24 @@ export async function* inChunks(bytes: Uint8Array, chunkBytes: number): AsyncGen
   }
 }
 
+/** Rows of the table of records; an undefined value deletes. */
+export function recordRows(keys: Iterable<string>, value: string | undefined): StoredRow[] {
+  const record =
+    value === undefined ? undefined : create(KvRecordSchema, { value: Buffer.from(value), version: 1n });
+  const arena = new RecordArena();
+  return [...keys].map((key) => encodeRow(RECORD_CODEC, { key, value: record }, arena));
+}
+
+export function appendEvents(history: KvHistory, events: readonly KvEvent[]): void {
+  for (const event of events) history.write(event);
+  history.commit();
+}
+
 /** Everything that a watcher could be told. */
 export function told(history: KvHistory) {
   const revisions: string[] = [];
   for (let revision = history.floor + 1n; revision <= history.head; revision += 1n) {
-    const events = history.at(revision)?.events ?? [];
+    const events = eventsAt(history, revision);
     revisions.push(
       events.map(({ key, record, previous }) => `${key}: ${shown(previous)} > ${shown(record)}`).join(),
     );
@@ -111,23 +131,25 @@ export function entriesAt(machine: KvStateMachine, revision: bigint): string[] {
 
 /** The state without a disk: what it does with commands, and nothing else. */
 export function memoryStore(history?: Partial<KvHistoryLimits>) {
-  const records = new Map<string, KvRecord>();
-  const state = new KvState(
-    {
-      get: (key) => records.get(key),
-      put: (key, record) => {
-        if (record === undefined) records.delete(key);
-        else records.set(key, record);
-      },
-      stored: () => [],
-      changes: (span) => new Map([...records].filter(([key]) => span.includes(key))),
+  const state = new KvState(history);
+  const all = () => [...new KvReader(state.versions).scan(keySpan(undefined))].flat();
+  const records = {
+    get: (key: string) => state.get(key),
+    /** Adds a key without a command. */
+    set: (key: string, record: KvRecord) => state.versions.write(state.revision, key, record, state.get(key)),
+    get size() {
+      return all().length;
     },
-    history,
-  );
+    [Symbol.iterator]: () =>
+      all()
+        .map(({ key, record }) => [key, record] as const)
+        .values(),
+  };
   let index = 0n;
   const apply = (data: Uint8Array, term = 1n): Uint8Array => {
     index += 1n;
-    const [result = new Uint8Array()] = state.apply([{ index, term, data }]);
+    const [result = new Uint8Array()] = finish(state.apply([{ index, term, data }]));
+    while (state.history.clean());
     return result;
   };
   return { state, records, apply };

@@ -3,7 +3,7 @@
 // LMDB sees to; only a disk that lies to LMDB leaves a batch torn, which must be refused.
 
 import type { Snapshot } from "../../../src/gen/eraftpb_pb.js";
-import type { HistoryChange } from "../../../src/placement/kv/commands/kv-wire.js";
+import type { TableName } from "../../../src/placement/kv/tables/rows.js";
 import type { Random } from "../random.js";
 import type { Process, Scheduler } from "../scheduler.js";
 import type { Trace } from "../trace.js";
@@ -16,12 +16,7 @@ export interface LogImage {
 }
 
 /** Keys as latin1, so that they sort as their bytes do. */
-export interface StoreImage {
-  readonly records: Map<string, Buffer>;
-  readonly about: Map<string, Buffer>;
-  /** The recent changes, in order; undefined: it was never told of any. */
-  past?: readonly HistoryChange[] | undefined;
-}
+export type StoreImage = Map<TableName, Map<string, Buffer>>;
 
 interface SnapshotImage {
   readonly complete: Map<string, Uint8Array>;
@@ -271,13 +266,12 @@ function copyOfSnapshots({ complete, received, partial, ...rest }: SnapshotImage
   return { complete: new Map(complete), received: new Map(received), partial: new Map(partial), ...rest };
 }
 
+export function copyOfStore(store: StoreImage): StoreImage {
+  return new Map([...store].map(([table, rows]) => [table, new Map(rows)]));
+}
+
 function copyOf(stores: ReadonlyMap<string, StoreImage>): Map<string, StoreImage> {
-  return new Map(
-    [...stores].map(([path, { records, about, past }]) => [
-      path,
-      { records: new Map(records), about: new Map(about), past },
-    ]),
-  );
+  return new Map([...stores].map(([path, store]) => [path, copyOfStore(store)]));
 }
 
 const disks = new Map<string, Disk>();

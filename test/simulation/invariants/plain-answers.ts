@@ -8,8 +8,8 @@ import { RangeRequestSchema } from "../../../src/gen/service_pb.js";
 import { decodeResult, LINKED_SESSIONS } from "../../../src/placement/kv/commands/kv-command.js";
 import { SKIPPED_REVISIONS } from "../../../src/placement/kv/commands/kv-restores.js";
 import type { KvStateMachine } from "../../../src/placement/kv/kv-state-machine.js";
-import { readRange } from "../../../src/placement/kv/ranges/kv-range-pages.js";
 import { PlainStore } from "../../placement/kv/plain-store.js";
+import { readRange } from "../../placement/kv/read-at-once.js";
 import type { Invariant, Observation } from "../observation.js";
 
 type Applied = Extract<Observation, { type: "applied" }>;

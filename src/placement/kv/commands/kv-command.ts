@@ -17,21 +17,30 @@ import {
   SessionProblem,
   type SetCommand,
 } from "../../../gen/records_pb.js";
-import type { DeleteRangeRequest, KeyValue, TxnRequest, WriteId } from "../../../gen/service_pb.js";
+import type { DeleteRangeRequest, TxnRequest, WriteId } from "../../../gen/service_pb.js";
 import type { Command } from "../../../node/ports.js";
 import type { KvAuth } from "../../users/auth.js";
 import { commandDenial } from "../../users/command-caller.js";
-import { type KeySpan, keyRangeProblem, keySpan } from "../kv-key-range.js";
-import { keyProblem, leasedValueProblem } from "../kv-limits.js";
+import { keyRangeProblem, keySpan } from "../kv-key-range.js";
+import {
+  type CommandLimits,
+  keyProblem,
+  LIMITS,
+  LIMITS_BEFORE_FORMAT_5,
+  leasedValueProblem,
+} from "../kv-limits.js";
+import { keyValues } from "../kv-record.js";
 import { type KvSessions, writeIdProblem } from "../kv-sessions.js";
+import type { Work } from "../kv-work.js";
 import { checkpointLeases, grantLease, revokeLease } from "../leases/kv-lease-commands.js";
 import { leaseLimits, ttlProblem } from "../leases/kv-lease-limits.js";
 import type { KvLeases } from "../leases/kv-leases.js";
-import { deleteAll, entriesOf, selectDeletions, TOO_MANY_KEYS } from "./kv-delete-range.js";
+import type { KvReader } from "../tables/kv-reader.js";
+import { deleteRange, isBounded, TOO_MANY_KEYS, visitDeletion } from "./kv-delete-range.js";
 import { etcdTxnProblem } from "./kv-etcd-check.js";
 import { applyEtcdTxn } from "./kv-etcd-txn.js";
 import { compareModRevision } from "./kv-restores.js";
-import { applyTxn, removeAt, setAt, txnProblem } from "./kv-transaction.js";
+import { applyTxn, txnProblem } from "./kv-service-txn.js";
 import {
   encodeSetCommand,
   encodeWriteResult,
@@ -134,11 +143,13 @@ export function decodeResult(bytes: Uint8Array): KvResult {
   return readWriteResult(bytes) ?? fromBinary(KvResultSchema, bytes);
 }
 
-/** What a command works on. `revision` is the store's; raising it is part of a write. */
+/** What a command works on. All its writes have one revision, which `revision` is from the first one on. */
 export interface KvView {
   revision: bigint;
   /** The newest format of commands that may be in the log. */
   commandFormat: number;
+  /** Of that format. */
+  limits: CommandLimits;
   /** As in KvStoreState. */
   storeId: bigint;
   /** What came before this revision is forgotten on every node. */
@@ -147,24 +158,28 @@ export interface KvView {
   readonly restoredRevisions: readonly bigint[];
   readonly leases: KvLeases;
   readonly auth: KvAuth;
-  read(key: string): KvRecord | undefined;
+  /** Sees the writes of the command too. */
+  readonly reader: KvReader;
   /**
-   * At `revision`. `undefined` deletes.
-   * @param before what `read` gave for this key
    * @param leaseId one that exists; 0n: none
+   * @param previous the present record of the key
    */
-  write(key: string, value: Uint8Array | undefined, before: KvRecord | undefined, leaseId: bigint): void;
-  range(span: KeySpan, limit: number, maxBytes: number, keysOnly: boolean): KvPage;
-  /** In key order. To be walked in one go, before anything is written. */
-  records(span: KeySpan): Iterable<{ readonly key: string; readonly record: KvRecord }>;
+  put(key: string, value: Uint8Array, leaseId: bigint, previous: KvRecord | undefined): void;
+  remove(key: string, previous: KvRecord): void;
 }
 
-export interface KvPage {
-  readonly entries: readonly KeyValue[];
-  /** The limit or the bytes ended it. */
-  readonly more: boolean;
-  /** Of keys and values, about. */
-  readonly bytes: number;
+export function limitsOf(commandFormat: number): CommandLimits {
+  return commandFormat >= MULTI_VERSION ? LIMITS : LIMITS_BEFORE_FORMAT_5;
+}
+
+/** Whether a command would be rejected only because format 5 is not enabled yet. */
+export function exceedsEarlierLimits(data: Uint8Array): boolean {
+  const command = data.length > LIMITS_BEFORE_FORMAT_5.maxKeyBytes ? decodeCommand(data) : "short";
+  if (typeof command === "string") return false;
+  return (
+    commandProblem(command, MULTI_VERSION - 1) !== undefined &&
+    commandProblem(command, MULTI_VERSION) === undefined
+  );
 }
 
 /**
@@ -172,11 +187,11 @@ export interface KvPage {
  * command, and keys that may not be, come back as `rejected` and change nothing.
  * @throws only what `view` throws.
  */
-export function applyEncodedCommand(
+export function* applyEncodedCommand(
   view: KvView,
   sessions: KvSessions,
   { index, term, data }: Command,
-): Uint8Array {
+): Work<Uint8Array> {
   sessions.expire(index);
   const command = decodeCommand(data);
   if (typeof command === "string") return encodeResult(rejection(view, command));
@@ -190,7 +205,7 @@ export function applyEncodedCommand(
   if (denial !== Denial.NONE)
     return encodeResult(create(KvResultSchema, { revision: view.revision, denial }));
   if (writeId === undefined || admission === undefined)
-    return encodeResult(apply(view, command, index, term));
+    return encodeResult(yield* apply(view, command, index, term));
   switch (admission.kind) {
     case "known":
       return admission.result;
@@ -199,7 +214,7 @@ export function applyEncodedCommand(
         create(KvResultSchema, { revision: view.revision, sessionProblem: SessionProblem.EXPIRED }),
       );
     case "new": {
-      const result = encodeResult(apply(view, command, index, term));
+      const result = encodeResult(yield* apply(view, command, index, term));
       const keepsForgottenRevision = view.commandFormat >= LINKED_SESSIONS;
       sessions.record(writeId, index, view.revision, result, { keepsForgottenRevision });
       return result;
@@ -227,23 +242,24 @@ function decodeCommand(data: Uint8Array): KvCommand | string {
 }
 
 function commandProblem({ command, writeId }: KvCommand, format: number): string | undefined {
+  const limits = limitsOf(format);
   const problem = writeId && writeIdProblem(writeId);
   if (problem !== undefined) return problem;
   switch (command.case) {
     case "set": {
       const { key, value, leaseId } = command.value;
-      return keyProblem(key) ?? leasedValueProblem(leaseId, value);
+      return keyProblem(key, limits) ?? leasedValueProblem(leaseId, value, limits);
     }
     case "delete":
-      return keyProblem(command.value.key);
+      return keyProblem(command.value.key, limits);
     case "txn":
-      return txnProblem(command.value);
+      return txnProblem(command.value, limits);
     case "etcdTxn":
-      return etcdTxnProblem(command.value);
+      return etcdTxnProblem(command.value, limits);
+    case "deleteRange":
+      return keyRangeProblem(command.value.range, limits);
     case "grantLease":
       return ttlProblem(Number(command.value.ttlMs), leaseLimits(format));
-    case "deleteRange":
-      return keyRangeProblem(command.value.range);
     case "revokeLease":
     case "checkpointLeases":
     case "allowFormat":
@@ -257,24 +273,24 @@ function commandProblem({ command, writeId }: KvCommand, format: number): string
   }
 }
 
-function apply(view: KvView, { command, storeId }: KvCommand, index: bigint, term: bigint): KvResult {
+function* apply(view: KvView, { command, storeId }: KvCommand, index: bigint, term: bigint): Work<KvResult> {
   switch (command.case) {
     case "set":
       return set(view, command.value);
     case "delete":
       return remove(view, command.value);
     case "txn":
-      return create(KvResultSchema, { ...applyTxn(view, command.value), revision: view.revision });
+      return create(KvResultSchema, { ...(yield* applyTxn(view, command.value)), revision: view.revision });
     case "etcdTxn":
-      return create(KvResultSchema, { ...applyEtcdTxn(view, command.value), revision: view.revision });
+      return yield* etcdTxn(view, command.value);
     case "grantLease":
       return grantLease(view, command.value, index);
     case "revokeLease":
-      return revokeLease(view, command.value, term);
+      return yield* revokeLease(view, command.value, term);
     case "checkpointLeases":
       return checkpointLeases(view, command.value, term);
     case "deleteRange":
-      return removeRange(view, command.value);
+      return yield* removeRange(view, command.value);
     case "allowFormat":
       view.commandFormat = Math.max(view.commandFormat, command.value);
       if (view.storeId === 0n && command.value >= MULTI_VERSION) view.storeId = storeId;
@@ -293,6 +309,14 @@ function apply(view: KvView, { command, storeId }: KvCommand, index: bigint, ter
   }
 }
 
+function* etcdTxn(view: KvView, txn: EtcdTxnRequest): Work<KvResult> {
+  const isEmpty = txn.success.length === 0 && txn.failure.length === 0;
+  // This is how a new store gets to revision 1, at which etcd begins.
+  if (isEmpty && view.revision === 0n && view.commandFormat >= MULTI_VERSION) view.revision = 1n;
+  const outcome = yield* applyEtcdTxn(view, txn);
+  return { ...newResult(view.revision, false), ...outcome };
+}
+
 function compact(view: KvView, to: bigint): KvResult {
   const refused = to <= view.compactedRevision || to > view.revision;
   if (!refused) view.compactedRevision = to;
@@ -304,42 +328,45 @@ function set(view: KvView, { key, value, ifModRevision, leaseId }: SetCommand): 
   if (refusal !== undefined) return refusal;
   const problem = leaseId === 0n ? undefined : view.leases.problemOf([{ key, leaseId }]);
   if (problem !== undefined) return create(KvResultSchema, { revision: view.revision, ...problem });
-  const existed = setAt(view, view.revision + 1n, key, value, leaseId) !== undefined;
-  return newResult(view.revision, existed, view.revision);
+  const previous = view.reader.get(key);
+  view.put(key, value, leaseId, previous);
+  return newResult(view.revision, previous !== undefined, view.revision);
 }
 
 function remove(view: KvView, { key, ifModRevision }: DeleteCommand): KvResult {
   const refusal = refusalOf(view, key, ifModRevision);
   if (refusal !== undefined) return refusal;
-  const existed = removeAt(view, view.revision + 1n, key) !== undefined;
-  return newResult(view.revision, existed);
+  const previous = view.reader.get(key);
+  if (previous !== undefined) view.remove(key, previous);
+  return newResult(view.revision, previous !== undefined);
 }
 
-function removeRange(view: KvView, command: DeleteRangeCommand): KvResult {
+function* removeRange(view: KvView, command: DeleteRangeCommand): Work<KvResult> {
   const { range, ifUnchangedSince, previousEntries, limit } = command;
   const { revision, restoredRevisions } = view;
-  const { deletions, more } = selectDeletions(view, { span: keySpan(range), previousEntries, limit });
-  if (more && limit === 0) return create(KvResultSchema, { revision, overLimit: TOO_MANY_KEYS });
-  if (
-    ifUnchangedSince !== undefined &&
-    deletions.some(
-      ({ record }) => compareModRevision(record.modRevision, ifUnchangedSince, restoredRevisions) > 0,
-    )
-  ) {
-    return create(KvResultSchema, { revision, refused: true });
+  const deletion = { span: keySpan(range), returnsPrevious: previousEntries, limit };
+  if (ifUnchangedSince !== undefined || (limit === 0 && isBounded(view, deletion))) {
+    let refused = false;
+    const more = yield* visitDeletion(view, deletion, ({ record }) => {
+      refused ||=
+        ifUnchangedSince !== undefined &&
+        compareModRevision(record.modRevision, ifUnchangedSince, restoredRevisions) > 0;
+    });
+    if (more && limit === 0) return create(KvResultSchema, { revision, overLimit: TOO_MANY_KEYS });
+    if (refused) return create(KvResultSchema, { revision, refused });
   }
-  deleteAll(view, revision + 1n, deletions);
+  const { count, previous, more } = yield* deleteRange(view, deletion);
   return create(KvResultSchema, {
     revision: view.revision,
-    deleted: BigInt(deletions.length),
-    entries: entriesOf(deletions, previousEntries),
+    deleted: BigInt(count),
+    entries: keyValues(previous),
     more,
   });
 }
 
 function refusalOf(view: KvView, key: string, ifModRevision: bigint | undefined): KvResult | undefined {
   if (ifModRevision === undefined) return undefined;
-  const modRevision = view.read(key)?.modRevision ?? 0n;
+  const modRevision = view.reader.get(key)?.modRevision ?? 0n;
   if (modRevision === ifModRevision) return undefined;
   return create(KvResultSchema, { revision: view.revision, refused: true, modRevision });
 }

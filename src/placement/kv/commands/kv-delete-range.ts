@@ -1,28 +1,29 @@
-// Deletes every key of a span at one revision. Pure; what would be too much for one revision is found out before anything
-// is changed, and by every node alike.
+// Deletes the keys of a span at one revision. Pure.
 
-import type { KvRecord } from "../../../gen/records_pb.js";
-import type { KeyValue } from "../../../gen/service_pb.js";
 import type { KeySpan } from "../kv-key-range.js";
 import { MAX_DELETED_BYTES, MAX_DELETED_EVENT_BYTES, MAX_DELETED_KEYS } from "../kv-limits.js";
-import { keyValue } from "../kv-record.js";
+import type { Work } from "../kv-work.js";
+import type { KeyRecord } from "../tables/kv-reader.js";
 import type { KvView } from "./kv-command.js";
 
-/** Of an event, or an entry, beside its key and value, as a message carries it. */
+/** Of an entry in a message, in addition to its key and value. */
 const OVERHEAD_BYTES = 48;
 
-interface KeyRecord {
-  readonly key: string;
-  readonly record: KvRecord;
+export interface Deletion {
+  readonly span: KeySpan;
+  /** Whether the deleted entries are part of the response. */
+  readonly returnsPrevious: boolean;
+  /** 0 or absent: every key. */
+  readonly limit?: number | undefined;
 }
 
-/** What one command may still delete; all deletions of a transaction share it. */
+/** What the bounded deletions of one command may still delete. */
 export class DeletionBudget {
   #keys = MAX_DELETED_KEYS;
   #bytes = MAX_DELETED_BYTES;
   #messageBytes = MAX_DELETED_EVENT_BYTES;
 
-  /** Whether there was room for the key. */
+  /** Returns whether the key fits. */
   take({ key, record }: KeyRecord, returnsValues: boolean): boolean {
     const keyBytes = Buffer.byteLength(key, "utf8") + OVERHEAD_BYTES;
     this.#keys -= 1;
@@ -32,37 +33,48 @@ export class DeletionBudget {
   }
 }
 
-export interface Selection {
-  readonly span: KeySpan;
-  /** They are part of the answer. */
-  readonly previousEntries: boolean;
-  /** 0: every key. */
-  readonly limit: number;
+/** Whether a DeletionBudget applies. */
+export function isBounded(view: KvView, { returnsPrevious, limit = 0 }: Deletion): boolean {
+  return view.limits.boundsDeletions || returnsPrevious || limit > 0;
 }
 
-/** The first keys of a span, up to the limit and the budget. `more`: there are further ones. */
-export function selectDeletions(
+/** Visits the keys that a deletion would delete. Returns whether its limit or its budget leaves some out. */
+export function* visitDeletion(
   view: KvView,
-  { span, previousEntries, limit }: Selection,
+  deletion: Deletion,
+  visit: (entry: KeyRecord) => void,
   budget = new DeletionBudget(),
-): { readonly deletions: readonly KeyRecord[]; readonly more: boolean } {
-  const deletions: KeyRecord[] = [];
-  for (const found of view.records(span)) {
-    const isOver = limit > 0 && deletions.length >= limit;
-    if (isOver || !budget.take(found, previousEntries)) return { deletions, more: true };
-    deletions.push(found);
+): Work<boolean> {
+  const { span, returnsPrevious } = deletion;
+  const isBudgeted = isBounded(view, deletion);
+  let left = deletion.limit || Number.POSITIVE_INFINITY;
+  for (const chunk of view.reader.scan(span, { expected: left + 1 })) {
+    for (const entry of chunk) {
+      if (left === 0 || (isBudgeted && !budget.take(entry, returnsPrevious))) return true;
+      left -= 1;
+      visit(entry);
+    }
+    yield;
   }
-  return { deletions, more: false };
+  return false;
 }
 
-/** At `revision`, which is the store's from then on, if there is anything to delete. */
-export function deleteAll(view: KvView, revision: bigint, deletions: readonly KeyRecord[]): void {
-  if (deletions.length > 0) view.revision = revision;
-  for (const { key, record } of deletions) view.write(key, undefined, record, 0n);
+export interface Deleted {
+  readonly count: number;
+  /** Empty unless the deletion returns them. */
+  readonly previous: readonly KeyRecord[];
+  readonly more: boolean;
 }
 
-export function entriesOf(deletions: readonly KeyRecord[], isWanted: boolean): KeyValue[] {
-  return isWanted ? deletions.map(({ key, record }) => keyValue(key, record)) : [];
+export function* deleteRange(view: KvView, deletion: Deletion): Work<Deleted> {
+  const previous: KeyRecord[] = [];
+  let count = 0;
+  const more = yield* visitDeletion(view, deletion, (entry) => {
+    view.remove(entry.key, entry.record);
+    if (deletion.returnsPrevious) previous.push(entry);
+    count += 1;
+  });
+  return { count, previous, more };
 }
 
 export const TOO_MANY_KEYS = `more keys are in the range than one revision can lose (${MAX_DELETED_KEYS.toLocaleString("en")} keys, or fewer large ones): delete them in parts, with a limit`;

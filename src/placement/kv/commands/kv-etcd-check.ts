@@ -13,7 +13,13 @@ import {
 } from "../../../gen/etcd/rpc_pb.js";
 import { keyText } from "../kv-key.js";
 import type { KeySpan } from "../kv-key-range.js";
-import { keyLengthProblem, leasedValueProblem, MAX_TXN_OPERATIONS } from "../kv-limits.js";
+import {
+  type CommandLimits,
+  keyLengthProblem,
+  LIMITS,
+  leasedValueProblem,
+  MAX_TXN_OPERATIONS,
+} from "../kv-limits.js";
 import { etcdSpan } from "./kv-etcd-range.js";
 
 const KEY_NOT_PROVIDED = "etcdserver: key is not provided";
@@ -58,20 +64,24 @@ function nestingOf({ success, failure }: TxnRequest): number {
 }
 
 /** As a sentence; undefined: nothing. */
-export function etcdTxnProblem(txn: TxnRequest): string | undefined {
-  const problem = shapeProblem(txn, MAX_TXN_OPERATIONS);
+export function etcdTxnProblem(txn: TxnRequest, limits = LIMITS): string | undefined {
+  const problem = shapeProblem(txn, MAX_TXN_OPERATIONS, limits);
   if (problem !== undefined) return problem;
   const branches = [txn.success, txn.failure].map(writesOf);
   return branches.includes(undefined) ? DUPLICATE_KEY : undefined;
 }
 
 /** @param room how many parts each list may have; what one list takes, the transactions within it lack */
-function shapeProblem({ compare, success, failure }: TxnRequest, room: number): string | undefined {
+function shapeProblem(
+  { compare, success, failure }: TxnRequest,
+  room: number,
+  limits: CommandLimits,
+): string | undefined {
   const longest = Math.max(compare.length, success.length, failure.length);
   if (longest > room) return TOO_MANY_OPERATIONS;
   return (
     firstProblem(compare, compareProblem) ??
-    firstProblem([...success, ...failure], (operation) => operationProblem(operation, room - longest))
+    firstProblem([...success, ...failure], (operation) => operationProblem(operation, room - longest, limits))
   );
 }
 
@@ -85,7 +95,7 @@ function compareProblem({ key, result, target, targetUnion }: Compare): string |
   return `a comparison of ${expected} is given ${targetUnion.case}`;
 }
 
-function operationProblem({ request }: RequestOp, room: number): string | undefined {
+function operationProblem({ request }: RequestOp, room: number, limits: CommandLimits): string | undefined {
   switch (request.case) {
     case "requestRange":
     case "requestDeleteRange":
@@ -95,10 +105,10 @@ function operationProblem({ request }: RequestOp, room: number): string | undefi
       if (key.length === 0) return KEY_NOT_PROVIDED;
       if (ignoreValue && value.length > 0) return VALUE_PROVIDED;
       if (ignoreLease && lease !== 0n) return LEASE_PROVIDED;
-      return keyLengthProblem(key.length) ?? leasedValueProblem(lease, value);
+      return keyLengthProblem(key.length, limits) ?? leasedValueProblem(lease, value, limits);
     }
     case "requestTxn":
-      return shapeProblem(request.value, room);
+      return shapeProblem(request.value, room, limits);
     case undefined:
       return "the transaction has an operation that is not known here";
   }

@@ -1,235 +1,233 @@
-// What a transaction does: compares, then does one of two lists of operations, in order. Pure; the whole of it is
-// checked before anything is changed, so that it happens as a whole or not at all.
+// The transaction engine. Both APIs translate their requests into the form that is defined here. The engine first decides
+// which branches are taken and whether all of them can be executed, and then executes them at one revision. Pure.
 
-import { create } from "@bufbuild/protobuf";
-import { assertNever } from "../../../core/errors.js";
+import { InvariantViolation } from "../../../core/errors.js";
+import { NO_BYTES } from "../../../core/messages.js";
 import type { KvRecord } from "../../../gen/records_pb.js";
-import {
-  type Compare,
-  Compare_Relation,
-  type TxnOperation,
-  type TxnRequest,
-  type TxnResponse,
-  TxnResponseSchema,
-  type TxnResult,
-  TxnResultSchema,
-} from "../../../gen/service_pb.js";
-import { keyRangeProblem, keySpan } from "../kv-key-range.js";
-import {
-  keyProblem,
-  leasedValueProblem,
-  MAX_TXN_COMPARES,
-  MAX_TXN_OPERATIONS,
-  MAX_TXN_RANGE_ENTRIES,
-  MAX_TXN_RESULT_BYTES,
-} from "../kv-limits.js";
-import { keyValue } from "../kv-record.js";
+import { keyLength } from "../kv-key.js";
+import type { Work } from "../kv-work.js";
 import type { LeaseProblem } from "../leases/kv-leases.js";
+import { type RangeQuery, type RangeResult, readRange } from "../ranges/kv-range.js";
+import type { KvReader } from "../tables/kv-reader.js";
 import type { KvView } from "./kv-command.js";
-import { DeletionBudget, deleteAll, entriesOf, selectDeletions, TOO_MANY_KEYS } from "./kv-delete-range.js";
-import { compareModRevision } from "./kv-restores.js";
+import { allHold, type ComparedStore, type Comparison } from "./kv-comparison.js";
+import {
+  type Deleted,
+  type Deletion,
+  DeletionBudget,
+  deleteRange,
+  isBounded,
+  visitDeletion,
+} from "./kv-delete-range.js";
 
-/** What is wrong with a transaction, as a sentence; undefined when nothing is. Every node must decide alike. */
-export function txnProblem({ compare, success, failure }: TxnRequest): string | undefined {
-  if (compare.length > MAX_TXN_COMPARES) {
-    return `compare has ${compare.length} comparisons, at most ${MAX_TXN_COMPARES} are allowed`;
-  }
-  return (
-    firstProblem("compare", compare, compareProblem) ??
-    operationsProblem("success", success) ??
-    operationsProblem("failure", failure)
-  );
+export interface Transaction {
+  readonly compare: readonly Comparison[];
+  readonly success: readonly Operation[];
+  readonly failure: readonly Operation[];
 }
 
-/** Applies a transaction without a `txnProblem`. All its changes are of the revision that follows `view.revision`. */
-export function applyTxn(view: KvView, txn: TxnRequest): { readonly txn: TxnResponse } | LeaseProblem {
-  const succeeded = txn.compare.every((compare) =>
-    holds(compare, view.read(compare.key), view.restoredRevisions),
-  );
-  const operations = succeeded ? txn.success : txn.failure;
-  const writes = operations.flatMap(({ operation }) => (operation.case === "set" ? [operation.value] : []));
-  const problem = view.leases.problemOf(writes);
-  if (problem !== undefined) return problem;
-  if (deletesTooMuch(view, operations)) return { overLimit: TOO_MANY_KEYS };
-  const revision = view.revision + 1n;
-  let bytesLeft = MAX_TXN_RESULT_BYTES;
-  const results = operations.map(({ operation }): TxnResult => {
-    switch (operation.case) {
-      case "set": {
-        const { key, value, leaseId } = operation.value;
-        const existed = setAt(view, revision, key, value, leaseId) !== undefined;
-        return create(TxnResultSchema, { result: { case: "set", value: { existed } } });
-      }
-      case "delete": {
-        const deleted = removeAt(view, revision, operation.value.key) !== undefined;
-        return create(TxnResultSchema, { result: { case: "delete", value: { deleted } } });
-      }
-      case "deleteRange": {
-        const { range, previousEntries } = operation.value;
-        const { deletions } = selectDeletions(view, { span: keySpan(range), previousEntries, limit: 0 });
-        deleteAll(view, revision, deletions);
-        const entries = entriesOf(deletions, previousEntries);
-        bytesLeft -= entries.reduce((sum, { value }) => sum + value.length, 0);
-        const value = { deleted: BigInt(deletions.length), entries };
-        return create(TxnResultSchema, { result: { case: "deleteRange", value } });
-      }
-      case "get": {
-        const { key } = operation.value;
-        const record = view.read(key);
-        bytesLeft -= record?.value.length ?? 0;
-        const value = record === undefined ? {} : { entry: keyValue(key, record) };
-        return create(TxnResultSchema, { result: { case: "get", value } });
-      }
-      case "range": {
-        const { range, limit, keysOnly } = operation.value;
-        const most = Math.min(limit === 0 ? MAX_TXN_RANGE_ENTRIES : limit, MAX_TXN_RANGE_ENTRIES);
-        const page = view.range(keySpan(range), most, Math.max(bytesLeft, 0), keysOnly);
-        bytesLeft -= page.bytes;
-        const { entries, more } = page;
-        return create(TxnResultSchema, { result: { case: "range", value: { entries: [...entries], more } } });
-      }
-      case undefined:
-        return create(TxnResultSchema);
-      default:
-        return assertNever(operation);
-    }
-  });
-  return { txn: create(TxnResponseSchema, { succeeded, revision: view.revision, results }) };
+export type Operation = Step | { readonly kind: "txn"; readonly txn: Transaction };
+
+type Step =
+  | { readonly kind: "get"; readonly key: string }
+  | Range
+  | Put
+  | { readonly kind: "delete"; readonly key: string }
+  | { readonly kind: "deleteRange"; readonly deletion: Deletion };
+
+interface Range {
+  readonly kind: "range";
+  readonly query: RangeQuery;
+  /** Absent: the present state. Only a transaction that does not write reads earlier revisions, because nodes keep different ones. */
+  readonly revision?: bigint | undefined;
 }
 
-/** All ranges together, as they are before anything is changed: no other operation of the list writes their keys. */
-function deletesTooMuch(view: KvView, operations: readonly TxnOperation[]): boolean {
-  const budget = new DeletionBudget();
-  return operations.some(({ operation }) => {
-    if (operation.case !== "deleteRange") return false;
-    const { range, previousEntries } = operation.value;
-    return selectDeletions(view, { span: keySpan(range), previousEntries, limit: 0 }, budget).more;
-  });
+interface Put {
+  readonly kind: "put";
+  readonly key: string;
+  /** Undefined keeps the value of the key, which must exist. */
+  readonly value: Uint8Array | undefined;
+  /** Undefined keeps the lease of the key, which must exist. */
+  readonly leaseId: bigint | undefined;
+  readonly returnsPrevious: boolean;
 }
 
-/** Writes a key at a revision, which is the store's from then on. Returns what the key had before. */
-export function setAt(
+export interface TransactionResult {
+  readonly succeeded: boolean;
+  readonly results: readonly OperationResult[];
+}
+
+export type OperationResult =
+  | { readonly kind: "get"; readonly key: string; readonly record: KvRecord | undefined }
+  | { readonly kind: "range"; readonly query: RangeQuery; readonly range: RangeResult }
+  | { readonly kind: "put"; readonly put: Put; readonly previous: KvRecord | undefined }
+  | { readonly kind: "delete"; readonly existed: boolean }
+  | { readonly kind: "deleteRange"; readonly deleted: Deleted }
+  | { readonly kind: "txn"; readonly txn: TransactionResult };
+
+/** Why a transaction changed nothing. */
+export type Refusal =
+  | LeaseProblem
+  | { readonly problem: "keyNotFound" | "tooManyDeletions" | "resultTooLarge" };
+
+export interface ResultLimit {
+  /** Of all that a transaction returns. */
+  readonly maxBytes: number;
+  /** What happens beyond it: ranges end early, or the transaction is refused. */
+  readonly beyond: "cut" | "refuse";
+  /** Whether the previous records of puts and deletions count towards a refusal. */
+  readonly countsPrevious?: boolean | undefined;
+}
+
+/** A transaction after its comparisons. */
+interface Branch {
+  readonly succeeded: boolean;
+  readonly steps: readonly (Step | { readonly kind: "txn"; readonly branch: Branch })[];
+}
+
+export function* applyTransaction(
   view: KvView,
-  revision: bigint,
-  key: string,
-  value: Uint8Array,
-  leaseId: bigint,
-): KvRecord | undefined {
-  const before = view.read(key);
-  view.revision = revision;
-  view.write(key, value, before, leaseId);
-  return before;
+  txn: Transaction,
+  limit: ResultLimit,
+): Work<TransactionResult | Refusal> {
+  const branch = yield* branchOf(view, txn);
+  const steps = flatten(branch);
+  const refusal = refusalOfPuts(view, steps) ?? (yield* refusalOfSizes(view, steps, limit));
+  if (refusal !== undefined) return refusal;
+  const maxBytes = limit.beyond === "cut" ? limit.maxBytes : Number.POSITIVE_INFINITY;
+  return yield* new Execution(() => view.reader, maxBytes, view).run(branch);
 }
 
-/** As `setAt`. A key that is not there leaves the store as it is. */
-export function removeAt(view: KvView, revision: bigint, key: string): KvRecord | undefined {
-  const before = view.read(key);
-  if (before === undefined) return undefined;
-  view.revision = revision;
-  view.write(key, undefined, before, 0n);
-  return before;
+/**
+ * Executes a transaction without writes. Its ranges end early when the result reaches `maxBytes`.
+ * @param readerAt returns the reader of a revision
+ */
+export function* readTransaction(
+  store: ComparedStore,
+  readerAt: (revision: bigint) => KvReader,
+  txn: Transaction,
+  maxBytes: number,
+): Work<TransactionResult> {
+  const readerOf = (revision?: bigint): KvReader =>
+    revision === undefined ? store.reader : readerAt(revision);
+  return yield* new Execution(readerOf, maxBytes, undefined).run(yield* branchOf(store, txn));
 }
 
-/** Whether a comparison holds for what its key has, in a store that was restored so. */
-export function holds(
-  { relation, target }: Compare,
-  record: KvRecord | undefined,
-  restoredRevisions: readonly bigint[],
-): boolean {
-  switch (target.case) {
-    case "version":
-      return relates(relation, compareNumbers(record?.version ?? 0n, target.value));
-    case "createRevision":
-      return relates(relation, compareNumbers(record?.createRevision ?? 0n, target.value));
-    case "modRevision":
-      return relates(
-        relation,
-        compareModRevision(record?.modRevision ?? 0n, target.value, restoredRevisions),
-      );
-    case "value":
-      return record !== undefined && relates(relation, Buffer.compare(record.value, target.value));
-    case "exists":
-      return ((record !== undefined) === target.value) === (relation === Compare_Relation.EQUAL);
-    case undefined:
-      return false;
-    default:
-      return assertNever(target);
+/** All comparisons, including nested ones, see the state before the transaction. */
+function* branchOf(store: ComparedStore, { compare, success, failure }: Transaction): Work<Branch> {
+  const succeeded = yield* allHold(store, compare);
+  const steps: Branch["steps"][number][] = [];
+  for (const operation of succeeded ? success : failure) {
+    steps.push(
+      operation.kind === "txn" ? { kind: "txn", branch: yield* branchOf(store, operation.txn) } : operation,
+    );
   }
+  return { succeeded, steps };
 }
 
-function relates(relation: Compare_Relation, order: number): boolean {
-  switch (relation) {
-    case Compare_Relation.EQUAL:
-      return order === 0;
-    case Compare_Relation.NOT_EQUAL:
-      return order !== 0;
-    case Compare_Relation.LESS:
-      return order < 0;
-    case Compare_Relation.GREATER:
-      return order > 0;
-    default:
-      return assertNever(relation);
+function flatten({ steps }: Branch): Step[] {
+  return steps.flatMap((step) => (step.kind === "txn" ? flatten(step.branch) : step));
+}
+
+function refusalOfPuts({ reader, leases }: KvView, steps: readonly Step[]): Refusal | undefined {
+  const leased: { readonly key: string; readonly leaseId: bigint }[] = [];
+  for (const step of steps) {
+    if (step.kind !== "put") continue;
+    const { key, value, leaseId } = step;
+    if ((value === undefined || leaseId === undefined) && reader.get(key) === undefined)
+      return { problem: "keyNotFound" };
+    if (leaseId !== undefined && leaseId !== 0n) leased.push({ key, leaseId });
   }
+  return leased.length === 0 ? undefined : leases.problemOf(leased);
 }
 
-function compareNumbers(a: bigint, b: bigint): number {
-  return a < b ? -1 : a > b ? 1 : 0;
-}
-
-function compareProblem({ key, relation, target }: Compare): string | undefined {
-  const problem = keyProblem(key);
-  if (problem !== undefined) return problem;
-  if (Compare_Relation[relation] === undefined) return `relation ${relation} is not known here`;
-  if (target.case === undefined) {
-    return "it has no target: give version, create_revision, mod_revision, value or exists";
-  }
-  const isOrder = relation === Compare_Relation.LESS || relation === Compare_Relation.GREATER;
-  if (target.case === "exists" && isOrder) return "exists can only be EQUAL or NOT_EQUAL";
-  return undefined;
-}
-
-function operationsProblem(name: string, operations: readonly TxnOperation[]): string | undefined {
-  if (operations.length > MAX_TXN_OPERATIONS) {
-    return `${name} has ${operations.length} operations, at most ${MAX_TXN_OPERATIONS} are allowed`;
-  }
-  const written = new Set<string>();
-  const spans = operations.flatMap(({ operation }) =>
-    operation.case === "deleteRange" && keyRangeProblem(operation.value.range) === undefined
-      ? [keySpan(operation.value.range)]
-      : [],
-  );
-  return firstProblem(name, operations, ({ operation }) => {
-    switch (operation.case) {
-      case "set":
-      case "delete": {
-        const { key } = operation.value;
-        if (written.has(key) || spans.some((span) => span.includes(key)))
-          return `key ${JSON.stringify(key)} is written twice`;
-        written.add(key);
-        if (operation.case === "delete") return keyProblem(key);
-        return keyProblem(key) ?? leasedValueProblem(operation.value.leaseId, operation.value.value);
-      }
-      case "get":
-        return keyProblem(operation.value.key);
-      case "range":
-      case "deleteRange":
-        return keyRangeProblem(operation.value.range);
-      case undefined:
-        return "it has no operation that is known here";
-      default:
-        return assertNever(operation);
+/** Measures the state before the transaction. What the transaction puts itself is bounded by the size of its request. */
+function* refusalOfSizes(
+  view: KvView,
+  steps: readonly Step[],
+  limit: ResultLimit,
+): Work<Refusal | undefined> {
+  const budget = new DeletionBudget();
+  let bytes = 0;
+  const countPrevious = (record: KvRecord | undefined): void => {
+    if (limit.countsPrevious === true) bytes += record?.value.length ?? 0;
+  };
+  for (const step of steps) {
+    if (step.kind === "deleteRange" && isBounded(view, step.deletion)) {
+      const more = yield* visitDeletion(view, step.deletion, ({ record }) => countPrevious(record), budget);
+      if (more) return { problem: "tooManyDeletions" };
     }
-  });
-}
-
-function firstProblem<T>(
-  name: string,
-  parts: readonly T[],
-  problemOf: (part: T) => string | undefined,
-): string | undefined {
-  for (const [at, part] of parts.entries()) {
-    const problem = problemOf(part);
-    if (problem !== undefined) return `${name}[${at}]: ${problem}`;
+    if (limit.beyond === "cut") continue;
+    if (step.kind === "put" && step.returnsPrevious) countPrevious(view.reader.get(step.key));
+    if (step.kind === "range") {
+      const { entries } = yield* readRange(view.reader, {
+        ...step.query,
+        counts: false,
+        maxBytes: limit.maxBytes + 1,
+      });
+      for (const { key, record } of entries)
+        bytes += (step.query.entryBytes ?? 0) + keyLength(key) + record.value.length;
+    }
+    if (bytes > limit.maxBytes) return { problem: "resultTooLarge" };
   }
   return undefined;
+}
+
+class Execution {
+  constructor(
+    private readonly readerOf: (revision?: bigint) => KvReader,
+    private bytesLeft: number,
+    private readonly view: KvView | undefined,
+  ) {}
+
+  *run({ succeeded, steps }: Branch): Work<TransactionResult> {
+    const results: OperationResult[] = [];
+    for (const step of steps) {
+      if (step.kind === "txn") results.push({ kind: "txn", txn: yield* this.run(step.branch) });
+      else if (step.kind === "range") results.push(yield* this.#range(step));
+      else if (step.kind === "deleteRange") results.push(yield* this.#deleteRange(step.deletion));
+      else results.push(step.kind === "put" ? this.#put(step) : this.#single(step.kind, step.key));
+    }
+    return { succeeded, results };
+  }
+
+  *#range({ query, revision }: Range): Work<OperationResult> {
+    const range = yield* readRange(this.readerOf(revision), {
+      ...query,
+      maxBytes: Math.max(this.bytesLeft, 0),
+    });
+    this.bytesLeft -= range.bytes;
+    yield;
+    return { kind: "range", query, range };
+  }
+
+  *#deleteRange(deletion: Deletion): Work<OperationResult> {
+    const deleted = yield* deleteRange(this.#writable(), deletion);
+    for (const { record } of deleted.previous) this.bytesLeft -= record.value.length;
+    return { kind: "deleteRange", deleted };
+  }
+
+  #put(put: Put): OperationResult {
+    const view = this.#writable();
+    const previous = view.reader.get(put.key);
+    const { value = previous?.value ?? NO_BYTES, leaseId = previous?.leaseId ?? 0n } = put;
+    view.put(put.key, value, leaseId, previous);
+    return { kind: "put", put, previous };
+  }
+
+  #single(kind: "get" | "delete", key: string): OperationResult {
+    const record = this.readerOf().get(key);
+    if (kind === "get") {
+      this.bytesLeft -= record?.value.length ?? 0;
+      return { kind, key, record };
+    }
+    if (record !== undefined) this.#writable().remove(key, record);
+    return { kind, existed: record !== undefined };
+  }
+
+  #writable(): KvView {
+    if (this.view === undefined)
+      throw new InvariantViolation("a transaction that writes was executed as a read");
+    return this.view;
+  }
 }

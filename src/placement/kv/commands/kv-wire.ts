@@ -16,7 +16,7 @@ import {
 } from "../../../gen/records_pb.js";
 import type { WriteId } from "../../../gen/service_pb.js";
 import { PlainReader } from "../../../transport/wire/plain-reader.js";
-import { keyBytes, keyText } from "../kv-key.js";
+import { keyBytes, keyLength, keyText } from "../kv-key.js";
 
 // Field number and wire type.
 const SET = (1 << 3) | 2;
@@ -37,6 +37,7 @@ const RECORD_CREATE_REVISION = 2 << 3;
 const RECORD_MOD_REVISION = 3 << 3;
 const RECORD_VERSION = 4 << 3;
 const RECORD_LEASE_ID = 5 << 3;
+const RECORD_LONG_KEY = (6 << 3) | 2;
 const HISTORY_CHANGE = (1 << 3) | 2;
 const HISTORY_REVISION = 1 << 3;
 const HISTORY_KEY = (2 << 3) | 2;
@@ -200,7 +201,8 @@ export function recordBytes(record: KvRecord): number {
     numberBytes(record.createRevision) +
     numberBytes(record.modRevision) +
     numberBytes(record.version) +
-    numberBytes(record.leaseId)
+    numberBytes(record.leaseId) +
+    fieldBytes(record.longKey?.length ?? 0)
   );
 }
 
@@ -210,7 +212,8 @@ export function putRecord(target: Uint8Array, offset: number, record: KvRecord):
   at = putNumber(target, at, RECORD_CREATE_REVISION, record.createRevision);
   at = putNumber(target, at, RECORD_MOD_REVISION, record.modRevision);
   at = putNumber(target, at, RECORD_VERSION, record.version);
-  putNumber(target, at, RECORD_LEASE_ID, record.leaseId);
+  at = putNumber(target, at, RECORD_LEASE_ID, record.leaseId);
+  putBytes(target, at, RECORD_LONG_KEY, record.longKey ?? NO_BYTES);
 }
 
 /** A record that `putRecord` has written, with a view of `bytes`. @throws what `fromBinary` throws */
@@ -235,6 +238,7 @@ function readRecordFields(reader: PlainReader, end: number): KvRecord {
     else if (tag === RECORD_MOD_REVISION) record.modRevision = reader.bigint();
     else if (tag === RECORD_VERSION) record.version = reader.bigint();
     else if (tag === RECORD_LEASE_ID) record.leaseId = reader.bigint();
+    else if (tag === RECORD_LONG_KEY) record.longKey = reader.view(reader.end());
     else reader.giveUp();
   });
   return record;
@@ -258,11 +262,6 @@ function historyChangeBodyBytes(revision: bigint, key: string, previous: KvRecor
   return numberBytes(revision) + fieldBytes(keyLength(key)) + fieldBytes(previousBytes);
 }
 
-/** As `keyBytes`, without making them where a key is text. */
-function keyLength(key: string): number {
-  return key.isWellFormed() ? Buffer.byteLength(key, "utf8") : keyBytes(key).length;
-}
-
 /** Writes one of the changes of a KvPastPage. Returns where it ends. */
 export function putHistoryChange(
   target: Buffer,
@@ -274,7 +273,7 @@ export function putHistoryChange(
   const bytes = historyChangeBodyBytes(revision, key, previous);
   let at = putVarint(target, putTag(target, offset, HISTORY_CHANGE), bytes);
   at = putNumber(target, at, HISTORY_REVISION, revision);
-  at = putVarint(target, putTag(target, at, HISTORY_KEY), keyLength(key));
+  if (key !== "") at = putVarint(target, putTag(target, at, HISTORY_KEY), keyLength(key));
   at += key.isWellFormed() ? target.write(key, at, "utf8") : keyBytes(key).copy(target, at);
   if (previous === undefined) return at;
   const previousBytes = recordBytes(previous);
@@ -305,7 +304,7 @@ function readHistoryChange(reader: PlainReader, end: number): HistoryChange {
   let previous: KvRecord | undefined;
   reader.fields(end, (tag) => {
     if (tag === HISTORY_REVISION) revision = reader.bigint();
-    else if (tag === HISTORY_KEY) key = reader.ascii(reader.end());
+    else if (tag === HISTORY_KEY) key = keyText(reader.view(reader.end()));
     else if (tag === HISTORY_PREVIOUS) previous = readRecordFields(reader, reader.end());
     else reader.giveUp();
   });
@@ -315,7 +314,7 @@ function readHistoryChange(reader: PlainReader, end: number): HistoryChange {
 /** The lease of an encoded record, 0n: none. Not by decoding it: every record is asked when a store is opened. */
 export function leaseIdOf(record: Uint8Array): bigint {
   let at = 0;
-  // The value comes first, and nothing else has a length.
+  // The value comes first, and only a long key, which comes last, has a length too.
   if (record[0] === RECORD_VALUE) {
     let length = 0;
     for (let unit = 1, byte = 0x80; byte >= 0x80; unit *= 0x80) {
@@ -325,7 +324,7 @@ export function leaseIdOf(record: Uint8Array): bigint {
     }
     at += 1 + length;
   }
-  while (at < record.length) {
+  while (at < record.length && record[at] !== RECORD_LONG_KEY) {
     if (record[at] === RECORD_LEASE_ID) return BigInt(new BinaryReader(record.subarray(at + 1)).uint64());
     do at += 1;
     while ((record[at] ?? 0) >= 0x80);

@@ -9,18 +9,14 @@ import { type KvStoreState, KvStoreStateSchema } from "../../../gen/records_pb.j
 import { RaftNodeError } from "../../../node/errors.js";
 import { freeSpaceIn } from "../../../storage/space-guard.js";
 import { syncFolder } from "../../../storage/storage-files.js";
-import type { HistoryUpdate } from "../history/kv-history-pages.js";
-import { type MetadataChange, metadataKey } from "./kv-metadata.js";
+import { binaryString, bytesOf, type StoredRow, TABLE_NAMES, type TableName } from "../tables/rows.js";
 import { type KvPin, KvStore } from "./kv-store.js";
-import type { KvChange } from "./kv-write-buffer.js";
 
 export interface KvFileCompactionParts {
   readonly dir: string;
   readonly store: () => KvStore;
   /** Runs while nothing is being written to the file. */
   readonly betweenWrites: <T>(run: () => Promise<T>) => Promise<T>;
-  /** All recent changes that the file has; undefined: it has none. */
-  readonly history: () => HistoryUpdate | undefined;
   /** The store has this file from now on. */
   readonly replace: (store: KvStore) => void;
   /** It is unknown which file a crash would leave. */
@@ -52,14 +48,8 @@ function inTurn<T>(run: () => Promise<T>): Promise<T> {
   return result;
 }
 
-/**
- * What was written since the file was copied. Of records the keys alone: all that is written during a long copy may not fit into
- * memory.
- */
-class Changes {
-  readonly keys = new Set<string>();
-  readonly metadata = new Map<string, MetadataChange>();
-}
+/** The keys of the rows that were written since the file was pinned. Their values might not fit into memory. */
+type Changes = Map<TableName, Set<string>>;
 
 export class KvFileCompaction {
   #changes: Changes | undefined;
@@ -80,14 +70,11 @@ export class KvFileCompaction {
   }
 
   /** Must be told of everything that the file has got. */
-  written(
-    records: ReadonlyMap<string, KvChange>,
-    metadata: readonly MetadataChange[],
-    state: KvStoreState,
-  ): void {
-    if (this.#changes === undefined) return;
-    for (const key of records.keys()) this.#changes.keys.add(key);
-    for (const change of metadata) this.#changes.metadata.set(metadataKey(change).toString("latin1"), change);
+  written(rows: readonly StoredRow[], state: KvStoreState): void {
+    const changes = this.#changes;
+    if (changes === undefined) return;
+    for (const { table, key } of rows)
+      changes.set(table, (changes.get(table) ?? new Set<string>()).add(binaryString(key)));
     this.#state = state;
   }
 
@@ -157,21 +144,19 @@ export class KvFileCompaction {
   async #copyTo(copy: KvStore): Promise<boolean> {
     const { betweenWrites, store } = this.parts;
     const pin = await betweenWrites(async () => {
-      this.#changes = new Changes();
+      this.#changes = new Map();
       const pinned = store().pin();
       this.#state = pinned.state;
       return pinned;
     });
     try {
-      await this.#copyRecords(pin, copy);
+      await this.#copyRows(pin, copy);
     } finally {
       pin.release();
     }
     for (let round = 0; round < MAX_ROUNDS && this.#missing > LAST_CHANGES; round += 1) {
       if (this.#isStopped) return false;
-      const { keys, metadata } = this.#takeChanges();
-      await this.#copyChanged(keys, copy);
-      await copy.write(new Map(), [...metadata.values()], undefined, INCOMPLETE_STATE);
+      await this.#copyChanged(copy);
     }
     // The last close of a file without a name frees its blocks, which takes long: not the event loop.
     const old = await open(store().path, "r");
@@ -184,38 +169,43 @@ export class KvFileCompaction {
     }
   }
 
-  async #copyRecords(pin: KvPin, copy: KvStore): Promise<void> {
-    await copy.writeStored([], pin.metadata(), INCOMPLETE_STATE);
-    let page = pin.page(undefined, PAGE_BYTES);
-    for (let last = page.at(-1); last !== undefined && !this.#isStopped; last = page.at(-1)) {
-      await copy.writeStored(page, [], INCOMPLETE_STATE);
-      page = pin.page(last.key, PAGE_BYTES);
+  async #copyRows(pin: KvPin, copy: KvStore): Promise<void> {
+    for (const table of TABLE_NAMES) {
+      let page = pin.page(table, undefined, PAGE_BYTES);
+      for (let last = page.at(-1); last !== undefined && !this.#isStopped; last = page.at(-1)) {
+        await copy.write(page, INCOMPLETE_STATE);
+        page = pin.page(table, last.key, PAGE_BYTES);
+      }
     }
   }
 
-  /** As they are now: whatever is written to them later is a change again. */
-  async #copyChanged(keys: ReadonlySet<string>, copy: KvStore): Promise<void> {
-    let page = new Map<string, KvChange>();
+  /** Copies the rows as they are now. A later write to one of them is a change again. */
+  async #copyChanged(copy: KvStore): Promise<void> {
+    const changes: Changes = this.#changes ?? new Map();
+    this.#changes = new Map();
+    let page: StoredRow[] = [];
     let bytes = 0;
-    for (const key of keys) {
-      if (this.#isStopped) return;
-      const record = this.parts.store().read(key);
-      page.set(key, record);
-      bytes += key.length + (record?.value.length ?? 0);
-      if (bytes < PAGE_BYTES) continue;
-      await copy.write(page, [], undefined, INCOMPLETE_STATE);
-      page = new Map();
-      bytes = 0;
+    for (const [table, keys] of changes) {
+      for (const binary of keys) {
+        if (this.#isStopped) return;
+        const key = bytesOf(binary);
+        const encoded = this.parts.store().getEncoded(table, key);
+        page.push({ table, key, encoded });
+        bytes += key.length + (encoded?.length ?? 0);
+        if (bytes < PAGE_BYTES) continue;
+        await copy.write(page, INCOMPLETE_STATE);
+        page = [];
+        bytes = 0;
+      }
     }
-    await copy.write(page, [], undefined, INCOMPLETE_STATE);
+    await copy.write(page, INCOMPLETE_STATE);
   }
 
   async #finish(copy: KvStore): Promise<boolean> {
-    const { dir, fail, history, replace, store } = this.parts;
-    const { keys, metadata } = this.#takeChanges();
-    await this.#copyChanged(keys, copy);
+    const { dir, fail, replace, store } = this.parts;
+    await this.#copyChanged(copy);
     if (this.#isStopped) return false;
-    await copy.write(new Map(), [...metadata.values()], history(), this.#state);
+    await copy.write([], this.#state);
     const old = store();
     try {
       // In one go: a snapshot that begins in between would read the new file and hold on to the old one.
@@ -234,12 +224,6 @@ export class KvFileCompaction {
   }
 
   get #missing(): number {
-    return this.#changes?.keys.size ?? 0;
-  }
-
-  #takeChanges(): Changes {
-    const changes = this.#changes ?? new Changes();
-    this.#changes = new Changes();
-    return changes;
+    return [...(this.#changes?.values() ?? [])].reduce((sum, keys) => sum + keys.size, 0);
   }
 }

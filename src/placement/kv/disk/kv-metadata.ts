@@ -1,6 +1,8 @@
 // The store's metadata: leases, and the sessions of clients. The key of each is its kind and an id of fixed length.
 
 import { CLIENT_ID_BYTES } from "../kv-limits.js";
+import { type Bounds, boundsAfter, type StoredRow, type TableFile } from "../tables/rows.js";
+import { encodeRecord, type RecordArena } from "./kv-record-codec.js";
 
 const ID_BYTES = { lease: 8, session: CLIENT_ID_BYTES } as const;
 
@@ -23,6 +25,22 @@ export interface MetadataChange {
 /** The key in the file, which the checksum covers, too. */
 export function metadataKey({ kind, id }: Pick<MetadataRecord, "kind" | "id">): Buffer {
   return Buffer.concat([Buffer.from(`${kind}/`), id]);
+}
+
+export function metadataRow(change: MetadataChange, arena: RecordArena): StoredRow {
+  const key = metadataKey(change);
+  return { table: "about", key, encoded: change.body && encodeRecord(key, change.body, arena) };
+}
+
+/** The bodies of all sessions, or of all leases. @throws StorageFault */
+export function readMetadata(file: TableFile, kind: MetadataKind): readonly Uint8Array[] {
+  const bodies: Uint8Array[] = [];
+  for (let rest: Bounds | undefined = { start: `${kind}/`, end: `${kind}0` }; rest !== undefined; ) {
+    const chunk = file.scan("about", rest, Number.POSITIVE_INFINITY);
+    for (const { value } of chunk.rows) if (value !== undefined) bodies.push(value);
+    rest = boundsAfter(rest, chunk);
+  }
+  return bodies;
 }
 
 /** Undefined when it is the key of neither a session nor a lease. */

@@ -15,7 +15,11 @@ export class PendingSnapshot implements StateMachineSnapshot {
   #pin: KvPin | undefined;
   #isReleased = false;
 
-  constructor(readonly appliedIndex: LogIndex) {
+  /** @param historyFloor changes up to and including this revision are left out */
+  constructor(
+    readonly appliedIndex: LogIndex,
+    private readonly historyFloor: bigint,
+  ) {
     this.#pinned = new Promise((resolve, reject) => {
       this.#resolve = resolve;
       this.#reject = reject;
@@ -47,7 +51,7 @@ export class PendingSnapshot implements StateMachineSnapshot {
   }
 
   async write(sink: SnapshotSink): Promise<void> {
-    await writeSnapshot(await this.#pinned, sink);
+    await writeSnapshot(await this.#pinned, this.historyFloor, sink);
   }
 
   release(): void {

@@ -1,10 +1,8 @@
 // How a record stands in LMDB: CRC-32 of key and body, then the body. The key is part of the checksum, so that a
 // record found under another key is not mistaken for a good one.
 
-import type { KvRecord } from "../../../gen/records_pb.js";
 import { crc32 } from "../../../storage/checksum.js";
 import { REBUILD_REMEDY, StorageFault } from "../../../storage/storage-fault.js";
-import { putRecord, recordBytes } from "../commands/kv-wire.js";
 
 const CHECKSUM_BYTES = 4;
 const ARENA_CHUNK_BYTES = 64 * 1024;
@@ -35,14 +33,7 @@ export function encodeRecord(key: Uint8Array, body: Uint8Array, arena: RecordAre
   return stored;
 }
 
-/** As `sealRecord`, for a record that is encoded on the way. */
-export function encodeKvRecord(key: Uint8Array, record: KvRecord, arena: RecordArena): Buffer {
-  return encodeRecordWith(key, recordBytes(record), arena, (target, offset) =>
-    putRecord(target, offset, record),
-  );
-}
-
-/** As `sealRecord`, for a body of so many bytes that `put` writes to where it is to stand. */
+/** As `encodeRecord`, for a body that `put` writes in place. */
 export function encodeRecordWith(
   key: Uint8Array,
   bodyBytes: number,
@@ -62,8 +53,9 @@ export function encodeRecordWith(
  */
 export function decodeRecord(file: string, key: Uint8Array, stored: Uint8Array): Uint8Array {
   const body = stored.subarray(CHECKSUM_BYTES);
-  const view = new DataView(stored.buffer, stored.byteOffset, stored.byteLength);
-  if (stored.length < CHECKSUM_BYTES || view.getUint32(0) !== crc32(body, crc32(key))) {
+  const checksum =
+    ((stored[0] ?? 0) << 24) | ((stored[1] ?? 0) << 16) | ((stored[2] ?? 0) << 8) | (stored[3] ?? 0);
+  if (stored.length < CHECKSUM_BYTES || checksum >>> 0 !== crc32(body, crc32(key))) {
     throw new StorageFault("checksum", {
       file,
       key: JSON.stringify(Buffer.from(key).toString("utf8")),

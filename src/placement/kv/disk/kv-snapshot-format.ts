@@ -1,12 +1,13 @@
 // The body of a snapshot: frames, each of one kind byte, payload length, CRC-32 of the payload, payload.
 //
 //   header   KvSnapshotHeader
+//   changes  KvPastPage; the history in order, up to the revision of the header; since format version 6
 //   lease    8 bytes id, the lease as it is stored (sealed); by id; since format version 3
 //   session  16 bytes client id, the session as it is stored (sealed); by client id; since format version 2
 //   record   2 bytes key length, key, the record as it is stored (sealed with its own checksum); in key order
 //   trailer  KvSnapshotTrailer; without it the body is incomplete
 //
-// The same state gives the same bytes on every node.
+// The same state and history give the same bytes on every node.
 
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import {
@@ -18,15 +19,39 @@ import {
 import type { SnapshotSink } from "../../../node/ports.js";
 import { crc32 } from "../../../storage/checksum.js";
 import { withoutLogins } from "../../users/auth.js";
-import { AUTH_CHANGES, commandFormatProblem, LINKED_SESSIONS } from "../commands/kv-command.js";
+import {
+  AUTH_CHANGES,
+  commandFormatProblem,
+  LINKED_SESSIONS,
+  MULTI_VERSION,
+} from "../commands/kv-command.js";
 import { SKIPPED_REVISIONS } from "../commands/kv-restores.js";
-import { MAX_KEY_BYTES } from "../kv-limits.js";
-import { type MetadataKind, type MetadataRecord, metadataKey, splitId } from "./kv-metadata.js";
+import {
+  type Change,
+  type ChangePage,
+  changeBytes,
+  hasCapacity,
+  type LogPosition,
+  PAGE_CODEC,
+  positionAfter,
+  readPage,
+  withoutPrevious,
+} from "../tables/change-pages.js";
+import { binaryString, type TableName } from "../tables/rows.js";
+import { MAX_STORED_KEY_BYTES } from "../tables/stored-keys.js";
+import {
+  type MetadataKind,
+  type MetadataRecord,
+  metadataKey,
+  parseMetadataKey,
+  splitId,
+} from "./kv-metadata.js";
 import { decodeRecord, encodeRecord, RecordArena } from "./kv-record-codec.js";
-import type { KvPin, StoredRecord } from "./kv-store.js";
+import type { KvPin, PinnedRow } from "./kv-store.js";
 
 /** Versions that do not know a format of commands must refuse a store that may have been written to in it. */
-const FORMAT_VERSION = 5;
+const FORMAT_VERSION = 6;
+const FORMAT_VERSION_WITHOUT_HISTORY = 5;
 const FORMAT_VERSION_WITH_USERS = 4;
 const FORMAT_VERSION_WITHOUT_USERS = 3;
 const OLDEST_FORMAT_VERSION = 1;
@@ -35,6 +60,7 @@ const RECORD = 2;
 const TRAILER = 3;
 const SESSION = 4;
 const LEASE = 5;
+const CHANGES = 6;
 const FRAME_HEAD_BYTES = 9;
 const KEY_LENGTH_BYTES = 2;
 /** More than any record: a length beyond it is damage, not something to wait for. */
@@ -49,21 +75,28 @@ export class KvSnapshotInvalid extends Error {
 /** Its header is intact, and asks for a newer version. */
 export class KvSnapshotTooNew extends KvSnapshotInvalid {}
 
-/** Writes what `pin` holds. Memory: about one page of records, or one record if it is larger. */
-export async function writeSnapshot(pin: KvPin, sink: SnapshotSink): Promise<void> {
+/**
+ * Writes what `pin` holds. Memory: about one page of rows, or one row if it is larger.
+ * @param historyFloor changes up to and including this revision are left out
+ */
+export async function writeSnapshot(pin: KvPin, historyFloor: bigint, sink: SnapshotSink): Promise<void> {
   const { state } = pin;
   const header = create(KvSnapshotHeaderSchema, { formatVersion: formatOf(state), state });
   await sink(frame(HEADER, toBinary(KvSnapshotHeaderSchema, header)));
+  if (state.commandFormat >= MULTI_VERSION) await writeHistory(pin, historyFloor, sink);
   const counts = { session: 0n, lease: 0n, record: 0n };
-  for (const { kind, id, encoded } of pin.metadata()) {
-    await sink(frame(kind === "lease" ? LEASE : SESSION, Buffer.concat([id, encoded])));
-    counts[kind] += 1n;
+  for (const page of pagesOf(pin, "about")) {
+    const frames = page.flatMap(({ key, encoded }) => {
+      const name = parseMetadataKey(key);
+      if (name === undefined) return [];
+      counts[name.kind] += 1n;
+      return frame(name.kind === "lease" ? LEASE : SESSION, Buffer.concat([name.id, encoded]));
+    });
+    if (frames.length > 0) await sink(Buffer.concat(frames));
   }
-  let page = pin.page(undefined, PAGE_BYTES);
-  for (let last = page.at(-1); last !== undefined; last = page.at(-1)) {
+  for (const page of pagesOf(pin, "records")) {
     await sink(Buffer.concat(page.map(recordFrame)));
     counts.record += BigInt(page.length);
-    page = pin.page(last.key, PAGE_BYTES);
   }
   const trailer = create(KvSnapshotTrailerSchema, {
     recordCount: counts.record,
@@ -74,11 +107,51 @@ export async function writeSnapshot(pin: KvPin, sink: SnapshotSink): Promise<voi
   await sink(frame(TRAILER, toBinary(KvSnapshotTrailerSchema, trailer)));
 }
 
+function* pagesOf(pin: KvPin, table: TableName): Iterable<readonly PinnedRow[]> {
+  let page = pin.page(table, undefined, PAGE_BYTES);
+  for (let last = page.at(-1); last !== undefined; last = page.at(-1)) {
+    yield page;
+    page = pin.page(table, last.key, PAGE_BYTES);
+  }
+}
+
+/** Divides the changes into pages again, because the pages of a file depend on when it was written and cleaned. */
+async function writeHistory(pin: KvPin, floor: bigint, sink: SnapshotSink): Promise<void> {
+  const { compactedRevision } = pin.state;
+  let page: ChangePage = { changes: [], bytes: 0 };
+  for (const rows of pagesOf(pin, "past")) {
+    const frames: Buffer[] = [];
+    for (const stored of rows.flatMap(changesOf)) {
+      if (stored.revision <= floor) continue;
+      const change = stored.revision <= compactedRevision ? withoutPrevious(stored, stored.revision) : stored;
+      const bytes = changeBytes(change);
+      if (page.bytes > 0 && !hasCapacity(page, bytes)) {
+        frames.push(changesFrame(page));
+        page = { changes: [], bytes: 0 };
+      }
+      page.changes.push(change);
+      page.bytes += bytes;
+    }
+    await sink(Buffer.concat(frames));
+  }
+  if (page.bytes > 0) await sink(changesFrame(page));
+}
+
+function changesOf({ key, encoded }: PinnedRow): readonly Change[] {
+  return PAGE_CODEC.read(decodeRecord("the store", key, encoded), binaryString(key)).changes;
+}
+
+function changesFrame(page: ChangePage): Buffer {
+  const payload = Buffer.allocUnsafe(page.bytes);
+  PAGE_CODEC.put(payload, 0, page);
+  return frame(CHANGES, payload);
+}
+
 /** What a body holds, frame by frame. */
 export type KvSnapshotPart =
   | { readonly kind: "header"; readonly state: KvStoreState }
-  | { readonly kind: "about"; readonly record: MetadataRecord }
-  | { readonly kind: "record"; readonly record: StoredRecord };
+  | { readonly kind: "changes"; readonly page: ChangePage }
+  | { readonly kind: "row"; readonly row: PinnedRow };
 
 /**
  * Reads a body, however it is cut into chunks. Ends normally only when header, every record and trailer were there.
@@ -89,6 +162,7 @@ export async function* readSnapshot(body: AsyncIterable<Uint8Array>): AsyncGener
   const counts = { session: 0n, lease: 0n, record: 0n };
   let lastKey: Uint8Array = Buffer.alloc(0);
   let lastAboutKey: Uint8Array = Buffer.alloc(0);
+  let nextChange: LogPosition | undefined;
   let trailer = false;
   for await (const { kind, payload } of frames(body)) {
     if (trailer) throw new KvSnapshotInvalid("the snapshot goes on behind its trailer");
@@ -98,6 +172,14 @@ export async function* readSnapshot(body: AsyncIterable<Uint8Array>): AsyncGener
     if (kind === HEADER) {
       state = readHeader(payload);
       yield { kind: "header", state };
+    } else if (kind === CHANGES) {
+      const page = readPage(payload, nextChange ?? { revision: 0n, position: 0 });
+      for (const change of page.changes) {
+        const step = change.revision - (nextChange?.revision ?? change.revision);
+        if (step < 0n || step > 1n) throw new KvSnapshotInvalid("the snapshot's history has a gap");
+        nextChange = positionAfter(change);
+      }
+      yield { kind: "changes", page };
     } else if (kind === SESSION || kind === LEASE) {
       const record = readMetadata(kind === LEASE ? "lease" : "session", payload);
       const key = metadataKey(record);
@@ -108,7 +190,7 @@ export async function* readSnapshot(body: AsyncIterable<Uint8Array>): AsyncGener
       }
       lastAboutKey = key;
       counts[record.kind] += 1n;
-      yield { kind: "about", record };
+      yield { kind: "row", row: { table: "about", key, encoded: record.encoded } };
     } else if (kind === RECORD) {
       const record = readRecord(payload);
       if (Buffer.compare(lastKey, record.key) >= 0) {
@@ -116,9 +198,12 @@ export async function* readSnapshot(body: AsyncIterable<Uint8Array>): AsyncGener
       }
       lastKey = record.key;
       counts.record += 1n;
-      yield { kind: "record", record };
+      yield { kind: "row", row: record };
     } else if (kind === TRAILER) {
       trailer = true;
+      if (nextChange !== undefined && nextChange.revision !== state?.revision) {
+        throw new KvSnapshotInvalid("the snapshot's history does not end at its revision");
+      }
       checkCounts("the end of the snapshot", fromBinary(KvSnapshotTrailerSchema, payload), counts);
       if (state !== undefined) checkCounts("the snapshot", state, counts);
     } else {
@@ -133,7 +218,7 @@ export async function* readSnapshot(body: AsyncIterable<Uint8Array>): AsyncGener
 /**
  * The same body for a store that begins anew with it. The old one went on after the snapshot: its clients know revisions, and
  * have changes, that this one never had. So it skips more revisions than the old store can have used, and every program that
- * comes back with an earlier one is told to read anew. Leases can only expire, so that their holders hear of it, too. Logins end:
+ * comes back with an earlier one must read again, so the history is left out. Leases can only expire, so that their holders hear of it, too. Logins end:
  * a change that ended one may be lost, or its revision be given again.
  *
  * Every member must begin alike, also with an earlier version of the command: it may be at work as long as there are members of
@@ -168,7 +253,7 @@ export async function* bodyForNewStore(
         yield frame(HEADER, toBinary(KvSnapshotHeaderSchema, header));
       } else if (kind === LEASE && endsLeases) {
         yield frame(LEASE, restoredLease(payload, arena));
-      } else {
+      } else if (kind !== CHANGES) {
         yield head;
         head = undefined;
         break;
@@ -198,7 +283,8 @@ function restoredLease(payload: Buffer, arena: RecordArena): Buffer {
 }
 
 function formatOf({ commandFormat, auth }: KvStoreState): number {
-  if (commandFormat >= LINKED_SESSIONS) return FORMAT_VERSION;
+  if (commandFormat >= MULTI_VERSION) return FORMAT_VERSION;
+  if (commandFormat >= LINKED_SESSIONS) return FORMAT_VERSION_WITHOUT_HISTORY;
   const mayHaveUsers = commandFormat >= AUTH_CHANGES || auth.length > 0;
   return mayHaveUsers ? FORMAT_VERSION_WITH_USERS : FORMAT_VERSION_WITHOUT_USERS;
 }
@@ -215,15 +301,15 @@ function readHeader(payload: Buffer): KvStoreState {
   return state;
 }
 
-function readRecord(payload: Buffer): StoredRecord {
+function readRecord(payload: Buffer): PinnedRow {
   const keyBytes = payload.length < KEY_LENGTH_BYTES ? 0 : payload.readUInt16BE(0);
   const key = payload.subarray(KEY_LENGTH_BYTES, KEY_LENGTH_BYTES + keyBytes);
-  if (key.length === 0 || key.length !== keyBytes || keyBytes > MAX_KEY_BYTES) {
+  if (key.length === 0 || key.length !== keyBytes || keyBytes > MAX_STORED_KEY_BYTES) {
     throw new KvSnapshotInvalid("the snapshot holds a record without a proper key");
   }
   const encoded = payload.subarray(KEY_LENGTH_BYTES + keyBytes);
   decodeRecord("the snapshot", key, encoded);
-  return { key, encoded };
+  return { table: "records", key, encoded };
 }
 
 function readMetadata(kind: MetadataKind, payload: Buffer): MetadataRecord {
@@ -247,7 +333,7 @@ function checkCounts(
   throw new KvSnapshotInvalid(`${who} announces ${a}; the snapshot holds ${b}`);
 }
 
-function recordFrame({ key, encoded }: StoredRecord): Buffer {
+function recordFrame({ key, encoded }: PinnedRow): Buffer {
   const keyLength = Buffer.alloc(KEY_LENGTH_BYTES);
   keyLength.writeUInt16BE(key.length);
   return frame(RECORD, Buffer.concat([keyLength, key, encoded]));

@@ -6,9 +6,14 @@ import { dirname, join } from "node:path";
 import { create } from "@bufbuild/protobuf";
 import { type KvStoreState, KvStoreStateSchema } from "../../../gen/records_pb.js";
 import { syncFolder } from "../../../storage/storage-files.js";
-import type { MetadataRecord } from "./kv-metadata.js";
+import { encodeRow } from "../tables/buffered-table.js";
+import { type ChangePage, PAGE_CODEC, positionKey } from "../tables/change-pages.js";
+import { DELETION_CODEC, VERSION_CODEC, versionKey } from "../tables/codecs.js";
+import type { StoredRow } from "../tables/rows.js";
+import { storedKey } from "../tables/stored-keys.js";
+import { RecordArena } from "./kv-record-codec.js";
 import { KvSnapshotInvalid, readSnapshot } from "./kv-snapshot-format.js";
-import { KvStore, type StoredRecord } from "./kv-store.js";
+import { KvStore } from "./kv-store.js";
 
 const BATCH_BYTES = 1024 * 1024;
 
@@ -31,7 +36,7 @@ export class KvStoreBuilder {
 
   /** Leaves the store empty. */
   async fillBlank(): Promise<void> {
-    await this.store.writeStored([], [], create(KvStoreStateSchema));
+    await this.store.write([], create(KvStoreStateSchema));
     await this.store.close();
   }
 
@@ -41,8 +46,8 @@ export class KvStoreBuilder {
    */
   async fill(appliedIndex: bigint, body: AsyncIterable<Uint8Array>): Promise<void> {
     let state: KvStoreState | undefined;
-    let batch: StoredRecord[] = [];
-    let metadata: MetadataRecord[] = [];
+    const arena = new RecordArena();
+    let batch: StoredRow[] = [];
     let batchBytes = 0;
     const unfinished = create(KvStoreStateSchema);
     for await (const part of readSnapshot(body)) {
@@ -51,17 +56,17 @@ export class KvStoreBuilder {
         if (state.appliedIndex === appliedIndex) continue;
         throw new KvSnapshotInvalid(`the snapshot is as of ${state.appliedIndex}, expected ${appliedIndex}`);
       }
-      if (part.kind === "record") batch.push(part.record);
-      else metadata.push(part.record);
-      batchBytes += part.record.encoded.length;
+      for (const row of part.kind === "changes" ? historyRows(part.page, arena) : [part.row]) {
+        batch.push(row);
+        batchBytes += row.key.length + (row.encoded?.length ?? 0);
+      }
       if (batchBytes < BATCH_BYTES) continue;
-      await this.store.writeStored(batch, metadata, unfinished);
+      await this.store.write(batch, unfinished);
       batch = [];
-      metadata = [];
       batchBytes = 0;
     }
     if (state === undefined) throw new KvSnapshotInvalid("the snapshot is empty");
-    await this.store.writeStored(batch, metadata, state);
+    await this.store.write(batch, state);
     await this.store.close();
   }
 
@@ -75,6 +80,17 @@ export class KvStoreBuilder {
     await rename(this.path, path);
     await removeStore(this.path);
     await syncFolder(dirname(path));
+  }
+}
+
+/** A page of the change log with its index rows. The log does not say which changes were deletions, so each may be one. */
+function* historyRows(page: ChangePage, arena: RecordArena): Iterable<StoredRow> {
+  for (const [at, change] of page.changes.entries()) {
+    if (at === 0) yield encodeRow(PAGE_CODEC, { key: positionKey(change), value: page }, arena);
+    if (change.previous === undefined) continue;
+    const stored = storedKey(change.key);
+    yield encodeRow(VERSION_CODEC, { key: versionKey(stored, change), value: true }, arena);
+    yield encodeRow(DELETION_CODEC, { key: stored, value: change.revision }, arena);
   }
 }
 

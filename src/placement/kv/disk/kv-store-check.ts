@@ -1,86 +1,122 @@
-// The format of the store's file, and the check of every page and record in it before LMDB opens it.
+// Checks every page and row of the store's file before LMDB opens it, and collects what the store keeps in memory.
 
 import { create, fromBinary } from "@bufbuild/protobuf";
 import { type KvStoreState, KvStoreStateSchema } from "../../../gen/records_pb.js";
 import { verifyLmdbFile } from "../../../storage/lmdb/lmdb-verify.js";
-import { REBUILD_REMEDY, StorageFault, type StorageFaultCode } from "../../../storage/storage-fault.js";
+import { StorageFault } from "../../../storage/storage-fault.js";
 import { commandFormatProblem } from "../commands/kv-command.js";
-import { leaseIdOf } from "../commands/kv-wire.js";
-import { isHistoryPageKey } from "../history/kv-history-pages.js";
-import { keyText } from "../kv-key.js";
-import { type MetadataKind, parseMetadataKey } from "./kv-metadata.js";
+import { leaseIdOf, readRecord } from "../commands/kv-wire.js";
+import { PAGE_CODEC, POSITION_BYTES } from "../tables/change-pages.js";
+import { BLOCK_KEYS, type KeyBlock } from "../tables/key-counts.js";
+import type { TableSummary } from "../tables/kv-versions.js";
+import { binaryString, TABLE_NAMES, type TableName } from "../tables/rows.js";
+import { isLong, keyOf } from "../tables/stored-keys.js";
+import { damaged, FILE_FORMAT, STATE_KEY, tablesOfFormat } from "./kv-file-format.js";
+import { parseMetadataKey } from "./kv-metadata.js";
 import { decodeRecord } from "./kv-record-codec.js";
 
-/** Leases and sessions stand before it. */
-export const STATE_KEY = Buffer.from("state");
-export const RECORDS_DATABASE = "records";
-export const METADATA_DATABASE = "about";
-export const HISTORY_DATABASE = "past";
-/** What the file holds that earlier versions would ignore. 0: nothing; 1: "past"; 2: users; 3: what sessions know of earlier ones. */
-export const FILE_FORMAT = 3;
-export const FILE_FORMAT_WITH_USERS = 2;
-
-/** What a sound file says of itself. */
-export interface StoreFileSummary {
+export interface StoreFileSummary extends TableSummary {
   readonly state: KvStoreState;
   /** By lease. */
   readonly leasedKeys: ReadonlyMap<bigint, Set<string>>;
+  /** The tables have a part of the revision after that of the state. It must be undone before the file is used. */
+  readonly hasUnfinishedRevision: boolean;
 }
 
 /** @throws StorageFault for a file that is damaged, or of a newer version */
 export async function checkStoreFile(path: string): Promise<StoreFileSummary> {
-  let state = create(KvStoreStateSchema);
-  const counts = { record: 0n, session: 0n, lease: 0n };
-  const leasedKeys = new Map<bigint, Set<string>>();
-  const foreign = (key: Buffer) => {
-    throw damaged(path, "corrupt", `a record ${JSON.stringify(key.toString("latin1"))} is out of place`);
-  };
-  const databases = new Map([
-    [
-      RECORDS_DATABASE,
-      (key: Buffer, encoded: Buffer) => {
-        const leaseId = leaseIdOf(decodeRecord(path, key, encoded));
-        counts.record += 1n;
-        if (leaseId === 0n) return;
-        const keys = leasedKeys.get(leaseId) ?? new Set();
-        leasedKeys.set(leaseId, keys.add(keyText(key)));
-      },
-    ],
-    [
-      METADATA_DATABASE,
-      (key: Buffer, encoded: Buffer) => {
-        const body = decodeRecord(path, key, encoded);
-        const name = parseMetadataKey(key);
-        if (name !== undefined) counts[name.kind] += 1n;
-        else if (key.equals(STATE_KEY)) state = fromBinary(KvStoreStateSchema, body);
-        else foreign(key);
-        requireKnownFormat(path, state);
-      },
-    ],
-    [
-      HISTORY_DATABASE,
-      (key: Buffer, encoded: Buffer) => {
-        if (!isHistoryPageKey(key)) foreign(key);
-        decodeRecord(path, key, encoded);
-      },
-    ],
-  ]);
-  await verifyLmdbFile(path, foreign, databases, new Set([HISTORY_DATABASE]));
-  requireCounts(path, state, counts);
-  return { state, leasedKeys };
+  const check = new StoreFileCheck(path);
+  const visitors = new Map(
+    TABLE_NAMES.map((table) => [table, (key: Buffer, encoded: Buffer) => check.visit(table, key, encoded)]),
+  );
+  const optional = TABLE_NAMES.filter((table) => !tablesOfFormat(0).includes(table));
+  await verifyLmdbFile(path, (key) => rejectRow(path, key), visitors, new Set(optional));
+  return check.finish();
 }
 
-function requireCounts(
-  path: string,
-  { recordCount, sessionCount, leaseCount }: KvStoreState,
-  counts: Readonly<Record<MetadataKind | "record", bigint>>,
-): void {
-  const expected = { record: recordCount, session: sessionCount, lease: leaseCount };
-  for (const kind of ["record", "session", "lease"] as const) {
-    if (counts[kind] === expected[kind]) continue;
-    const problem = `it should hold ${expected[kind]} ${kind}s, and holds ${counts[kind]}`;
-    throw damaged(path, "inconsistent", problem);
+/** Its methods throw StorageFault. */
+export class StoreFileCheck {
+  #state = create(KvStoreStateSchema);
+  readonly #counts = { record: 0, session: 0, lease: 0, version: 0 };
+  readonly #leasedKeys = new Map<bigint, Set<string>>();
+  readonly #keyBlocks: KeyBlock[] = [];
+  #changeLogBytes = 0;
+  #replacedRecords = 0;
+  /** The last revision before the first gap in the change log. */
+  #loggedUpTo: bigint | undefined;
+
+  constructor(private readonly path: string) {}
+
+  /** The rows of each table must come in key order. */
+  visit(table: TableName, key: Buffer, encoded: Uint8Array): void {
+    if (table === "past" && key.length !== POSITION_BYTES) rejectRow(this.path, key);
+    const body = decodeRecord(this.path, key, encoded);
+    if (table === "records") this.#visitRecord(key, body);
+    else if (table === "about") this.#visitMetadata(key, body);
+    else if (table === "past") this.#visitChanges(key, body);
+    else if (table === "versions") this.#counts.version += 1;
   }
+
+  finish(): StoreFileSummary {
+    const state = this.#state;
+    const hasIndexes = tablesOfFormat(state.fileFormat).includes("versions");
+    const logged = this.#loggedUpTo ?? state.revision;
+    const hasUnfinishedRevision = hasIndexes && logged === state.revision + 1n;
+    if (!hasUnfinishedRevision) {
+      this.#requireCount("record", Number(state.recordCount));
+      if (logged !== state.revision) {
+        const problem = `its recent changes end at revision ${logged}, the store is at ${state.revision}`;
+        throw damaged(this.path, "inconsistent", problem);
+      }
+    }
+    this.#requireCount("session", Number(state.sessionCount));
+    this.#requireCount("lease", Number(state.leaseCount));
+    if (hasIndexes) this.#requireCount("version", this.#replacedRecords);
+    return {
+      state,
+      leasedKeys: this.#leasedKeys,
+      keyBlocks: this.#keyBlocks,
+      changeLogBytes: this.#changeLogBytes,
+      hasUnfinishedRevision,
+    };
+  }
+
+  #visitRecord(key: Buffer, body: Uint8Array): void {
+    this.#counts.record += 1;
+    const block = this.#keyBlocks.at(-1);
+    if (block !== undefined && block.count < BLOCK_KEYS) block.count += 1;
+    else this.#keyBlocks.push({ key: block === undefined ? "" : binaryString(key), count: 1 });
+    const leaseId = leaseIdOf(body);
+    if (leaseId === 0n) return;
+    const keys = this.#leasedKeys.get(leaseId) ?? new Set();
+    this.#leasedKeys.set(leaseId, keys.add(keyOf(binaryString(key), isLong(key) ? readRecord(body) : {})));
+  }
+
+  #visitMetadata(key: Buffer, body: Uint8Array): void {
+    const name = parseMetadataKey(key);
+    if (name !== undefined) this.#counts[name.kind] += 1;
+    else if (key.equals(STATE_KEY)) this.#state = fromBinary(KvStoreStateSchema, body);
+    else rejectRow(this.path, key);
+    requireKnownFormat(this.path, this.#state);
+  }
+
+  #visitChanges(key: Buffer, body: Uint8Array): void {
+    this.#changeLogBytes += body.length;
+    for (const { revision, previous } of PAGE_CODEC.read(body, binaryString(key)).changes) {
+      if (this.#loggedUpTo === undefined || revision === this.#loggedUpTo + 1n) this.#loggedUpTo = revision;
+      if (previous !== undefined) this.#replacedRecords += 1;
+    }
+  }
+
+  #requireCount(kind: "record" | "session" | "lease" | "version", expected: number): void {
+    const found = this.#counts[kind];
+    if (found === expected) return;
+    throw damaged(this.path, "inconsistent", `it should hold ${expected} ${kind}s, and holds ${found}`);
+  }
+}
+
+function rejectRow(path: string, key: Buffer): never {
+  throw damaged(path, "corrupt", `a record ${JSON.stringify(key.toString("latin1"))} is out of place`);
 }
 
 function requireKnownFormat(path: string, { fileFormat, commandFormat }: KvStoreState): void {
@@ -91,8 +127,4 @@ function requireKnownFormat(path: string, { fileFormat, commandFormat }: KvStore
   if (problem === undefined) return;
   const remedy = "start the node with that version, or a newer one";
   throw new StorageFault("version", { file: path, problem, remedy });
-}
-
-export function damaged(path: string, code: StorageFaultCode, problem: string): StorageFault {
-  return new StorageFault(code, { file: path, problem, remedy: REBUILD_REMEDY });
 }

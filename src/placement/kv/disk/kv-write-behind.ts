@@ -1,50 +1,43 @@
-// Writes what is applied to the file of the store: a little later, in batches, one after the other. Until then it is
-// only in memory and in the log.
+// Writes applied commands to the store's file later, in batches, one after the other. Until then they are only in memory and
+// in the log.
 
+import { setImmediate as nextTurn } from "node:timers/promises";
 import { create } from "@bufbuild/protobuf";
-import { type LogIndex, maxOf, minOf } from "../../../core/types.js";
+import type { LogIndex } from "../../../core/types.js";
 import { type KvStoreState, KvStoreStateSchema } from "../../../gen/records_pb.js";
 import type { StateMachineSnapshot } from "../../../node/ports.js";
-import type { KvRevision } from "../history/kv-history.js";
-import type { HistoryUpdate } from "../history/kv-history-pages.js";
 import type { KvState } from "../kv-state.js";
-import type { MetadataChange } from "./kv-metadata.js";
+import type { TableBatch } from "../tables/buffered-table.js";
+import type { StoredRow } from "../tables/rows.js";
+import { type MetadataChange, metadataRow } from "./kv-metadata.js";
 import { PendingSnapshot } from "./kv-pending-snapshot.js";
+import { RecordArena } from "./kv-record-codec.js";
 import type { KvStore } from "./kv-store.js";
-import type { KvChange, KvWriteBuffer } from "./kv-write-buffer.js";
 import type { KvWriteLimits } from "./kv-write-limits.js";
 
 const MIB = 1024 * 1024;
-/** A cluster that has this format of commands never goes back to a version that cannot read the past in the store's file. */
-const FIRST_FORMAT_WITH_HISTORY = 2;
+const ROWS_PER_TURN = 2_000;
 
 export interface KvWriteBehindParts {
   readonly state: KvState;
-  readonly buffer: KvWriteBuffer;
-  /** @throws when there is none, or it cannot go on */
+  /** @throws if there is none, or it has failed */
   readonly store: () => KvStore;
-  /** @throws when the store cannot go on, or is closed */
+  /** @throws if the store has failed, or is closed */
   readonly throwIfFailed: () => void;
-  /** The store cannot go on. Returns why. */
+  /** Marks the store as failed, and returns the reason. */
   readonly fail: (error: unknown) => Error;
-  /** Told of everything that the file has got. */
-  readonly written: (
-    records: ReadonlyMap<string, KvChange>,
-    metadata: readonly MetadataChange[],
-    state: KvStoreState,
-  ) => void;
+  /** Called after every transaction. */
+  readonly written: (rows: readonly StoredRow[], state: KvStoreState) => void;
 }
 
-/** What one transaction brings to the disk: all that came of the commands up to an index. */
+/** One transaction. It has the effects of all commands up to an index, and possibly a part of those of the next. */
 interface Batch {
   readonly state: KvStoreState;
-  readonly changes: ReadonlyMap<string, KvChange>;
+  readonly tables: readonly TableBatch[];
   readonly metadata: readonly MetadataChange[];
-  /** What a file with this state cannot tell of the past. */
-  readonly historyFloor: bigint;
-  /** Of the state. Memory may have forgotten it by the time that it is written, and the file must not lack it. */
-  readonly newestRevision: KvRevision | undefined;
-  /** Of this very state. */
+  /** Approximate memory. */
+  readonly bytes: number;
+  /** They begin when the file has exactly this batch. */
   readonly snapshots: PendingSnapshot[];
 }
 
@@ -53,13 +46,10 @@ export class KvWriteBehind {
   readonly #maxUnflushedBytes: number;
   readonly #flushBytes: number;
   readonly #flushDelayMs: number;
-  #appliedIndex: LogIndex = 0n;
   #durableIndex: LogIndex = 0n;
-  /** The store's on disk. */
-  #durableRevision = 0n;
-  /** Not on the disk yet, the oldest first. What was applied later is in none. */
+  /** Not on disk yet, the oldest first. */
   readonly #batches: Batch[] = [];
-  #flushUnderWay: Promise<void> | undefined;
+  #flushInFlight: Promise<void> | undefined;
   readonly #betweenWrites: (() => Promise<void>)[] = [];
   #flushTimer: NodeJS.Timeout | undefined;
   #isOver = false;
@@ -67,59 +57,57 @@ export class KvWriteBehind {
   constructor(parts: KvWriteBehindParts, limits: KvWriteLimits) {
     this.#parts = parts;
     this.#maxUnflushedBytes = limits.maxUnflushedBytes ?? 64 * MIB;
-    this.#flushBytes = limits.flushBytes ?? 4 * MIB;
-    this.#flushDelayMs = limits.flushDelayMs ?? 50;
-  }
-
-  get appliedIndex(): LogIndex {
-    return this.#appliedIndex;
+    this.#flushBytes = limits.flushBytes ?? 8 * MIB;
+    this.#flushDelayMs = limits.flushDelayMs ?? 2_000;
   }
 
   get durableIndex(): LogIndex {
     return this.#durableIndex;
   }
 
-  /** Whether more may be applied before some of it is on the disk. */
-  get hasRoom(): boolean {
-    return this.#parts.buffer.bytes < this.#maxUnflushedBytes;
+  /** Whether more may be applied before some of it is on disk. */
+  get hasCapacity(): boolean {
+    return (
+      this.#batches.reduce((sum, { bytes }) => sum + bytes, this.#waitingBytes) < this.#maxUnflushedBytes
+    );
   }
 
-  async waitForRoom(): Promise<void> {
-    while (!this.hasRoom) await this.#flushOnce();
+  /** Whether the changes that are in no batch yet fill a transaction. */
+  get isBatchFull(): boolean {
+    return this.#waitingBytes >= this.#flushBytes;
   }
 
-  /** The file has this state, and nothing is waiting. */
-  begin({ appliedIndex, revision }: KvStoreState): void {
-    this.#appliedIndex = appliedIndex;
-    this.#durableIndex = appliedIndex;
-    this.#durableRevision = revision;
+  async waitForCapacity(): Promise<void> {
+    while (!this.hasCapacity) await this.#flushOnce();
   }
 
-  /** Commands up to this index have changed state and buffer. The caller then starts the write by `schedule`. */
-  applied(index: LogIndex): void {
-    this.#appliedIndex = index;
+  /** The file has the present state, and nothing is waiting. */
+  begin(): void {
+    this.#durableIndex = this.#parts.state.appliedIndex;
   }
 
-  /** Resolves when everything applied before the call is on disk. */
+  /** Resolves when everything that was changed before the call is on disk. */
   async flush(): Promise<void> {
-    const target = this.#appliedIndex;
-    while (this.#durableIndex < target) await this.#flushOnce();
+    const last = this.#closeBatch();
+    while (last !== undefined && this.#batches.includes(last)) await this.#flushOnce();
   }
 
-  /** Of everything that is applied. */
+  /** Of everything that is applied. Not while a command is being applied. */
   snapshot(): StateMachineSnapshot {
     const store = this.#parts.store();
-    const snapshot = new PendingSnapshot(this.#appliedIndex);
-    if (this.#durableIndex === this.#appliedIndex) {
+    const { appliedIndex, history } = this.#parts.state;
+    const snapshot = new PendingSnapshot(appliedIndex, history.floor);
+    const last = this.#closeBatch();
+    if (last === undefined) {
       snapshot.begin(store);
     } else {
-      this.#closeBatch().snapshots.push(snapshot);
+      last.snapshots.push(snapshot);
       this.#flushInBackground();
     }
     return snapshot;
   }
 
-  /** Nothing else is written meanwhile. The caller hears of what goes wrong. */
+  /** Nothing else is written meanwhile. Only the caller gets its errors. */
   betweenWrites<T>(run: () => Promise<T>): Promise<T> {
     return new Promise((resolve, reject) => {
       const task = () => run().then(resolve, reject);
@@ -131,15 +119,7 @@ export class KvWriteBehind {
     });
   }
 
-  /** All recent changes that the file has, for one that has none yet; undefined: it has none. */
-  durableHistory(): HistoryUpdate | undefined {
-    if (!this.#parts.store().keepsHistory) return undefined;
-    const { history } = this.#parts.state;
-    const { fileFloor: floor } = history;
-    return { floor, revisions: history.after(floor, this.#durableRevision) };
-  }
-
-  /** Nothing begins by itself any more. @param failure for snapshots that the file will never have */
+  /** No write begins by itself any more. @param failure rejects the snapshots whose state the file will never have */
   end(failure?: Error): void {
     this.#isOver = true;
     clearTimeout(this.#flushTimer);
@@ -147,34 +127,38 @@ export class KvWriteBehind {
     for (const { snapshots } of this.#batches) for (const snapshot of snapshots) snapshot.fail(failure);
   }
 
-  /** What is applied is written soon. */
+  /** Call it after the state has changed. */
   schedule(): void {
-    const isFull = this.#parts.buffer.waitingBytes >= this.#flushBytes;
-    if (this.#flushUnderWay !== undefined) {
-      // However long the disk takes, no batch grows with that.
-      if (isFull) this.#closeBatch();
-      return;
-    }
-    if (this.#durableIndex === this.#appliedIndex) return;
-    if (isFull || this.#flushDelayMs === 0 || this.#batches.length > 0) {
-      this.#flushInBackground();
-    } else {
-      this.#flushTimer ??= setTimeout(() => this.#flushInBackground(), this.#flushDelayMs).unref();
-    }
+    // However long the disk takes, no batch grows with that.
+    if (this.isBatchFull) this.#closeBatch();
+    if (this.#flushInFlight !== undefined) return;
+    if (this.#batches.length > 0) this.#flushInBackground();
+    else if (!this.#hasWaitingChanges) return;
+    else if (this.#flushDelayMs === 0) this.#flushInBackground();
+    else this.#flushTimer ??= setTimeout(() => this.#flushInBackground(), this.#flushDelayMs).unref();
+  }
+
+  get #waitingBytes(): number {
+    return this.#parts.state.versions.waitingBytes;
+  }
+
+  get #hasWaitingChanges(): boolean {
+    const batchedIndex = this.#batches.at(-1)?.state.appliedIndex ?? this.#durableIndex;
+    return this.#waitingBytes > 0 || batchedIndex < this.#parts.state.appliedIndex;
   }
 
   #flushInBackground(): void {
-    // The failure is kept and met by the next call.
+    // The failure is kept, and the next call throws it.
     this.#flushOnce().catch(() => undefined);
   }
 
-  /** Joins the write under way, or begins one. A write that is joined may lack what was applied meanwhile. */
+  /** Joins the write in flight, or begins one. A write that is joined may lack what was applied meanwhile. */
   #flushOnce(): Promise<void> {
-    this.#flushUnderWay ??= this.#writeNext().finally(() => {
-      this.#flushUnderWay = undefined;
+    this.#flushInFlight ??= this.#writeNext().finally(() => {
+      this.#flushInFlight = undefined;
       if (!this.#isOver) this.schedule();
     });
-    return this.#flushUnderWay;
+    return this.#flushInFlight;
   }
 
   async #writeNext(): Promise<void> {
@@ -182,21 +166,18 @@ export class KvWriteBehind {
     await this.#writeBatch();
   }
 
-  /** What was applied so far is written apart from what comes. */
-  #closeBatch(): Batch {
-    const last = this.#batches.at(-1);
-    if (last?.state.appliedIndex === this.#appliedIndex) return last;
-    const { state, buffer } = this.#parts;
-    const { history, revision, sessions, leases } = state;
-    const metadata = [...sessions.takeDirty(), ...leases.takeDirty()];
-    // Each batch has the whole session of every client that wrote: many of them may take far more than the changes.
-    const metadataBytes = metadata.reduce((sum, { body }) => sum + (body?.length ?? 0), 0);
-    const batch: Batch = {
-      state: storedState(state, this.#appliedIndex),
-      changes: buffer.closeBatch(metadataBytes),
+  /** Separates the changes so far from later ones. Returns the last batch; undefined if the file has everything. */
+  #closeBatch(): Batch | undefined {
+    if (!this.#hasWaitingChanges) return this.#batches.at(-1);
+    const { state } = this.#parts;
+    const metadata = [...state.sessions.takeDirty(), ...state.leases.takeDirty()];
+    // A batch has the whole session of every client that wrote, which may take far more memory than the changes.
+    const bytes = metadata.reduce((sum, { body }) => sum + (body?.length ?? 0), this.#waitingBytes);
+    const batch = {
+      state: storedState(state),
+      tables: state.versions.closeBatch(),
       metadata,
-      historyFloor: history.fileFloor,
-      newestRevision: history.at(revision),
+      bytes,
       snapshots: [],
     };
     this.#batches.push(batch);
@@ -204,47 +185,35 @@ export class KvWriteBehind {
   }
 
   async #writeBatch(): Promise<void> {
-    const { buffer, store: openStore, throwIfFailed, written, fail } = this.#parts;
+    const { store: openStore, throwIfFailed, written, fail } = this.#parts;
     throwIfFailed();
     clearTimeout(this.#flushTimer);
     this.#flushTimer = undefined;
-    // It may be asked for what comes between two writes alone.
-    if (this.#durableIndex === this.#appliedIndex) return;
     const batch = this.#batches[0] ?? this.#closeBatch();
-    const { changes, metadata, state, snapshots } = batch;
+    if (batch === undefined) return;
     try {
       const store = openStore();
-      await store.write(changes, metadata, this.#historyUpdate(store, batch), state);
-      written(changes, metadata, state);
+      const arena = new RecordArena();
+      const rows = batch.metadata.map((change) => metadataRow(change, arena));
+      for (const table of batch.tables) {
+        for (const row of table.encode(arena)) if (rows.push(row) % ROWS_PER_TURN === 0) await nextTurn();
+      }
+      await store.write(rows, batch.state);
+      written(rows, batch.state);
       this.#batches.shift();
-      buffer.written();
-      this.#durableIndex = state.appliedIndex;
-      this.#durableRevision = state.revision;
-      for (const snapshot of snapshots) snapshot.begin(store);
+      for (const table of batch.tables) table.written();
+      this.#durableIndex = batch.state.appliedIndex;
+      for (const snapshot of batch.snapshots) snapshot.begin(store);
     } catch (error) {
       throw fail(error);
     }
   }
-
-  /** Undefined while an earlier version, which cannot read it, may have to open the file again. */
-  #historyUpdate(
-    { keepsHistory }: KvStore,
-    { state, historyFloor, newestRevision }: Batch,
-  ): HistoryUpdate | undefined {
-    if (state.commandFormat < FIRST_FORMAT_WITH_HISTORY) return undefined;
-    const { history } = this.#parts.state;
-    const floor = maxOf(historyFloor, minOf(history.floor, state.revision - 1n));
-    const known = keepsHistory ? maxOf(this.#durableRevision, floor) : floor;
-    const kept = history.after(known, state.revision);
-    const isForgotten = kept.length === 0 && state.revision > known;
-    return { floor, revisions: isForgotten && newestRevision !== undefined ? [newestRevision] : kept };
-  }
 }
 
-function storedState(state: KvState, appliedIndex: LogIndex): KvStoreState {
+function storedState(state: KvState): KvStoreState {
   const { sessions, leases } = state;
   return create(KvStoreStateSchema, {
-    appliedIndex,
+    appliedIndex: state.appliedIndex,
     revision: state.revision,
     recordCount: state.recordCount,
     sessionCount: BigInt(sessions.count),

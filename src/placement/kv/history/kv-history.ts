@@ -1,7 +1,5 @@
-// The recent changes of the store, revision by revision, in memory: what watchers are told, and what takes the store
-// back to an earlier revision for a range that is read page by page. Every node keeps its own, from the same log, and finds it
-// again in the store's file when it is started (kv-history-pages.ts). What was written lately is also what is read and written again
-// soonest, and need not be fetched from the disk for that.
+// The changes of the store, revision by revision, from the oldest one that is kept. They are in the store's tables. The
+// newest are also cached here, because that is what watches read.
 
 import { defined } from "../../../core/defined.js";
 import { maxOf } from "../../../core/types.js";
@@ -9,8 +7,10 @@ import type { KvRecord } from "../../../gen/records_pb.js";
 import { systemClock } from "../../../node/loop/system-clock.js";
 import type { Cancel, Clock } from "../../../node/ports.js";
 import { ServiceError } from "../../../services/connect-errors.js";
-import type { HistoryChange } from "../commands/kv-wire.js";
 import type { KeySpan } from "../kv-key-range.js";
+import { withoutPrevious } from "../tables/change-pages.js";
+import { KvVersions } from "../tables/kv-versions.js";
+import { KvHistoryCleaner } from "./kv-history-cleaner.js";
 import { KvWatchers, type NotifyWatcher } from "./kv-watchers.js";
 import { WatchTurns } from "./watch-turns.js";
 
@@ -22,85 +22,93 @@ export interface KvEvent {
   readonly previous: KvRecord | undefined;
 }
 
-/** What the key had before is not kept: too much was replaced at once. */
+/** Whether the record that the event replaced was compacted. */
 export function lacksPrevious({ record, previous }: KvEvent): boolean {
   return previous === undefined && (record === undefined || record.version > 1n);
 }
 
-export interface KvRevision {
-  readonly revision: bigint;
+/** Some of the events of one revision. */
+export interface KvEvents {
   readonly events: readonly KvEvent[];
+  /** Their approximate size. */
   readonly bytes: number;
+  /** The position from which the revision continues; undefined: it ends here. */
+  readonly next: number | undefined;
 }
 
+/** A node removes its oldest revisions beyond these limits, even if nobody compacts. */
 export interface KvHistoryLimits {
-  /** Revisions that are kept. Default 100,000. */
+  /** Default 1,000,000. */
   readonly maxRevisions: number;
-  /** Approximate memory of what is kept, values and earlier values. Default 32 MiB. The newest revision always is. */
+  /** Of the changed keys and the values that they replaced. Default 1 GiB. The newest revision is always kept. */
   readonly maxBytes: number;
 }
 
-export const DEFAULT_HISTORY_LIMITS: KvHistoryLimits = {
-  maxRevisions: 100_000,
-  maxBytes: 32 * 1024 * 1024,
-};
+export const DEFAULT_HISTORY_LIMITS: KvHistoryLimits = { maxRevisions: 1_000_000, maxBytes: 1024 ** 3 };
+/** They apply in addition while disk space is short, or the index is in memory because a member runs an earlier version. */
+const TIGHT_LIMITS: KvHistoryLimits = { maxRevisions: 100_000, maxBytes: 32 * 1024 ** 2 };
 
-/** Beside keys and values: objects, map slots, the entry itself. An estimate. */
-const BYTES_PER_EVENT = 256;
-/** Forgotten entries are cut off the array when there are this many. */
+const CACHE_BYTES = 8 * 1024 * 1024;
+/** Memory of an event apart from its key and values. An estimate. */
+const BYTES_PER_EVENT = 384;
+/** Evicted entries are cut off the array when there are this many. */
 const TRIM_AT = 1_024;
-/** Thousands of watches may have to be told how far they are: not more often than this. */
+/** One read from the tables ends after this many bytes. */
+const READ_BYTES = 256 * 1024;
+/** Thousands of watches may need a progress notification, so they get one at most this often. */
 const MIN_PROGRESS_MS = 1_000;
 
 export class KvHistory {
-  readonly #limits: KvHistoryLimits;
-  /** Without gaps: the entry at `#first + n` is of revision `floor + 1 + n`. */
-  #entries: (KvRevision | undefined)[] = [];
-  /** The last change of each key that is in there. */
-  readonly #latest = new Map<string, KvEvent>();
-  #first = 0;
-  #bytes = 0;
+  /** The watches take turns to read. */
+  readonly turns: WatchTurns;
+  /** While it is set, little history is kept, so that deleting keys frees disk space. */
+  isSpaceShort = false;
+  readonly #given: KvHistoryLimits;
+  readonly #versions: KvVersions;
+  readonly #cleaner: KvHistoryCleaner;
+  readonly #watchers = new KvWatchers();
+  readonly #clock: Pick<Clock, "nowMs">;
+  #head = 0n;
   #floor = 0n;
   #compacted = 0n;
-  /**
-   * The last revision that would push most others out by what its keys had before. That is kept until waiting watches have seen
-   * it.
-   */
-  #largeAt = 0n;
-  #large: "new" | "seen" | "thin" = "thin";
-  readonly #watchers = new KvWatchers();
-  /** Of the watches, to look at what is in here. */
-  readonly turns: WatchTurns;
-  readonly #clock: Pick<Clock, "nowMs">;
+  /** The newest revisions without a gap, from `#firstCached` on. The last one is `#head`. */
+  #cache: (KvEvents | undefined)[] = [];
+  #firstCached = 0;
+  #cachedBytes = 0;
+  /** Of the revision that is being written, as long as they fit into the cache. */
+  #pending: KvEvent[] = [];
+  #pendingBytes = 0;
   #hasWoken = false;
   #ended = false;
   #progressAt = 0n;
   #progressMs = Number.NEGATIVE_INFINITY;
   #bytesSinceProgress = 0;
 
-  constructor(limits: Partial<KvHistoryLimits> = {}, clock: Pick<Clock, "nowMs" | "soon"> = systemClock) {
-    this.#limits = { ...DEFAULT_HISTORY_LIMITS, ...defined(limits) };
+  constructor(
+    limits: Partial<KvHistoryLimits> = {},
+    clock: Pick<Clock, "nowMs" | "soon"> = systemClock,
+    versions = new KvVersions(),
+  ) {
+    this.#given = { ...DEFAULT_HISTORY_LIMITS, ...defined(limits) };
     this.#clock = clock;
+    this.#versions = versions;
+    this.#cleaner = new KvHistoryCleaner(versions);
     this.turns = new WatchTurns(clock);
   }
 
-  /** Changes up to and including this revision are not known one by one (any more). */
+  /** Changes up to and including this revision are not kept. */
   get floor(): bigint {
     return this.#floor;
   }
 
-  /** As `floor`, in a file: there a change is told by what the next one has replaced, and a large one may not have that. */
-  get fileFloor(): bigint {
-    return this.#largeAt > this.#floor ? this.#largeAt - 1n : this.#floor;
-  }
-
   /** The newest revision. */
   get head(): bigint {
-    return this.#floor + BigInt(this.#entries.length - this.#first);
+    return this.#head;
   }
 
+  /** The size of the change log. */
   get bytes(): number {
-    return this.#bytes;
+    return this.#versions.log.bytes;
   }
 
   /** Watches that wait for a change right now. */
@@ -108,12 +116,12 @@ export class KvHistory {
     return this.#watchers.size;
   }
 
-  /** Whether there are any, those included that are busy with the last change. */
+  /** Whether there are any watches, including those that are busy with the last change. */
   get isWatched(): boolean {
     return this.#hasWoken || this.#watchers.size > 0 || this.turns.areAwaited;
   }
 
-  /** A watch that was last told of an earlier revision is to be told how far it is: soon it could not go on from there elsewhere. */
+  /** A watch whose last response is of an earlier revision needs a progress notification, or it could soon not be resumed. */
   get remindedAt(): bigint {
     return this.#progressAt;
   }
@@ -122,126 +130,107 @@ export class KvHistory {
     return this.#ended;
   }
 
-  /**
-   * The state was opened, or replaced by another.
-   * @param changes the last ones that led to it, in order, without a gap; none: nothing is known of how it came about
-   * @param read what a key has now
-   */
-  load(
-    revision: bigint,
-    changes: readonly HistoryChange[],
-    read: (key: string) => KvRecord | undefined,
-  ): void {
-    this.#reset((changes[0]?.revision ?? revision + 1n) - 1n);
-    let events: KvEvent[] = [];
-    for (const [at, event] of eventsOf(changes, read).entries()) {
-      events.push(event);
-      if (changes[at]?.revision === changes[at + 1]?.revision) continue;
-      this.append(events);
-      events = [];
-    }
+  /** The tables were opened, or replaced. */
+  load(head: bigint, compacted = 0n): void {
+    this.#cleaner.load(head);
+    this.#head = head;
+    this.#floor = this.#cleaner.removedUpTo;
+    this.#evictAll();
+    this.#progressAt = head;
+    this.#bytesSinceProgress = 0;
+    this.compact(compacted);
     this.wakeAll();
   }
 
-  #reset(revision: bigint): void {
-    this.#entries = [];
-    this.#latest.clear();
-    this.#first = 0;
-    this.#bytes = 0;
-    this.#floor = revision;
-    this.#largeAt = 0n;
-    this.#large = "thin";
-    this.#progressAt = revision;
-    this.#bytesSinceProgress = 0;
+  /** Writes a change of the next revision. Readers see it after `commit`. */
+  write(event: KvEvent): void {
+    this.#versions.write(this.#head + 1n, event.key, event.record, event.previous);
+    this.#pendingBytes += sizeOf(event);
+    if (this.#pendingBytes <= CACHE_BYTES) this.#pending.push(event);
   }
 
-  append(events: readonly KvEvent[]): void {
-    const revision = this.head + 1n;
-    const previousBytes = events.reduce((sum, { previous }) => sum + (previous?.value.length ?? 0), 0);
-    const isLarge = previousBytes * 2 > this.#limits.maxBytes;
-    if (isLarge || (this.#large === "seen" && !this.turns.areAwaited)) this.#thinLarge();
-    if (isLarge) {
-      this.#largeAt = revision;
-      this.#large = "new";
-    }
-    const bytes = events.reduce((sum, event) => sum + sizeOf(event), isLarge ? 0 : previousBytes);
-    this.#entries.push({ revision, events, bytes });
-    for (const event of events) {
-      this.#latest.set(event.key, event);
-      this.#watchers.changed(event.key, revision);
-    }
-    this.#bytes += bytes;
+  /** Completes the next revision. */
+  commit(): void {
+    const [events, bytes] = [this.#pending, this.#pendingBytes];
+    const revision = this.#head + 1n;
+    this.#pending = [];
+    this.#pendingBytes = 0;
+    // The log has no gaps.
+    if (bytes === 0) this.#versions.log.append(revision, "", undefined);
+    this.#head = revision;
     this.#bytesSinceProgress += bytes;
-    while (this.#count > 1 && this.#isOver()) this.#dropOldest();
+    if (bytes > CACHE_BYTES) {
+      this.#evictAll();
+      // Its keys are not in memory any more, so every watch reads it.
+      this.#watchers.notify();
+      this.#watchers.notifyAll(revision);
+    } else {
+      // An array that has grown keeps capacity for more.
+      this.#cache.push({ events: events.slice(), bytes, next: undefined });
+      this.#cachedBytes += bytes;
+      for (const { key } of events) this.#watchers.changed(key, revision);
+      while (this.#cachedBytes > CACHE_BYTES) this.#evictOldest();
+    }
+    this.#raiseFloor();
   }
 
-  /** The store was compacted up to this revision, as far as it is kept here. */
+  /** The store was compacted up to this revision. */
   compact(revision: bigint): void {
     this.#compacted = revision;
-    while (this.#floor < revision - 1n && this.#count > 0) this.#dropOldest();
+    this.#raiseFloor();
   }
 
-  /** The last change of a key; undefined if that is not kept. */
-  latest(key: string): KvEvent | undefined {
-    return this.#latest.get(key);
-  }
-
-  /** The changes of one revision; undefined if it is not kept. */
-  at(revision: bigint): KvRevision | undefined {
-    if (revision <= this.#floor || revision > this.head) return undefined;
-    return this.#entries[this.#first + Number(revision - this.#floor) - 1];
-  }
-
-  /** All that is kept of what came after `revision`, up to and including another one. */
-  after(revision: bigint, upTo = this.head): readonly KvRevision[] {
-    const [from, to] = [revision, upTo].map((at) => this.#first + Number(maxOf(at - this.#floor, 0n)));
-    return this.#entries.slice(from, to).filter((entry) => entry !== undefined);
+  /** Removes a little of what is not kept from the tables. Returns whether there may be more to remove. */
+  clean(): boolean {
+    const { maxBytes } = this.#limits;
+    const retention = { floor: this.#floor, compacted: this.#compacted, maxBytes, head: this.#head };
+    if (!this.#cleaner.step(retention)) return false;
+    this.#raiseFloor();
+    return true;
   }
 
   /**
-   * What each key in question had at `revision`, as far as it differs from now.
-   * @throws ServiceError `compacted` when that is not known any more
+   * Keeps the store readable at a revision, whatever is compacted, until the returned function is called.
+   * @throws ServiceError `compacted`
    */
-  undo(revision: bigint, concerns: (key: string) => boolean): ReadonlyMap<string, KvRecord | undefined> {
-    this.requireNotCompacted(revision < this.#compacted ? revision : revision + 1n);
-    const before = new Map<string, KvRecord | undefined>();
-    for (let at = this.#first + Number(revision - this.#floor); at < this.#entries.length; at += 1) {
-      for (const event of this.#entries[at]?.events ?? []) {
-        const { key, previous } = event;
-        if (before.has(key) || !concerns(key)) continue;
-        if (lacksPrevious(event)) throw tooMuchReplaced(revision);
-        before.set(key, previous);
-      }
-    }
-    return before;
+  hold(revision: bigint): () => void {
+    if (revision < maxOf(this.#floor, this.#compacted)) throw this.#compactedError(revision);
+    return this.#cleaner.hold(revision);
+  }
+
+  /**
+   * The events of a revision within a span, from a position on. A large revision takes several calls.
+   * @throws ServiceError `compacted`; StorageFault
+   */
+  read(revision: bigint, span: Pick<KeySpan, "includes">, position = 0): KvEvents {
+    this.requireNotCompacted(revision);
+    const found = this.#readCached(revision, span, position) ?? this.#readStored(revision, span, position);
+    if (revision > this.#compacted) return found;
+    return { ...found, events: found.events.map((event) => withoutPrevious(event, revision)) };
   }
 
   /** @throws ServiceError `compacted` unless every change from `revision` on is kept */
   requireNotCompacted(revision: bigint): void {
-    if (revision > this.#floor) return;
-    throw new ServiceError(
-      "compacted",
-      `revision ${revision} was compacted: this node keeps changes from ${this.#floor + 1n} on; read what is there now and go on from its revision`,
-    );
+    if (revision <= this.#floor) throw this.#compactedError(revision);
   }
 
-  /** Whether a reader of `revision` is among the oldest quarter of all that may be kept. */
+  /** Whether the history is nearly at its limits, and `revision` is in its oldest quarter. */
   isNearlyCompacted(revision: bigint): boolean {
     const { maxRevisions, maxBytes } = this.#limits;
-    const isFull = this.#count * 4 > maxRevisions * 3 || this.#bytes * 4 > maxBytes * 3;
-    return isFull && Number(revision - this.#floor) * 4 <= this.#count;
+    const count = Number(this.#head - this.#floor);
+    const isFull = count * 4 > maxRevisions * 3 || this.bytes * 4 > maxBytes * 3;
+    return isFull && Number(revision - this.#floor) * 4 <= count;
   }
 
-  /** Tells, once, of the next change of one of these keys. Returns how to stop waiting, which has to be done in any case. */
+  /** Notifies once of the next change of one of these keys. The caller must always cancel it in the end. */
   onChange(span: KeySpan, notify: NotifyWatcher): Cancel {
     return this.#watchers.add(span, notify);
   }
 
-  /** What was appended is to be seen. Once per batch, not per change. */
+  /** Notifies the watches of what was committed. Call it once for many revisions, but before anything else runs. */
   wake(): void {
     this.#hasWoken = this.#watchers.size > 0;
     this.#watchers.notify();
-    if (this.#large === "new") this.#large = "seen";
     this.#notifyProgress();
   }
 
@@ -250,85 +239,96 @@ export class KvHistory {
     this.#watchers.notifyAll();
   }
 
-  /** The store is closed, or broken: there will be no more changes. */
+  /** The store is closed, or has failed: there will be no more changes. */
   end(): void {
     this.#ended = true;
     this.wakeAll();
   }
 
+  get #limits(): KvHistoryLimits {
+    if (this.#versions.hasIndexesOnDisk && !this.isSpaceShort) return this.#given;
+    return {
+      maxRevisions: Math.min(this.#given.maxRevisions, TIGHT_LIMITS.maxRevisions),
+      maxBytes: Math.min(this.#given.maxBytes, TIGHT_LIMITS.maxBytes),
+    };
+  }
+
+  #readCached(revision: bigint, span: Pick<KeySpan, "includes">, position: number): KvEvents | undefined {
+    const at = this.#cache.length - 1 - Number(this.#head - revision);
+    const cached = at >= this.#firstCached ? this.#cache[at] : undefined;
+    if (cached === undefined) return undefined;
+    const events = cached.events.filter(({ key }, index) => index >= position && span.includes(key));
+    if (events.length === cached.events.length) return cached;
+    return { events, bytes: events.reduce((sum, event) => sum + sizeOf(event), 0), next: undefined };
+  }
+
+  #readStored(revision: bigint, span: Pick<KeySpan, "includes">, position: number): KvEvents {
+    const { log } = this.#versions;
+    const page = revision > this.#head ? undefined : log.pageFrom({ revision, position });
+    const events: KvEvent[] = [];
+    let bytes = 0;
+    let next = position;
+    for (const change of page?.changes ?? []) {
+      if (change.revision > revision) return { events, bytes, next: undefined };
+      if (change.revision < revision || change.position < position) continue;
+      if (bytes >= READ_BYTES) return { events, bytes, next };
+      next = change.position + 1;
+      const { key, previous } = change;
+      if (key === "" || !span.includes(key)) continue;
+      const event = { key, record: this.#versions.recordAfter(change), previous };
+      events.push(event);
+      bytes += sizeOf(event);
+    }
+    const continues =
+      next > position && log.pageFrom({ revision, position: next })?.changes[0]?.revision === revision;
+    return { events, bytes, next: continues ? next : undefined };
+  }
+
+  #compactedError(revision: bigint): ServiceError {
+    return new ServiceError(
+      "compacted",
+      `revision ${revision} was compacted: this node keeps changes from ${this.#floor + 1n} on; read the current state and continue from its revision`,
+    );
+  }
+
+  #raiseFloor(): void {
+    const { maxRevisions } = this.#limits;
+    let floor = maxOf(this.#floor, maxOf(this.#compacted - 1n, this.#cleaner.removedUpTo));
+    if (this.#head - floor > maxRevisions) floor = this.#head - BigInt(maxRevisions);
+    this.#floor = floor;
+    while (this.#cache.length - this.#firstCached > this.#head - floor) this.#evictOldest();
+  }
+
   /** Whenever a quarter of what may be kept is new. */
   #notifyProgress(): void {
     const { maxRevisions, maxBytes } = this.#limits;
-    const revisions = Number(this.head - this.#progressAt);
+    const revisions = Number(this.#head - this.#progressAt);
     if (revisions * 4 < maxRevisions && this.#bytesSinceProgress * 4 < maxBytes) return;
     const nowMs = this.#clock.nowMs();
     if (nowMs - this.#progressMs < MIN_PROGRESS_MS) return;
     this.#progressMs = nowMs;
-    this.#progressAt = this.head;
+    this.#progressAt = this.#head;
     this.#bytesSinceProgress = 0;
     // Watches that still wait have seen everything.
-    this.#watchers.notifyAll(this.head + 1n);
+    this.#watchers.notifyAll(this.#head + 1n);
   }
 
-  get #count(): number {
-    return this.#entries.length - this.#first;
+  #evictOldest(): void {
+    this.#cachedBytes -= this.#cache[this.#firstCached]?.bytes ?? 0;
+    this.#cache[this.#firstCached] = undefined;
+    this.#firstCached += 1;
+    if (this.#firstCached < TRIM_AT || this.#firstCached * 2 < this.#cache.length) return;
+    this.#cache = this.#cache.slice(this.#firstCached);
+    this.#firstCached = 0;
   }
 
-  #isOver(): boolean {
-    return this.#count > this.#limits.maxRevisions || this.#bytes > this.#limits.maxBytes;
-  }
-
-  #thinLarge(): void {
-    const entry = this.#large === "thin" ? undefined : this.at(this.#largeAt);
-    this.#large = "thin";
-    if (entry === undefined) return;
-    const events = entry.events.map((event) => {
-      const thin = { ...event, previous: undefined };
-      if (this.#latest.get(event.key) === event) this.#latest.set(event.key, thin);
-      return thin;
-    });
-    this.#entries[this.#first + Number(this.#largeAt - this.#floor) - 1] = { ...entry, events };
-  }
-
-  #dropOldest(): void {
-    const oldest = this.#entries[this.#first];
-    this.#bytes -= oldest?.bytes ?? 0;
-    for (const event of oldest?.events ?? []) {
-      if (this.#latest.get(event.key) === event) this.#latest.delete(event.key);
-    }
-    this.#entries[this.#first] = undefined;
-    this.#first += 1;
-    this.#floor += 1n;
-    if (this.#first < TRIM_AT || this.#first * 2 < this.#entries.length) return;
-    this.#entries = this.#entries.slice(this.#first);
-    this.#first = 0;
+  #evictAll(): void {
+    this.#cache = [];
+    this.#firstCached = 0;
+    this.#cachedBytes = 0;
   }
 }
 
-/** What a key had after a change is what it had before the next one or, after the last, what it has now. */
-function eventsOf(
-  changes: readonly HistoryChange[],
-  read: (key: string) => KvRecord | undefined,
-): readonly KvEvent[] {
-  const after = new Map<string, KvRecord | undefined>();
-  return changes
-    .toReversed()
-    .map(({ key, previous }) => {
-      const record = after.has(key) ? after.get(key) : read(key);
-      after.set(key, previous);
-      return { key, record, previous };
-    })
-    .reverse();
-}
-
-function tooMuchReplaced(revision: bigint): ServiceError {
-  return new ServiceError(
-    "compacted",
-    `revision ${revision} was compacted: more was replaced at once since then than this node keeps; read what is there now`,
-  );
-}
-
-/** Without what was there before. */
-function sizeOf({ key, record }: KvEvent): number {
-  return BYTES_PER_EVENT + key.length + (record?.value.length ?? 0);
+function sizeOf({ key, record, previous }: KvEvent): number {
+  return BYTES_PER_EVENT + key.length + (record?.value.length ?? 0) + (previous?.value.length ?? 0);
 }

@@ -2,7 +2,7 @@
 // that a slow one holds nothing but its place; when its place is about to be forgotten it is ended.
 
 import { create } from "@bufbuild/protobuf";
-import type { NodeId } from "../../../core/types.js";
+import { minOf, type NodeId } from "../../../core/types.js";
 import {
   type WatchEvent,
   WatchEvent_Kind,
@@ -36,6 +36,12 @@ export interface WatchOptions {
   readonly idle?: (isIdle: boolean) => void;
 }
 
+/** A large revision is read in several turns. */
+interface Unfinished {
+  readonly events: KvEvent[];
+  readonly position: number;
+}
+
 /** A response is sent when it holds this much, and never cuts a revision in two. */
 const RESPONSE_EVENTS = 1_000;
 const RESPONSE_BYTES = 1024 * 1024;
@@ -56,6 +62,7 @@ export async function* watchChanges(options: WatchOptions): AsyncGenerator<Watch
   let told = next - 1n;
   yield create(WatchResponseSchema, { revision: told });
   let sentMs = clock.nowMs();
+  let unfinished: Unfinished | undefined;
   const isMarkDue = () => told < history.remindedAt || clock.nowMs() - sentMs >= progressIntervalMs;
   while (!signal.aborted) {
     const turn = next <= history.head || isMarkDue() ? history.turns.next() : undefined;
@@ -66,8 +73,9 @@ export async function* watchChanges(options: WatchOptions): AsyncGenerator<Watch
     if (history.ended) throw new RaftNodeError("nodeStopped", "this node is stopping: watch another one");
     options.requireServing();
     requireKeepingUp(history, next, begunAt);
-    const part = collect(options, next);
+    const part = collect(options, next, unfinished);
     next = part.next;
+    unfinished = part.unfinished;
     if (part.events.length > 0) {
       told = next - 1n;
       yield create(WatchResponseSchema, { revision: told, events: part.events });
@@ -121,23 +129,26 @@ function requireKeepingUp(history: KvHistory, next: bigint, begunAt: bigint): vo
   history.requireNotCompacted(next);
 }
 
+/** @param unfinished what was read of the revision `from` in earlier turns */
 function collect(
   { history, span, previousValues, maxPreviousBytes = MAX_PREVIOUS_BYTES }: WatchOptions,
   from: bigint,
-): { readonly next: bigint; readonly events: WatchEvent[] } {
+  unfinished: Unfinished | undefined,
+): { readonly next: bigint; readonly events: WatchEvent[]; readonly unfinished?: Unfinished } {
   const events: WatchEvent[] = [];
-  const last = from + BigInt(SCAN_REVISIONS);
+  const last = minOf(from + BigInt(SCAN_REVISIONS - 1), history.head);
   let next = from;
   let bytes = 0;
-  while (next < last && events.length < RESPONSE_EVENTS && bytes < RESPONSE_BYTES) {
-    const entry = history.at(next);
-    if (entry === undefined) break;
-    const wanted = entry.events.filter(({ key }) => span.includes(key));
+  for (; next <= last && events.length < RESPONSE_EVENTS && bytes < RESPONSE_BYTES; next += 1n) {
+    const begun = next === from ? unfinished : undefined;
+    const part = history.read(next, span, begun?.position);
+    const wanted = begun?.events ?? [];
+    for (const event of part.events) wanted.push(event);
+    if (part.next !== undefined) return { next, events, unfinished: { events: wanted, position: part.next } };
     const previousBytes = wanted.reduce((sum, { previous }) => sum + (previous?.value.length ?? 0), 0);
     const previous = !previousValues ? "none" : previousBytes > maxPreviousBytes ? "omitted" : "all";
     for (const event of wanted) events.push(watchEvent(event, next, previous));
-    if (wanted.length > 0) bytes += entry.bytes;
-    next += 1n;
+    bytes += part.bytes;
   }
   return { next, events };
 }

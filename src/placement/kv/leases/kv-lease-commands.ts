@@ -10,7 +10,7 @@ import {
 } from "../../../gen/records_pb.js";
 import type { KvView } from "../commands/kv-command.js";
 import { SKIPPED_REVISIONS } from "../commands/kv-restores.js";
-import { removeAt } from "../commands/kv-transaction.js";
+import type { Work } from "../kv-work.js";
 import { CHECKPOINTED_LEASES, leaseLimits } from "./kv-lease-limits.js";
 
 export function grantLease(view: KvView, command: GrantLeaseCommand, index: bigint): KvResult {
@@ -37,15 +37,18 @@ function idFromIndex({ leases, restoredRevisions }: KvView, index: bigint): bigi
 }
 
 /** Deletes all keys of the lease at one revision, in the same order on every node. */
-export function revokeLease(view: KvView, command: RevokeLeaseCommand, term: bigint): KvResult {
+export function* revokeLease(view: KvView, command: RevokeLeaseCommand, term: bigint): Work<KvResult> {
   const { leaseId, expiredInTerm, grantedIndex } = command;
   const lease = view.leases.get(leaseId);
   const isOutdated =
     (expiredInTerm !== 0n && expiredInTerm !== term) ||
     (grantedIndex !== undefined && grantedIndex !== lease?.grantedIndex);
   if (lease === undefined || isOutdated) return create(KvResultSchema, { revision: view.revision });
-  const revision = view.revision + 1n;
-  for (const key of [...lease.keys].sort()) removeAt(view, revision, key);
+  for (const key of [...lease.keys].sort()) {
+    const record = view.reader.get(key);
+    if (record !== undefined) view.remove(key, record);
+    yield;
+  }
   view.leases.forget(leaseId);
   return create(KvResultSchema, { revision: view.revision, existed: true });
 }

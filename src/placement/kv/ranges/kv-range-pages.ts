@@ -1,12 +1,15 @@
 // The pages in which a range is answered: all of one revision, whichever nodes are asked for them.
 
-import type { RangeRequest } from "../../../gen/service_pb.js";
+import type { RangeRequest, RangeResponse } from "../../../gen/service_pb.js";
 import { RaftNodeError } from "../../../node/errors.js";
 import { keyRangeProblem, keySpan } from "../kv-key-range.js";
 import { DEFAULT_RANGE_ENTRIES, MAX_RANGE_ENTRIES } from "../kv-limits.js";
+import { keyValues } from "../kv-record.js";
 import type { KvStateMachine } from "../kv-state-machine.js";
 import { type IdentifiedStore, requireSameStore } from "../kv-store-id.js";
+import type { Work } from "../kv-work.js";
 import { decodePageToken, encodePageToken, spanAfter } from "./kv-page-token.js";
+import { type RangeQuery, readRange } from "./kv-range.js";
 import { limitEntries, MAX_RESPONSE_BYTES } from "./kv-response-limits.js";
 
 /** Where a page begins. `revision` undefined: the store as it is. */
@@ -26,33 +29,36 @@ export function checkRange(request: RangeRequest): PageStart {
   return { revision: request.revision === 0n ? undefined : request.revision, after: undefined };
 }
 
-/** @throws as `checkRange` and `KvStateMachine.range`; RaftNodeError `invalidArgument` for a revision that is to come */
-export function readRange(
-  machine: Pick<KvStateMachine, "range" | "revision"> & IdentifiedStore,
+export type RangePage = Pick<RangeResponse, "entries" | "revision" | "nextPageToken">;
+
+/** @throws as `checkRange` and `KvStateMachine.read`; RaftNodeError `invalidArgument` for a future revision */
+export function readRangePage(
+  machine: Pick<KvStateMachine, "read"> & IdentifiedStore,
   request: RangeRequest,
-) {
+): Work<RangePage> {
   const { revision: asked, after, storeId } = checkRange(request);
   requireSameStore(machine, storeId);
-  const revision = asked ?? machine.revision;
-  if (revision > machine.revision) {
-    refuse(`revision ${revision} is in the future: the store's is ${machine.revision}`);
-  }
   const whole = keySpan(request.range);
-  const found = machine.range({
+  const query: RangeQuery = {
     span: after === undefined ? whole : spanAfter(whole, after),
-    revision,
     limit: request.limit === 0 ? DEFAULT_RANGE_ENTRIES : request.limit,
     maxBytes: MAX_RESPONSE_BYTES,
     keysOnly: request.keysOnly,
+  };
+  return machine.read(function* (view) {
+    const revision = asked ?? view.revision;
+    if (revision > view.revision)
+      refuse(`revision ${revision} is in the future: the store's is ${view.revision}`);
+    const found = yield* readRange(view.at(revision), query);
+    const entries = limitEntries(keyValues(found.entries));
+    const more = found.more || entries.length < found.entries.length;
+    const last = more ? entries.at(-1) : undefined;
+    const nextPageToken =
+      last === undefined
+        ? new Uint8Array()
+        : encodePageToken({ revision, after: last.key, storeId: machine.storeId });
+    return { entries: [...entries], revision, nextPageToken };
   });
-  const entries = limitEntries(found.entries);
-  const more = found.more || entries.length < found.entries.length;
-  const last = entries.at(-1);
-  const nextPageToken =
-    more && last !== undefined
-      ? encodePageToken({ revision, after: last.key, storeId: machine.storeId })
-      : new Uint8Array();
-  return { entries: [...entries], revision, nextPageToken };
 }
 
 function refuse(problem: string | undefined): void {

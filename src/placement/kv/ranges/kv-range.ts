@@ -1,65 +1,118 @@
-// Merges what is on disk with what is not there yet, in key order, up to a limit.
+// Reads a range for either API. The cost follows the size of the result, unless it is filtered or sorted by something other
+// than the key.
 
+import { NO_BYTES } from "../../../core/messages.js";
 import type { KvRecord } from "../../../gen/records_pb.js";
-import type { KeyValue } from "../../../gen/service_pb.js";
-import type { KvPage } from "../commands/kv-command.js";
-import { keyBytes, keyText } from "../kv-key.js";
-import { keyValue } from "../kv-record.js";
-import { lazilySorted } from "./lazy-sort.js";
+import type { KeySpan } from "../kv-key-range.js";
+import type { Work } from "../kv-work.js";
+import type { KeyRecord, KvReader } from "../tables/kv-reader.js";
+import { sortInSlices } from "./sliced-sort.js";
 
-interface Stored {
-  readonly key: Buffer;
-  readonly open: () => KvRecord;
-}
-
-export interface PageLimits {
+export interface RangeQuery {
+  readonly span: KeySpan;
+  /** 0 reads nothing, which is for counting. */
   readonly limit: number;
+  /** The result ends with the entry that reaches this size. */
   readonly maxBytes: number;
+  /** What an entry counts for in addition to its key and value. Default 0. */
+  readonly entryBytes?: number | undefined;
   readonly keysOnly: boolean;
+  /** Whether to count all keys of the span, regardless of limits and filter. */
+  readonly counts?: boolean | undefined;
+  readonly filter?: ((record: KvRecord) => boolean) | undefined;
+  /** Equal records stay in ascending key order. Default: by key. */
+  readonly sortBy?: ((a: KvRecord, b: KvRecord) => number) | undefined;
+  readonly descending?: boolean | undefined;
 }
 
-/**
- * @param stored in key order.
- * @param changes what takes precedence over `stored`; `undefined` stands for "not there".
- */
-export function readPage(
-  stored: Iterable<Stored>,
-  changes: ReadonlyMap<string, KvRecord | undefined>,
-  { limit, maxBytes, keysOnly }: PageLimits,
-): KvPage {
-  const entries: KeyValue[] = [];
+export interface RangeResult {
+  readonly entries: readonly KeyRecord[];
+  /** Whether `limit` or `maxBytes` left entries out. */
+  readonly more: boolean;
+  readonly bytes: number;
+  /** 0 unless the query counts. */
+  readonly count: number;
+}
+
+/** Entries that are collected beyond twice the limit before they are sorted and cut again. */
+const UNSORTED_ENTRIES = 4_096;
+
+export function* readRange(reader: KvReader, query: RangeQuery): Work<RangeResult> {
+  const page = new Page(query);
+  if (query.limit > 0)
+    yield* query.sortBy === undefined
+      ? fillByKey(reader, query, page)
+      : fillSorted(reader, query, query.sortBy, page);
+  const { entries, more, bytes } = page;
+  if (query.counts !== true) return { entries, more, bytes, count: 0 };
+  const isComplete = query.limit > 0 && !more && query.filter === undefined;
+  return { entries, more, bytes, count: isComplete ? entries.length : yield* reader.count(query.span) };
+}
+
+function* fillByKey(
+  reader: KvReader,
+  { span, limit, filter, descending }: RangeQuery,
+  page: Page,
+): Work<void> {
+  for (const chunk of reader.scan(span, { reverse: descending, expected: limit + 1 })) {
+    for (const entry of chunk) if (filter?.(entry.record) !== false && !page.add(entry)) return;
+    yield;
+  }
+}
+
+/** Keeps only the entries that may still belong to the result. */
+function* fillSorted(
+  reader: KvReader,
+  query: RangeQuery,
+  sortBy: NonNullable<RangeQuery["sortBy"]>,
+  page: Page,
+): Work<void> {
+  const { span, limit, maxBytes, filter, descending } = query;
+  const compare = (a: KeyRecord, b: KeyRecord): number =>
+    descending === true ? sortBy(b.record, a.record) : sortBy(a.record, b.record);
+  let found: KeyRecord[] = [];
   let bytes = 0;
-  for (const { key, open } of merge(stored, changes)) {
-    if (entries.length >= limit || bytes >= maxBytes) return { entries, more: true, bytes };
-    const entry = keyValue(key, open(), keysOnly);
-    entries.push(entry);
-    bytes += key.length + entry.value.length;
+  for (const chunk of reader.scan(span)) {
+    for (const entry of chunk) {
+      if (filter?.(entry.record) === false) continue;
+      found.push(entry);
+      bytes += page.sizeOf(entry);
+    }
+    yield;
+    if (found.length <= 2 * limit + UNSORTED_ENTRIES && bytes <= 2 * maxBytes) continue;
+    found = yield* sortInSlices(found, compare);
+    const first = new Page(query);
+    first.addAll(found);
+    // One entry beyond the result shows that there are more.
+    found.length = Math.min(found.length, first.entries.length + 1);
+    bytes = first.bytes;
   }
-  return { entries, more: false, bytes };
+  page.addAll(yield* sortInSlices(found, compare));
 }
 
-/** Records in key order, up to date. Parameters as those of `readPage`. */
-export function* merge(
-  stored: Iterable<Stored>,
-  changes: ReadonlyMap<string, KvRecord | undefined>,
-): Generator<{ readonly key: string; readonly open: () => KvRecord }> {
-  const encoded = [...changes].map(([key, record]) => ({ key, record, bytes: keyBytes(key) }));
-  const changed = lazilySorted(encoded, (a, b) => Buffer.compare(a.bytes, b.bytes));
-  let change = changed.next().value;
-  for (const { key, open } of stored) {
-    let order = -1;
-    while (order < 0) {
-      order = change === undefined ? 1 : Buffer.compare(change.bytes, key);
-      if (change === undefined || order > 0) continue;
-      const { key: name, record } = change;
-      change = changed.next().value;
-      if (record !== undefined) yield { key: name, open: () => record };
-    }
-    // A change of the same key has taken its place.
-    if (order > 0) yield { key: keyText(key), open };
+class Page {
+  readonly entries: KeyRecord[] = [];
+  more = false;
+  bytes = 0;
+
+  constructor(private readonly query: RangeQuery) {}
+
+  /** Returns false if the page is full. */
+  add(entry: KeyRecord): boolean {
+    const { limit, maxBytes, keysOnly } = this.query;
+    this.more = this.entries.length >= limit || this.bytes >= maxBytes;
+    if (this.more) return false;
+    this.entries.push(keysOnly ? { key: entry.key, record: { ...entry.record, value: NO_BYTES } } : entry);
+    this.bytes += this.sizeOf(entry);
+    return true;
   }
-  for (; change !== undefined; change = changed.next().value) {
-    const { key, record } = change;
-    if (record !== undefined) yield { key, open: () => record };
+
+  addAll(entries: readonly KeyRecord[]): void {
+    for (const entry of entries) if (!this.add(entry)) return;
+  }
+
+  sizeOf({ key, record }: KeyRecord): number {
+    const { entryBytes = 0, keysOnly } = this.query;
+    return entryBytes + key.length + (keysOnly ? 0 : record.value.length);
   }
 }

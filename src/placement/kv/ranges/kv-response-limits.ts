@@ -14,8 +14,10 @@ import {
   WatchResponseSchema,
 } from "../../../gen/service_pb.js";
 import { ServiceError } from "../../../services/connect-errors.js";
-import { holds } from "../commands/kv-transaction.js";
+import { holds } from "../commands/kv-comparison.js";
+import { comparisonOf } from "../commands/kv-service-txn.js";
 import { type KeySpan, keySpan } from "../kv-key-range.js";
+import { MAX_DELETED_KEYS } from "../kv-limits.js";
 
 /** Less than 4 MiB by what surrounds the entries, and by what compressing adds to bytes that cannot be compressed. */
 export const MAX_RESPONSE_BYTES = 4 * 1024 * 1024 - 16 * 1024;
@@ -79,12 +81,14 @@ export function txnResponseProblem(store: ReadableStore, txn: TxnRequest): strin
     return undefined;
   }
   const succeeded = txn.compare.every((compare) =>
-    holds(compare, store.get(compare.key), store.restoredRevisions),
+    holds(comparisonOf(compare), store.get(compare.key), store.restoredRevisions),
   );
   const operations = succeeded ? txn.success : txn.failure;
   const written = new Map<string, number>();
   let bytes = 0;
   let reads = 0;
+  // The store refuses more deletions that return their entries.
+  let deletionsLeft = MAX_DELETED_KEYS;
   for (const { operation } of operations) {
     if (returnsValues(operation)) reads += 1;
     if (operation.case === "set") written.set(operation.value.key, operation.value.value.length);
@@ -95,8 +99,10 @@ export function txnResponseProblem(store: ReadableStore, txn: TxnRequest): strin
       bytes += ENTRY_BYTES + Buffer.byteLength(key, "utf8") + valueBytes;
     } else if (operation.case === "deleteRange" && operation.value.previousEntries) {
       const span = keySpan(operation.value.range);
-      const query = { span, limit: Number.POSITIVE_INFINITY, maxBytes: MAX_RESPONSE_BYTES, keysOnly: false };
-      bytes += totalBytes(store.range(query).entries);
+      const query = { span, limit: deletionsLeft, maxBytes: MAX_RESPONSE_BYTES - bytes, keysOnly: false };
+      const { entries } = store.range(query);
+      deletionsLeft -= entries.length;
+      bytes += totalBytes(entries);
     }
   }
   // A single value is answered as Get does, also where larger ones are allowed.

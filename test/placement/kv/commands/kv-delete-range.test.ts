@@ -21,6 +21,7 @@ import {
 import { DeletionBudget } from "../../../../src/placement/kv/commands/kv-delete-range.js";
 import { MAX_DELETED_KEYS } from "../../../../src/placement/kv/kv-limits.js";
 import { KvStateMachine } from "../../../../src/placement/kv/kv-state-machine.js";
+import { eventsAt } from "../read-at-once.js";
 import { applyAll, setCommand, snapshotBytes, temporaryFolder, textOf } from "../support.js";
 
 async function openMachine(dir = temporaryFolder(onTestFinished)) {
@@ -72,7 +73,7 @@ test("a prefix goes at one revision, with its number, whether it is on disk or i
     "A0",
     "B",
   ]);
-  expect(machine.history.at(6n)?.events.map(({ key }) => key)).toEqual(["a/1", "a/2", "a/3"]);
+  expect(eventsAt(machine.history, 6n).map(({ key }) => key)).toEqual(["a/1", "a/2", "a/3"]);
   await machine.flush();
   expect(machine.exists("a/1")).toBe(false);
 });
@@ -176,7 +177,7 @@ test("a transaction deletes ranges at its own revision, and later steps see it",
   const [deleted, left] = answer?.results ?? [];
   expect(deleted?.result.value).toMatchObject({ deleted: 2n, entries: [{ key: "a/1" }, { key: "a/2" }] });
   expect(left?.result.value).toMatchObject({ entries: [{ key: "b" }] });
-  expect(machine.history.at(4n)?.events.map(({ key }) => key)).toEqual(["a/1", "a/2", "c"]);
+  expect(eventsAt(machine.history, 4n).map(({ key }) => key)).toEqual(["a/1", "a/2", "c"]);
 });
 
 test("a transaction that writes a key which it also deletes with a range is refused", async () => {

@@ -1,23 +1,24 @@
-// What a RangeRequest of etcd's makes of the keys that are found, whatever the pages in which they are read.
+// What a RangeRequest of etcd's makes of the keys that are found.
 
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import fc from "fast-check";
 import { expect, test } from "vitest";
 import {
+  type RangeRequest,
   RangeRequest_SortOrder,
   RangeRequestSchema,
+  type RangeResponse,
   RangeResponseSchema,
 } from "../../../../src/gen/etcd/rpc_pb.js";
+import { KvRecordSchema } from "../../../../src/gen/records_pb.js";
 import { KeyValueSchema } from "../../../../src/gen/service_pb.js";
-import {
-  etcdSpan,
-  isPlainGet,
-  type ReadPage,
-  readEtcdRange,
-} from "../../../../src/placement/kv/commands/kv-etcd-range.js";
+import { readEtcdRange } from "../../../../src/placement/etcd/etcd-reads.js";
+import { etcdSpan, isPlainGet } from "../../../../src/placement/kv/commands/kv-etcd-range.js";
 import { keyText } from "../../../../src/placement/kv/kv-key.js";
+import { finish } from "../../../../src/placement/kv/kv-work.js";
 import { propertyRuns } from "../../../support/property.js";
 import { etcdRange } from "../plain-store.js";
+import { memoryStore } from "../support.js";
 
 const few = fc.integer({ min: 0, max: 3 }).map(BigInt);
 const entry = fc.record({
@@ -39,71 +40,53 @@ const request = fc.record({
   maxCreateRevision: rareBound,
 });
 
-test("a range has the keys, the number and the word of more that a plain list has, however it is read", () => {
-  const run = (
-    records: readonly (typeof entry extends fc.Arbitrary<infer T> ? T : never)[],
-    ...rest: Rest
-  ) => {
-    const [asked, pageKeys] = rest;
-    const entries = records.map((record, at) => create(KeyValueSchema, { key: `k${at}`, ...record }));
-    const read: ReadPage = (span, limit, _, keysOnly) => {
-      const found = entries.filter(({ key }) => span.includes(key));
-      const page = found.slice(0, Math.min(limit, pageKeys));
-      const shown = keysOnly ? page.map((one) => ({ ...one, value: new Uint8Array() })) : page;
-      return { entries: shown, more: found.length > page.length, bytes: 0 };
-    };
-    const whole = create(RangeRequestSchema, { ...asked, key: Buffer.from("k"), rangeEnd: Buffer.from("l") });
-    const reading = readEtcdRange(read, whole);
-    let step = reading.next();
-    while (step.done !== true) step = reading.next();
-    const plain = etcdRange(
-      entries.map((one) => [Buffer.from(one.key).toString("hex"), one]),
-      // A negative limit is none.
-      { ...whole, limit: whole.limit < 0n ? 0n : whole.limit },
-    );
-    expect(step.value).toEqual(create(RangeResponseSchema, plain));
-  };
-  fc.assert(
-    fc.property(fc.array(entry, { maxLength: 5 }), request, fc.integer({ min: 1, max: 6 }), run),
-    propertyRuns(200),
-  );
-});
-
-type Rest = readonly [typeof request extends fc.Arbitrary<infer T> ? T : never, number];
-
-/** Of ten keys in pages of three, each of 100 bytes: whether it was read with its values, and the bytes that are held after it. */
-function pagesOf(asked: MessageInitShape<typeof RangeRequestSchema>): string[] {
-  const entries = Array.from({ length: 10 }, (_, at) => create(KeyValueSchema, { key: `k${at}` }));
-  const steps: string[] = [];
-  const read: ReadPage = (span, _limit, _maxBytes, keysOnly) => {
-    steps.push(keysOnly ? "keys" : "values");
-    const found = entries.filter(({ key }) => span.includes(key));
-    return { entries: found.slice(0, 3), more: found.length > 3, bytes: 100 };
-  };
-  const whole = { ...create(RangeRequestSchema, asked), key: Buffer.from("k"), rangeEnd: Buffer.from("l") };
-  for (const { bytes } of readEtcdRange(read, whole)) steps.push(`${bytes}`);
-  return steps;
+function rangeOf(
+  records: readonly (readonly [string, MessageInitShape<typeof KvRecordSchema>])[],
+  asked: RangeRequest,
+): RangeResponse {
+  const store = memoryStore();
+  for (const [key, record] of records) store.records.set(key, create(KvRecordSchema, record));
+  for (const _ of [1, 2, 3]) store.state.history.commit();
+  return finish(store.state.read((view) => readEtcdRange(view, asked)));
 }
 
-test.each<[string, MessageInitShape<typeof RangeRequestSchema>, string]>([
-  ["all", {}, "values 100 values 200 values 300 values"],
-  ["the first three", { limit: 3n }, "values 100 keys 100 keys 100 keys"],
-  ["the first four by key", { limit: 4n, sortOrder: 1 }, "values 100 values 200 keys 200 keys"],
-  ["the last one", { limit: 1n, sortOrder: 2 }, "values 100 values 200 values 300 values"],
-  ["keys", { keysOnly: true }, "keys 100 keys 200 keys 300 keys"],
-  ["their number", { countOnly: true }, "keys 0 keys 0 keys 0 keys"],
-])(
-  "who asks for %s has no more read and held than it takes, and others have their turn",
-  (_, asked, steps) => {
-    expect(pagesOf(asked).join(" ")).toBe(steps);
-  },
-);
+const ALL_KEYS = { key: Buffer.of(0), rangeEnd: Buffer.of(0) };
+
+function expectAsPlainList(
+  records: readonly (typeof entry extends fc.Arbitrary<infer T> ? T : never)[],
+  asked: Partial<RangeRequest>,
+): void {
+  const entries = records.map((record, at) => [`k${String(at).padStart(5, "0")}`, record] as const);
+  const whole = { ...create(RangeRequestSchema, ALL_KEYS), ...asked };
+  const plain = etcdRange(
+    entries.map(([key, record]) => [
+      Buffer.from(key).toString("hex"),
+      create(KeyValueSchema, { key, ...record }),
+    ]),
+    // A negative limit is none.
+    { ...whole, limit: whole.limit < 0n ? 0n : whole.limit },
+  );
+  expect(rangeOf(entries, whole)).toEqual(create(RangeResponseSchema, plain));
+}
+
+test("a range has the keys, the count and the value of more that a plain list has", () => {
+  fc.assert(fc.property(fc.array(entry, { maxLength: 5 }), request, expectAsPlainList), propertyRuns(200));
+});
+
+test.each([1, 2])("a range that is too large to be sorted at once is sorted in order %i", (sortOrder) => {
+  const records = fc.sample(entry, { seed: 1, numRuns: 5_000 });
+  expectAsPlainList(records, { sortTarget: 4, sortOrder, limit: 3n });
+});
 
 test("keys descend by their bytes, and have the lease that etcd's clients know", () => {
   const keys = ["\uffee", "\u{1f600}"];
-  const entries = keys.map((key) => create(KeyValueSchema, { key, leaseId: 2n ** 64n - 1n }));
-  const asked = create(RangeRequestSchema, { sortOrder: RangeRequest_SortOrder.DESCEND });
-  expect(readEtcdRange(() => ({ entries, more: false, bytes: 0 }), asked).next().value).toMatchObject({
+  const asked = create(RangeRequestSchema, { ...ALL_KEYS, sortOrder: RangeRequest_SortOrder.DESCEND });
+  expect(
+    rangeOf(
+      keys.map((key) => [key, { leaseId: 2n ** 64n - 1n }]),
+      asked,
+    ),
+  ).toMatchObject({
     kvs: keys.toReversed().map((key) => ({ key: Buffer.from(key), lease: -1n })),
   });
 });

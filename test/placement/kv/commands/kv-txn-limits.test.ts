@@ -1,7 +1,7 @@
 // What a transaction may delete, read and write is counted over all of it: in this project's API and in etcd's, with those within it.
 
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
-import { expect, test, vi } from "vitest";
+import { expect, test } from "vitest";
 import {
   TxnRequestSchema as EtcdTxnRequestSchema,
   type PutRequestSchema,
@@ -11,8 +11,7 @@ import { KvRecordSchema } from "../../../../src/gen/records_pb.js";
 import { Compare_Relation, TxnRequestSchema } from "../../../../src/gen/service_pb.js";
 import { operationMessage, type TxnStep } from "../../../../src/placement/client/kv.js";
 import { decodeResult, encodeEtcdTxn, encodeTxn } from "../../../../src/placement/kv/commands/kv-command.js";
-import { txnLeasedValueProblem } from "../../../../src/placement/kv/commands/kv-etcd-txn.js";
-import { MAX_LEASED_VALUE_BYTES } from "../../../../src/placement/kv/kv-limits.js";
+import { LIMITS_BEFORE_FORMAT_5 } from "../../../../src/placement/kv/kv-limits.js";
 import { memoryStore } from "../support.js";
 
 type Operation = MessageInitShape<typeof RequestOpSchema>;
@@ -95,8 +94,8 @@ test.each(
   expect([state.revision, records.size]).toEqual([1n, count]);
 });
 
-test("all that a transaction of etcd's reads counts together, whether or not it writes, too", () => {
-  const { state, run } = storeOf(["a", "b"], 1, 3 * MIB);
+test("all that a transaction of etcd's reads counts together if it writes", () => {
+  const { run } = storeOf(["a", "b"], 1, 3 * MIB);
   const both = [get("a0"), get("b0")];
   const cases: readonly (readonly [Operation[], boolean])[] = [
     [[get("a0")], true],
@@ -108,23 +107,7 @@ test("all that a transaction of etcd's reads counts together, whether or not it 
   for (const [operations, isDone] of cases) {
     const problem = isDone ? "" : expect.stringMatching(/^the answer would have more than 4,194,304 bytes/);
     expect(run(encodeEtcdTxn(etcdTxn(...operations, put("c")))).rejected).toEqual(problem);
-    const answer = state.readTxn(etcdTxn(...operations));
-    expect(typeof answer === "string" ? answer : "").toEqual(problem);
   }
-});
-
-test("a deletion that is too much reads no further than it takes to know that", () => {
-  const { state, run } = storeOf([], 0, 0);
-  const record = create(KvRecordSchema, { value: Buffer.alloc(8 * MIB) });
-  let read = 0;
-  vi.spyOn(state, "records").mockImplementation(function* () {
-    while (read < 100) {
-      read += 1;
-      yield { key: `k${read}`, record };
-    }
-  });
-  expect(run(encodeEtcdTxn(etcdTxn(remove("k", "l")))).rejected).toMatch(/^more keys are in the range/);
-  expect(read).toBe(9);
 });
 
 test("a range in a transaction has a thousand entries at most", () => {
@@ -152,7 +135,7 @@ test.each<[string, TxnStep]>([
 });
 
 const EXISTS = { case: "exists", value: true } as const;
-const LEASED = { key: "k", leaseId: 1n, value: Buffer.alloc(MAX_LEASED_VALUE_BYTES + 1) };
+const LEASED = { key: "k", leaseId: 1n, value: Buffer.alloc(LIMITS_BEFORE_FORMAT_5.maxLeasedValueBytes + 1) };
 
 test.each<[string, MessageInitShape<typeof TxnRequestSchema>]>([
   ["compare[0]: key is empty", { compare: [{ target: EXISTS }] }],
@@ -251,23 +234,6 @@ test("a range in a transaction has no entry when those before it have taken all 
   );
   expect(txn?.results[1]?.result.value).toMatchObject({ entries: { length: 0 }, more: true });
 });
-
-test.each([
-  ["its value", { ignoreValue: true, lease: 1n }, true],
-  ["its lease", { ignoreLease: true, value: LEASED.value }, true],
-  ["its value, and ends its lease", { ignoreValue: true }, false],
-  ["its lease, with a small value", { ignoreLease: true }, false],
-  ["both", { ignoreValue: true, ignoreLease: true }, false],
-])(
-  "a key that an earlier version has let be too large for its lease, and a put that keeps %s",
-  (_, kept, isRefused) => {
-    const record = create(KvRecordSchema, { value: LEASED.value, leaseId: 1n });
-    const store = { read: () => record, records: () => [], restoredRevisions: [] };
-    expect(txnLeasedValueProblem(store, etcdTxn(putOf({ key, ...kept })))).toEqual(
-      isRefused ? expect.stringContaining("value has 16,385 bytes") : undefined,
-    );
-  },
-);
 
 const DUPLICATE = "etcdserver: duplicate key given in txn request";
 

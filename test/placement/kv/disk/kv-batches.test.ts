@@ -7,18 +7,20 @@ import { setImmediate as nextTurn } from "node:timers/promises";
 import { create } from "@bufbuild/protobuf";
 import fc from "fast-check";
 import { expect, onTestFinished, test, vi } from "vitest";
-import { TxnRequestSchema } from "../../../../src/gen/service_pb.js";
+import { DeleteRangeRequestSchema, TxnRequestSchema } from "../../../../src/gen/service_pb.js";
 import type { Command } from "../../../../src/node/ports.js";
-import { encodeTxn } from "../../../../src/placement/kv/commands/kv-command.js";
+import { encodeDeleteRange, encodeTxn } from "../../../../src/placement/kv/commands/kv-command.js";
 import { KvStore } from "../../../../src/placement/kv/disk/kv-store.js";
+import { prefixSpan } from "../../../../src/placement/kv/kv-key-range.js";
 import { KvStateMachine, type KvStateMachineOptions } from "../../../../src/placement/kv/kv-state-machine.js";
+import { finish } from "../../../../src/placement/kv/kv-work.js";
 import { openFiles } from "../../../support/open-files.js";
 import { propertyRuns } from "../../../support/property.js";
 import { encodeRandom, randomCommand } from "../random-commands.js";
+import { eventsAt } from "../read-at-once.js";
 import {
   allowCommand,
   applyAll,
-  entriesAt,
   inChunks,
   setCommand,
   snapshotBytes,
@@ -46,7 +48,7 @@ function slowDisk() {
     this: KvStore,
     ...given
   ) {
-    sizes.push(given[0].size);
+    sizes.push(given[0].length);
     await new Promise<void>((resolve) => waiting.push(resolve));
     await write.apply(this, given);
   });
@@ -184,26 +186,36 @@ test("a crash between two transactions leaves a state that there was, from which
   await last;
 });
 
-test("the file has the newest revision of its state also when memory has forgotten that by then", async () => {
-  const options = { flushBytes: 1_000, history: { maxRevisions: 2 } };
-  const { machine, dir } = await openMachine(options);
-  await applyAll(machine, [allowCommand(1n), setCommand(2n, "a", "1")]);
+test("a deletion that takes several transactions is seen whole or not at all, also after a crash", async () => {
+  const { machine } = await openMachine({ flushBytes: 200_000 });
+  await applyAll(machine, [allowCommand(1n), ...sets(2, 1_500, 10)]);
   await machine.flush();
-  const disk = slowDisk();
-  for (const command of sets(3, 20, 300)) await applyAll(machine, [command]);
-  // What the first one writes was settled when it began.
-  for (let time = 0; time < 2; time += 1) {
-    const { durableIndex } = machine;
-    await disk.letOneGo();
-    await expect.poll(() => machine.durableIndex, { interval: 1 }).toBeGreaterThan(durableIndex);
+  const countOf = (store: KvStateMachine) =>
+    finish(store.read(({ reader }) => reader.count(prefixSpan("k1"))));
+  const before = await snapshotBytes(machine);
+  const range = { range: { case: "prefix", value: "k" } } as const;
+  const deletion = {
+    index: 1_502n,
+    term: 1n,
+    data: encodeDeleteRange(create(DeleteRangeRequestSchema, { range })),
+  };
+  const copying = copiesOfEachWrite(machine, [deletion]);
+  let turns = 0;
+  for (; machine.revision === 1_500n; turns += 1) {
+    expect([textOf(machine, "k10"), countOf(machine), machine.recordCount]).toEqual([
+      "x".repeat(10),
+      612,
+      1_500n,
+    ]);
+    await nextTurn();
   }
-  const crashed = temporaryFolder(onTestFinished);
-  copyFileSync(join(dir, "state.mdb"), join(crashed, "state.mdb"));
-  disk.letAllGo();
-  const { machine: again } = await openMachine({ ...options, dir: crashed });
-  const { revision } = again;
-  expect([again.history.floor, again.history.head]).toEqual([revision - 1n, revision]);
-  expect(entriesAt(again, revision - 1n)).toHaveLength(Number(revision) - 1);
+  const copies = await copying;
+  expect([turns > 2, copies.length > 2, countOf(machine)]).toEqual([true, true, 0]);
+  expect(eventsAt(machine.history, 1_501n)).toHaveLength(1_500);
+  const { machine: crashed } = await openMachine({ dir: copies[1] ?? "" });
+  expect((await snapshotBytes(crashed)).equals(before)).toBe(true);
+  await applyAll(crashed, [deletion]);
+  expect((await snapshotBytes(crashed)).equals(await snapshotBytes(machine))).toBe(true);
 });
 
 test("a snapshot is as of its moment, and nobody waits for the disk before commands go on", async () => {

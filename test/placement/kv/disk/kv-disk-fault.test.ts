@@ -20,11 +20,11 @@ const WRITER = `
   const fresh = await KvStore.create(path);
   const blank = fresh.readState();
   const state = (appliedIndex) => ({ ...blank, appliedIndex, revision: appliedIndex });
-  await fresh.write(new Map(), [], undefined, state(1n));
+  await fresh.write([], state(1n));
   await fresh.close();
   const store = await KvStore.open(path, 500);
   writeFileSync(process.env.SHIM_ARM, "");
-  const error = await store.write(new Map(), [], undefined, state(2n)).then(() => undefined, (failure) => failure);
+  const error = await store.write([], state(2n)).then(() => undefined, (failure) => failure);
   const hangs = new Promise((resolve) => setTimeout(resolve, 10_000, true));
   const hung = await Promise.race([store.close(), hangs]);
   writeSync(1, JSON.stringify({ code: error?.code, message: error?.message, hung }));

@@ -6,11 +6,11 @@ import { syncBuiltinESMExports } from "node:module";
 import { join } from "node:path";
 import { create } from "@bufbuild/protobuf";
 import { expect, onTestFinished, test, vi } from "vitest";
-import { KvRecordSchema, KvStoreStateSchema } from "../../../../src/gen/records_pb.js";
+import { KvStoreStateSchema } from "../../../../src/gen/records_pb.js";
 import { KvFileCompaction } from "../../../../src/placement/kv/disk/kv-file-compaction.js";
 import { KvStore } from "../../../../src/placement/kv/disk/kv-store.js";
 import { openFiles } from "../../../support/open-files.js";
-import { temporaryFolder } from "../support.js";
+import { recordRows, temporaryFolder } from "../support.js";
 
 const MIB = 1024 * 1024;
 const FILES = ["state.mdb", "state.mdb-lock"];
@@ -26,16 +26,15 @@ async function start(freeBytes = 400_000) {
     syncBuiltinESMExports();
     return store.close();
   });
-  const { write, writeStored } = KvStore.prototype;
+  const { write } = KvStore.prototype;
   let appliedIndex = 0n;
   /** @param bytes of each value; undefined deletes */
   const change = async (keys: readonly string[], bytes?: number) => {
-    const record = bytes === undefined ? undefined : create(KvRecordSchema, { value: Buffer.alloc(bytes) });
-    const changes = new Map(keys.map((key) => [key, record]));
+    const changes = recordRows(keys, bytes === undefined ? undefined : "x".repeat(bytes));
     appliedIndex += 1n;
     const state = create(KvStoreStateSchema, { appliedIndex });
-    await write.call(store, changes, [], undefined, state);
-    compaction.written(changes, [], state);
+    await write.call(store, changes, state);
+    compaction.written(changes, state);
   };
   /** Each write to the copy. */
   const steps: { readonly keys: number; readonly othersWait: boolean }[] = [];
@@ -46,12 +45,8 @@ async function start(freeBytes = 400_000) {
     return hooks.beforeStep();
   };
   vi.spyOn(KvStore.prototype, "write").mockImplementation(async function (this: KvStore, ...given) {
-    await step(given[0].size);
+    await step(given[0].filter(({ table }) => table === "records").length);
     return write.apply(this, given);
-  });
-  vi.spyOn(KvStore.prototype, "writeStored").mockImplementation(async function (this: KvStore, ...given) {
-    await step(given[0].length);
-    return writeStored.apply(this, given);
   });
   const compaction = new KvFileCompaction({
     dir,
@@ -62,7 +57,6 @@ async function start(freeBytes = 400_000) {
         othersWait = false;
       });
     },
-    history: () => undefined,
     replace: (replacement) => {
       store = replacement;
     },
@@ -114,12 +108,11 @@ test("many changes are copied while others go on writing; they wait for the last
 });
 
 test("a copy comes to an end also where more is written all the time than it keeps up with", async () => {
-  const { compaction, store, steps, hooks } = await start();
-  const changes = new Map(keysOf(1_001).map((key) => [key, undefined]));
-  vi.spyOn(store(), "read").mockReturnValue(undefined);
+  const { compaction, steps, hooks } = await start();
+  const changes = recordRows(keysOf(1_001), undefined);
   hooks.beforeStep = async () => {
     if (steps.length > 100) throw new Error("it goes on for ever");
-    compaction.written(changes, [], create(KvStoreStateSchema));
+    compaction.written(changes, create(KvStoreStateSchema));
   };
   expect(await compaction.run()).toBe(true);
 });
@@ -138,7 +131,7 @@ test.each([
   ["its leases and sessions", 1],
   ["its records", 2],
   ["the changes of meanwhile", 3],
-  ["the last changes", 5],
+  ["the last changes", 4],
 ])("a copy that is stopped at %s goes no further, and is gone when that is answered", async (_, nth) => {
   const { dir, compaction, change, steps, hooks, store } = await start();
   const [first, open] = [store(), openFiles(dir).length];
@@ -175,9 +168,10 @@ test("a copy that fails leaves no file open, and is no failure for who stops it"
   await expect(compaction.run()).rejects.toThrow("the disk is broken");
   await expect(stopped).resolves.toBeUndefined();
   expect(openFiles(dir)).toHaveLength(open);
-  const changes = new Map([["k", undefined]]);
-  const noted = vi.spyOn(changes, "keys");
-  compaction.written(changes, [], create(KvStoreStateSchema));
+  const changes = recordRows("k", undefined);
+  const noted = vi.fn(changes[Symbol.iterator]);
+  changes[Symbol.iterator] = noted;
+  compaction.written(changes, create(KvStoreStateSchema));
   expect(noted, "changes are still noted for the copy").not.toHaveBeenCalled();
 });
 
@@ -207,6 +201,6 @@ test.each(["before", "after"])(
       await compaction.stop();
     }
     expect(await done).toBe(true);
-    expect(() => pin.metadata()).toThrow("released");
+    expect(() => pin.page("about", undefined, 1)).toThrow("released");
   },
 );

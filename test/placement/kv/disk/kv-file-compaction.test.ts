@@ -58,16 +58,19 @@ function metadataOf(number: number): Uint8Array[] {
   ];
 }
 
+const isCopy = ({ path }: KvStore) => basename(path).startsWith("compacted-");
+
 /** Runs once, when the records are being copied. */
 function whileCopying(run: () => Promise<void>): void {
-  const { writeStored } = KvStore.prototype;
-  const copying = vi.spyOn(KvStore.prototype, "writeStored").mockImplementation(async function (
+  const { write } = KvStore.prototype;
+  const copying = vi.spyOn(KvStore.prototype, "write").mockImplementation(async function (
     this: KvStore,
     ...given
   ) {
+    if (!isCopy(this)) return write.apply(this, given);
     copying.mockRestore();
     await run();
-    return writeStored.apply(this, given);
+    return write.apply(this, given);
   });
   onTestFinished(() => copying.mockRestore());
 }
@@ -111,8 +114,18 @@ const FAILURES: Readonly<Record<string, () => { mockRestore(): void }>> = {
   },
   "the copy cannot be begun": () =>
     vi.spyOn(KvStore, "create").mockRejectedValueOnce(new Error("the disk is broken")),
-  "the copy cannot be written": () =>
-    vi.spyOn(KvStore.prototype, "writeStored").mockRejectedValueOnce(new Error("the disk is broken")),
+  "the copy cannot be written": () => {
+    const { write } = KvStore.prototype;
+    const writing = vi.spyOn(KvStore.prototype, "write").mockImplementation(function (
+      this: KvStore,
+      ...given
+    ) {
+      if (!isCopy(this)) return write.apply(this, given);
+      writing.mockRestore();
+      return Promise.reject(new Error("the disk is broken"));
+    });
+    return writing;
+  },
 };
 
 /** Where a file takes the place of another, a power cut may bring back the old one until its folder is flushed. */

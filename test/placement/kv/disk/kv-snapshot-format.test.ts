@@ -77,6 +77,13 @@ function metadata(kind: "lease" | "session", byte = 1, sealedFor = byte): Buffer
   return frame(kind === "lease" ? LEASE : SESSION, id, storedMetadata(kind, sealedFor).encoded);
 }
 
+const recordRow = (name: string) => ({ table: "records", ...storedRecord(name) }) as const;
+
+function metadataRow(kind: "lease" | "session") {
+  const { id, encoded } = storedMetadata(kind, 1);
+  return { table: "about", key: Buffer.concat([Buffer.from(`${kind}/`), id]), encoded } as const;
+}
+
 const CONTENT = [metadata("lease"), metadata("session"), record("a"), record("b")];
 const WHOLE = [header(), ...CONTENT, trailer()];
 
@@ -91,18 +98,18 @@ async function partsOf(body: AsyncIterable<Uint8Array>) {
 describe("writing", () => {
   /** It has `CONTENT`, a record to a page. */
   function pinOf(state: State): KvPin {
-    const records = ["a", "b"].map(storedRecord);
+    const rows = [metadataRow("lease"), metadataRow("session"), recordRow("a"), recordRow("b")];
     return {
       state: create(KvStoreStateSchema, state),
-      metadata: () => [storedMetadata("lease", 1), storedMetadata("session", 1)],
-      page: (after = Buffer.alloc(0)) => records.filter(({ key }) => key.compare(after) > 0).slice(0, 1),
+      page: (table, after = Buffer.alloc(0)) =>
+        rows.filter((row) => row.table === table && row.key.compare(after) > 0).slice(0, 1),
       release: () => {},
     };
   }
 
   test("hands on each frame when the one before was taken, and ends when the last one is", async () => {
     const steps: string[] = [];
-    await writeSnapshot(pinOf(COUNTS), async (chunk) => {
+    await writeSnapshot(pinOf(COUNTS), 0n, async (chunk) => {
       steps.push(Buffer.from(chunk).toString("hex"));
       await nextTurn();
       steps.push("taken");
@@ -113,13 +120,17 @@ describe("writing", () => {
   test("holds no more than half a mebibyte of records at a time", async () => {
     const pin = pinOf(COUNTS);
     const page = vi.spyOn(pin, "page");
-    await writeSnapshot(pin, async () => {});
-    expect(new Set(page.mock.calls.map(([, maxBytes]) => maxBytes))).toEqual(new Set([512 * 1024]));
+    await writeSnapshot(pin, 0n, async () => {});
+    expect(new Set(page.mock.calls.map(([, , maxBytes]) => maxBytes))).toEqual(new Set([512 * 1024]));
   });
 
   test.each(Object.keys(COUNTS))("gives no trailer to a store whose %s is wrong", async (count) => {
     const kinds: unknown[] = [];
-    const written = writeSnapshot(pinOf({ ...COUNTS, [count]: 7n }), async ([kind]) => void kinds.push(kind));
+    const written = writeSnapshot(
+      pinOf({ ...COUNTS, [count]: 7n }),
+      0n,
+      async ([kind]) => void kinds.push(kind),
+    );
     await expect(written).rejects.toThrow(
       /^the store announces .*7.*holds 2 records, 1 sessions and 1 leases/,
     );
@@ -128,21 +139,21 @@ describe("writing", () => {
 });
 
 describe("reading", () => {
-  test.each([1, 2, 3, 4, 5])("takes format version %i", async (version) => {
+  test.each([1, 2, 3, 4, 5, 6])("takes format version %i", async (version) => {
     expect(await partsOf(bodyOf([header(COUNTS, version), ...CONTENT, trailer()]))).toEqual([
       { kind: "header", state: create(KvStoreStateSchema, COUNTS) },
-      { kind: "about", record: storedMetadata("lease", 1) },
-      { kind: "about", record: storedMetadata("session", 1) },
-      { kind: "record", record: storedRecord("a") },
-      { kind: "record", record: storedRecord("b") },
+      { kind: "row", row: metadataRow("lease") },
+      { kind: "row", row: metadataRow("session") },
+      { kind: "row", row: recordRow("a") },
+      { kind: "row", row: recordRow("b") },
     ]);
   });
 
   test("takes the longest key that there can be", async () => {
     const counts = { recordCount: 1n };
-    const key = "k".repeat(1_024);
+    const key = "k".repeat(1_952);
     const [, part] = await partsOf(bodyOf([header(counts), record(key), trailer(counts)], 1_000));
-    expect(part).toEqual({ kind: "record", record: storedRecord(key) });
+    expect(part).toEqual({ kind: "row", row: recordRow(key) });
   });
 
   const wrongChecksum = Buffer.concat([record("a").subarray(0, -1), Buffer.from("?")]);
@@ -153,20 +164,20 @@ describe("reading", () => {
     ["nothing", [], "ends before its trailer"],
     ["no header", WHOLE.slice(1), "must have one header"],
     ["two headers", [header(), ...WHOLE], "must have one header"],
-    ["a header of no version", [header(COUNTS, 0)], "has format version 0, this program reads 1 to 5"],
+    ["a header of no version", [header(COUNTS, 0)], "has format version 0, this program reads 1 to 6"],
     ["a header without a state", [frame(HEADER, Buffer.of(8, 3))], "has format version 3"],
     ["no trailer", WHOLE.slice(0, -1), "ends before its trailer"],
     ["two trailers", [...WHOLE, trailer()], "goes on behind its trailer"],
     ["a record behind its trailer", [...WHOLE, record("c")], "goes on behind its trailer"],
     ["a byte behind its trailer", [...WHOLE, Buffer.of(0)], "ends in the middle of a frame"],
-    ["a frame of an unknown kind", [header(), frame(6), ...WHOLE.slice(1)], "frame of unknown kind 6"],
+    ["a frame of an unknown kind", [header(), frame(7), ...WHOLE.slice(1)], "frame of unknown kind 7"],
     ["a frame that was changed", [header(), wrongChecksum], "a frame fails its checksum"],
     ["a frame that nobody could wait for", [header(), endless], "a frame is too long"],
     ["records out of order", [header(), record("b"), record("a")], "not in key order"],
     ["a record twice", [header(), record("a"), record("a")], "not in key order"],
     ["a record of one byte", [header(), frame(RECORD, Buffer.of(0))], "without a proper key"],
     ["an empty key", [header(), record("")], "without a proper key"],
-    ["too long a key", [header(), record("k".repeat(1_025))], "without a proper key"],
+    ["too long a key", [header(), record("k".repeat(1_953))], "without a proper key"],
     ["half a key", [header(), frame(RECORD, bigEndian(2, 2), Buffer.from("k"))], "without a proper key"],
     ["leases out of order", [header(), metadata("lease", 2), metadata("lease", 1)], NO_ORDER],
     ["a session twice", [header(), metadata("session"), metadata("session")], NO_ORDER],
@@ -197,7 +208,7 @@ describe("reading", () => {
   });
 
   test.each([
-    ["frames", header(COUNTS, 6)],
+    ["frames", header(COUNTS, 7)],
     ["commands", header({ commandFormat: NEWEST_COMMAND_FORMAT + 1 }, 5)],
   ])("tells %s of a newer version from damage", async (_, first) => {
     await expect(partsOf(bodyOf([first]))).rejects.toBeInstanceOf(KvSnapshotTooNew);
@@ -222,11 +233,11 @@ describe("the body for a new store", () => {
       for (const chunkBytes of [1, 10, first.length, 1_000]) {
         const [head, ...rest] = await partsOf(bodyForNewStore(bodyOf(frames, chunkBytes)));
         expect(head).toEqual({ kind: "header", state: create(KvStoreStateSchema, { ...counts, ...begun }) });
-        const stored = rest.flatMap((part) => (part.kind === "header" ? [] : [part.record]));
+        const stored = rest.flatMap((part) => (part.kind === "row" ? [part.row] : []));
         for (const { encoded } of stored.slice(0, 2)) {
-          expect(fromBinary(KvLeaseSchema, encoded.subarray(4))).toMatchObject({ ttlMs: 1_000, restored });
+          expect(fromBinary(KvLeaseSchema, encoded.subarray(4))).toMatchObject({ ttlMs: 1_000n, restored });
         }
-        expect(stored.slice(2)).toEqual([storedMetadata("session", 1), storedRecord("a"), storedRecord("b")]);
+        expect(stored.slice(2)).toEqual([metadataRow("session"), recordRow("a"), recordRow("b")]);
       }
     },
   );

@@ -7,7 +7,7 @@ import { setImmediate } from "node:timers/promises";
 import { create } from "@bufbuild/protobuf";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { AuthUserAddRequestSchema } from "../../../../src/gen/etcd/rpc_pb.js";
-import { type KvRecord, KvRecordSchema, KvStoreStateSchema } from "../../../../src/gen/records_pb.js";
+import { type KvRecord, KvStoreStateSchema } from "../../../../src/gen/records_pb.js";
 import type { Command } from "../../../../src/node/ports.js";
 import {
   encodeAllowFormat,
@@ -27,6 +27,7 @@ import {
   applyAll,
   deleteCommand,
   inChunks,
+  recordRows,
   setCommand,
   snapshotBytes,
   temporaryFolder,
@@ -86,13 +87,13 @@ test("a file is made small when most is deleted; what is written meanwhile is in
   pinned.release();
   await compacted;
   expect(machine.fileBytes).toBeLessThan(full / 4);
-  const told = [...machine.history.after(0n)].length;
+  const { floor } = machine.history;
   const body = await snapshotBytes(machine);
   await machine.close();
   expect(readdirSync(dir).sort()).toEqual(["state.mdb", "state.mdb-lock"]);
 
   const again = await KvStateMachine.open({ dir, history });
-  expect([again.appliedIndex, again.recordCount, again.history.after(0n).length]).toEqual([index, 12n, told]);
+  expect([again.appliedIndex, again.recordCount, again.history.floor]).toEqual([index, 12n, floor]);
   expect((await snapshotBytes(again)).equals(body)).toBe(true);
   await again.close();
 });
@@ -152,6 +153,7 @@ test("what is written after a file was made small stays in memory for nobody who
   onTestFinished(() => machine.close());
   const value = "x".repeat(1_000_000);
   await applyAll(machine, [setCommand(1n, "large", value.repeat(5))]);
+  await machine.flush();
   await applyAll(machine, [deleteCommand(2n, "large"), setCommand(3n, "small", "1")]);
   await machine.flush();
   const snapshot = await machine.snapshot();
@@ -173,18 +175,16 @@ test("what is written while a file is copied does not have to fit into memory", 
   let store = await KvStore.create(join(dir, "state.mdb"));
   onTestFinished(() => store.close());
   const state = create(KvStoreStateSchema);
-  const recordOf = (text: string) =>
-    create(KvRecordSchema, { value: Buffer.from(text.repeat(1_000_000)), version: 1n });
-  await store.write(new Map([["large", recordOf("large")]]), [], undefined, state);
-  await store.write(new Map([["large", undefined]]), [], undefined, state);
+  await store.write(recordRows(["large"], "x".repeat(5_000_000)), state);
+  await store.write(recordRows(["large"], undefined), state);
   let turns = 0;
   let grownBytes = 0;
   const writeMuch = async () => {
     const before = await heldBytes();
     for (let nth = 0; nth < 40; nth += 1) {
-      const changes = new Map([[`key-${nth}`, recordOf("x")]]);
-      await store.write(changes, [], undefined, state);
-      compaction.written(changes, [], state);
+      const rows = recordRows([`key-${nth}`], "x".repeat(1_000_000));
+      await store.write(rows, state);
+      compaction.written(rows, state);
     }
     grownBytes = (await heldBytes()) - before;
   };
@@ -197,7 +197,6 @@ test("what is written while a file is copied does not have to fit into memory", 
       if (turns === 2) await writeMuch();
       return run();
     },
-    history: () => undefined,
     replace: (replacement) => {
       store = replacement;
     },
@@ -205,7 +204,7 @@ test("what is written while a file is copied does not have to fit into memory", 
   });
   expect(await compaction.run()).toBe(true);
   expect(grownBytes).toBeLessThan(15_000_000);
-  expect([store.has("large"), store.read("key-19")?.value.length]).toEqual([false, 1_000_000]);
+  expect(["large", "key-19"].map((key) => store.get("records", key) !== undefined)).toEqual([false, true]);
 });
 
 test("a store that is restored or closed while its file is made small has what it should have, and leaves nothing behind", async () => {
@@ -517,8 +516,8 @@ test("where the members use commands of a newer version, a node stops instead of
   const refusal = /commands of a newer version/;
   const { machine, dir } = await openMachine();
   const chunks: Uint8Array[] = [];
-  const pin = { state, page: () => [], metadata: () => [], release: () => {} };
-  await writeSnapshot(pin, async (chunk) => void chunks.push(chunk));
+  const pin = { state, page: () => [], release: () => {} };
+  await writeSnapshot(pin, 0n, async (chunk) => void chunks.push(chunk));
   await expect(machine.restore(1n, inChunks(Buffer.concat(chunks), 100))).rejects.toThrow(refusal);
 
   const data = encodeAllowFormat(state.commandFormat);
@@ -530,7 +529,7 @@ test("where the members use commands of a newer version, a node stops instead of
 
   const later = temporaryFolder(onTestFinished);
   const file = await KvStoreBuilder.begin(later);
-  await file.store.writeStored([], [], state);
+  await file.store.write([], state);
   await file.store.close();
   await file.replace(join(later, "state.mdb"));
   await expect(openMachine(later)).rejects.toThrow(refusal);

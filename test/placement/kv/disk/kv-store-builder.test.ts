@@ -15,10 +15,13 @@ test("a body is written about a mebibyte at a time, each part once, and the stat
   await applyAll(source, [{ index: 1n, term: 1n, data: encodeGrantLease(1n, 1_000) }, ...sets]);
   const builder = await KvStoreBuilder.begin(temporaryFolder(onTestFinished));
   const steps: string[] = [];
-  const writeStored = builder.store.writeStored.bind(builder.store);
-  vi.spyOn(builder.store, "writeStored").mockImplementation(async (records, metadata, state) => {
-    steps.push(`${metadata.length} leases and ${records.length} keys as of ${state.appliedIndex}`);
-    await writeStored(records, metadata, state);
+  const write = builder.store.write.bind(builder.store);
+  vi.spyOn(builder.store, "write").mockImplementation(async (rows, state) => {
+    const [leases, keys] = ["about", "records"].map(
+      (name) => rows.filter(({ table }) => table === name).length,
+    );
+    steps.push(`${leases} leases and ${keys} keys as of ${state.appliedIndex}`);
+    await write(rows, state);
     steps.push("written");
   });
   await builder.fill(6n, inChunks(await snapshotBytes(source), 65_536));
@@ -33,7 +36,7 @@ test("a body is written about a mebibyte at a time, each part once, and the stat
 test("a store is begun anew over what an earlier attempt has left, and leaves nothing when it is given up", async () => {
   const dir = temporaryFolder(onTestFinished);
   const earlier = await KvStoreBuilder.begin(dir);
-  await earlier.store.writeStored([], [], { ...earlier.store.readState(), appliedIndex: 9n });
+  await earlier.store.write([], { ...earlier.store.readState(), appliedIndex: 9n });
   await earlier.store.close();
   const builder = await KvStoreBuilder.begin(dir);
   expect(builder.store.readState().appliedIndex).toBe(0n);

@@ -4,12 +4,12 @@ import { join } from "node:path";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { InvariantViolation } from "../../../../src/core/errors.js";
-import { encodeAllowFormat, encodeSet } from "../../../../src/placement/kv/commands/kv-command.js";
+import { encodeSet } from "../../../../src/placement/kv/commands/kv-command.js";
 import { KvStore } from "../../../../src/placement/kv/disk/kv-store.js";
 import { KvWriteBehind } from "../../../../src/placement/kv/disk/kv-write-behind.js";
-import { type KvChange, KvWriteBuffer } from "../../../../src/placement/kv/disk/kv-write-buffer.js";
 import type { KvWriteLimits } from "../../../../src/placement/kv/disk/kv-write-limits.js";
 import { KvState } from "../../../../src/placement/kv/kv-state.js";
+import { finish } from "../../../../src/placement/kv/kv-work.js";
 import { toError } from "../../../../src/util/thrown.js";
 import { temporaryFolder } from "../support.js";
 
@@ -26,13 +26,13 @@ async function start(limits: KvWriteLimits = {}) {
   const writing = vi
     .spyOn(store, "write")
     .mockImplementation(() => new Promise((resolve, reject) => underWay.push({ resolve, reject })));
-  const buffer = new KvWriteBuffer();
-  const put = (key: string, record: KvChange) => buffer.put(key, record);
-  const state = new KvState({ get: () => undefined, put, stored: () => [], changes: () => new Map() }, {});
+  const state = new KvState({}, () => store);
   const failures: Error[] = [];
   const writes: KvWriteBehind = new KvWriteBehind(
     {
-      ...{ state, buffer, store: () => store, written: () => {} },
+      state,
+      store: () => store,
+      written: () => {},
       throwIfFailed: () => {
         for (const failure of failures) throw failure;
       },
@@ -46,17 +46,18 @@ async function start(limits: KvWriteLimits = {}) {
     limits,
   );
   const apply = async (data: Uint8Array) => {
-    const index = writes.appliedIndex + 1n;
-    state.apply([{ index, term: 1n, data }]);
-    writes.applied(index);
+    const index = state.appliedIndex + 1n;
+    finish(state.apply([{ index, term: 1n, data }]));
     writes.schedule();
     await nextTurn();
   };
   return {
-    ...{ writes, store, buffer, failures, writing, apply },
+    writes,
+    store,
+    failures,
     set: (key: string, bytes = 1) => apply(encodeSet(key, Buffer.alloc(bytes))),
     /** The keys of each write that has begun. */
-    begun: () => writing.mock.calls.map(([changes]) => [...changes.keys()].join("")),
+    begun: () => writing.mock.calls.map(([rows]) => rows.map(({ key }) => key).join("")),
     endWrite: async (error?: Error) => {
       const write = underWay.shift() ?? expect.fail("no write is under way");
       if (error === undefined) write.resolve();
@@ -77,7 +78,7 @@ function progressOf(work: Promise<unknown>): () => string {
 }
 
 test.each([
-  [{}, 50],
+  [{}, 2_000],
   [{ flushDelayMs: 7 }, 7],
 ])("with %o a change waits %i ms for company, however much of it comes", async (limits, delayMs) => {
   const { set, begun, endWrite } = await start(limits);
@@ -101,32 +102,24 @@ test("without a delay a change is written as soon as the disk is free", async ()
   expect(begun()).toEqual(["a", "bc"]);
 });
 
-test("four mebibytes wait for no company, nor for time when the disk is free again; what is left over does", async () => {
+test("eight mebibytes wait for no company, nor for time when the disk is free again; what is left over does", async () => {
   const { set, begun, endWrite } = await start();
-  await set("a", 4 * MIB - 1_000);
+  await set("a", 8 * MIB - 1_000);
   expect(begun()).toEqual([]);
   for (const key of "bc") await set(key, 1_000);
-  await set("d", 4 * MIB);
+  await set("d", 8 * MIB);
   await set("e");
   await endWrite();
   await endWrite();
   expect(begun()).toEqual(["ab", "cd"]);
-  await vi.advanceTimersByTimeAsync(50);
+  await vi.advanceTimersByTimeAsync(2_000);
   expect(begun()).toEqual(["ab", "cd", "e"]);
-});
-
-test("there is room for 64 mebibytes that are not on the disk", async () => {
-  const { writes, buffer } = await start();
-  buffer.closeBatch(64 * MIB - 1);
-  expect(writes.hasRoom).toBe(true);
-  buffer.closeBatch(1);
-  expect(writes.hasRoom).toBe(false);
 });
 
 test("who waits for room does so until there is some, however many writes that takes, and no longer", async () => {
   const { writes, set, endWrite } = await start({ flushBytes: 1_000, maxUnflushedBytes: 2_000 });
   for (const key of "abc") await set(key, 1_000);
-  const room = progressOf(writes.waitForRoom());
+  const room = progressOf(writes.waitForCapacity());
   await endWrite();
   expect(room()).toBe("waits");
   await endWrite();
@@ -177,11 +170,13 @@ test("a write that fails is the last one, and everybody who waits for a later on
     await set(key);
     snapshots.push(writes.snapshot().write(async () => {}));
   }
-  const others = [writes.flush(), writes.waitForRoom(), writes.betweenWrites(async () => {})];
+  const others = [writes.flush(), writes.waitForCapacity(), writes.betweenWrites(async () => {})];
   const waiting = [...snapshots, ...others].map(progressOf);
   await endWrite(new Error("the disk is broken"));
   expect(waiting.map((progress) => progress())).toEqual(waiting.map(() => "Error: the disk is broken"));
   await expect(writes.flush()).rejects.toThrow("the disk is broken");
+  // LMDB ends its read transaction by a timer.
+  await vi.advanceTimersByTimeAsync(1);
   expect([writes.durableIndex, begun(), vi.getTimerCount()]).toEqual([0n, ["a"], 0]);
 });
 
@@ -211,7 +206,6 @@ test("no snapshot is made of a file that has another state than it should", asyn
   vi.spyOn(store, "pin").mockReturnValue({
     state: store.readState(),
     page: () => [],
-    metadata: () => [],
     release,
   });
   await set("a");
@@ -220,23 +214,4 @@ test("no snapshot is made of a file that has another state than it should", asyn
   expect(written()).toMatch(/^Error/);
   expect(failures).toEqual([expect.any(InvariantViolation)]);
   expect(release).toHaveBeenCalledOnce();
-});
-
-test("each write brings the revisions that the file lacks, and a copy of the file gets those that it has", async () => {
-  const { writes, store, writing, apply, set, endWrite } = await start({ flushDelayMs: 0 });
-  await set("a");
-  await apply(encodeAllowFormat(2));
-  await set("b");
-  await endWrite();
-  expect(writes.durableHistory()).toBeUndefined();
-  vi.spyOn(store, "keepsHistory", "get").mockReturnValue(true);
-  await set("c");
-  await endWrite();
-  const updates = [...writing.mock.calls.map(([, , history]) => history), writes.durableHistory()];
-  expect(updates.map((update) => update?.revisions.map(({ revision }) => revision))).toEqual([
-    undefined,
-    [1n, 2n],
-    [3n],
-    [1n, 2n],
-  ]);
 });

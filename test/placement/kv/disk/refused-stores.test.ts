@@ -60,7 +60,7 @@ test.each<[string, Partial<KvStoreState>, string, RegExp[]]>([
 ])("a store with %s is refused", async (_name, lie, code, words) => {
   const dir = await filled();
   const store = await KvStore.open(join(dir, FILE));
-  await store.write(new Map(), [], undefined, { ...store.readState(), ...lie });
+  await store.write([], { ...store.readState(), ...lie });
   await store.close();
   const copy = temporaryFolder(onTestFinished);
   copyFileSync(join(dir, FILE), join(copy, FILE));
@@ -79,9 +79,9 @@ test.each<[string, string, string, Buffer, string, string]>([
     "of a newer format",
     "about",
     "state",
-    encodedState({ fileFormat: 4 }),
+    encodedState({ fileFormat: 5 }),
     "version",
-    "in format 4; this one",
+    "in format 5; this one",
   ],
   ["with metadata of another kind", "about", "other/12345678", Buffer.of(), "corrupt", "is out of place"],
   ["with a lease of too short an id", "about", "lease/1234567", Buffer.of(), "corrupt", "is out of place"],
@@ -126,12 +126,18 @@ test("a file tells the versions that would misread it to leave it alone, and no 
   onTestFinished(() => machine.close());
   const user = authCommand({ case: "userAdd", value: { name: "u" } });
   const formats = [];
-  for (const data of [encodeSet("a", Buffer.from("1")), encodeAllowFormat(2), user, encodeAllowFormat(4)]) {
+  for (const data of [
+    encodeSet("a", Buffer.from("1")),
+    encodeAllowFormat(2),
+    user,
+    encodeAllowFormat(4),
+    encodeAllowFormat(5),
+  ]) {
     const index = machine.appliedIndex + 1n;
     await machine.apply([{ index, term: 1n, data }], index);
     await machine.flush();
     formats.push(fileFormatOf(join(dir, FILE)));
   }
-  // Nothing new; the past; users; sessions that know of earlier ones.
-  expect(formats).toEqual([0, 1, 2, 3]);
+  // Nothing new; the past; users; sessions that know of earlier ones; the indexes of the past.
+  expect(formats).toEqual([0, 1, 2, 3, 4]);
 });

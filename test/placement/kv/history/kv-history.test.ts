@@ -1,160 +1,289 @@
-// The history beside a plain list of all changes: what it keeps is what the list has, however much was forgotten before.
+// The history across restarts, snapshots, compactions and upgrades.
 
-import { setImmediate as nextTurn } from "node:timers/promises";
+import { readFileSync } from "node:fs";
+import { join } from "node:path";
 import { create } from "@bufbuild/protobuf";
 import fc from "fast-check";
-import { expect, test } from "vitest";
-import { type KvRecord, KvRecordSchema } from "../../../../src/gen/records_pb.js";
-import { type KvEvent, KvHistory, lacksPrevious } from "../../../../src/placement/kv/history/kv-history.js";
-import { collectGarbage } from "../../../support/garbage.js";
+import { expect, onTestFinished, test } from "vitest";
+import { TxnRequestSchema } from "../../../../src/gen/etcd/rpc_pb.js";
+import {
+  decodeResult,
+  encodeAllowFormat,
+  encodeCompact,
+  encodeEtcdTxn,
+  encodeSet,
+  MULTI_VERSION,
+} from "../../../../src/placement/kv/commands/kv-command.js";
+import { keyBytes } from "../../../../src/placement/kv/kv-key.js";
+import { intervalSpan } from "../../../../src/placement/kv/kv-key-range.js";
+import { KvStateMachine, type KvStateMachineOptions } from "../../../../src/placement/kv/kv-state-machine.js";
+import { finish } from "../../../../src/placement/kv/kv-work.js";
+import { readRange } from "../../../../src/placement/kv/ranges/kv-range.js";
 import { propertyRuns } from "../../../support/property.js";
+import { eventsAt } from "../read-at-once.js";
+import {
+  allowCommand,
+  applyAll,
+  entriesAt,
+  inChunks,
+  setCommand,
+  snapshotBytes,
+  temporaryFolder,
+  told,
+} from "../support.js";
 
-const LIMITS = { maxRevisions: 8, maxBytes: 6_000 };
+async function withMachine<T>(
+  options: KvStateMachineOptions,
+  use: (machine: KvStateMachine) => Promise<T> | T,
+): Promise<T> {
+  const machine = await KvStateMachine.open(options);
+  try {
+    return await use(machine);
+  } finally {
+    await machine.close();
+  }
+}
 
+test("changes that came while others were being written are told after a restart, too", async () => {
+  const dir = temporaryFolder(onTestFinished);
+  const before = await withMachine({ dir }, async (machine) => {
+    await applyAll(machine, [allowCommand(1n), setCommand(2n, "a", "one")]);
+    const writing = machine.flush();
+    await applyAll(machine, [setCommand(3n, "a", "two"), setCommand(4n, "b", "three")]);
+    await writing;
+    expect(machine.durableIndex).toBe(2n);
+    return told(machine.history);
+  });
+  expect(before.revisions).toHaveLength(3);
+  expect(await withMachine({ dir }, ({ history }) => told(history))).toEqual(before);
+});
+
+test("what the history forgets is gone from the file too, whatever was written at once", async () => {
+  const dir = temporaryFolder(onTestFinished);
+  const history = { maxRevisions: 100 };
+  let index = 1n;
+  await withMachine({ dir }, (machine) => applyAll(machine, [allowCommand(index)]));
+  for (const count of [1, 30, 250, 3, 99, 1, 100, 1_000, 2]) {
+    const before = await withMachine({ dir, history }, async (machine) => {
+      for (let number = 0; number < count; number += 1) {
+        index += 1n;
+        await applyAll(machine, [setCommand(index, `k${index % 7n}`, "x".repeat(Number(index % 3_000n)))]);
+        if (number % 40 === 0) await machine.flush();
+      }
+      return told(machine.history);
+    });
+    expect(before.revisions).toHaveLength(Math.min(100, Number(index) - 1));
+    // More than is wanted would show with wider limits.
+    const wide = await withMachine({ dir }, (machine) => told(machine.history));
+    expect(wide.revisions.slice(-before.revisions.length)).toEqual(before.revisions);
+    expect(wide.revisions.length).toBeLessThan(before.revisions.length + 100);
+    expect(await withMachine({ dir, history }, (machine) => told(machine.history))).toEqual(before);
+  }
+});
+
+test("the file stays as earlier versions know it until no member needs one; then it has all that is still known", async () => {
+  const dir = temporaryFolder(onTestFinished);
+  const shownOf = ({ history }: KvStateMachine) => [history.floor, history.head];
+  await withMachine({ dir }, (machine) => applyAll(machine, [setCommand(1n, "a", "one")]));
+  await withMachine({ dir }, async (machine) => {
+    expect(shownOf(machine)).toEqual([1n, 1n]);
+    await applyAll(machine, [setCommand(2n, "a", "two")]);
+    await machine.flush();
+    await applyAll(machine, [allowCommand(3n), setCommand(4n, "a", "three")]);
+  });
+  expect(await withMachine({ dir }, shownOf)).toEqual([1n, 3n]);
+});
+
+async function apply(machine: KvStateMachine, data: Uint8Array) {
+  const index = machine.appliedIndex + 1n;
+  const [result = new Uint8Array()] = await machine.apply([{ index, term: 1n, data }], index);
+  return decodeResult(result);
+}
+
+const LONG = "l".repeat(1_920);
+/** In key order. The long ones differ only beyond what LMDB takes as a key. */
+const KEYS = [
+  "a",
+  "a\0",
+  "a\0b",
+  "b",
+  LONG,
+  `${LONG}\0`,
+  `${LONG}a`,
+  `${LONG}b${LONG}`,
+  `${LONG}c`,
+  "\udcff",
+];
+const keyIndex = fc.nat(KEYS.length - 1);
 const step = fc.oneof(
   {
     weight: 8,
     arbitrary: fc.record({
-      do: fc.constant("change" as const),
-      keys: fc.uniqueArray(fc.constantFrom("a", "b", "c", "d"), { minLength: 1, maxLength: 3 }),
-      bytes: fc.constantFrom(undefined, 1, 1, 1, 900, 7_000),
+      put: fc.uniqueArray(keyIndex, { minLength: 1, maxLength: 3 }),
+      bytes: fc.constantFrom(1, 5_000),
     }),
   },
-  { weight: 1, arbitrary: fc.record({ do: fc.constant("compact" as const), back: fc.nat(6) }) },
-  { weight: 2, arbitrary: fc.record({ do: fc.constant("wake" as const) }) },
-  {
-    weight: 1,
-    arbitrary: fc.record({ do: fc.constant("load" as const), kept: fc.nat(12), isRestart: fc.boolean() }),
-  },
+  { weight: 3, arbitrary: fc.record({ from: keyIndex, to: keyIndex }) },
+  { weight: 1, arbitrary: fc.record({ compactBack: fc.nat(6) }) },
+  { weight: 3, arbitrary: fc.constantFrom("flush", "flush", "restart", "restore", "compactFile") },
 );
+type Step = typeof step extends fc.Arbitrary<infer T> ? T : never;
 
-test("what is kept of the past is as it was, and what a key had is known for every revision that is kept", () => {
-  fc.assert(
-    fc.property(fc.array(step, { maxLength: 50, size: "max" }), (steps) => {
-      let history = new KvHistory(LIMITS);
-      const all: (readonly KvEvent[])[] = [];
-      const states: ReadonlyMap<string, KvRecord>[] = [new Map()];
-      let compacted = 0n;
-      /** Where much was replaced at once, of which not all is kept for ever. */
-      let large = { at: -1, isSeen: false };
-      for (const each of steps) {
-        const now = new Map(states.at(-1));
-        const { floor } = history;
-        if (each.do === "change") {
-          const keys = each.keys.filter((key) => each.bytes !== undefined || now.has(key));
-          if (keys.length === 0) continue;
-          const events = keys.map((key) => {
-            const previous = now.get(key);
-            const value = each.bytes === undefined ? undefined : Buffer.alloc(each.bytes);
-            const version = (previous?.version ?? 0n) + 1n;
-            const modRevision = BigInt(states.length);
-            const record = value && create(KvRecordSchema, { value, modRevision, version });
-            if (record === undefined) now.delete(key);
-            else now.set(key, record);
-            return { key, previous, record };
-          });
-          const isLarge = previousBytesOf(events) > LIMITS.maxBytes / 2;
-          if (isLarge || large.isSeen) {
-            const thin = all[large.at]?.map((event) => ({ ...event, previous: undefined }));
-            if (thin !== undefined) all[large.at] = thin;
-            large = { at: -1, isSeen: false };
-          }
-          if (isLarge) large = { at: all.length, isSeen: false };
-          all.push(events);
-          states.push(now);
-          history.append(events);
-        } else if (each.do === "compact") {
-          const revision = BigInt(Math.max(all.length - each.back, 0));
-          if (revision <= compacted) continue;
-          compacted = revision;
-          history.compact(revision);
-          expect(history.floor).toBe(floor > revision - 1n ? floor : revision - 1n);
-        } else if (each.do === "wake") {
-          history.wake();
-          large.isSeen = large.at >= 0;
-        } else {
-          const first = Math.max(all.length - each.kept, Number(history.fileFloor));
-          const changes = all
-            .slice(first)
-            .flatMap((events, at) => events.map((event) => ({ ...event, revision: BigInt(first + at + 1) })));
-          // Otherwise a snapshot has replaced the state of a node that runs.
-          if (each.isRestart) history = new KvHistory(LIMITS);
-          history.load(BigInt(all.length), changes, (key) => now.get(key));
-          history.compact(compacted);
-          large = { at: large.at >= first ? large.at : -1, isSeen: false };
-        }
+const bytesAt = (at: number) => keyBytes(KEYS[at] ?? "");
+
+/** Values by the index of their key, for every revision. */
+class Model {
+  readonly states: ReadonlyMap<number, string>[] = [new Map()];
+  readonly changed: (readonly number[])[] = [[]];
+  compacted = 0;
+
+  /** Takes the step, and returns its command. */
+  take(taken: Exclude<Step, string>): Uint8Array {
+    const head = this.states.length - 1;
+    if ("compactBack" in taken) {
+      this.compacted = Math.max(this.compacted, head - taken.compactBack);
+      return encodeCompact(BigInt(this.compacted));
+    }
+    const state = new Map(this.states[head]);
+    const value = `${head}.`.repeat("put" in taken ? taken.bytes : 0);
+    const keys =
+      "put" in taken
+        ? taken.put
+        : [...KEYS.keys()].filter((at) => at >= taken.from && at < taken.to && state.delete(at));
+    if ("put" in taken) for (const at of keys) state.set(at, value);
+    if (keys.length > 0) {
+      this.states.push(state);
+      this.changed.push(keys);
+    }
+    const requests =
+      "put" in taken
+        ? keys.map(
+            (at) => ({ case: "requestPut", value: { key: bytesAt(at), value: Buffer.from(value) } }) as const,
+          )
+        : [
+            {
+              case: "requestDeleteRange",
+              value: { key: bytesAt(taken.from), rangeEnd: bytesAt(taken.to) },
+            } as const,
+          ];
+    return encodeEtcdTxn(create(TxnRequestSchema, { success: requests.map((request) => ({ request })) }));
+  }
+}
+
+const shownValue = (value: Uint8Array | string | undefined) =>
+  value && `${Buffer.from(value).subarray(0, 4)} ${value.length}`;
+
+function expectAsModel(
+  machine: KvStateMachine,
+  { states, changed, compacted }: Model,
+  [from, to]: readonly [number, number],
+): void {
+  for (const [revision, state] of states.entries()) {
+    const query = {
+      span: intervalSpan(bytesAt(from), bytesAt(to)),
+      limit: 3,
+      maxBytes: 1e6,
+      keysOnly: false,
+      counts: true,
+      descending: revision % 2 === 1,
+    };
+    const read = () => finish(machine.read(({ at }) => readRange(at(BigInt(revision)), query)));
+    if (revision < compacted) {
+      expect(read).toThrow("was compacted");
+      continue;
+    }
+    const within = [...KEYS.keys()].filter((at) => at >= from && at < to && state.has(at));
+    const { entries, count, more } = read();
+    expect([
+      entries.map(({ key, record }) => [KEYS.indexOf(key), shownValue(record.value)]),
+      count,
+      more,
+    ]).toEqual([
+      (query.descending ? within.toReversed() : within)
+        .slice(0, 3)
+        .map((at) => [at, shownValue(state.get(at))]),
+      within.length,
+      within.length > 3,
+    ]);
+    if (revision === 0) continue;
+    const before = revision > compacted ? states[revision - 1] : undefined;
+    const events = eventsAt(machine.history, BigInt(revision));
+    expect(
+      events.map(({ key, record, previous }) => [
+        KEYS.indexOf(key),
+        shownValue(record?.value),
+        shownValue(previous?.value),
+      ]),
+    ).toEqual(changed[revision]?.map((at) => [at, shownValue(state.get(at)), shownValue(before?.get(at))]));
+  }
+}
+
+test("every revision since the last compaction has the ranges, counts and events of a plain model", async () => {
+  const run = async (steps: readonly Step[], bounds: readonly [number, number]): Promise<void> => {
+    const options = { dir: temporaryFolder(onTestFinished) };
+    const model = new Model();
+    let machine = await KvStateMachine.open(options);
+    try {
+      await apply(machine, encodeAllowFormat(MULTI_VERSION));
+      for (const taken of steps) {
+        if (typeof taken !== "string") await apply(machine, model.take(taken));
+        else if (taken === "flush" || taken === "compactFile") await machine[taken]();
+        else if (taken === "restore")
+          await machine.restore(machine.appliedIndex, inChunks(await snapshotBytes(machine), 10_000));
+        else machine = await machine.close().then(() => KvStateMachine.open(options));
       }
-      check(history, all, states, compacted);
-    }),
-    propertyRuns(100),
+      expectAsModel(machine, model, bounds);
+      expectAsModel(machine, model, [0, KEYS.length - 1]);
+    } finally {
+      await machine.close();
+    }
+  };
+  await fc.assert(
+    fc.asyncProperty(fc.array(step, { maxLength: 30, size: "max" }), fc.tuple(keyIndex, keyIndex), run),
+    propertyRuns(25),
   );
 });
 
-test("a value that the history has forgotten is not held by it", async () => {
-  const history = new KvHistory({ maxRevisions: 1 });
-  const values = ["a", "b"].map((key) => {
-    const record = create(KvRecordSchema, { value: new Uint8Array(1), version: 1n });
-    history.append([{ key, record, previous: undefined }]);
-    return new WeakRef(record.value);
+test("compacted values are in neither a snapshot nor a rewritten file", async () => {
+  const dir = temporaryFolder(onTestFinished);
+  await withMachine({ dir }, async (machine) => {
+    await apply(machine, encodeAllowFormat(MULTI_VERSION));
+    for (const value of ["secret".repeat(100_000), "secret", "public"])
+      await apply(machine, encodeSet("a", Buffer.from(value)));
+    await machine.flush();
+    expect((await snapshotBytes(machine)).includes("secret")).toBe(true);
+    await apply(machine, encodeCompact(3n));
+    expect((await snapshotBytes(machine)).includes("secret")).toBe(false);
+    await expect.poll(() => machine.history.bytes).toBeLessThan(10);
+    await machine.flush();
+    await machine.compactFile();
   });
-  await nextTurn();
-  collectGarbage();
-  expect(values.map((value) => value.deref())).toEqual([undefined, history.latest("b")?.record?.value]);
+  expect(readFileSync(join(dir, "state.mdb")).includes("secret")).toBe(false);
 });
 
-function previousBytesOf(events: readonly KvEvent[]): number {
-  return events.reduce((sum, { previous }) => sum + (previous?.value.length ?? 0), 0);
-}
-
-/** What is said to be too much is not counted. */
-function bytesOf(events: readonly KvEvent[]): number {
-  const previousBytes = previousBytesOf(events);
-  const own = events.map(({ key, record }) => 256 + key.length + (record?.value.length ?? 0));
-  return own.reduce((sum, size) => sum + size, previousBytes > LIMITS.maxBytes / 2 ? 0 : previousBytes);
-}
-
-function check(
-  history: KvHistory,
-  all: readonly (readonly KvEvent[])[],
-  states: readonly ReadonlyMap<string, KvRecord>[],
-  compacted: bigint,
-): void {
-  const first = Number(history.floor);
-  const kept = all.slice(first);
-  const bytes = kept.reduce((sum, events) => sum + bytesOf(events), 0);
-  expect([history.head, history.bytes]).toEqual([BigInt(all.length), bytes]);
-  expect(kept.length <= 1 || (kept.length <= LIMITS.maxRevisions && bytes <= LIMITS.maxBytes)).toBe(true);
-  const isSame = (events: readonly KvEvent[] | undefined, expected: readonly KvEvent[] | undefined) =>
-    events?.length === expected?.length &&
-    (events ?? []).every(({ key, record, previous }, at) => {
-      const other = expected?.[at];
-      return key === other?.key && record === other.record && previous === other.previous;
+test("a read in progress keeps its revision although that is compacted", async () => {
+  await withMachine({ dir: temporaryFolder(onTestFinished) }, async (machine) => {
+    await applyAll(machine, [allowCommand(1n), setCommand(2n, "a", "old")]);
+    const reading = machine.read(function* ({ reader }) {
+      yield;
+      return reader.get("a");
     });
-  for (let at = 0; at <= all.length + 1; at += 1) {
-    const events = history.at(BigInt(at))?.events;
-    expect([at, isSame(events, at > first ? all[at - 1] : undefined)]).toEqual([at, true]);
-    const later = history.after(BigInt(at)).map(({ revision }) => Number(revision));
-    expect(later).toEqual(all.map((_, before) => before + 1).slice(Math.max(at, first)));
-  }
-  for (const key of ["a", "b", "c", "d"]) {
-    const last = kept.flat().findLast((event) => event.key === key);
-    expect(history.latest(key)?.record).toBe(last?.record);
-    expect(history.latest(key) === undefined).toBe(last === undefined);
-  }
-  for (const [at, state] of states.entries()) {
-    const later = all.slice(at).flat();
-    const next = ["a", "b", "c", "d"].map((key) => later.find((event) => event.key === key));
-    const isLeftOut = next.some((event) => event !== undefined && lacksPrevious(event));
-    const isKept = at >= first && BigInt(at) >= compacted && !isLeftOut;
-    if (!isKept) {
-      expect(() => history.undo(BigInt(at), () => true)).toThrow(/was compacted/);
-      continue;
-    }
-    const then = new Map(states.at(-1));
-    for (const [key, record] of history.undo(BigInt(at), () => true)) {
-      if (record === undefined) then.delete(key);
-      else then.set(key, record);
-    }
-    expect(["a", "b", "c", "d"].every((key) => then.get(key) === state.get(key))).toBe(true);
-  }
-}
+    reading.next();
+    await apply(machine, encodeSet("a", Buffer.from("new")));
+    await apply(machine, encodeCompact(2n));
+    expect(() => entriesAt(machine, 1n)).toThrow("was compacted");
+    expect(Buffer.from(finish(reading)?.value ?? []).toString()).toBe("old");
+  });
+});
+
+test("the oldest revisions are removed when the history exceeds its size", async () => {
+  await withMachine(
+    { dir: temporaryFolder(onTestFinished), history: { maxBytes: 35_000 } },
+    async (machine) => {
+      await apply(machine, encodeAllowFormat(MULTI_VERSION));
+      for (let count = 0; count < 10; count += 1) await apply(machine, encodeSet("a", Buffer.alloc(10_000)));
+      await expect.poll(() => machine.history.floor).toBe(7n);
+      expect(entriesAt(machine, 7n)).toHaveLength(1);
+    },
+  );
+});

@@ -23,11 +23,12 @@ import {
 import { keySpan, prefixSpan } from "../../../../src/placement/kv/kv-key-range.js";
 import { ManualClock } from "../../../support/node-clock.js";
 import { propertyRuns } from "../../../support/property.js";
+import { appendEvents } from "../support.js";
 
 function append(history: KvHistory, key: string, valueBytes = 1): void {
   const modRevision = history.head + 1n;
   const record = create(KvRecordSchema, { value: Buffer.alloc(valueBytes), modRevision });
-  history.append([{ key, record, previous: undefined }]);
+  appendEvents(history, [{ key, record, previous: undefined }]);
   history.wake();
 }
 
@@ -51,33 +52,8 @@ async function nextOf(watch: AsyncGenerator<WatchResponse>) {
   return [value?.revision, value?.events.length];
 }
 
-test("the history keeps the newest revisions, up to its limits in number and bytes", () => {
-  const few = new KvHistory({ maxRevisions: 3 });
-  for (let number = 0; number < 5_000; number += 1) append(few, `k${number}`);
-  expect([few.floor, few.head]).toEqual([4_997n, 5_000n]);
-  expect(few.at(4_997n)).toBeUndefined();
-  expect(few.at(4_998n)?.events[0]?.key).toBe("k4997");
-
-  const small = new KvHistory({ maxBytes: 10_000 });
-  for (let number = 0; number < 50; number += 1) append(small, "k", 1_000);
-  expect(small.bytes).toBeLessThanOrEqual(10_000);
-  append(small, "k", 50_000);
-  expect([small.floor, small.head]).toEqual([50n, 51n]);
-});
-
-test("the history knows the last change of each key for as long as it keeps it", () => {
-  const history = new KvHistory({ maxRevisions: 3 });
-  for (const [at, key] of ["a", "b", "a", "c"].entries()) append(history, key, at + 1);
-  const sizeOf = (key: string) => history.latest(key)?.record?.value.length;
-  expect(["a", "b", "c", "d"].map(sizeOf)).toEqual([3, 2, 4, undefined]);
-  append(history, "c", 5);
-  expect(["a", "b", "c"].map(sizeOf)).toEqual([3, undefined, 5]);
-  history.load(9n, [], () => undefined);
-  expect(["a", "b", "c"].map(sizeOf)).toEqual([undefined, undefined, undefined]);
-});
-
 /** A history is full of a hundred small changes, by either. */
-const HUNDRED: readonly Partial<KvHistoryLimits>[] = [{ maxRevisions: 100 }, { maxBytes: 26_000 }];
+const HUNDRED: readonly Partial<KvHistoryLimits>[] = [{ maxRevisions: 100 }];
 
 test.each(HUNDRED)(
   "a watch that falls back is ended while it can still go on elsewhere; one that begins far back may catch up: %o",
@@ -137,7 +113,8 @@ test("a watch that waits hears at once of what a snapshot has brought, and of no
   void watch.next().then(({ value }) => told.push(...(value?.events ?? [])));
   await clock.settle();
   const previous = create(KvRecordSchema, { value: Buffer.from("secret"), version: 1n });
-  history.load(1n, [{ revision: 1n, key: "k", previous }], () => undefined);
+  appendEvents(history, [{ key: "k", record: undefined, previous }]);
+  history.wake();
   await clock.settle();
   expect(told.map(({ kind, entry, previous }) => [kind, entry?.key, previous])).toEqual([
     [WatchEvent_Kind.DELETE, "k", undefined],
@@ -185,7 +162,7 @@ test("a watch whose place was forgotten is told so", async () => {
   await expect(watch.next()).rejects.toThrow(/revision 1 was compacted: this node keeps changes from 21 on/);
   const replaced = watchOf(history, { fromRevision: 31n });
   await replaced.next();
-  history.load(50n, [], () => undefined);
+  for (let number = 0; number < 30; number += 1) append(history, "k");
   await expect(replaced.next()).rejects.toThrow(/keeps changes from 51 on/);
 });
 
@@ -207,7 +184,7 @@ test("a watch that has much to look through lets others have their turn, and fin
   const clock = new ManualClock();
   const history = new KvHistory({}, clock);
   const other = { key: "other", record: undefined, previous: undefined };
-  for (let number = 0; number < 9_000; number += 1) history.append([other]);
+  for (let number = 0; number < 9_000; number += 1) appendEvents(history, [other]);
   append(history, "k");
   const turns = vi.spyOn(history.turns, "next");
   const watch = watchOf(history, { clock, idle: () => expect.fail("it has not seen everything") });
@@ -256,7 +233,7 @@ test.each(HUNDRED)(
     const clock = new ManualClock();
     const history = new KvHistory(limits, clock);
     for (let number = 0; number < 20; number += 1) append(history, "other");
-    history.load(1_000n, [], () => undefined);
+    history.load(1_000n);
     const told: (bigint | undefined)[] = [];
     history.onChange(prefixSpan("k"), (next) => told.push(next));
     for (let number = 0; number < 60; number += 1) {
@@ -268,22 +245,12 @@ test.each(HUNDRED)(
   },
 );
 
-test("a history that is loaded knows nothing of a large revision that it had before", () => {
-  const history = new KvHistory({ maxBytes: 20_000 });
-  const previous = create(KvRecordSchema, { value: Buffer.alloc(15_000) });
-  append(history, "k");
-  history.append([{ key: "k", record: undefined, previous }]);
-  expect([history.floor, history.fileFloor]).toEqual([0n, 1n]);
-  history.load(0n, [], () => undefined);
-  expect([history.floor, history.fileFloor]).toEqual([0n, 0n]);
-});
-
 test("an event has the whole record that was written, or the revision of the deletion, and the whole record of before", async () => {
   const history = new KvHistory();
   const fields = { value: Buffer.from("v"), createRevision: 5n, modRevision: 6n, version: 1n, leaseId: 7n };
   const record = create(KvRecordSchema, fields);
-  history.append([{ key: "k", record, previous: undefined }]);
-  history.append([{ key: "k", record: undefined, previous: record }]);
+  appendEvents(history, [{ key: "k", record, previous: undefined }]);
+  appendEvents(history, [{ key: "k", record: undefined, previous: record }]);
   const watch = watchOf(history, { previousValues: true });
   await watch.next();
   const entry = { key: "k", ...fields };
@@ -297,19 +264,12 @@ test("an event has the whole record that was written, or the revision of the del
   ]);
 });
 
-test("a limit of the history that is left undefined has its default", () => {
-  const given: object = { maxBytes: undefined };
-  const history = new KvHistory({ ...given });
-  for (let number = 0; number < 3; number += 1) append(history, "k", 12 * 1024 * 1024);
-  expect(history.floor).toBe(1n);
-});
-
 test("only what a watch would be told of counts for its limit of earlier values, and only that is said to be left out", async () => {
   const history = new KvHistory();
   const previous = create(KvRecordSchema, { value: Buffer.alloc(60), version: 1n });
   const deletions = (...keys: string[]) => keys.map((key) => ({ key, record: undefined, previous }));
-  history.append(deletions("k1", "other"));
-  history.append([...deletions("k2", "k3"), { key: "k4", record: previous, previous: undefined }]);
+  appendEvents(history, deletions("k1", "other"));
+  appendEvents(history, [...deletions("k2", "k3"), { key: "k4", record: previous, previous: undefined }]);
   const watch = watchOf(history, { previousValues: true, maxPreviousBytes: 60 });
   await watch.next();
   const events: readonly WatchEvent[] = (await watch.next()).value?.events ?? [];
@@ -322,8 +282,11 @@ test("only what a watch would be told of counts for its limit of earlier values,
 test("earlier values beyond a limit are left out, and said to be", async () => {
   const history = new KvHistory();
   const previous = create(KvRecordSchema, { value: Buffer.alloc(5 * 1024 * 1024) });
-  history.append(["k1", "k2"].map((key) => ({ key, record: undefined, previous })));
-  history.append([{ key: "k3", record: undefined, previous }]);
+  appendEvents(
+    history,
+    ["k1", "k2"].map((key) => ({ key, record: undefined, previous })),
+  );
+  appendEvents(history, [{ key: "k3", record: undefined, previous }]);
   const watch = watchOf(history, { previousValues: true });
   await watch.next();
   const events = [
@@ -335,34 +298,6 @@ test("earlier values beyond a limit are left out, and said to be", async () => {
     [true, undefined],
     [false, 5 * 1024 * 1024],
   ]);
-});
-
-test("a revision that replaces more than the history holds is told whole at once, and pushes nothing out", async () => {
-  const history = new KvHistory({ maxBytes: 20_000 });
-  const large = create(KvRecordSchema, { value: Buffer.alloc(5_000), version: 1n });
-  const told = async () => {
-    const watch = watchOf(history, { previousValues: true });
-    await watch.next();
-    const next = watch.next();
-    return async () => {
-      const events: readonly WatchEvent[] = (await next).value?.events ?? [];
-      return events.map(({ entry, previous, previousOmitted }) =>
-        previousOmitted ? `${entry?.key} left out` : `${entry?.key} ${previous?.value.length ?? 0}`,
-      );
-    };
-  };
-  const prompt = await told();
-  history.append([{ key: "k1", record: undefined, previous: large }]);
-  history.append(["k2", "k3", "k4"].map((key) => ({ key, record: undefined, previous: large })));
-  append(history, "k5");
-  expect(await prompt()).toEqual(["k1 5000", "k2 5000", "k3 5000", "k4 5000", "k5 0"]);
-  append(history, "k6");
-  const late = await told();
-  expect(await late()).toEqual(["k1 5000", "k2 left out", "k3 left out", "k4 left out", "k5 0", "k6 0"]);
-  // Who reads what others have left alone goes on.
-  expect([...history.undo(0n, (key) => key === "k1").keys()]).toEqual(["k1"]);
-  expect(() => history.undo(0n, () => true)).toThrow(/was compacted/);
-  expect([...history.undo(2n, () => true).keys()]).toEqual(["k5", "k6"]);
 });
 
 test("a watch ends when its signal fires, when the store is closed, or when it is hindered", async () => {
@@ -464,7 +399,10 @@ test("watches that wait for their turn are told what a large revision has replac
   const told = watches.map((watch) => watch.next());
   await clock.settle();
   const previous = create(KvRecordSchema, { value: Buffer.alloc(5_000), version: 1n });
-  history.append(["k1", "k2", "k3"].map((key) => ({ key, record: undefined, previous })));
+  appendEvents(
+    history,
+    ["k1", "k2", "k3"].map((key) => ({ key, record: undefined, previous })),
+  );
   history.wake();
   await new Promise((resolve) => setImmediate(resolve));
   append(history, "k4");

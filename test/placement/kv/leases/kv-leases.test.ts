@@ -23,6 +23,7 @@ import { MAX_KEYS_PER_LEASE, MAX_LEASED_KEYS } from "../../../../src/placement/k
 import { KvStateMachine } from "../../../../src/placement/kv/kv-state-machine.js";
 import { MAX_LEASE_TTL_MS, MAX_LEASES } from "../../../../src/placement/kv/leases/kv-lease-limits.js";
 import { KvLeases, type LeasedWrite } from "../../../../src/placement/kv/leases/kv-leases.js";
+import { eventsAt } from "../read-at-once.js";
 import { inChunks, memoryStore, snapshotBytes, temporaryFolder, textOf } from "../support.js";
 
 const TERM = 3n;
@@ -73,7 +74,7 @@ describe("the keys of a lease", () => {
       false,
       4n,
     ]);
-    expect(machine.history.at(4n)?.events).toMatchObject([
+    expect(eventsAt(machine.history, 4n)).toMatchObject([
       { key: "a", record: undefined, previous: { leaseId: 7n } },
       { key: "b", record: undefined },
     ]);
@@ -241,7 +242,7 @@ test("the keys of a lease go in the order of their UTF-16 units, on members of e
   const keys = ["B", "a", "a10", "a9", "z", "ä", "\u{1f600}", "\uffee"];
   for (const key of keys.toReversed()) run(set(key, 1n));
   const { revision } = run(encodeRevokeLease(1n));
-  expect(state.history.at(revision)?.events.map(({ key }) => key)).toEqual(keys);
+  expect(eventsAt(state.history, revision).map(({ key }) => key)).toEqual(keys);
 });
 
 test("a key that is written again under its lease keeps its place among the others", () => {
@@ -310,7 +311,7 @@ test("leases and their keys survive a restart and a snapshot, and everybody dele
   expect(seen(restored)).toEqual(expected);
   for (const each of [reopened, restored]) {
     await applyNext(each, set("a", 5n), encodeRevokeLease(5n));
-    expect(each.history.at(each.revision)?.events.map(({ key }) => key)).toEqual(["a", "b", "z", "ä"]);
+    expect(eventsAt(each.history, each.revision).map(({ key }) => key)).toEqual(["a", "b", "z", "ä"]);
   }
   expect((await snapshotBytes(restored)).equals(await snapshotBytes(reopened))).toBe(true);
 });

@@ -2,15 +2,15 @@
 // is asked for it.
 
 import { create } from "@bufbuild/protobuf";
-import { expect, onTestFinished, test, vi } from "vitest";
+import { expect, onTestFinished, test } from "vitest";
 import { KvRecordSchema } from "../../../../src/gen/records_pb.js";
 import { RangeRequestSchema } from "../../../../src/gen/service_pb.js";
 import { encodeDelete, encodeSet } from "../../../../src/placement/kv/commands/kv-command.js";
 import { keyText } from "../../../../src/placement/kv/kv-key.js";
-import type { KvRangeQuery } from "../../../../src/placement/kv/kv-state.js";
 import { KvStateMachine } from "../../../../src/placement/kv/kv-state-machine.js";
 import { decodePageToken, encodePageToken } from "../../../../src/placement/kv/ranges/kv-page-token.js";
-import { checkRange, readRange } from "../../../../src/placement/kv/ranges/kv-range-pages.js";
+import { checkRange } from "../../../../src/placement/kv/ranges/kv-range-pages.js";
+import { readRange } from "../read-at-once.js";
 import { applyAll, memoryStore, setCommand, temporaryFolder } from "../support.js";
 
 const MIB = 1024 * 1024;
@@ -64,18 +64,6 @@ test("the token of a page says where it begins, also when the request still name
   expect(checkRange(request)).toEqual({ revision: 2n, after: "a" });
 });
 
-test("no more is read for a page than an answer holds: a thousand entries, unless it is told otherwise", () => {
-  const range = vi.fn((_: KvRangeQuery) => ({ entries: [], more: false, bytes: 0 }));
-  for (const asked of [{}, { limit: 7, keysOnly: true, revision: 2n }]) {
-    readRange({ revision: 3n, range }, create(RangeRequestSchema, { range: ALL, ...asked }));
-  }
-  const maxBytes = 4 * MIB - 16 * 1024;
-  expect(range.mock.calls.flat()).toMatchObject([
-    { revision: 3n, limit: 1_000, keysOnly: false, maxBytes },
-    { revision: 2n, limit: 7, keysOnly: true, maxBytes },
-  ]);
-});
-
 test("a node of any version goes on where one of any other version has ended a page", () => {
   const start = { revision: 258n, after: "aé" };
   const token = Buffer.from("01000000000000010261c3a9", "hex");
@@ -109,7 +97,7 @@ test("the token of another range leads to no key outside of the one that is aske
 test.each([
   ["without a key", "010000000000000102"],
   ["of another format", "02000000000000010261"],
-  ["with too long a key", `010000000000000102${"61".repeat(1_025)}`],
+  ["with too long a key", `010000000000000102${"61".repeat(16_385)}`],
 ])("a token %s is refused", (_, hex) => {
   expect(() => decodePageToken(Buffer.from(hex, "hex"))).toThrow("page_token is not one");
 });

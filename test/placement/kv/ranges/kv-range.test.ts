@@ -4,7 +4,6 @@
 import { create } from "@bufbuild/protobuf";
 import fc from "fast-check";
 import { expect, onTestFinished, test, vi } from "vitest";
-import { KvRecordSchema } from "../../../../src/gen/records_pb.js";
 import {
   Compare_Relation,
   type KeyRange,
@@ -12,17 +11,19 @@ import {
   TxnRequestSchema,
 } from "../../../../src/gen/service_pb.js";
 import { decodeResult, encodeTxn } from "../../../../src/placement/kv/commands/kv-command.js";
-import { keyRangeProblem, keySpan } from "../../../../src/placement/kv/kv-key-range.js";
+import { KvStore } from "../../../../src/placement/kv/disk/kv-store.js";
+import { keyRangeProblem, keySpan, prefixSpan } from "../../../../src/placement/kv/kv-key-range.js";
 import type { KvRangeQuery } from "../../../../src/placement/kv/kv-state.js";
 import { KvStateMachine } from "../../../../src/placement/kv/kv-state-machine.js";
+import { finish } from "../../../../src/placement/kv/kv-work.js";
 import {
   decodePageToken,
   encodePageToken,
   spanAfter,
 } from "../../../../src/placement/kv/ranges/kv-page-token.js";
-import { readPage } from "../../../../src/placement/kv/ranges/kv-range.js";
+import { readRange } from "../../../../src/placement/kv/ranges/kv-range.js";
 import { propertyRuns } from "../../../support/property.js";
-import { applyAll, deleteCommand, setCommand, temporaryFolder } from "../support.js";
+import { applyAll, deleteCommand, inChunks, setCommand, snapshotBytes, temporaryFolder } from "../support.js";
 
 const KEYS = ["a", "a/", "a/1", "a/2", "a0", "b", "\u00ff", "\u07ff", "\uffee", "\u{1f600}"];
 const ALL = { limit: 1_000, maxBytes: 1_000_000, keysOnly: false } as const;
@@ -135,6 +136,45 @@ test("a range gives what a sorted map gives, now and at every earlier revision, 
   );
 });
 
+test("counts stay right while thousands of keys come and go, and a count or a page reads few of them", async () => {
+  const machine = await openMachine();
+  const model = new Set<string>();
+  const names = Array.from({ length: 6_000 }, (_, at) => `k${String((at * 7_919) % 6_000).padStart(4, "0")}`);
+  const expectCounts = () => {
+    for (const prefix of ["", "k", "k0", "k12", "k3", "k4", "k5999", "l"]) {
+      const count = finish(machine.read(({ reader }) => reader.count(prefixSpan(prefix))));
+      expect([prefix, count]).toEqual([prefix, [...model].filter((name) => name.startsWith(prefix)).length]);
+    }
+  };
+  const change = async (changed: readonly string[], isSet: boolean) => {
+    const index = (at: number) => machine.appliedIndex + BigInt(at + 1);
+    await applyAll(
+      machine,
+      changed.map((name, at) => (isSet ? setCommand(index(at), name, "") : deleteCommand(index(at), name))),
+    );
+    for (const name of changed) model[isSet ? "add" : "delete"](name);
+    expectCounts();
+  };
+  await change(names.slice(0, 3_000), true);
+  await machine.flush();
+  await change(names.slice(3_000), true);
+  await change(
+    names.filter((name) => name >= "k3" && name < "k42"),
+    false,
+  );
+  await machine.restore(machine.appliedIndex, inChunks(await snapshotBytes(machine), 65_536));
+  expectCounts();
+  const scans = [vi.spyOn(KvStore.prototype, "scan"), vi.spyOn(KvStore.prototype, "scanKeys")];
+  onTestFinished(() => void vi.restoreAllMocks());
+  const last = { ...ALL, span: prefixSpan("k"), limit: 1, descending: true, counts: true };
+  expect(finish(machine.read(({ reader }) => readRange(reader, last)))).toMatchObject({
+    entries: [{ key: "k5999" }],
+    count: 4_800,
+  });
+  const rowsRead = scans.flatMap(({ mock }) => mock.results.map(({ value }): number => value.rows.length));
+  expect(rowsRead.reduce((sum, rows) => sum + rows)).toBeLessThan(600);
+});
+
 test("a page is cut at its bytes too, but never before its first entry", async () => {
   const machine = await openMachine();
   await applyAll(machine, [
@@ -200,27 +240,4 @@ test("a comparison holds or not as the table of relations says, for keys that ex
     ]);
   }
   expect(machine.revision).toBe(3n);
-});
-
-test("a page of a store in which very much has just changed costs no more than a look or two at each change", () => {
-  const record = create(KvRecordSchema);
-  const changes = new Map(Array.from({ length: 20_000 }, (_, at) => [`k${(at * 7_919) % 20_000}`, record]));
-  const keys = [...changes.keys()].sort();
-  const keysOf = (limit: number) =>
-    readPage([], changes, { ...ALL, limit }).entries.map((entry) => entry.key);
-  expect(keysOf(20_000)).toEqual(keys);
-  const { compare } = Buffer;
-  let compared = 0;
-  const spies = [
-    vi.spyOn(Buffer, "compare").mockImplementation((a, b) => {
-      compared += 1;
-      return compare(a, b);
-    }),
-    vi.spyOn(Math, "random").mockReturnValue(0.5),
-  ];
-  onTestFinished(() => {
-    for (const spy of spies) spy.mockRestore();
-  });
-  expect(keysOf(10)).toEqual(keys.slice(0, 10));
-  expect(compared).toBeLessThan(5 * changes.size);
 });

@@ -17,7 +17,7 @@ import {
 } from "../../../../src/gen/service_pb.js";
 import { operationMessage, type TxnStep } from "../../../../src/placement/client/kv.js";
 import { decodeResult, encodeTxn } from "../../../../src/placement/kv/commands/kv-command.js";
-import { txnProblem } from "../../../../src/placement/kv/commands/kv-transaction.js";
+import { txnProblem } from "../../../../src/placement/kv/commands/kv-service-txn.js";
 import {
   limitEntries,
   limitTxnResponse,

@@ -1,0 +1,165 @@
+// Reads of etcd's API, as work on a consistent view of the store. The responses have no headers.
+
+import { create, toBinary } from "@bufbuild/protobuf";
+import { KeyValueSchema } from "../../gen/etcd/kv_pb.js";
+import {
+  type RangeRequest,
+  type RangeResponse,
+  type RequestOp,
+  RequestOpSchema,
+  type TxnRequest,
+  type TxnResponse,
+} from "../../gen/etcd/rpc_pb.js";
+import { RaftNodeError } from "../../node/errors.js";
+import { crc32 } from "../../storage/checksum.js";
+import {
+  ETCD_ENTRY_BYTES,
+  etcdKeyValue,
+  etcdRangeQuery,
+  etcdRangeResponse,
+} from "../kv/commands/kv-etcd-range.js";
+import { etcdTransaction, etcdTxnResponse } from "../kv/commands/kv-etcd-txn.js";
+import { readTransaction, type TransactionResult } from "../kv/commands/kv-transaction.js";
+import { prefixSpan } from "../kv/kv-key-range.js";
+import { MAX_VALUE_BYTES } from "../kv/kv-limits.js";
+import type { KvReadView } from "../kv/kv-state.js";
+import type { Work } from "../kv/kv-work.js";
+import { type RangeQuery, type RangeResult, readRange } from "../kv/ranges/kv-range.js";
+import type { KvReader } from "../kv/tables/kv-reader.js";
+import { futureRevision } from "./etcd-errors.js";
+
+const MIB = 1024 * 1024;
+/** A range ends with the entry that reaches this size. */
+const MAX_RANGE_BYTES = 64 * MIB;
+/** Of the encoded response. It leaves a margin for that entry, and for sizes that were estimated. */
+export const MAX_RANGE_RESPONSE_BYTES = 2 * MAX_RANGE_BYTES + MAX_VALUE_BYTES;
+/** Together with the result of the write, they must fit into a forwarded response. */
+const MAX_EARLIER_RANGE_BYTES = 3 * MIB;
+
+export interface Checksum {
+  readonly hash: number;
+  readonly revision: bigint;
+}
+
+/** @throws RaftNodeError `tooLarge`; as `readerAt` */
+export function* readEtcdRange(view: KvReadView, request: RangeRequest): Work<RangeResponse> {
+  const query = { ...etcdRangeQuery(request, ETCD_ENTRY_BYTES), maxBytes: MAX_RANGE_BYTES };
+  const range = yield* readRange(readerAt(view, request.revision), query);
+  requireUsable(query, range);
+  return etcdRangeResponse(range);
+}
+
+/** Of a transaction that does not write. @throws as `readEtcdRange` */
+export function* readEtcdTxn(view: KvReadView, request: TxnRequest): Work<TxnResponse> {
+  const txn = etcdTransaction(request, ETCD_ENTRY_BYTES);
+  const result = yield* readTransaction(view, (revision) => readerAt(view, revision), txn, MAX_RANGE_BYTES);
+  requireAllUsable(result);
+  return etcdTxnResponse(result);
+}
+
+/** The ranges of a writing transaction that name a revision. */
+export interface EarlierRanges {
+  /** The transaction with cheap placeholders instead of them. */
+  readonly txn: TxnRequest;
+  readonly responses: ReadonlyMap<RangeRequest, RangeResponse>;
+}
+
+/**
+ * Earlier revisions do not change, and nodes keep different ones. So the leader reads them before it proposes the transaction,
+ * whichever branches will be taken.
+ * @throws as `readEtcdRange`
+ */
+export function* readEarlierRanges(view: KvReadView, request: TxnRequest): Work<EarlierRanges> {
+  const responses = new Map<RangeRequest, RangeResponse>();
+  const earlier: RangeRequest[] = [];
+  const txn = withPlaceholders(request, earlier);
+  let bytesLeft = MAX_EARLIER_RANGE_BYTES;
+  for (const one of earlier) {
+    const query = { ...etcdRangeQuery(one, ETCD_ENTRY_BYTES), maxBytes: bytesLeft };
+    const range = yield* readRange(readerAt(view, one.revision), query);
+    bytesLeft -= range.bytes;
+    if (bytesLeft < 0 || isCut(query, range)) {
+      throw new RaftNodeError(
+        "tooLarge",
+        "a transaction that writes may read 3 MiB of earlier revisions: read them separately",
+      );
+    }
+    responses.set(one, etcdRangeResponse(range));
+  }
+  return { txn, responses };
+}
+
+/** Replaces the responses to the placeholders. */
+export function withEarlierRanges(
+  request: TxnRequest,
+  response: TxnResponse,
+  earlier: EarlierRanges["responses"],
+): void {
+  for (const [at, { request: operation }] of (response.succeeded
+    ? request.success
+    : request.failure
+  ).entries()) {
+    const result = response.responses[at]?.response;
+    if (operation.case === "requestRange" && result?.case === "responseRange") {
+      result.value = earlier.get(operation.value) ?? result.value;
+    } else if (operation.case === "requestTxn" && result?.case === "responseTxn") {
+      withEarlierRanges(operation.value, result.value, earlier);
+    }
+  }
+}
+
+/** @param earlier collects the ranges that are replaced */
+function withPlaceholders(txn: TxnRequest, earlier: RangeRequest[]): TxnRequest {
+  const replace = (operation: RequestOp): RequestOp => {
+    const { request } = operation;
+    if (request.case === "requestTxn") {
+      return {
+        ...operation,
+        request: { case: "requestTxn", value: withPlaceholders(request.value, earlier) },
+      };
+    }
+    if (request.case !== "requestRange" || request.value.revision <= 0n) return operation;
+    earlier.push(request.value);
+    return create(RequestOpSchema, {
+      request: { case: "requestRange", value: { key: request.value.key, countOnly: true } },
+    });
+  };
+  return { ...txn, success: txn.success.map(replace), failure: txn.failure.map(replace) };
+}
+
+/** A checksum of all keys and records of a revision, which is the same on every node. @throws as `readerAt` */
+export function* readChecksum(view: KvReadView, revision: bigint): Work<Checksum> {
+  let hash = 0;
+  for (const chunk of readerAt(view, revision).scan(prefixSpan(""))) {
+    for (const { key, record } of chunk)
+      hash = crc32(toBinary(KeyValueSchema, etcdKeyValue(key, record)), hash);
+    yield;
+  }
+  return { hash, revision: revision > 0n ? revision : view.revision };
+}
+
+/** @param revision 0 or less: the present one. @throws ServiceError `compacted`; etcd's error for a future revision */
+function readerAt(view: KvReadView, revision: bigint): KvReader {
+  if (revision > view.revision) throw futureRevision();
+  return revision > 0n ? view.at(revision) : view.reader;
+}
+
+function isCut({ limit }: RangeQuery, { entries, more }: RangeResult): boolean {
+  return more && entries.length < limit;
+}
+
+/** A client that gave a limit expects `more`, and continues after the last entry. Any other would miss the rest. */
+function requireUsable(query: RangeQuery, range: RangeResult): void {
+  if (!isCut(query, range) || (Number.isFinite(query.limit) && range.entries.length > 0)) return;
+  throw new RaftNodeError(
+    "tooLarge",
+    "the response would have more than 64 MiB: read it in parts, with a limit",
+  );
+}
+
+function requireAllUsable({ results }: TransactionResult): void {
+  for (const result of results) {
+    if (result.kind === "range") requireUsable(result.query, result.range);
+    else if (result.kind === "txn") requireAllUsable(result.txn);
+  }
+}

@@ -1,0 +1,74 @@
+// The comparisons of a transaction. Pure.
+
+import type { KvRecord } from "../../../gen/records_pb.js";
+import type { KeySpan } from "../kv-key-range.js";
+import type { Work } from "../kv-work.js";
+import type { KvReader } from "../tables/kv-reader.js";
+import { compareModRevision } from "./kv-restores.js";
+
+export type Relation = "equal" | "notEqual" | "less" | "greater";
+
+/** The numbers of a key that does not exist are 0, and no comparison of its value holds. */
+export type Operand =
+  | { readonly field: "value"; readonly value: Uint8Array }
+  | { readonly field: "version" | "createRevision" | "modRevision" | "lease"; readonly value: bigint };
+
+export interface Comparison {
+  /** Every key of the span must compare so. An empty span compares as a key that does not exist. */
+  readonly span: KeySpan;
+  readonly relation: Relation;
+  readonly operand: Operand;
+}
+
+export interface ComparedStore {
+  readonly reader: KvReader;
+  /** With which the store began each time that it was restored from a backup. */
+  readonly restoredRevisions: readonly bigint[];
+}
+
+export function* allHold(
+  { reader, restoredRevisions }: ComparedStore,
+  comparisons: readonly Comparison[],
+): Work<boolean> {
+  for (const comparison of comparisons) {
+    let isEmpty = true;
+    for (const chunk of reader.scan(comparison.span)) {
+      isEmpty &&= chunk.length === 0;
+      if (!chunk.every(({ record }) => holds(comparison, record, restoredRevisions))) return false;
+      yield;
+    }
+    if (isEmpty && !holds(comparison, undefined, restoredRevisions)) return false;
+  }
+  return true;
+}
+
+export function holds(
+  { relation, operand }: Comparison,
+  record: KvRecord | undefined,
+  restored: readonly bigint[],
+): boolean {
+  switch (operand.field) {
+    case "value":
+      return record !== undefined && relates(relation, Buffer.compare(record.value, operand.value));
+    case "modRevision":
+      return relates(relation, compareModRevision(record?.modRevision ?? 0n, operand.value, restored));
+    case "lease":
+      return relates(relation, BigInt.asIntN(64, record?.leaseId ?? 0n) - operand.value);
+    case "version":
+    case "createRevision":
+      return relates(relation, (record?.[operand.field] ?? 0n) - operand.value);
+  }
+}
+
+function relates(relation: Relation, difference: number | bigint): boolean {
+  switch (relation) {
+    case "equal":
+      return Number(difference) === 0;
+    case "notEqual":
+      return Number(difference) !== 0;
+    case "less":
+      return difference < 0;
+    case "greater":
+      return difference > 0;
+  }
+}

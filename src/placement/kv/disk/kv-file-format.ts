@@ -1,0 +1,37 @@
+// The formats of the store's file. A file has the oldest format that its state allows, so that a node can return to its
+// earlier version until all members are upgraded.
+
+import type { KvStoreState } from "../../../gen/records_pb.js";
+import { REBUILD_REMEDY, StorageFault, type StorageFaultCode } from "../../../storage/storage-fault.js";
+import { LINKED_SESSIONS, MULTI_VERSION, RANGE_DELETIONS } from "../commands/kv-command.js";
+import type { PersistentTables } from "../tables/kv-versions.js";
+import { TABLE_NAMES, type TableName } from "../tables/rows.js";
+
+/** In the table "about", after the leases and sessions. */
+export const STATE_KEY = Buffer.from("state");
+
+const WITH_CHANGE_LOG = 1;
+const WITH_USERS = 2;
+const WITH_LINKED_SESSIONS = 3;
+const WITH_INDEXES = 4;
+export const FILE_FORMAT = WITH_INDEXES;
+
+export function fileFormatOf({ commandFormat, auth }: KvStoreState): number {
+  if (commandFormat >= MULTI_VERSION) return WITH_INDEXES;
+  if (commandFormat >= LINKED_SESSIONS) return WITH_LINKED_SESSIONS;
+  if (auth.length > 0) return WITH_USERS;
+  return commandFormat >= RANGE_DELETIONS ? WITH_CHANGE_LOG : 0;
+}
+
+export function tablesOfFormat(fileFormat: number): readonly TableName[] {
+  if (fileFormat >= WITH_INDEXES) return TABLE_NAMES;
+  return fileFormat >= WITH_CHANGE_LOG ? ["about", "records", "past"] : ["about", "records"];
+}
+
+export function persistentTables(commandFormat: number): PersistentTables {
+  return { changeLog: commandFormat >= RANGE_DELETIONS, indexes: commandFormat >= MULTI_VERSION };
+}
+
+export function damaged(path: string, code: StorageFaultCode, problem: string): StorageFault {
+  return new StorageFault(code, { file: path, problem, remedy: REBUILD_REMEDY });
+}

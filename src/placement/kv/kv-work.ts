@@ -1,0 +1,60 @@
+// Work of any size that must not block the event loop. It is a generator that yields wherever it may be paused.
+
+import type { Clock } from "../../node/ports.js";
+
+export type Work<T> = Generator<void, T, void>;
+
+/** How long work may hold the event loop at a time. */
+const SLICE_MS = 5;
+
+/** Runs the work without a pause. */
+export function finish<T>(work: Work<T>): T {
+  for (;;) {
+    const step = work.next();
+    if (step.done === true) return step.value;
+  }
+}
+
+export interface SliceOptions {
+  readonly clock: Pick<Clock, "nowMs">;
+  /** Awaited between two slices. A rejection ends the work. */
+  readonly pause: () => Promise<void>;
+  /** Ends a slice early. */
+  readonly mustPause?: () => boolean;
+}
+
+/** Work that fits into one slice returns its result directly. */
+export function runInSlices<T>(work: Work<T>, options: SliceOptions): T | Promise<T> {
+  const first = runSlice(work, options);
+  return first.done === true ? first.value : runRemainingSlices(work, options);
+}
+
+async function runRemainingSlices<T>(work: Work<T>, options: SliceOptions): Promise<T> {
+  for (;;) {
+    // Thrown into the work, so that its `finally` blocks run.
+    await options.pause().catch((error: unknown) => work.throw(error));
+    const step = runSlice(work, options);
+    if (step.done === true) return step.value;
+  }
+}
+
+function runSlice<T>(work: Work<T>, { clock, mustPause }: SliceOptions): IteratorResult<void, T> {
+  const endMs = clock.nowMs() + SLICE_MS;
+  for (;;) {
+    const step = work.next();
+    if (step.done === true || clock.nowMs() >= endMs || mustPause?.() === true) return step;
+  }
+}
+
+/** Lets the event loop turn between slices. @param call ends the work when it is cancelled */
+export function runInTurns<T>(
+  work: Work<T>,
+  clock: Pick<Clock, "nowMs" | "soon">,
+  call: { readonly signal: AbortSignal },
+): T | Promise<T> {
+  const pause = async (): Promise<void> => {
+    await new Promise<void>((resolve) => clock.soon(resolve));
+    call.signal.throwIfAborted();
+  };
+  return runInSlices(work, { clock, pause });
+}

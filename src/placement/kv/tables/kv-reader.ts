@@ -1,0 +1,127 @@
+// The keys and records of one revision.
+
+import type { KvRecord } from "../../../gen/records_pb.js";
+import { keyBytes } from "../kv-key.js";
+import type { KeySpan } from "../kv-key-range.js";
+import type { Work } from "../kv-work.js";
+import { isBefore, type LogPosition, positionAfter } from "./change-pages.js";
+import type { KvVersions } from "./kv-versions.js";
+import { type Bounds, boundsAfter } from "./rows.js";
+import { groupOf, isLong, keyOf, storedBounds } from "./stored-keys.js";
+
+export interface KeyRecord {
+  readonly key: string;
+  /** Shared: do not change it. */
+  readonly record: KvRecord;
+}
+
+export interface ScanOptions {
+  readonly reverse?: boolean | undefined;
+  /** How many records the caller expects to need. */
+  readonly expected?: number | undefined;
+}
+
+const CHUNK_ROWS = 256;
+
+/** Its methods throw StorageFault for damaged rows. */
+export class KvReader {
+  readonly #versions: KvVersions;
+  readonly #revision: bigint | undefined;
+
+  /** @param revision must be kept for as long as it is read. Undefined: the newest records, for the command that writes them. */
+  constructor(versions: KvVersions, revision?: bigint) {
+    this.#versions = versions;
+    this.#revision = revision;
+  }
+
+  get(key: string): KvRecord | undefined {
+    return this.#revision === undefined
+      ? this.#versions.newest(key)
+      : this.#versions.recordAt(key, this.#revision);
+  }
+
+  /** The records of a span in key order, in chunks that may be empty. The store may change between two chunks. */
+  *scan(
+    span: KeySpan,
+    { reverse = false, expected = CHUNK_ROWS }: ScanOptions = {},
+  ): Generator<readonly KeyRecord[]> {
+    if (span.key !== undefined) {
+      const record = this.get(span.key);
+      if (record !== undefined) yield [{ key: span.key, record }];
+      return;
+    }
+    const longKeys = new LongKeys(span, reverse);
+    let limit = Math.min(expected, CHUNK_ROWS);
+    for (let rest: Bounds | undefined = storedBounds(span, reverse); rest !== undefined; ) {
+      const chunk = this.#versions.scan(rest, limit, this.#revision);
+      const found: KeyRecord[] = [];
+      for (const { key, value: record } of chunk.rows) {
+        if (record !== undefined) longKeys.order(key, { key: keyOf(key, record), record }, found);
+      }
+      rest = boundsAfter(rest, chunk);
+      if (rest === undefined) longKeys.flush(found);
+      yield found;
+      limit = Math.min(2 * limit, CHUNK_ROWS);
+    }
+  }
+
+  /** For an earlier revision, the cost follows the number of changes since, or the size of the span if that is smaller. */
+  *count(span: KeySpan): Work<number> {
+    const isIndexed = span.key === undefined && !isLong(span.start) && !isLong(span.end ?? "");
+    if (!isIndexed) return yield* this.#countByScan(span);
+    const { log } = this.#versions;
+    const { end } = log;
+    let count = this.#versions.count(storedBounds(span));
+    if (this.#revision === undefined) return count;
+    if (end.revision - this.#revision > count + CHUNK_ROWS) return yield* this.#countByScan(span);
+    for (let from: LogPosition = { revision: this.#revision + 1n, position: 0 }; isBefore(from, end); ) {
+      const changes = log.pageFrom(from)?.changes ?? [];
+      for (const change of changes) {
+        if (isBefore(change, from) || !isBefore(change, end) || change.key === "") continue;
+        if (!span.includes(change.key)) continue;
+        if (change.previous === undefined) count -= 1;
+        else if (this.#versions.recordAfter(change) === undefined) count += 1;
+      }
+      const last = changes.at(-1);
+      from = last === undefined ? end : positionAfter(last);
+      yield;
+    }
+    return count;
+  }
+
+  *#countByScan(span: KeySpan): Work<number> {
+    let count = 0;
+    for (const chunk of this.scan(span)) {
+      count += chunk.length;
+      yield;
+    }
+    return count;
+  }
+}
+
+/** Holds back long keys with the same beginning until all of them are known, and sorts them. */
+class LongKeys {
+  #group = "";
+  #held: (KeyRecord & { readonly bytes: Buffer })[] = [];
+
+  constructor(
+    private readonly span: KeySpan,
+    private readonly reverse: boolean,
+  ) {}
+
+  /** Adds to `found` what is known to come next. */
+  order(stored: string, entry: KeyRecord, found: KeyRecord[]): void {
+    const group = isLong(stored) ? groupOf(stored) : "";
+    if (group !== this.#group) this.flush(found);
+    this.#group = group;
+    if (group === "") found.push(entry);
+    else if (this.span.includes(entry.key)) this.#held.push({ ...entry, bytes: keyBytes(entry.key) });
+  }
+
+  flush(found: KeyRecord[]): void {
+    const direction = this.reverse ? -1 : 1;
+    this.#held.sort((a, b) => direction * Buffer.compare(a.bytes, b.bytes));
+    for (const { key, record } of this.#held) found.push({ key, record });
+    this.#held = [];
+  }
+}

@@ -1,0 +1,50 @@
+// Rows in key order, in blocks, so that an insertion moves only a few of them.
+
+import { type Bounds, intervalOf, lowerBound } from "./rows.js";
+
+const MAX_BLOCK_ROWS = 256;
+
+interface Block<R> {
+  /** No row of this block is below it, and every row of the blocks before is. */
+  readonly key: string;
+  rows: R[];
+}
+
+export class SortedRows<R extends { readonly key: string }> {
+  #blocks: Block<R>[] = [{ key: "", rows: [] }];
+
+  /** The key must be new. */
+  insert(row: R): void {
+    const at = intervalOf(this.#blocks, row.key);
+    const rows = this.#blocks[at]?.rows ?? [];
+    rows.splice(lowerBound(rows, row.key), 0, row);
+    const middle = rows.length > MAX_BLOCK_ROWS ? rows[MAX_BLOCK_ROWS / 2] : undefined;
+    if (middle === undefined) return;
+    this.#blocks.splice(at + 1, 0, { key: middle.key, rows: rows.splice(MAX_BLOCK_ROWS / 2) });
+  }
+
+  /** Visits all rows in order, and keeps those for which `keep` returns true. */
+  retain(keep: (row: R) => boolean): void {
+    for (const block of this.#blocks) block.rows = block.rows.filter(keep);
+    this.#blocks = this.#blocks.filter(({ rows }, at) => at === 0 || rows.length > 0);
+  }
+
+  /** The first rows within the bounds, in their direction. */
+  first({ start, end, reverse }: Bounds, limit: number): R[] {
+    const blocks = this.#blocks;
+    const found: R[] = [];
+    const step = reverse === true ? -1 : 1;
+    const from = reverse === true ? end : start;
+    for (let at = from === undefined ? blocks.length - 1 : intervalOf(blocks, from); ; at += step) {
+      const rows = blocks[at]?.rows;
+      if (rows === undefined) return found;
+      const bound = from === undefined ? rows.length : lowerBound(rows, from);
+      for (let index = reverse === true ? bound - 1 : bound; index >= 0; index += step) {
+        const row = rows[index];
+        if (row === undefined) break;
+        if (found.length >= limit || row.key < start || (end !== undefined && row.key >= end)) return found;
+        found.push(row);
+      }
+    }
+  }
+}
