@@ -1,73 +1,73 @@
-// Every bound and every wait of the transport, with its default.
+// The limits and timeouts of the network layer, with their defaults.
 
 import { defined } from "../core/defined.js";
 
-/** Sizes in bytes, times in milliseconds, the rest counts. */
+/** Sizes are in bytes and times in milliseconds. All other limits are counts. */
 export interface TransportLimits {
-  /** The largest single encoded Message that is sent or taken. */
+  /** Maximum size of one encoded Raft message, sent or received. */
   readonly maxMessageBytes: number;
-  /** An envelope is closed when it reaches this; a single larger message travels alone. */
+  /** An envelope is sent when it reaches this size. A larger message is sent alone. */
   readonly maxEnvelopeBytes: number;
   readonly maxEnvelopeMessages: number;
-  /** Of each queue to a peer: appends, and everything else. */
+  /** Maximum unacknowledged envelopes to one peer. Appends and other messages each have this limit. */
   readonly maxEnvelopesInFlight: number;
-  /** How long messages wait for the answer to an earlier envelope before they leave without it. */
+  /** How long messages wait for the response to an earlier envelope before they are sent anyway. */
   readonly envelopeSpacingMs: number;
   /**
-   * What may wait for one peer, appends and forwarded proposals; more is dropped and reported unreachable. Of one group: where
-   * several send, each may take as much as it leaves free of twice that.
+   * Maximum size of one group's appends and forwarded proposals that are queued for a peer. More are dropped, and the peer is reported
+   * unreachable. Several groups share twice this size, and each may use as much as it leaves free.
    */
   readonly maxQueuedAppendBytes: number;
-  /** What may wait for one peer beside appends: heartbeats, votes, answers. The oldest are dropped. Shared as `maxQueuedAppendBytes` is. */
+  /** Maximum other messages queued for a peer, such as heartbeats and votes. The oldest are dropped. Groups share it like `maxQueuedAppendBytes`. */
   readonly maxQueuedControlMessages: number;
-  /** Heartbeats among them, of each group: a newer one says all that an older one says. */
+  /** Maximum queued heartbeats of one group to a peer. A newer heartbeat supersedes an older one. */
   readonly maxQueuedHeartbeats: number;
-  /** How long one envelope may take, answer included. */
+  /** The deadline for sending an envelope and receiving its response. */
   readonly envelopeDeadlineMs: number;
-  /** TCP, TLS and HTTP/2 settings together. A frozen process accepts TCP but sends no settings. */
+  /** The deadline for the TCP, TLS and HTTP/2 handshakes together. A frozen process accepts TCP but sends no settings. */
   readonly connectTimeoutMs: number;
-  /** A session on which nothing was received for this long is asked for a sign of life. */
+  /** A session that has received nothing for this long sends a PING. */
   readonly pingIntervalMs: number;
   readonly pingTimeoutMs: number;
-  /** After a failed connect: fail at once for about this long, doubling up to the maximum, with jitter. */
+  /** After a failed connection attempt, calls fail at once for about this long. The time doubles up to `backoffMaxMs`, with jitter. */
   readonly backoffMinMs: number;
   readonly backoffMaxMs: number;
-  /** HTTP/2 flow control: per stream, and per session. */
+  /** The HTTP/2 flow-control window of a stream. `sessionWindowBytes` is that of a connection. */
   readonly streamWindowBytes: number;
   readonly sessionWindowBytes: number;
-  /** On one connection. Clients of other makes keep to one, with a stream for each watch; more than `streamResetBurst` cannot be ended at once. */
+  /** Maximum open streams on one connection. Many clients use one connection, with a stream for each watch. */
   readonly maxConcurrentStreams: number;
   /** Maximum memory that callers can make the listeners hold: headers, requests and unread responses. See docs/security.md. */
   readonly maxCallMemoryBytes: number;
   /** Maximum size of a response message, unless its route has a limit of its own. */
   readonly maxResponseBytes: number;
-  /** Of each listener; more are refused. */
+  /** Maximum connections of each listener. More are refused. */
   readonly maxConnections: number;
-  /** How long a connection may take until it has shown that it speaks the listener's protocol, TLS handshake included. */
+  /** The deadline for a new connection to complete its TLS handshake and send the first bytes of its protocol. */
   readonly handshakeTimeoutMs: number;
-  /** Connections that have not shown it yet; above it the oldest is closed. */
+  /** Maximum connections in their handshake. Above it, the oldest is closed. */
   readonly maxPendingHandshakes: number;
   /** How long an HTTP/1.1 connection may wait for its next request. Load balancers commonly keep theirs for 60 s. */
   readonly idleConnectionMs: number;
-  /** Calls that the client of one HTTP/2 connection may cancel at once, and per second from then on; more end the connection. */
+  /** How many calls a client may cancel at once on one HTTP/2 connection, and then `streamResetsPerSecond`. More end the connection. */
   readonly streamResetBurst: number;
   readonly streamResetsPerSecond: number;
-  /** `maxMessageBytes` counts where that is less. */
+  /** The size of the chunks in which a snapshot is sent, at most `maxMessageBytes`. */
   readonly snapshotChunkBytes: number;
   readonly maxSnapshotBytes: number;
-  /** At once, of all groups together; as many again that have at most 1 MiB. */
+  /** Maximum concurrent snapshot transfers across all groups. Snapshots up to 1 MiB have a separate limit of the same size. */
   readonly maxSnapshotSends: number;
-  /** The same. */
+  /** Like `maxSnapshotSends`, for snapshots that this process receives. */
   readonly maxSnapshotReceives: number;
-  /** A snapshot stream that moves nothing for this long is given up; what arrived is kept for a resume. */
+  /** A snapshot transfer that makes no progress for this long is cancelled. The received part is kept, so that it can resume. */
   readonly snapshotStallMs: number;
-  /** RateLimiter of all snapshots that are being sent together. Infinity: as fast as the receiver takes it. */
+  /** Maximum total rate of outgoing snapshots. Infinity means no limit. */
   readonly maxSnapshotBytesPerSecond: number;
-  /** Addresses remembered for nodes that the membership does not name (yet). */
+  /** Maximum addresses that are remembered for nodes outside the membership. */
   readonly maxLearnedAddresses: number;
-  /** Per peer, the same kind of failure is logged at most this often. */
+  /** Each kind of failure is logged at most once in this time for each peer. */
   readonly logIntervalMs: number;
-  /** `close()` waits this long for what is under way. */
+  /** How long `close()` waits for calls in flight. */
   readonly closeGraceMs: number;
   /** @deprecated Use `maxCallMemoryBytes`, which defaults to the sum of this (128 MiB) and `maxResponseBufferBytes` if either is set. */
   readonly maxRequestBufferBytes?: number;
@@ -130,7 +130,7 @@ export const DEFAULT_TRANSPORT_LIMITS: TransportLimits = Object.freeze({
   closeGraceMs: 1_000,
 });
 
-/** Timers and HTTP/2 hold numbers of 31 bits. Node fires a timer with a longer delay at once. */
+/** The largest value of a timer or an HTTP/2 setting. Node fires a timer with a longer delay at once. */
 export const MAX_31_BITS = 0x7fff_ffff;
 const OF_HTTP2: ReadonlySet<string> = new Set([
   "streamWindowBytes",
@@ -140,8 +140,8 @@ const OF_HTTP2: ReadonlySet<string> = new Set([
 ]);
 
 /**
- * The defaults with some of them replaced. Waits, and limits of HTTP/2, that are too long for their 31 bits become as long as they can.
- * @throws RangeError naming the limit that is no positive number, or two that contradict each other.
+ * Returns the defaults with the given changes. Times and HTTP/2 limits are capped at 2^31 - 1.
+ * @throws RangeError if a limit is not a positive number, or two limits contradict each other
  */
 export function transportLimits(changes: Partial<TransportLimits> = {}): TransportLimits {
   const given = defined(changes);
@@ -174,7 +174,7 @@ function isOldName(name: string): name is keyof typeof NEW_NAMES {
   return Object.hasOwn(NEW_NAMES, name);
 }
 
-/** The largest request body that a peer may send: one largest message, or one full envelope, and its framing. */
+/** Returns the size limit of a request: the largest message, a full envelope, and their framing. */
 export function maxRequestBytes(limits: TransportLimits): number {
   return Math.min(limits.maxMessageBytes + limits.maxEnvelopeBytes + 16 * KiB, MAX_31_BITS);
 }

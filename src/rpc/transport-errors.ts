@@ -1,17 +1,17 @@
-// Every way in which a call to a peer fails, as one table. Codes of connect-node are no use here: a killed peer
-// shows up as Canceled, a closing one as Internal.
+// Classifies the ways in which a call to a peer can fail. The codes of connect-node do not help here: a killed peer shows up as
+// Canceled, and one that is shutting down as Internal.
 //
-// | class | what is seen on the socket | taken in by the peer? | what follows |
+// | class | symptom | did the peer accept the call? | consequence |
 // | --- | --- | --- | --- |
 // | `refused` | ECONNREFUSED, name or route not found, no HTTP/2 there, or still backing off from that | no | back off |
 // | `closing` | GOAWAY or REFUSED_STREAM: the peer is shutting down | no | repeated once on a new session |
 // | `killed` | the session ended while the call was open | unknown | back off |
 // | `reset` | ECONNRESET, EPIPE, or the stream was reset | unknown | back off if the session is gone |
-// | `frozen` | no PING answer, no HTTP/2 settings after connecting | unknown | session destroyed, back off |
-// | `deadline` | no answer in time on a session that is alive | unknown | session kept |
-// | `tooLarge` | larger than a limit, here or there | no | logged: limits differ between nodes |
-// | `busy` | the peer's inbox, or its snapshot slots, are full | no | Raft repeats |
-// | `rejected` | the peer answered with another error | no | logged with its words |
+// | `frozen` | no PING response, or no HTTP/2 settings after connecting | unknown | session destroyed, back off |
+// | `deadline` | no response in time on a live session | unknown | session kept |
+// | `tooLarge` | a size limit of either side is exceeded | no | logged: limits differ between nodes |
+// | `busy` | the peer's inbox or its snapshot slots are full | no | Raft retries |
+// | `rejected` | the peer responded with another error | no | logged with its message |
 // | `stopped` | this transport is closing, or the peer left the membership | unknown | nothing |
 
 import { Code, ConnectError } from "@connectrpc/connect";
@@ -29,10 +29,10 @@ export type FailureClass =
   | "rejected"
   | "stopped";
 
-/** `ErrorDetail.reason` of an answer that means "not now": the inbox, or every snapshot slot, is taken. */
+/** The `ErrorDetail.reason` for a full inbox, or for snapshot slots that are all taken. The sender should retry later. */
 export const BUSY_REASON = "busy";
 
-/** A call that failed, classified where it was seen. */
+/** A failed call, classified where the failure was detected. */
 export class TransportError extends Error {
   override readonly name = "TransportError";
   constructor(
@@ -44,14 +44,14 @@ export class TransportError extends Error {
   }
 }
 
-/** What an earlier attempt failed of, told again instead of trying: the reason may have gone since. */
+/** Repeats the failure of an earlier attempt during backoff. Its cause may no longer exist. */
 export class EarlierFailure extends TransportError {
   constructor(earlier: TransportError) {
     super(earlier.failure, earlier.message, earlier);
   }
 }
 
-/** The deadline passed while the call waited for a connection, or for room on it: the peer has seen nothing of it. */
+/** The deadline passed while the call waited for a connection or for capacity. The peer has not received it. */
 export class DeadlineBeforeSending extends TransportError {
   constructor(deadlineMs: number) {
     super("deadline", `the call could not be sent within ${deadlineMs} ms`);
@@ -78,15 +78,15 @@ const BY_NODE_CODE: ReadonlyMap<string, FailureClass> = new Map([
 const NGHTTP2_REFUSED_STREAM = 7;
 const NGHTTP2_CANCEL = 8;
 
-/** For a stream that was closed without a complete answer. */
+/** Classifies a stream that closed without a complete response. */
 export function classifyReset(resetCode: number): FailureClass {
   if (resetCode === NGHTTP2_REFUSED_STREAM) return "closing";
-  // Node closes the streams of a session that ended with CANCEL; a peer that means it answers with an error.
+  // Node closes the streams of a lost session with CANCEL. A peer that cancels a call responds with an error instead.
   if (resetCode === NGHTTP2_CANCEL || resetCode === 0) return "killed";
   return "reset";
 }
 
-/** Finds the class of anything that a call threw, by its causes first and by its Connect code last. */
+/** Classifies anything that a call threw, first by its causes and then by its Connect code. */
 export function classifyFailure(error: unknown): FailureClass {
   const chain = causesOf(error);
   for (const cause of chain) {
@@ -115,12 +115,12 @@ const CODE_OF_FAILURE: Readonly<Partial<Record<FailureClass, Code>>> = {
   rejected: Code.Internal,
 };
 
-/** For callers that know Connect's errors alone: the code of a call that got no answer. */
+/** Returns the Connect code for a call that got no response. */
 export function codeOfFailure(error: unknown): Code {
   return (error instanceof TransportError && CODE_OF_FAILURE[error.failure]) || Code.Unavailable;
 }
 
-/** The other way round: what an answer that is an error says of the call. */
+/** Classifies an error that the peer responded with. */
 function classifyConnectError(error: ConnectError): FailureClass {
   switch (error.code) {
     case Code.ResourceExhausted:
@@ -154,7 +154,7 @@ const NO_TLS_THERE = "it does not speak TLS: all nodes of a cluster have certifi
 const CERTIFICATE_REQUIRED = "it asks for a certificate: show one that its authority has signed";
 const UNKNOWN_AUTHORITY = "its certificate is signed by an authority that is not among those trusted here";
 
-/** What TLS failed of, in words that say what to do: OpenSSL's own name a line of its source. */
+/** Replaces OpenSSL's messages, which name a line of its source, with ones that say what to do. */
 const TLS_SENTENCES: ReadonlyMap<string, string> = new Map([
   ["ERR_SSL_WRONG_VERSION_NUMBER", NO_TLS_THERE],
   ["ERR_SSL_PACKET_LENGTH_TOO_LONG", NO_TLS_THERE],
@@ -174,7 +174,7 @@ const TLS_SENTENCES: ReadonlyMap<string, string> = new Map([
   ["CERT_HAS_EXPIRED", "its certificate has expired"],
 ]);
 
-/** Two ends whose certificates or protocols do not fit each other: waiting does not help, only a change at one of them. */
+/** Returns whether the certificates or protocols of the two ends are incompatible. Retrying does not help then. */
 export function isTlsMismatch(error: unknown): boolean {
   const chain = causesOf(error);
   if (chain.some((cause) => cause instanceof EarlierFailure)) return false;
@@ -186,7 +186,7 @@ export function isTlsMismatch(error: unknown): boolean {
   );
 }
 
-/** One line about anything that was thrown. */
+/** Describes anything that was thrown in one line. */
 export function describeError(error: unknown): string {
   if (!(error instanceof Error)) return String(error);
   const code = "code" in error && typeof error.code === "string" ? error.code : "";

@@ -1,4 +1,4 @@
-// The sending half of the network for a process with one group.
+// The sending side of the network for a process with one group.
 
 import type { PeerInbox, PeerTransport, SnapshotStore } from "../node/ports.js";
 import { addressProblem } from "./headers.js";
@@ -16,8 +16,8 @@ export interface ConnectPeerTransport
     Pick<HostTransport, "metrics" | "learnAddress" | "observeIncarnation"> {}
 
 /**
- * Connects to peers as messages to them come up.
- * @throws RangeError when a limit makes no sense, or the advertised address is no `host:port`.
+ * Creates a transport that connects to each peer when it first has a message for it.
+ * @throws RangeError if a limit is invalid, or the advertised address is not `host:port`
  */
 export function createConnectTransport(options: ConnectTransportOptions): ConnectPeerTransport {
   const { inbox, snapshots, identityHeader = options.introduction } = options;

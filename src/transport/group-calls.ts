@@ -1,4 +1,4 @@
-// Calls of other nodes to one group: membership changes and commands that are to be proposed here. Calls to another group than 0
+// Serves the calls that other nodes make to one group: membership changes and forwarded commands. Calls to a group other than 0
 // name it in the header `raft-group`.
 
 import { create, fromBinary } from "@bufbuild/protobuf";
@@ -22,17 +22,17 @@ export interface GroupRoutesOptions extends SenderChecksOptions {
   /** Counts the senders that were rejected. */
   readonly received?: ReceivedMetrics | undefined;
   /**
-   * Proposes an encoded ConfChangeV2, resolves with the encoded ConfState that holds once it is applied. What it
-   * throws is the caller's answer. Absent: SendRaftConfChange is not served.
+   * Proposes an encoded ConfChangeV2, and resolves with the encoded ConfState once it is applied. The caller gets any
+   * error that it throws. Without it, SendRaftConfChange is not served.
    */
   readonly proposeConfChange?: ((change: Uint8Array, signal: AbortSignal) => Promise<Uint8Array>) | undefined;
-  /** Does a command that another node sends on. What it throws is the caller's answer. Absent: SendRaftCommand is not served. */
+  /** Runs a command that another node has forwarded. The caller gets any error that it throws. Without it, SendRaftCommand is not served. */
   readonly takeCommand?:
     | ((request: WriteRequest, context: HandlerContext) => Promise<WriteResponse>)
     | undefined;
 }
 
-/** What a group serves to its members, beside the messages that come for all groups together. */
+/** Returns the routes that one group serves to its members. Raft messages arrive separately, for all groups together. */
 export function groupRoutes(options: GroupRoutesOptions): (router: ConnectRouter) => void {
   const { inbox, proposeConfChange, takeCommand } = options;
   const checks = new SenderChecks(options, options.received ?? new ReceivedMetrics());

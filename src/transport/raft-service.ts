@@ -1,4 +1,4 @@
-// The receiving half of the network for a process with one group.
+// The receiving side of the network for a process with one group.
 
 import type { ConnectError, ConnectRouter } from "@connectrpc/connect";
 import type { NodeId } from "../core/types.js";
@@ -17,7 +17,7 @@ export interface RaftServiceOptions
   readonly objection?: ((id: NodeId, introduction: string) => string | ConnectError | undefined) | undefined;
 }
 
-/** Routes for `listenHttp2`, which also serves the exchanges by which peers send. */
+/** Returns the routes that serve peers. Pass them to `listenHttp2`, which also serves the exchanges that peers use. */
 export function raftRoutes(options: RaftServiceOptions): (router: ConnectRouter) => void {
   const { inbox, snapshots, verifyPeer = options.objection } = options;
   const group: OpenGroup = { id: 0n, inbox, snapshots, tasks: new Set() };

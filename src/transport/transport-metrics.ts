@@ -1,90 +1,90 @@
-// What the transport counts, per peer and per RPC. Plain numbers that only grow, except where a field says "now";
-// counters of a peer begin anew when its address changes, as they do when the process restarts.
+// The metrics of the transport, per peer and per RPC. Counters only grow, except that those of a peer restart from zero when its
+// address changes.
 
 import { Code, ConnectError } from "@connectrpc/connect";
 import type { NodeId } from "../core/types.js";
 import type { Clock } from "../node/ports.js";
 import { classifyFailure, type FailureClass } from "../rpc/transport-errors.js";
 
-/** From 0.1 ms, doubling, as etcd's peer round trips are counted. */
+/** The bounds start at 0.1 ms and double, like those of etcd's peer round trips. */
 export const ROUND_TRIP_BOUNDS_MS: readonly number[] = Array.from(
   { length: 16 },
   (_, power) => 0.1 * 2 ** power,
 );
 
-/** How many values fell at or below each bound. */
+/** A histogram of durations. */
 export interface DurationHistogramView {
   readonly boundsMs: readonly number[];
-  /** One more than bounds: the last counts what lies above all of them. Not cumulative. */
+  /** The count of each bucket, not cumulative. The last one counts the values above all bounds. */
   readonly counts: readonly number[];
   readonly count: number;
   readonly sumMs: number;
   readonly maxMs: number;
 }
 
-/** One RPC, as its caller sees it. */
+/** The metrics of one RPC on the caller's side. */
 export interface RpcMetricsView {
-  /** Ended, well or not. */
+  /** Completed calls, successful or not. */
   readonly calls: number;
-  /** Those that ended badly, by class; see the table in `transport-errors.ts`. */
+  /** Failed calls by their `FailureClass`. */
   readonly failures: Readonly<Partial<Record<FailureClass, number>>>;
-  /** Now. */
+  /** Calls currently in flight. */
   readonly inFlight: number;
-  /** Raft messages that arrived. */
+  /** Raft messages that were delivered. */
   readonly messages: number;
-  /** Bodies that were sent and arrived; of a snapshot, every chunk that was handed to the connection. */
+  /** The size of delivered requests. For a snapshot, every chunk that was written to the connection counts. */
   readonly bytes: number;
   /**
-   * From the call to its answer, for calls that were answered well and at once, as heartbeats are: the round trip, and the
+   * The duration of successful calls whose response was not deferred, such as heartbeats. It includes the round trip and the
    * peer's work.
    */
   readonly duration: DurationHistogramView;
 }
 
-/** One peer to which this node has sent something since it is at this address. */
+/** The metrics of a peer to which this node has sent something at its current address. */
 export interface PeerMetricsView {
   readonly id: NodeId;
   readonly address: string;
-  /** There is an HTTP/2 session, now. */
+  /** Whether there is currently an HTTP/2 session. */
   readonly connected: boolean;
-  /** Its process lives, now: see `PeerLiveness`. Undefined: no group wants to know. */
+  /** Whether its process is currently alive: see `PeerLiveness`. Undefined if no group watches it. */
   readonly isAlive?: boolean | undefined;
-  /** Messages that wait to be sent, now. */
+  /** Messages that are currently queued. */
   readonly queued: number;
   readonly queuedBytes: number;
-  /** Messages in envelopes that are under way, now. */
+  /** Messages in envelopes that are currently in flight. */
   readonly inFlight: number;
-  /** Messages that were given up: a queue was full, they were too large, or the envelope before them failed. */
+  /** Messages that were dropped because a queue was full, they were too large, or the previous envelope failed. */
   readonly droppedMessages: number;
-  /** Heartbeats that did not arrive, or gave way to newer ones before they were sent. */
+  /** Heartbeats that were not delivered, or were replaced by newer ones before they were sent. */
   readonly lostHeartbeats: number;
-  /** A snapshot waits for its turn or is being sent, now. */
+  /** Whether a snapshot is currently queued or being sent. */
   readonly sendingSnapshot: boolean;
   readonly sendRaftMessage: RpcMetricsView;
   readonly installSnapshot: RpcMetricsView;
-  /** Everything that went wrong with this peer, also before a call was made. */
+  /** All failures with this peer, including those before a call was made. */
   readonly failures: Readonly<Partial<Record<FailureClass, number>>>;
   readonly lastError: string | undefined;
 }
 
-/** One RPC, as its receiver sees it. */
+/** The metrics of one RPC on the receiver's side. */
 export interface ReceivedRpcView {
-  /** Ended, well or not. */
+  /** Completed calls, successful or not. */
   readonly calls: number;
   /**
-   * Those that were answered with an error, by the name of its Connect code; of a call for several groups, each that did not take
-   * its messages in.
+   * Refused calls by the name of their Connect code. In a call for several groups, each group that refuses its messages
+   * counts once.
    */
   readonly refusals: Readonly<Record<string, number>>;
-  /** Now. */
+  /** Calls currently in flight. */
   readonly inFlight: number;
-  /** Raft messages that were taken in. */
+  /** Raft messages that were accepted. */
   readonly messages: number;
-  /** Bodies that arrived, whether or not they were taken in. */
+  /** The size of received requests, accepted or not. */
   readonly bytes: number;
 }
 
-/** One node that has been accepted. */
+/** The metrics of the calls from one accepted node. */
 export interface ReceivedMetricsView {
   readonly from: NodeId;
   readonly sendRaftMessage: ReceivedRpcView;
@@ -92,7 +92,7 @@ export interface ReceivedMetricsView {
 }
 
 /**
- * Everything, as of now; a copy. What operators know from etcd:
+ * A copy of all current metrics. They correspond to those of etcd:
  *
  * | etcd | here |
  * | --- | --- |
@@ -108,13 +108,13 @@ export interface ReceivedMetricsView {
  * | `etcd_network_snapshot_receive_{success,failures,inflights_total}` | `received[].installSnapshot` |
  */
 export interface TransportMetricsView {
-  /** In id order. */
+  /** Ordered by id. */
   readonly peers: readonly PeerMetricsView[];
-  /** The sum over all peers, and over those that have gone or moved. */
+  /** The sum over all peers, including those that were removed or have moved. */
   readonly lostHeartbeats: number;
-  /** In id order; nodes that were accepted, at most 256 of them. */
+  /** The accepted senders, at most 256, ordered by id. */
   readonly received: readonly ReceivedMetricsView[];
-  /** Requests whose sender was not accepted: of another cluster, not a member, no certificate; by the Connect code's name. */
+  /** Requests from senders that were not accepted, such as non-members, by the name of the Connect code. */
   readonly rejectedRequests: Readonly<Record<string, number>>;
   /** @deprecated the old name of `rejectedRequests` */
   readonly refusedAtTheDoor: Readonly<Record<string, number>>;
@@ -162,7 +162,7 @@ export class RpcMetrics {
     private readonly classify: (error: unknown) => FailureClass = classifyFailure,
   ) {}
 
-  /** Settles as the call does. @param isPrompt false: the answer may take its time, which says nothing about the way to the peer */
+  /** Measures a call, and settles like it. @param isPrompt false if the response may be deferred, so that its duration is not recorded */
   async measure<T>(call: () => Promise<T>, isPrompt = true): Promise<T> {
     const startedAtMs = this.clock.nowMs();
     this.#inFlight += 1;
@@ -208,14 +208,14 @@ export class ReceivedRpc {
     this.#inFlight += 1;
   }
 
-  /** @param error what the sender is answered with, if it is an error. */
+  /** @param error the error that the sender gets, if any */
   end(error?: unknown): void {
     this.#inFlight -= 1;
     this.#calls += 1;
     if (error !== undefined) addOne(this.#refusals, codeName(error));
   }
 
-  /** One of the groups that the call is for did not take its messages in. */
+  /** Counts a group that refused its messages. */
   refuse(error: unknown): void {
     addOne(this.#refusals, codeName(error));
   }
@@ -239,12 +239,12 @@ export class ReceivedRpc {
   }
 }
 
-/** Counts what arrives, by sender; bounded, because ids come from outside. */
+/** Counts received calls by sender. The number of senders is limited, because their ids come from the network. */
 export class ReceivedMetrics {
   readonly #senders = new Map<NodeId, { sendRaftMessage: ReceivedRpc; installSnapshot: ReceivedRpc }>();
   readonly #rejectedRequests = new Map<string, number>();
 
-  /** Of a sender that was accepted. */
+  /** Returns the counters of an accepted sender. */
   from(id: NodeId): { readonly sendRaftMessage: ReceivedRpc; readonly installSnapshot: ReceivedRpc } {
     const known = this.#senders.get(id);
     if (known !== undefined) return known;

@@ -1,5 +1,5 @@
-// A HandlerContext whose parts are made when they are asked for: most calls ask for none of them, and signals and
-// header objects are most of what connect-es spends on a small call.
+// A HandlerContext that creates its parts on first use. Most calls use none of them, and signals and header objects are most of
+// what connect-es spends on a small call.
 
 import type { IncomingHttpHeaders } from "node:http2";
 import type { DescMethod, DescService } from "@bufbuild/protobuf";
@@ -7,20 +7,20 @@ import { Code, ConnectError, type ContextValues, type HandlerContext } from "@co
 import type { CallEnding, Cancel, LazyCallContext } from "../../node/ports.js";
 import { onAbortOf } from "../../util/shared-signal.js";
 import { MAX_31_BITS } from "../limits.js";
-import { type GuardedCall, shownBy } from "./call-guard.js";
+import { credentialsOf, type GuardedCall } from "./call-guard.js";
 import { type Connection, valuesOf } from "./connection.js";
 
-/** One for all calls: a reason that is made anew for each, stack trace included, costs more than the rest of ending it. */
+/** Shared by all calls, because an error with its stack trace costs more than the rest of ending a call. */
 const CALL_OVER = new ConnectError("the call has ended", Code.Canceled);
 export const CLIENT_LEFT = new ConnectError("the client ended the call", Code.Canceled);
 
 export interface CallContextInit {
   readonly method: DescMethod;
   readonly protocolName: "connect" | "grpc" | "grpc-web";
-  /** Ends when the call is given up. */
+  /** Ends when the call is cancelled. */
   readonly caller: CallEnding;
   readonly headers: IncomingHttpHeaders;
-  /** The same for the web, where several calls share them. */
+  /** Returns the same headers as a `Headers` object, if several calls share one. */
   readonly requestHeader?: (() => Headers) | undefined;
   readonly deadlineMs: number | undefined;
   readonly shutdownSignal: AbortSignal;
@@ -39,7 +39,7 @@ export class CallContext implements HandlerContext, LazyCallContext, CallEnding 
   #values: ContextValues | undefined;
   #controller: AbortController | undefined;
   #unlink: Cancel | undefined;
-  /** Why the call is over; undefined: it is not. */
+  /** The reason why the call has finished. Undefined while it runs. */
   #finishedWith: unknown;
 
   constructor(init: CallContextInit) {
@@ -78,7 +78,7 @@ export class CallContext implements HandlerContext, LazyCallContext, CallEnding 
     return this.#responseTrailer;
   }
 
-  /** Without making them. */
+  /** The response headers, or undefined if the handler has not used them. */
   get headersSet(): Headers | undefined {
     return this.#responseHeader;
   }
@@ -97,13 +97,13 @@ export class CallContext implements HandlerContext, LazyCallContext, CallEnding 
     return this.#controller.signal;
   }
 
-  /** What a guard is given. */
+  /** The call as the guard sees it. */
   get guarded(): GuardedCall {
     const { method, connection, headers } = this.#init;
     return {
       method,
       connection,
-      authorization: shownBy(headers.authorization, headers["token"]),
+      authorization: credentialsOf(headers.authorization, headers["token"]),
       host: headers.host,
     };
   }
@@ -144,7 +144,7 @@ export class CallContext implements HandlerContext, LazyCallContext, CallEnding 
     };
   }
 
-  /** The call is over. */
+  /** Aborts the signal, and removes its listeners and timer. */
   finish(reason?: unknown): void {
     this.#unlink?.();
     this.#finishedWith = reason ?? CALL_OVER;
@@ -154,7 +154,7 @@ export class CallContext implements HandlerContext, LazyCallContext, CallEnding 
   #link(): AbortController {
     const controller = new AbortController();
     if (this.#finishedWith !== undefined) {
-      // Nothing would take its listeners and its timer away again.
+      // Listeners and a timer that were added now would never be removed.
       controller.abort(this.#finishedWith);
       return controller;
     }
@@ -168,7 +168,7 @@ export class CallContext implements HandlerContext, LazyCallContext, CallEnding 
     const cancelShutdown = onAbortOf(shutdownSignal, onShutdown);
     const cancelEnd = caller.onEnd(onEnd);
     const remainingMs = this.timeoutMs();
-    // A longer deadline is none.
+    // A deadline that does not fit into a timer is ignored.
     const timer =
       remainingMs === undefined || remainingMs > MAX_31_BITS
         ? undefined
@@ -182,7 +182,7 @@ export class CallContext implements HandlerContext, LazyCallContext, CallEnding 
   }
 }
 
-/** HTTP/2 request headers as the web's; pseudo headers are left out. */
+/** Converts HTTP/2 request headers to a `Headers` object, without pseudo-headers. */
 export function webHeaders(headers: IncomingHttpHeaders): Headers {
   const result = new Headers();
   for (const [name, value] of Object.entries(headers)) {

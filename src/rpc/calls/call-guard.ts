@@ -13,19 +13,19 @@ import { type Connection, connectionKey } from "./connection.js";
 export interface GuardedCall {
   readonly method: DescMethod;
   readonly connection: Connection;
-  /** The header of this name; undefined: there is none. */
+  /** The credentials from the `authorization` or `token` header, if any. */
   readonly authorization: string | undefined;
-  /** The same of this one: by which name an HTTP/1.1 client reached the node. */
+  /** The `host` header: the name by which an HTTP/1.1 client reached the node. */
   readonly host: string | undefined;
 }
 
-/** A call that was accepted. */
+/** The permission of an accepted call. */
 export interface Admission {
   /** The method needs no credentials, as a login does. Its requests must be small. Default false. */
   readonly isUnauthenticated?: boolean;
-  /** Authorizes each message of the request, before it is served. Absent: all are accepted. @throws ConnectError */
+  /** Authorizes each request message before it is served. Default: all are accepted. @throws ConnectError */
   readonly authorizeRequest?: (request: Message) => void;
-  /** Tells once, with what the caller is to get, when the permission is withdrawn. Returns how to stop that. */
+  /** Calls the listener once, with the error for the caller, if the permission is withdrawn. Returns a function that unsubscribes. */
   onWithdrawn(listener: (error: ConnectError) => void): () => void;
 }
 
@@ -33,17 +33,17 @@ export interface Admission {
 export const UNAUTHENTICATED: Admission = { isUnauthenticated: true, onWithdrawn: () => () => {} };
 
 /**
- * Accepts a call, or throws the ConnectError that the caller is to get. Undefined: nothing can withdraw it. A promise, which is rare:
- * it has to find out first.
- * @param requestBytes that are here already, and are held for as long as the guard takes. Default: none
+ * Accepts a call, or throws the ConnectError for the caller. It returns undefined if the permission needs no further checks, and a
+ * promise in the rare case that it cannot decide at once.
+ * @param requestBytes the part of the request that stays in memory while the guard decides. Default 0
  */
 export type CallGuard = (
   call: GuardedCall,
   requestBytes?: number,
 ) => Admission | undefined | Promise<Admission | undefined>;
 
-/** @param token some of etcd's clients show theirs in a header of this name, others in `authorization`, without a word before it */
-export function shownBy(
+/** Returns the credentials of a request. etcd's clients send a bare token, in either the `token` or the `authorization` header. */
+export function credentialsOf(
   authorization: string | null | undefined,
   token: string | readonly string[] | null | undefined,
 ): string | undefined {
@@ -51,7 +51,7 @@ export function shownBy(
   return shown === undefined || shown.includes(" ") ? shown : `Bearer ${shown}`;
 }
 
-/** What a guard is given of a call that connect-es has framed. */
+/** Converts a request of connect-es to the form that the guard takes. */
 export function guardedCall({
   method,
   contextValues,
@@ -64,7 +64,7 @@ export function guardedCall({
   return { method, ...shownWith({ contextValues, header }) };
 }
 
-/** What a caller shows of itself. */
+/** Returns the connection and the credentials of a caller. */
 export function shownWith({
   contextValues,
   header,
@@ -74,12 +74,12 @@ export function shownWith({
 }): Omit<GuardedCall, "method"> {
   return {
     connection: (contextValues ?? createContextValues()).get(connectionKey),
-    authorization: shownBy(header.get("authorization"), header.get("token")),
+    authorization: credentialsOf(header.get("authorization"), header.get("token")),
     host: header.get("host") ?? undefined,
   };
 }
 
-/** The guard as the outermost of a router's interceptors. */
+/** Wraps the guard as an interceptor, which must be the outermost one. */
 export function guardInterceptor(guard: CallGuard): Interceptor {
   return (next) => async (request) => {
     const admission = await guard(guardedCall(request));
@@ -88,13 +88,13 @@ export function guardInterceptor(guard: CallGuard): Interceptor {
       admission.authorizeRequest?.(request.message);
       return next(request);
     }
-    // From now on, not from the first answer on: the client may take its time to end its request.
+    // The permission is watched from now on, because the client may take long to finish its request.
     const permission = new StreamPermission(admission);
     try {
       const response = await next({ ...request, message: permission.requests(request.message) });
-      // A single answer says what became of a request that was taken in whole: withheld, it would count as not applied.
+      // A single response says what became of the complete request. Withholding it would suggest that nothing was applied.
       if (response.stream && request.method.methodKind !== "client_streaming")
-        return { ...response, message: permission.answers(response.message) };
+        return { ...response, message: permission.responses(response.message) };
       permission.forget();
       return response;
     } catch (error) {
@@ -104,12 +104,12 @@ export function guardInterceptor(guard: CallGuard): Interceptor {
   };
 }
 
-/** Of one stream: once it is withdrawn, the handler gets nothing more of the request, and the caller nothing more of the answer. */
+/** Stops both directions of a stream when its permission is withdrawn. */
 class StreamPermission {
   readonly #authorizeRequest: Admission["authorizeRequest"];
   #withdrawn: ConnectError | undefined;
   #endWait: (error: ConnectError) => void = () => {};
-  /** There is no listener any more. */
+  /** Stops watching the permission. */
   readonly forget: () => void;
 
   constructor(admission: Admission) {
@@ -120,7 +120,7 @@ class StreamPermission {
     });
   }
 
-  /** Fails also at the end of the request: some handlers begin only then. */
+  /** Checks at the end of the request too, because some handlers start only then. */
   async *requests<T extends Message>(messages: AsyncIterable<T>): AsyncGenerator<T> {
     for await (const message of messages) {
       if (this.#withdrawn !== undefined) throw this.#withdrawn;
@@ -130,8 +130,8 @@ class StreamPermission {
     if (this.#withdrawn !== undefined) throw this.#withdrawn;
   }
 
-  /** Ends with the guard's error as soon as the permission is withdrawn, also while the stream waits for a message. */
-  async *answers<T>(messages: AsyncIterable<T>): AsyncGenerator<T> {
+  /** Fails as soon as the permission is withdrawn, even while it waits for a message. */
+  async *responses<T>(messages: AsyncIterable<T>): AsyncGenerator<T> {
     const iterator = messages[Symbol.asyncIterator]();
     let ended = false;
     try {
@@ -149,7 +149,7 @@ class StreamPermission {
       }
     } finally {
       this.forget();
-      // It may be waiting for its next message: the end of the call, which follows, wakes it.
+      // Not awaited: the handler may be waiting for its next message until the call ends.
       if (!ended) void iterator.return?.().catch(() => {});
     }
   }

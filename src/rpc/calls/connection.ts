@@ -1,4 +1,4 @@
-// What is known about the other end of a connection, for authorization that needs more than headers.
+// Describes the client of a connection, for authorization that needs more than headers.
 
 import { isIPv6, type Socket } from "node:net";
 import { type PeerCertificate, TLSSocket } from "node:tls";
@@ -21,12 +21,12 @@ const UNKNOWN: Connection = {
   certificateNames: [],
 };
 
-/** Set on every call that came through a listener of this folder. */
+/** The context value that holds the connection of a call. */
 export const connectionKey = createContextKey<Connection>(UNKNOWN, { description: "connection" });
 
 const known = new WeakMap<object, Connection>();
 
-/** `owner` lives as long as the connection; what is found out is kept with it. */
+/** Inspects the socket once, and caches the result for as long as `owner` lives. */
 export function connectionOf(owner: object, socketOf: () => Socket | undefined): Connection {
   let connection = known.get(owner);
   if (connection === undefined) {
@@ -41,7 +41,7 @@ export function valuesOf(connection: Connection): ContextValues {
 }
 
 export function isLoopback(address: string): boolean {
-  // Asked for every call, and the pattern of IPv6 is a long one.
+  // A shortcut: this runs for every call, and `isIPv6` is slow.
   if (address.startsWith("127.")) return true;
   const plain = isIPv6(address) ? address.replace(/^::ffff:/i, "") : address;
   return plain === "::1" || plain.startsWith("127.");
@@ -63,7 +63,7 @@ function inspect(socketOf: () => Socket | undefined): Connection {
       certificateNames: certificate === undefined ? [] : namesOf(certificate),
     };
   } catch {
-    // A socket that was unbound from its session meanwhile throws when it is looked at.
+    // The getters of a socket throw once it has been detached from its session.
     return UNKNOWN;
   }
 }
@@ -75,7 +75,7 @@ function verifiedCertificate(socket: TLSSocket): PeerCertificate | undefined {
   return isCertificate(certificate) ? certificate : undefined;
 }
 
-/** Without one, Node hands out an empty object. */
+/** Node returns an empty object if there is no certificate. */
 function isCertificate(certificate: Partial<PeerCertificate>): certificate is PeerCertificate {
   return certificate.raw !== undefined;
 }

@@ -1,4 +1,4 @@
-// One stream of CallService.Exchange from the client's side: sends calls on it and gives each the answer that comes back.
+// The client side of one CallService.Exchange stream. It sends calls, and matches the responses to them.
 
 import type { ClientHttp2Stream } from "node:http2";
 import { fromBinary } from "@bufbuild/protobuf";
@@ -18,29 +18,29 @@ import type { PendingCall } from "./pending-call.js";
 export interface CallStreamOptions {
   readonly source: StreamSource;
   readonly clock: Clock;
-  /** Of one answer. */
+  /** The size limit of one response. */
   readonly maxResponseBytes: number;
 }
 
-/** That a stream was opened with: calls that have this very object do not repeat them. */
+/** The headers that a stream was opened with. Calls that use the same object do not repeat them. */
 export type StreamHeaders = Readonly<Record<string, string>> | undefined;
 
 interface CallStreamEvents {
-  /** Calls that wait can go: on this stream, or on another one if it is of no more use. */
-  readonly onRoom: () => void;
-  /** The peer does not serve exchanges; with the status of its answer, and the calls that were sent. */
+  /** Waiting calls can be sent: on this stream, or on a new one if this one is no longer usable. */
+  readonly onCapacity: () => void;
+  /** The peer does not serve exchanges. Receives the HTTP status and the calls that were sent. */
   readonly onRefused: (status: number, calls: readonly PendingCall[]) => void;
 }
 
 export const EXCHANGE_CONTENT_TYPE = "application/connect+proto";
 
-/** One stream, and the calls on it that have no answer yet. */
+/** One stream and its calls in flight. */
 export class CallStream {
   readonly #underWay = new RingMap<PendingCall>();
   readonly #reader: FrameReader;
   #heardAtMs: number;
   #isStuck = false;
-  /** The largest message that was sent, and the first call in it. */
+  /** The size of the largest message that was sent, and its first call. */
   #largest = { bytes: 0, id: 0 };
 
   constructor(
@@ -49,7 +49,7 @@ export class CallStream {
     readonly streamHeaders: StreamHeaders,
     private readonly events: CallStreamEvents,
   ) {
-    const { onRoom, onRefused } = events;
+    const { onCapacity, onRefused } = events;
     this.#reader = new FrameReader(options.maxResponseBytes + MAX_SHARED_BYTES);
     this.#heardAtMs = options.clock.nowMs();
     stream.on("error", (error) => this.#fail(error));
@@ -60,29 +60,29 @@ export class CallStream {
       stream.close(NGHTTP2_CANCEL);
     });
     stream.on("data", (piece: Buffer) => this.#receive(piece));
-    stream.on("drain", onRoom);
-    // This side's half would stay open.
+    stream.on("drain", onCapacity);
+    // Otherwise the client's half of the stream would stay open.
     stream.on("end", () => stream.close(NGHTTP2_CANCEL));
     stream.on("close", () => {
       this.#fail(noResponse(stream));
-      // It will never drain.
-      onRoom();
+      // A closed stream never emits `drain`.
+      onCapacity();
     });
   }
 
-  /** For calls that have not been sent yet. */
+  /** Whether new calls may be sent on this stream. */
   get isUsable(): boolean {
     const { stream, options } = this;
     const isOpen = !stream.writableEnded && !stream.closed && !stream.destroyed;
     return isOpen && !this.#isStuck && options.source.isCurrent(stream);
   }
 
-  /** The peer does not read as fast as this side writes. */
+  /** Whether the peer reads more slowly than this side writes. */
   get isFull(): boolean {
     return this.stream.writableNeedDrain;
   }
 
-  /** In one message. */
+  /** Sends the calls in one message. */
   send(calls: readonly PendingCall[]): void {
     const sentAtMs = this.options.clock.nowMs();
     for (const call of calls) {
@@ -102,21 +102,21 @@ export class CallStream {
     this.stream.uncork();
   }
 
-  /** No further call is sent; the peer ends the stream when it has answered the last one. */
+  /** Sends no further calls. The peer ends the stream after its last response. */
   finish(): void {
     this.stream.end();
   }
 
-  /** The call was given up. */
+  /** Handles a call that was cancelled or has timed out. */
   #abandon({ id }: PendingCall, timedOut: boolean, sentAtMs: number): void {
     if (!this.#underWay.delete(id)) return;
     // The peer knows the deadline.
     if (!timedOut && !this.stream.writableEnded) this.#write(encodeRequest([], [id]));
-    // Nothing at all was heard since: the next calls had better take another stream.
+    // Nothing was received since the call was sent, so later calls use a new stream.
     if (timedOut && this.#heardAtMs < sentAtMs) this.#isStuck = true;
     if (!this.#isStuck) return;
     if (this.#underWay.size === 0) this.stream.close(NGHTTP2_CANCEL);
-    this.events.onRoom();
+    this.events.onCapacity();
   }
 
   #receive(piece: Buffer): void {
@@ -129,7 +129,7 @@ export class CallStream {
       }
     } catch (error) {
       const reason = messageOf(error);
-      this.#giveUp(new TransportError("rejected", `the peer's responses cannot be read: ${reason}`, error));
+      this.#abort(new TransportError("rejected", `the peer's responses cannot be read: ${reason}`, error));
     }
   }
 
@@ -138,30 +138,30 @@ export class CallStream {
       const call = this.#underWay.get(id);
       if (failed) call?.fail(connectErrorOf(fromBinary(CallErrorSchema, body)));
       else call?.succeed(body);
-      // Not earlier: if its error cannot be read, it fails with the stream.
+      // The call is removed only now, so that it fails with the stream if its error cannot be decoded.
       this.#underWay.delete(id);
     }
   }
 
-  /** The peer answers nothing more. */
+  /** Handles the end of the peer's responses. */
   #end(error: ConnectError | undefined): void {
     for (const call of this.#takeAll()) call.fail(this.#errorFor(call, error));
     this.stream.close(NGHTTP2_CANCEL);
   }
 
   /**
-   * When a message is too large, earlier versions end the stream at once, whatever they have begun. They do not say which one it was, but
-   * all before it were smaller: so the largest has certainly not begun, nor has what came behind that.
+   * Older versions end the stream at once when a message is too large, even with calls in progress. They do not say which message it
+   * was, but all earlier ones were smaller. So the calls in the largest message, and all later ones, have certainly not started.
    */
   #errorFor({ id }: PendingCall, error: ConnectError | undefined): Error {
     if (error?.code !== Code.ResourceExhausted) return error ?? notProcessed();
-    // Ids begin anew some day.
+    // Ids wrap around.
     const distance = (id - this.#largest.id) | 0;
     if (distance === 0) return error;
     return distance > 0 ? notProcessed() : new TransportError("killed", error.rawMessage, error);
   }
 
-  #giveUp(error: Error): void {
+  #abort(error: Error): void {
     this.#fail(error);
     this.stream.close(NGHTTP2_CANCEL);
   }
@@ -170,7 +170,7 @@ export class CallStream {
     for (const call of this.#takeAll()) call.fail(error);
   }
 
-  /** In the order in which they were made. */
+  /** The calls are in the order in which they were made. */
   #takeAll(): readonly PendingCall[] {
     const calls = this.#underWay.values().sort((a, b) => a.id - b.id);
     this.#underWay.clear();
@@ -178,7 +178,7 @@ export class CallStream {
   }
 }
 
-/** Safe to be sent again: the peer has answered every call that it had begun, or had not come to this one. */
+/** The call is safe to retry, because the peer has certainly not started it. */
 function notProcessed(): TransportError {
   return new TransportError("closing", "the peer ended the stream and did not begin this call");
 }

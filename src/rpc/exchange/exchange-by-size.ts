@@ -1,12 +1,12 @@
-// Large requests on a session of their own. Node reads nothing from a connection while a write to it has not ended: when both
-// ends write more than their sockets hold, neither ever reads again. So no session carries much in both directions.
+// Sends large requests on a separate session. Node does not read from a connection while a write to it is pending, so two ends that
+// both write more than their sockets hold would deadlock. No session may carry much data in both directions.
 
 import type { ExchangeClient } from "./exchange-client.js";
 import { MAX_SHARED_BYTES } from "./exchange-codec.js";
 import type { UnaryCall } from "./pending-call.js";
 
 export class ExchangeBySize implements Pick<ExchangeClient, "call" | "close"> {
-  /** @param large for requests that travel alone; on another session than `small`, which may bring large answers */
+  /** @param large sends the large requests. It must use another session than `small`, which may receive large responses */
   constructor(
     private readonly small: ExchangeClient,
     private readonly large: ExchangeClient,

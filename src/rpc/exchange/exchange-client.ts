@@ -1,6 +1,6 @@
-// Unary calls on one long stream of CallService.Exchange, where each costs a fraction of what a stream of its own does.
-// The stream is opened when a call needs it, and another one when it is of no more use; calls of one turn share a message.
-// A peer that refuses the stream gets the calls one by one.
+// Sends unary calls on one long-lived CallService.Exchange stream, which costs a fraction of a stream per call. The stream is opened
+// on demand and replaced when it becomes unusable. The calls of one turn share a message. If the peer refuses the stream, the calls
+// are sent one by one.
 
 import { TransportError } from "../transport-errors.js";
 import {
@@ -14,21 +14,21 @@ import { PendingCall, type UnaryCall } from "./pending-call.js";
 import { SingleCalls } from "./single-calls.js";
 
 export interface ExchangeClientOptions extends CallStreamOptions {
-  /** For a peer that serves no exchange; shared by clients that share its session. Default: of its own. */
+  /** Calls a peer that serves no exchange. Clients that share a session should share it. Default: a new one. */
   readonly singleCalls?: SingleCalls | undefined;
-  /** Calls that go one by one wait for each other, so that they arrive in order. Default false. */
+  /** Calls that are sent one by one wait for each other, so that they arrive in order. Default false. */
   readonly inOrder?: boolean | undefined;
-  /** Headers that the stream is opened with: calls that have this very object do not repeat them. Default: none. */
+  /** Returns the headers to open the stream with. Calls that use the same object do not repeat them. Default: none. */
   readonly streamHeaders?: (() => Readonly<Record<string, string>>) | undefined;
   /**
-   * The caller has already gathered calls that belong together: calls leave at once instead of after this turn. Default false.
+   * Sends each call at once instead of at the end of the turn, for a caller that does its own batching. Default false.
    */
   readonly atOnce?: boolean | undefined;
 }
 
 export class ExchangeClient {
   readonly #options: ExchangeClientOptions;
-  /** Not sent yet. */
+  /** The calls that have not been sent yet. */
   #waiting: PendingCall[] = [];
   #callStream: CallStream | undefined;
   #isOpening = false;
@@ -43,11 +43,11 @@ export class ExchangeClient {
   }
 
   /**
-   * Resolves with the encoded answer.
-   * @throws TransportError; ConnectError when the peer answered with an error; the signal's reason.
+   * Resolves with the encoded response.
+   * @throws TransportError, the ConnectError that the peer responded with, or the reason of the signal
    */
   call(call: UnaryCall): Promise<Uint8Array> {
-    // 32 bits last for hours at any rate, and no call does.
+    // Ids wrap around after hours at the highest rate, and no call lasts that long.
     this.#lastId = (this.#lastId + 1) >>> 0;
     const id = this.#lastId;
     return new Promise((resolve, reject) => {
@@ -65,10 +65,10 @@ export class ExchangeClient {
     });
   }
 
-  /** Ends the stream as soon as the calls under way have their answers. A further call opens another one. */
+  /** Ends the stream when the calls in flight are complete. A later call opens a new one. */
   close(): void {
     this.#closeStream();
-    // What found no room on it is told nothing by it any more.
+    // The closed stream will not notify the calls that were waiting for capacity.
     this.#flush();
   }
 
@@ -82,11 +82,11 @@ export class ExchangeClient {
     try {
       streamHeaders = this.#options.streamHeaders?.();
     } catch (error) {
-      // An event of the stream may have led here, and there is no other way to report this.
+      // This may run in an event handler of the stream, so failing the calls is the only way to report the error.
       for (const call of this.#takeWaiting()) call.fail(error);
       return;
     }
-    // Calls that repeated the new headers each time would cost twice as much.
+    // New headers get a new stream, because repeating them would double the cost of each call.
     if (this.#callStream?.isUsable === false || this.#callStream?.streamHeaders !== streamHeaders)
       this.#closeStream();
     if (this.#callStream !== undefined) this.#sendOn(this.#callStream);
@@ -94,7 +94,7 @@ export class ExchangeClient {
     else void this.#open(streamHeaders);
   }
 
-  /** As much as the peer takes; it goes on when that has left. */
+  /** Sends as many calls as the stream accepts. The rest follow when it has drained. */
   #sendOn(callStream: CallStream): void {
     const calls = this.#takeWaiting();
     let sent = 0;
@@ -118,7 +118,7 @@ export class ExchangeClient {
       });
       const { connection } = source;
       const callStream = new CallStream(stream, this.#options, streamHeaders, {
-        onRoom: () => this.#flush(),
+        onCapacity: () => this.#flush(),
         onRefused: (status, calls) => {
           if (this.#callStream === callStream) this.#callStream = undefined;
           if (this.#singleCalls.exchangeRefused(connection, status)) this.#sendSeparately(calls);
@@ -161,5 +161,5 @@ export class ExchangeClient {
 }
 
 function refusalOf(status: number): TransportError {
-  return new TransportError("reset", `the peer, or a proxy before it, answered HTTP ${status}`);
+  return new TransportError("reset", `the peer, or a proxy in front of it, responded with HTTP ${status}`);
 }

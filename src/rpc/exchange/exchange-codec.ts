@@ -1,5 +1,5 @@
-// The messages of CallService.Exchange, written and read by hand at a fraction of protobuf-es's cost. One call at a time, so that
-// a client that sends millions of them in one message costs no more than the bytes that were sent.
+// Encodes and decodes the messages of CallService.Exchange at a fraction of protobuf-es's cost. Calls are decoded one at a time, so a
+// message with millions of them takes no more memory than its bytes.
 
 import { BinaryReader } from "@bufbuild/protobuf/wire";
 import { CallService } from "../../gen/service_pb.js";
@@ -14,7 +14,7 @@ export interface OutgoingCall {
   readonly headers: Readonly<Record<string, string>>;
   readonly body: Uint8Array;
   readonly timeoutMs: number;
-  /** A good answer may wait some milliseconds, to share a message with others. Default false. */
+  /** A successful response may be delayed by some milliseconds, to share a message with others. Default false. */
   readonly deferrable?: boolean | undefined;
 }
 
@@ -22,10 +22,10 @@ export interface IncomingCall {
   readonly kind: "call";
   readonly id: number;
   readonly path: string;
-  /** Undefined: none of its own. */
+  /** Undefined if the call has only the headers of its stream. */
   readonly headers: Readonly<Record<string, string>> | undefined;
   readonly body: Uint8Array;
-  /** 0: none. */
+  /** 0 means no deadline. */
   readonly timeoutMs: number;
   readonly deferrable: boolean;
 }
@@ -35,26 +35,26 @@ export interface Cancellation {
   readonly id: number;
 }
 
-export interface Answer {
+export interface CallResult {
   readonly id: number;
   /** Whether `body` is an encoded CallError. */
   readonly failed: boolean;
   readonly body: Uint8Array;
 }
 
-/** What is sent in the same turn shares a message up to this size; what is larger travels alone. */
+/** The calls or responses of one turn share a message up to this size. Larger ones are sent alone. */
 export const MAX_SHARED_BYTES = 64 * 1024;
-/** Path, headers and numbers of a call. */
+/** The typical size of the path, headers and numbers of a call. */
 const USUAL_OVERHEAD_BYTES = 128;
 /** Limits what is read of a call before it is authenticated. HTTP/2 has the same limit for headers. */
 const MAX_CALL_HEAD_BYTES = 64 * 1024;
 const NOTHING = new Uint8Array(0);
-/** Of the numbers, tags and lengths of one call or answer. */
+/** An upper bound for the numbers, tags and lengths of one call or response. */
 const SCALARS_BYTES = 48;
-/** The same of one header. */
+/** An upper bound for the tags and lengths of one header. */
 const HEADER_BYTES = 16;
 
-/** Parts that share a message, in order. */
+/** Groups parts into messages, in order. */
 export function* inMessages<T extends { readonly body: Uint8Array }>(
   parts: readonly T[],
 ): Generator<readonly T[]> {
@@ -73,9 +73,9 @@ export function* inMessages<T extends { readonly body: Uint8Array }>(
 }
 
 /**
- * A whole ExchangeRequest, with the prefix that it has on a stream, in parts that follow on one another: a large body, which
- * travels alone, is not copied.
- * @param streamHeaders headers that the stream was opened with; calls with this very object do not repeat them.
+ * Encodes an ExchangeRequest with its frame prefix. The result can have two pieces, because the body of a large call is not
+ * copied.
+ * @param streamHeaders the headers that the stream was opened with. Calls that use the same object do not repeat them
  */
 export function encodeRequest(
   calls: readonly OutgoingCall[],
@@ -89,7 +89,7 @@ export function encodeRequest(
   return [encodeHead(calls, cancelled, tail, streamHeaders), tail];
 }
 
-/** The same without `tail`, which is the body of the last call, or nothing. */
+/** Encodes the request without `tail`, which is empty or the body of the last call. */
 function encodeHead(
   calls: readonly OutgoingCall[],
   cancelled: readonly number[],
@@ -135,24 +135,24 @@ function writeHeaders(writer: BackwardWriter, headers: OutgoingCall["headers"]):
   }
 }
 
-/** A whole ExchangeResponse, with the prefix that it has on a stream. */
-export function encodeResponse(answers: readonly Answer[]): Uint8Array {
+/** Encodes an ExchangeResponse with its frame prefix. */
+export function encodeResponse(results: readonly CallResult[]): Uint8Array {
   let bound = FRAME_PREFIX_BYTES;
-  for (const { body } of answers) bound += SCALARS_BYTES + body.length;
+  for (const { body } of results) bound += SCALARS_BYTES + body.length;
   const buffer = Buffer.allocUnsafe(bound);
   const writer = new BackwardWriter(buffer);
-  for (let at = answers.length - 1; at >= 0; at -= 1) {
-    const answer = answers[at];
-    if (answer === undefined) continue;
+  for (let at = results.length - 1; at >= 0; at -= 1) {
+    const result = results[at];
+    if (result === undefined) continue;
     const end = writer.position;
-    writer.bytesAlways(answer.failed ? 3 : 2, answer.body);
-    writer.small(1, answer.id);
+    writer.bytesAlways(result.failed ? 3 : 2, result.body);
+    writer.small(1, result.id);
     writer.close(1, end);
   }
   return framed(buffer, writer, 0);
 }
 
-/** What an ExchangeRequest holds, in order. @throws when the bytes are none, at the place where that shows */
+/** Yields the calls and cancellations of an ExchangeRequest in order. @throws when it reaches malformed bytes */
 export function* readRequest(bytes: Uint8Array): Generator<IncomingCall | Cancellation> {
   const reader = new BinaryReader(bytes);
   let unknownFields = 0;
@@ -179,12 +179,12 @@ export function readFirstCall(beginning: Uint8Array): IncomingCall {
   return readCall(beginning.subarray(reader.pos), true);
 }
 
-/** What an ExchangeResponse holds. @throws when the bytes are none */
-export function* readResponse(bytes: Uint8Array): Generator<Answer> {
+/** Yields the responses of an ExchangeResponse. @throws when it reaches malformed bytes */
+export function* readResponse(bytes: Uint8Array): Generator<CallResult> {
   const reader = new BinaryReader(bytes);
   while (reader.pos < reader.len) {
     const tag = reader.uint32();
-    if (tag === bytesField(1)) yield readAnswer(reader.bytes());
+    if (tag === bytesField(1)) yield readResult(reader.bytes());
     else skip(reader, tag);
   }
 }
@@ -236,7 +236,7 @@ function readHeader(bytes: Uint8Array): [name: string, value: string] {
   return header;
 }
 
-function readAnswer(bytes: Uint8Array): Answer {
+function readResult(bytes: Uint8Array): CallResult {
   const reader = new BinaryReader(bytes);
   let id = 0;
   let failed = false;
@@ -252,7 +252,7 @@ function readAnswer(bytes: Uint8Array): Answer {
   return { id, failed, body };
 }
 
-// A tag is read as the one number that it is: the reader's own way makes a pair of it each time.
+// Tags are compared as plain numbers, because `BinaryReader.tag` allocates a pair for each.
 
 function varintField(field: number): number {
   return field << 3;
@@ -270,7 +270,7 @@ function textOf(bytes: Uint8Array): string {
   return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString("utf8");
 }
 
-/** What was written, behind the prefix of a message that goes on for `following` bytes. */
+/** Adds the frame prefix to what was written. The message continues for `following` more bytes. */
 function framed(buffer: Buffer, writer: BackwardWriter, following: number): Uint8Array {
   const length = writer.written().length + following;
   const start = writer.position - FRAME_PREFIX_BYTES;

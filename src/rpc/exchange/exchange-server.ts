@@ -1,4 +1,4 @@
-// CallService.Exchange on an HTTP/2 stream: messages of the Connect protocol, without compression, to an Exchange and back.
+// Serves CallService.Exchange on an HTTP/2 stream, in the binary Connect protocol without compression.
 
 import { Code, ConnectError } from "@connectrpc/connect";
 import type { Cancel } from "../../node/ports.js";
@@ -25,23 +25,23 @@ export function isExchange(headers: RequestHeaders): boolean {
   );
 }
 
-/** What comes behind a message that cannot be read is sent again only when the client hears of it: calls may take a minute. */
+/** Limits the wait for running calls after a malformed message. The client retries later calls only when the stream has ended. */
 const ERROR_GRACE_MS = 1_000;
 
 /**
- * Answers until the client has sent all, or what cannot be read, or the node closes: then the stream ends, when the last call
- * under way has. After what cannot be read it does not wait long for that.
+ * Serves calls until the client ends its request, a message is malformed, or the node shuts down. The stream then ends with the
+ * last call in flight, or after `ERROR_GRACE_MS` if a message was malformed.
  */
 export class ExchangeStream implements StreamReceiver {
   readonly #stream: ServerStream;
   readonly #reader: FrameReader;
   readonly #exchange: Exchange;
   readonly #cancelShutdown: Cancel;
-  /** Nothing is taken in any more. */
+  /** Whether the stream accepts no more calls. */
   #isLast = false;
   #hasData = false;
   #hasEnded = false;
-  /** Why, if the client is to blame. Then the calls under way have only a moment. */
+  /** Set if the stream ends because of the client's error. */
   #error: ConnectError | undefined;
   #graceTimer: NodeJS.Timeout | undefined;
   /** The memory of the incomplete message. */
@@ -56,7 +56,7 @@ export class ExchangeStream implements StreamReceiver {
       headers: stream.headers,
       memory: stream.memory,
       send: (response) => stream.write(response),
-      onRoom: () => stream.resume(),
+      onCapacity: () => stream.resume(),
       onIdle: () => {
         if (this.#isLast) this.#end();
       },
@@ -86,7 +86,7 @@ export class ExchangeStream implements StreamReceiver {
       const code = error instanceof FrameTooLarge ? Code.ResourceExhausted : Code.InvalidArgument;
       this.#endWith(ConnectError.from(error, code));
     }
-    if (!this.#exchange.hasRoom) this.#stream.pause();
+    if (!this.#exchange.hasCapacity) this.#stream.pause();
   }
 
   end(): void {

@@ -1,4 +1,4 @@
-// Unary calls for clients that connect-es generates, over an exchange. Interceptors are not served.
+// Sends the unary calls of connect-es clients over an exchange. Client interceptors are not supported.
 
 import {
   create,
@@ -18,14 +18,14 @@ import type { ExchangeClient } from "./exchange-client.js";
 export interface ExchangedUnary<I extends DescMessage> {
   readonly input: MessageInitShape<I>;
   readonly headers: Readonly<Record<string, string>>;
-  /** Undefined or 0: none. */
+  /** Undefined or 0 means no deadline. */
   readonly timeoutMs: number | undefined;
   readonly signal: AbortSignal | undefined;
 }
 
 const NO_HEADERS = new Headers();
 
-/** @throws ConnectError `invalidArgument` for values that their fields cannot hold: that is no failure of the network */
+/** @throws ConnectError `InvalidArgument` for a value that does not fit its field, so that it is not taken for a network failure */
 export function encodeInput<I extends DescMessage>(schema: I, input: MessageInitShape<I>): Uint8Array {
   try {
     return toBinary(schema, create(schema, input));
@@ -35,13 +35,13 @@ export function encodeInput<I extends DescMessage>(schema: I, input: MessageInit
     const value = { reason: "invalidArgument", outcome: ErrorDetail_Outcome.NOT_APPLIED };
     const details = [{ desc: ErrorDetailSchema, value }];
     const refusal = new ConnectError(message, Code.InvalidArgument, undefined, details, error);
-    // As it arrives from a node: without the whole schema, which would flood logs that print the error.
+    // The detail is encoded as a node would send it. Its schema would flood logs that print the error.
     refusal.details = callErrorOf(refusal).details;
     throw refusal;
   }
 }
 
-/** @throws ConnectError, caused by a TransportError unless the peer answered with it. */
+/** @throws ConnectError, whose cause is a TransportError unless the peer sent it */
 export async function callByExchange<I extends DescMessage, O extends DescMessage>(
   exchange: Pick<ExchangeClient, "call">,
   method: DescMethodUnary<I, O>,
@@ -58,7 +58,7 @@ export async function callByExchange<I extends DescMessage, O extends DescMessag
       method,
       header: NO_HEADERS,
       trailer: NO_HEADERS,
-      // A copy, so that a caller that keeps a part of it does not keep what arrived together with it.
+      // The bytes are copied, so that a retained field does not keep the other responses of the message in memory.
       message: fromBinary(method.output, new Uint8Array(answer)),
     };
   } catch (error) {

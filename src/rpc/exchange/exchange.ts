@@ -1,5 +1,5 @@
-// The calls that come on one stream of CallService.Exchange: done beside each other, each authorized as if it had come by
-// itself, and answered together with whatever else is ready in the same turn. Knows nothing of the stream.
+// Serves the calls of one CallService.Exchange stream concurrently. Each is authorized like a separate call, and responses that are
+// ready in the same turn share a message. This file does not depend on HTTP/2.
 
 import { toBinary } from "@bufbuild/protobuf";
 import { Code, ConnectError } from "@connectrpc/connect";
@@ -15,7 +15,7 @@ import { BINARY } from "../protocols/codecs.js";
 import { describeError } from "../transport-errors.js";
 import { callErrorOf } from "../wire/call-error.js";
 import {
-  type Answer,
+  type CallResult,
   type Cancellation,
   encodeResponse,
   type IncomingCall,
@@ -24,24 +24,24 @@ import {
   readRequest,
 } from "./exchange-codec.js";
 
-/** Of one stream; those behind them wait, and so does their sender then. */
+/** Maximum concurrent calls of one stream. Further calls wait, which pauses the client. */
 const MAX_CONCURRENT_CALLS = 1_024;
 /**
- * When none has ended for so long they are stuck, as writes are while a disk hangs, and those behind them may need no disk: from then on
- * twice as many may be under way. While they do end, more of them at once would only take longer, or be refused.
+ * If no call has ended for this long, the limit doubles. The calls may be writes that wait for a hanging disk, while those behind
+ * them need no disk. As long as calls do end, a higher limit would only slow them down or get them refused.
  */
 const STUCK_AFTER_MS = 100;
-/** Twice as many writes as a node lets wait: it refuses the others, which makes room. */
+/** Twice the number of writes that a node queues. It refuses further ones, which frees capacity. */
 const MAX_STUCK_CALLS = 32 * MAX_CONCURRENT_CALLS;
 /**
- * The same in bytes. Other calls may be stuck as well, as writes are that wait for a leader, and these are not limited by their
- * size.
+ * The limit on the request bytes of stuck calls. Nothing else limits the size of, for example, writes that wait for a
+ * leader.
  */
 const MAX_STUCK_BYTES = 128 * 1024 ** 2;
-/** Fewer than that: there may be very many streams. */
+/** The initial size of the table of calls. It is small because there may be very many streams. */
 const SLOTS = 256;
 const MAX_STEPS_PER_TURN = 2 * MAX_CONCURRENT_CALLS;
-/** How long an answer waits for others if its caller has time. */
+/** How long a deferrable response waits for others. */
 const DEFERRAL_MS = 25;
 /** The objects of a queued request or response, beside its bytes. */
 const PART_BYTES = 256;
@@ -50,37 +50,37 @@ export interface ExchangeOptions {
   readonly routing: Routing;
   readonly connection: Connection;
   readonly memory: MemoryAccount;
-  /** Of the stream; they hold for each of its calls. */
+  /** The headers of the stream, which apply to each of its calls. */
   readonly headers: CallContextInit["headers"];
-  /** Takes an encoded ExchangeResponse, prefix included. False: no more for now, until `resume` is called. */
+  /** Sends an encoded ExchangeResponse with its prefix. If it returns false, no call starts until `resume`. */
   readonly send: (response: Uint8Array) => boolean;
-  /** Everything received has begun: there is room for more. */
-  readonly onRoom: () => void;
-  /** Nothing is left to be done or sent. */
+  /** Is called when all received calls have started. */
+  readonly onCapacity: () => void;
+  /** Is called when nothing is left to do or send. */
   readonly onIdle: () => void;
-  /** What was received is no ExchangeRequest. Nothing is begun after that. */
+  /** Is called for a malformed ExchangeRequest. No call starts after that. */
   readonly onMalformed: (error: ConnectError) => void;
 }
 
 export class Exchange {
   readonly #options: ExchangeOptions;
   readonly #streamHeaderBytes: number;
-  readonly #underWay = new RingMap<Caller>(SLOTS);
-  /** What was received and has not begun, message by message. */
+  readonly #inFlight = new RingMap<Caller>(SLOTS);
+  /** The received messages whose calls have not all started. */
   #unread: { readonly parts: Generator<IncomingCall | Cancellation>; readonly bytes: number }[] = [];
-  #answers: Answer[] = [];
-  #answerBytes = 0;
+  #results: CallResult[] = [];
+  #resultBytes = 0;
   #flushes = false;
   #flushesLater: NodeJS.Timeout | undefined;
   #requestHeader: Headers | undefined;
-  /** What was begun or cancelled since the last flush. */
+  /** The number of calls started or cancelled since the last flush. */
   #steps = 0;
   #congested = false;
-  /** How many calls may be under way now. */
+  /** The current limit on calls in flight. */
   #maxConcurrent = MAX_CONCURRENT_CALLS;
-  /** Of the requests under way. */
+  /** The size of the requests in flight. */
   #bytes = 0;
-  /** Calls that have ended since the last flush. */
+  /** The number of calls that have ended since the last flush. */
   #ended = 0;
   #waitTimer: NodeJS.Timeout | undefined;
 
@@ -89,16 +89,16 @@ export class Exchange {
     this.#streamHeaderBytes = headerBytes(options.headers);
   }
 
-  get hasRoom(): boolean {
+  get hasCapacity(): boolean {
     return this.#unread.length === 0;
   }
 
   get isIdle(): boolean {
-    const isDone = this.#unread.length === 0 && this.#underWay.size === 0;
+    const isDone = this.#unread.length === 0 && this.#inFlight.size === 0;
     return isDone && !this.#flushes && this.#flushesLater === undefined;
   }
 
-  /** Takes an encoded ExchangeRequest in, and begins what it holds as soon as there is room for that. */
+  /** Queues an encoded ExchangeRequest, and starts its calls as capacity allows. */
   take(request: Uint8Array): void {
     const bytes = request.length + PART_BYTES;
     this.#options.memory.add(bytes);
@@ -120,30 +120,30 @@ export class Exchange {
     }
   }
 
-  /** The client has read some of its answers. */
+  /** Continues after the client has read its responses. */
   resume(): void {
     this.#congested = false;
     this.#goOn();
   }
 
-  /** The client is gone: calls under way are told, others do not begin. */
+  /** Cancels the calls in flight and drops the others, because the client has left. */
   abandon(): void {
     this.#unread = [];
-    this.#answers = [];
+    this.#results = [];
     clearTimeout(this.#flushesLater);
     clearTimeout(this.#waitTimer);
-    for (const caller of this.#underWay.values()) caller.end();
+    for (const caller of this.#inFlight.values()) caller.end();
   }
 
   get #mayBeginCall(): boolean {
-    const { size } = this.#underWay;
+    const { size } = this.#inFlight;
     return size < MAX_CONCURRENT_CALLS || (size < this.#maxConcurrent && this.#bytes < MAX_STUCK_BYTES);
   }
 
   #begin(): void {
     try {
       while (!this.#congested && this.#mayBeginCall) {
-        // Millions fit into one message, and cost nothing but time on the event loop.
+        // A message can hold millions of calls, which must not block the event loop.
         if (this.#steps === MAX_STEPS_PER_TURN) {
           this.#flushSoon();
           return;
@@ -152,20 +152,20 @@ export class Exchange {
         if (next === undefined) return;
         this.#steps += 1;
         if (next.done === true) this.#options.memory.add(-(this.#unread.shift()?.bytes ?? 0));
-        else if (next.value.kind === "cancelled") this.#underWay.get(next.value.id)?.end();
+        else if (next.value.kind === "cancelled") this.#inFlight.get(next.value.id)?.end();
         else this.#perform(next.value);
       }
       this.#raiseLimitLater();
     } catch (error) {
       this.#unread = [];
-      const problem = `this is no ExchangeRequest: ${describeError(error)}`;
+      const problem = `malformed ExchangeRequest: ${describeError(error)}`;
       this.#options.onMalformed(new ConnectError(problem, Code.InvalidArgument));
     }
   }
 
-  /** All places are taken, or the client does not read its answers. */
+  /** Raises the limit unless a call ends soon. It stays as it is while the client does not read. */
   #raiseLimitLater(): void {
-    if (this.#congested || this.hasRoom) return;
+    if (this.#congested || this.hasCapacity) return;
     this.#waitTimer ??= setTimeout(() => {
       this.#waitTimer = undefined;
       if (!this.#congested) this.#maxConcurrent = Math.min(2 * this.#maxConcurrent, MAX_STUCK_CALLS);
@@ -173,30 +173,30 @@ export class Exchange {
     }, STUCK_AFTER_MS);
   }
 
-  /** Calls end again: while others wait, the raised limit falls with each call that ends. */
+  /** Lowers a raised limit by one for each call that has ended. */
   #lowerLimit(): void {
     if (this.#ended === 0) return;
     clearTimeout(this.#waitTimer);
     this.#waitTimer = undefined;
-    const isFew = this.#underWay.size < MAX_CONCURRENT_CALLS;
+    const isFew = this.#inFlight.size < MAX_CONCURRENT_CALLS;
     if (isFew) this.#maxConcurrent = MAX_CONCURRENT_CALLS;
-    else if (!this.hasRoom)
+    else if (!this.hasCapacity)
       this.#maxConcurrent = Math.max(MAX_CONCURRENT_CALLS, this.#maxConcurrent - this.#ended);
     this.#ended = 0;
   }
 
   #perform(incoming: IncomingCall): void {
     const { id, body, deferrable } = incoming;
-    if (this.#underWay.get(id) !== undefined) throw new Error(`call ${id} is under way already`);
+    if (this.#inFlight.get(id) !== undefined) throw new Error(`call ${id} is already in flight`);
     const caller = new Caller(body.length);
-    this.#underWay.set(id, caller);
+    this.#inFlight.set(id, caller);
     this.#bytes += body.length;
     try {
       void this.#callOf(incoming, caller)
         .serve(body)
-        .then((answer) => this.#answer(id, answer, deferrable));
+        .then((result) => this.#respond(id, result, deferrable));
     } catch (error) {
-      this.#answer(id, ConnectError.from(error));
+      this.#respond(id, ConnectError.from(error));
     }
   }
 
@@ -222,26 +222,26 @@ export class Exchange {
     return new Call(route, context, BINARY, memory, routing, ownHeaderBytes);
   }
 
-  /** Made once for all calls that have none of their own. */
+  /** Returns one `Headers` object for all calls without headers of their own. */
   readonly #sharedHeader = (): Headers => {
     this.#requestHeader ??= webHeaders(this.#options.headers);
     return this.#requestHeader;
   };
 
-  #answer(id: number, outcome: Uint8Array | ConnectError, deferrable = false): void {
+  #respond(id: number, outcome: Uint8Array | ConnectError, deferrable = false): void {
     const failed = !(outcome instanceof Uint8Array);
-    const caller = this.#underWay.get(id);
-    this.#underWay.delete(id);
+    const caller = this.#inFlight.get(id);
+    this.#inFlight.delete(id);
     this.#bytes -= caller?.requestBytes ?? 0;
     this.#ended += 1;
     if (caller?.hasEnded === false) {
       const body = failed ? encodeError(outcome) : outcome;
-      this.#answers.push({ id, failed, body });
-      this.#answerBytes += body.length + PART_BYTES;
+      this.#results.push({ id, failed, body });
+      this.#resultBytes += body.length + PART_BYTES;
       this.#options.memory.add(body.length + PART_BYTES);
       if (!this.#options.memory.enforce()) return;
     }
-    if (!deferrable || failed || !this.hasRoom) this.#flushSoon();
+    if (!deferrable || failed || !this.hasCapacity) this.#flushSoon();
     else if (!this.#flushes) this.#flushesLater ??= setTimeout(() => this.#flush(), DEFERRAL_MS);
   }
 
@@ -257,11 +257,11 @@ export class Exchange {
     this.#flushesLater = undefined;
     this.#steps = 0;
     this.#lowerLimit();
-    const answers = this.#answers;
-    this.#answers = [];
-    this.#options.memory.add(-this.#answerBytes);
-    this.#answerBytes = 0;
-    for (const shared of inMessages(answers)) {
+    const results = this.#results;
+    this.#results = [];
+    this.#options.memory.add(-this.#resultBytes);
+    this.#resultBytes = 0;
+    for (const shared of inMessages(results)) {
       if (!this.#options.send(encodeResponse(shared))) this.#congested = true;
     }
     this.#goOn();
@@ -269,7 +269,7 @@ export class Exchange {
 
   #goOn(): void {
     this.#begin();
-    if (this.hasRoom) this.#options.onRoom();
+    if (this.hasCapacity) this.#options.onCapacity();
     if (this.isIdle) this.#options.onIdle();
   }
 }
@@ -277,7 +277,7 @@ export class Exchange {
 /** The caller that waits for one of the responses. */
 class Caller implements CallEnding {
   hasEnded = false;
-  /** One, as a rule. */
+  /** Usually there is only one. */
   #listeners: readonly (() => void)[] = [];
 
   constructor(readonly requestBytes: number) {}
@@ -296,7 +296,7 @@ class Caller implements CallEnding {
   }
 }
 
-/** Without its details where a handler has put values into them that they cannot hold. */
+/** Drops the details if a handler has put values into them that cannot be encoded. */
 function encodeError(error: ConnectError): Uint8Array {
   try {
     return toBinary(CallErrorSchema, callErrorOf(error));

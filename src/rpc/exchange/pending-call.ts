@@ -1,4 +1,4 @@
-// A unary call of this process to a peer: what is asked, and whether the caller still waits.
+// An outgoing unary call: its request, its deadline and its cancellation.
 
 import type { Cancel, Clock } from "../../node/ports.js";
 import { onAbortOf } from "../../util/shared-signal.js";
@@ -10,26 +10,26 @@ export interface UnaryCall {
   readonly path: string;
   readonly headers: Readonly<Record<string, string>>;
   readonly body: Uint8Array;
-  /** Undefined: none. */
+  /** Undefined means no deadline. */
   readonly deadlineMs: number | undefined;
   readonly signal?: AbortSignal | undefined;
-  /** A good answer may come some milliseconds later, together with others. Default false. */
+  /** A successful response may be delayed by some milliseconds, to share a message with others. Default false. */
   readonly deferrable?: boolean | undefined;
 }
 
-/** One call, until it is answered or given up. */
+/** A call that has neither a response nor been cancelled yet. */
 export class PendingCall implements SingleCall {
   readonly path: string;
   readonly headers: Readonly<Record<string, string>>;
   readonly body: Uint8Array;
   readonly deferrable: boolean | undefined;
   isOver = false;
-  /** The peer may have seen it. */
+  /** Whether the peer may have received the call. */
   isSent = false;
-  /** Called when it is given up by this side after it was sent. */
+  /** Is called when this side cancels the call, or its deadline passes. */
   onAbandoned: (timedOut: boolean) => void = () => {};
   readonly #signal: AbortSignal | undefined;
-  /** Undefined: none that a message can say. */
+  /** Undefined if there is no deadline, or it is too long to send. */
   readonly #deadlineAtMs: number | undefined;
   readonly #cancelDeadline: Cancel = () => {};
   #unlink: Cancel = () => {};
@@ -50,7 +50,7 @@ export class PendingCall implements SingleCall {
     this.#signal = signal;
     if (deadlineMs !== undefined) {
       this.#cancelDeadline = clock.after(deadlineMs, () => {
-        if (this.isSent) this.fail(new TransportError("deadline", `no answer within ${deadlineMs} ms`));
+        if (this.isSent) this.fail(new TransportError("deadline", `no response within ${deadlineMs} ms`));
         else this.fail(new DeadlineBeforeSending(deadlineMs));
         this.onAbandoned(true);
       });
@@ -60,8 +60,8 @@ export class PendingCall implements SingleCall {
   }
 
   /**
-   * What is left when the call leaves: it may have waited for a connection, and the peer should not work on a call that has timed
-   * out.
+   * The time that is left when the call is sent. It may have waited for a connection, and the peer should not work on a call that
+   * has timed out.
    */
   get timeoutMs(): number {
     if (this.#deadlineAtMs === undefined) return 0;

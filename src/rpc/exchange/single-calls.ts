@@ -1,5 +1,5 @@
-// Unary calls to a peer that serves no exchange: each on a stream of its own, by gRPC or by Connect, whichever the peer
-// answers. What it speaks is found out once per connection.
+// Sends unary calls to a peer that serves no exchange, each on its own stream. Whether the peer speaks gRPC or Connect is detected
+// once per connection.
 
 import type { IncomingHttpHeaders } from "node:http2";
 import { Code, ConnectError } from "@connectrpc/connect";
@@ -20,11 +20,11 @@ import type { OutgoingCall } from "./exchange-codec.js";
 export interface SingleCallsOptions {
   readonly source: StreamSource;
   readonly clock: Clock;
-  /** Of one answer. */
+  /** The size limit of one response. */
   readonly maxResponseBytes: number;
 }
 
-/** A call that may be given up by its caller. */
+/** A call that its caller may cancel. */
 export interface SingleCall extends OutgoingCall {
   readonly isOver: boolean;
   onAbandoned: (timedOut: boolean) => void;
@@ -33,16 +33,16 @@ export interface SingleCall extends OutgoingCall {
 type Protocol = "grpc" | "connect";
 
 /**
- * When an exchange is tried again on the same connection: soon after an answer that says more about this moment than about the peer,
- * and some day in any case. With a proxy in between, a connection outlives the peer behind it, which may serve exchanges when it is back.
+ * When an exchange is tried again on the same connection: soon after a transient refusal, and eventually after any. A connection to a
+ * proxy can outlive the peer behind it, which may serve exchanges after a restart.
  */
 const RETRY_EXCHANGE: Backoff = { firstMs: 5_000, longestMs: 5 * 60_000 };
 
 export class SingleCalls {
   readonly #options: SingleCallsOptions;
-  /** On which an exchange was refused. */
+  /** The connection on which an exchange was refused. */
   #connection: object | undefined;
-  /** In a row on this connection, before the last one. Without end: the peer is certain to serve no exchange. */
+  /** The number of consecutive refusals before the last one. Infinite if the peer certainly serves no exchange. */
   #earlierRefusals = 0;
   #retryAtMs = 0;
   #protocol: Protocol = "grpc";
@@ -51,7 +51,7 @@ export class SingleCalls {
     this.#options = options;
   }
 
-  /** Whether an exchange need not be tried. */
+  /** Whether calls should be sent singly without trying an exchange. */
   get skipsExchange(): boolean {
     const { source, clock } = this.#options;
     return (
@@ -62,10 +62,10 @@ export class SingleCalls {
   }
 
   /**
-   * The peer has refused an exchange.
-   * @param connection that of the exchange
-   * @param status of its answer
-   * @returns whether the calls in it have certainly not begun.
+   * Records that the peer has refused an exchange.
+   * @param connection the connection of the exchange
+   * @param status the HTTP status of the refusal
+   * @returns whether the calls in it have certainly not started
    */
   exchangeRefused(connection: object | undefined, status: number): boolean {
     const isCertain = !isTransient(status);
@@ -74,21 +74,21 @@ export class SingleCalls {
     else this.#earlierRefusals = isFirst ? 0 : this.#earlierRefusals + 1;
     this.#retryAtMs = this.#options.clock.nowMs() + fullBackoffMs(RETRY_EXCHANGE, this.#earlierRefusals);
     this.#connection = connection;
-    // Servers of Connect know no such path; those of gRPC know no such type of content, or say that they are of gRPC.
+    // A Connect server responds with 404. A gRPC server refuses the content type, or responds in gRPC.
     this.#protocol = status === 404 ? "connect" : "grpc";
     return isCertain;
   }
 
-  /** @throws TransportError; ConnectError when the peer answered with an error. */
+  /** @throws TransportError, or the ConnectError that the peer responded with */
   async call(call: SingleCall): Promise<Uint8Array> {
     const first = this.#protocol;
-    const answer = await this.#send(call, first);
-    if (isSupported(answer, first)) return readAnswer(answer, first);
+    const response = await this.#send(call, first);
+    if (isSupported(response, first)) return readResponse(response, first);
     const other = first === "grpc" ? "connect" : "grpc";
     const second = await this.#send(call, other);
     if (!isSupported(second, other)) throw unsupportedProtocol(second.status);
     this.#protocol = other;
-    return readAnswer(second, other);
+    return readResponse(second, other);
   }
 
   async #send(call: SingleCall, protocol: Protocol): Promise<StreamResponse> {
@@ -97,8 +97,8 @@ export class SingleCalls {
     const stream = await source.request("POST", path, { ...headers, ...HEADERS[protocol](timeoutMs) });
     const abandon = (): void => stream.close(NGHTTP2_CANCEL);
     call.onAbandoned = abandon;
-    const answer = responseOn(source, stream, maxResponseBytes + FRAME_PREFIX_BYTES);
-    // Not by `close`, which ends the request first: an empty one may be a whole message.
+    const response = responseOn(source, stream, maxResponseBytes + FRAME_PREFIX_BYTES);
+    // `close` would end the request first, and an empty request is a valid message.
     if (call.isOver) stream.destroy();
     else {
       stream.cork();
@@ -110,11 +110,11 @@ export class SingleCalls {
       stream.end(body);
       stream.uncork();
     }
-    return await answer;
+    return await response;
   }
 }
 
-/** `grpc-timeout` has room for eight digits. */
+/** `grpc-timeout` allows eight digits. */
 const MAX_GRPC_TIMEOUT_MS = 99_999_999;
 
 const HEADERS: Readonly<Record<Protocol, (timeoutMs: number) => Record<string, string>>> = {
@@ -130,12 +130,12 @@ const HEADERS: Readonly<Record<Protocol, (timeoutMs: number) => Record<string, s
   }),
 };
 
-/** A server that is overloaded or gone behind its proxy: the next call may fare better, and this one may have begun. */
+/** Detects an overloaded server, or one that is down behind its proxy. This call may have started, and the next may succeed. */
 function isTransient(status: number): boolean {
   return status === 408 || (status >= 500 && status !== 501 && status !== 505);
 }
 
-/** False: the server does not know the protocol, and has done nothing. */
+/** Returns false if the server does not know the protocol, and has therefore done nothing. */
 function isSupported({ status, headers }: StreamResponse, protocol: Protocol): boolean {
   if (isTransient(status)) return true;
   const type = headers["content-type"] ?? "";
@@ -146,20 +146,20 @@ function isSupported({ status, headers }: StreamResponse, protocol: Protocol): b
 }
 
 function unsupportedProtocol(status: number): ConnectError {
-  const problem = `the peer answered HTTP ${status}: is its address that of a raft-node --listen, or of a gRPC server?`;
+  const problem = `the peer responded with HTTP ${status}: is its address that of a raft-node --listen, or of a gRPC server?`;
   return new ConnectError(problem, Code.Unknown);
 }
 
-function readAnswer(answer: StreamResponse, protocol: Protocol): Uint8Array {
-  const { status, body, isWhole } = answer;
+function readResponse(response: StreamResponse, protocol: Protocol): Uint8Array {
+  const { status, body, isWhole } = response;
   if (!isWhole) throw new TransportError("killed", "the response was cut off");
-  if (protocol === "grpc" && status === 200) return readGrpcAnswer(answer);
+  if (protocol === "grpc" && status === 200) return readGrpcResponse(response);
   if (status === 200) return body;
-  const fallback = new ConnectError(`the peer answered HTTP ${status}`, codeFromHttpStatus(status));
+  const fallback = new ConnectError(`the peer responded with HTTP ${status}`, codeFromHttpStatus(status));
   throw errorFromJsonBytes(body, undefined, fallback);
 }
 
-function readGrpcAnswer({ headers, trailers, body }: StreamResponse): Uint8Array {
+function readGrpcResponse({ headers, trailers, body }: StreamResponse): Uint8Array {
   const grpcStatus = "grpc-status" in headers ? headers : trailers;
   if (grpcStatus["grpc-status"] === undefined)
     throw new TransportError("killed", "the response has no gRPC status");
@@ -167,7 +167,7 @@ function readGrpcAnswer({ headers, trailers, body }: StreamResponse): Uint8Array
   if (error !== undefined) throw error;
   const [message] = new FrameReader(body.length).push(body);
   if (message === undefined || message.flags !== 0) {
-    throw new TransportError("rejected", "the response is no gRPC message");
+    throw new TransportError("rejected", "the response is not a gRPC message");
   }
   return message.body;
 }
@@ -181,7 +181,7 @@ function errorOf(grpcStatus: IncomingHttpHeaders): ConnectError | undefined {
   try {
     return findTrailerError(status);
   } catch {
-    // A message or details that the server has escaped in another way.
+    // The server has escaped the message or the details differently.
     const code = Number(grpcStatus["grpc-status"]);
     return new ConnectError(status.get("grpc-message") ?? "", code in Code ? code : Code.Unknown);
   }

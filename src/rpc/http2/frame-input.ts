@@ -1,4 +1,4 @@
-// Takes what a client sends apart into frames, and checks what can be told from one frame by itself.
+// Splits a client's bytes into frames, and checks the rules that apply to a single frame.
 
 import { constants } from "node:http2";
 import { compacted, Pieces } from "../wire/pieces.js";
@@ -14,18 +14,18 @@ import {
   protocolError,
 } from "./protocol.js";
 
-/** What it throws ends the connection, too. */
+/** An error that a method throws ends the connection. */
 export interface FrameReceiver {
-  /** The block of a HEADERS frame and of those that go on with it. */
+  /** Receives the complete block of a HEADERS frame and its CONTINUATION frames. */
   headers(streamId: number, isLast: boolean, block: Buffer): void;
-  /** @param paddingBytes that came with it, and count in the windows */
+  /** @param paddingBytes the padding of the frame, which counts for flow control */
   data(streamId: number, isLast: boolean, data: Buffer, paddingBytes: number): void;
-  /** Any other that RFC 9113 knows, but PRIORITY. */
+  /** Receives all other frames of RFC 9113, except PRIORITY. */
   control(type: number, flags: number, streamId: number, payload: Buffer): void;
 }
 
 interface Rule {
-  /** What a frame of the type belongs to. Default: either. */
+  /** Whether frames of this type belong to a stream or to the connection. Default: either. */
   readonly concerns?: "stream" | "connection";
   readonly bytes?: number;
 }
@@ -47,7 +47,7 @@ interface HeaderBlock {
   readonly streamId: number;
   readonly isLast: boolean;
   readonly pieces: Pieces;
-  /** With the headers of its frames: there could be any number of empty ones. */
+  /** Includes the frame headers, so that empty frames count too. */
   bytes: number;
 }
 
@@ -59,7 +59,7 @@ export class FrameInput {
   #unread: Buffer = NO_BYTES;
   #hasPreface = false;
   #hasSettings = false;
-  /** Until it is whole, nothing else may come. */
+  /** The incomplete header block. No other frame may arrive until it is complete. */
   #block: HeaderBlock | undefined;
 
   constructor(private readonly receiver: FrameReceiver) {}
@@ -72,14 +72,14 @@ export class FrameInput {
     );
   }
 
-  /** @throws ConnectionError, and what the receiver throws: then nothing that follows can be read */
+  /** @throws ConnectionError, or an error of the receiver. The connection is unusable after that */
   push(bytes: Buffer): void {
     const all = this.#unread.length === 0 ? bytes : Buffer.concat([this.#unread, bytes]);
     const end = this.#readFrames(all);
     this.#unread = end === all.length ? NO_BYTES : compacted(all.subarray(end));
   }
 
-  /** Returns where the first frame begins that is not whole yet. */
+  /** Returns the position of the first incomplete frame. */
   #readFrames(bytes: Buffer): number {
     let at = this.#readPreface(bytes);
     while (this.#hasPreface && bytes.length - at >= FRAME_HEADER_BYTES) {
@@ -169,7 +169,7 @@ function withoutPadding(flags: number, payload: Buffer): Buffer {
   return payload.subarray(1, end);
 }
 
-/** Which is deprecated. */
+/** Removes the priority fields, which RFC 9113 deprecates. */
 function withoutPriority(flags: number, streamId: number, payload: Buffer): Buffer {
   if ((flags & Flag.priority) === 0) return payload;
   if (payload.length < PRIORITY_BYTES)

@@ -1,4 +1,4 @@
-// Frames on their way into a socket. All that are made in one turn of the event loop leave in one write: that costs more than they do.
+// Writes frames to a socket. The frames of one turn of the event loop share a write, which costs more than encoding them.
 
 import type { Socket } from "node:net";
 import type { MemoryAccount } from "../memory-budget.js";
@@ -6,9 +6,9 @@ import { FRAME_HEADER_BYTES } from "./protocol.js";
 
 const FIRST_CHUNK_BYTES = 1_024;
 const MAX_CHUNK_BYTES = 64 * 1_024;
-/** What is larger is not copied. */
+/** Larger payloads are not copied. */
 const MAX_COPIED_BYTES = 2_048;
-/** With so much under way, it is time to see whether the socket takes it. */
+/** The output is flushed at this size, so that backpressure is noticed in time. */
 const FLUSH_BYTES = 64 * 1_024;
 /** The entry of a piece in the write queue of the socket. */
 const PIECE_BYTES = 256;
@@ -20,14 +20,14 @@ export class FrameOutput {
   #pieceBytes = 0;
   /** The memory that the next write keeps alive until the socket has taken it. */
   #keptBytes = 0;
-  /** Where small frames are put together; given up with every write, for most connections are idle. */
+  /** Collects small frames. It is released with every write, because most connections are idle. */
   #chunk = NO_BYTES;
   #begin = 0;
   #end = 0;
   #isScheduled = false;
   #isBlocked = false;
 
-  /** @param drained the socket has taken what it had not before */
+  /** @param drained is called when the socket accepts data again */
   constructor(
     socket: Socket,
     private readonly memory: MemoryAccount,
@@ -40,12 +40,12 @@ export class FrameOutput {
     });
   }
 
-  /** The client reads slower than it is answered. */
+  /** Whether the client reads more slowly than the server writes. */
   get isBlocked(): boolean {
     return this.#isBlocked;
   }
 
-  /** @param payload must not change any more */
+  /** @param payload must not be modified afterwards */
   frame(type: number, flags: number, streamId: number, payload: Uint8Array): void {
     const { length } = payload;
     const isCopied = length <= MAX_COPIED_BYTES;

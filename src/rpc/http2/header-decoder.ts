@@ -1,4 +1,4 @@
-// Reads header blocks, RFC 7541: fields are numbers in a table, or are spelt out and may be added to it.
+// Decodes HPACK header blocks (RFC 7541). A field is an index into a table, or a literal that may be added to it.
 
 import { constants } from "node:http2";
 import { decodeHuffman } from "./huffman.js";
@@ -6,28 +6,28 @@ import { ConnectionError } from "./protocol.js";
 import { type Field, STATIC_TABLE } from "./static-table.js";
 
 const MAX_TABLE_BYTES = 4_096;
-/** What a field counts beside its letters. */
+/** The overhead that RFC 7541 adds to the size of each field. */
 const FIELD_BYTES = 32;
 const MAX_NUMBER = 0x0fff_ffff;
 const NO_BYTES = Buffer.alloc(0);
 
 export class HeaderDecoder {
-  /** The oldest first. */
+  /** The dynamic table, oldest entry first. */
   readonly #table: Field[] = [];
   #tableBytes = 0;
   #maxTableBytes = MAX_TABLE_BYTES;
-  /** Of the block that is read now. */
+  /** The block that is being decoded. */
   #block: Buffer = NO_BYTES;
   #at = 0;
 
-  /** Another number whenever the same bytes may mean something else. */
+  /** Changes whenever the dynamic table does, because the same bytes may then decode differently. */
   tableVersion = 0;
 
   constructor(private readonly maxListBytes: number) {}
 
   /**
-   * The fields in their order; undefined if they are longer than the limit, as they may be without many bytes on the wire.
-   * @throws ConnectionError: nothing that comes later can be read
+   * Returns the fields in order, or undefined if they exceed the limit. A small block can decode to a large list.
+   * @throws ConnectionError, after which the decoder is unusable
    */
   decode(block: Buffer): readonly Field[] | undefined {
     this.#block = block;
@@ -40,12 +40,12 @@ export class HeaderDecoder {
       listBytes += sizeOf(field);
       if (listBytes <= this.maxListBytes) fields.push(field);
     }
-    // It is a part of what was read of the socket, and the next one may take its time.
+    // The block is a view of a socket read, which must not stay in memory until the next request.
     this.#block = NO_BYTES;
     return listBytes <= this.maxListBytes ? fields : undefined;
   }
 
-  /** Undefined: not a field, but an instruction. */
+  /** Returns the next field, or undefined for a table size update. */
   #next(isFirst: boolean): Field | undefined {
     const first = this.#block[this.#at] ?? 0;
     if ((first & 0x80) !== 0) return this.#field(this.#number(7));

@@ -1,22 +1,22 @@
-// Writes header blocks, RFC 7541, without a table of its own and without Huffman's code: what is sent here is short, and the same
-// fields are the same bytes, which can be kept.
+// Encodes HPACK header blocks (RFC 7541) without a dynamic table or Huffman coding. Responses have few headers, and a block that
+// depends on no state can be cached.
 
 import { isPlainField } from "./request-headers.js";
 import { STATIC_NAMES, STATIC_TABLE } from "./static-table.js";
 
-/** Values are of Latin letters, as in `Headers`. */
+/** Values are Latin-1, as in `Headers`. */
 export type HeaderFields = Iterable<readonly [name: string, value: string]>;
 
 const STATUS = ":status";
 
-/** Of an answer. @throws TypeError for a field that HTTP/2 cannot carry */
+/** Encodes the headers of a response. @throws TypeError for a field that HTTP/2 cannot carry */
 export function encodeHeaders(status: number, fields: HeaderFields): Buffer {
   const known = STATIC_TABLE.findIndex(([name, value]) => name === STATUS && value === String(status));
   const first = known === -1 ? literal(STATUS, String(status)) : [Buffer.from([0x80 | known])];
   return Buffer.concat([...first, encodeTrailers(fields)]);
 }
 
-/** What follows a body. @throws TypeError for a field that HTTP/2 cannot carry */
+/** Encodes the trailers of a response. @throws TypeError for a field that HTTP/2 cannot carry */
 export function encodeTrailers(fields: HeaderFields): Buffer {
   const pieces: Buffer[] = [];
   for (const [name, value] of fields) {

@@ -1,6 +1,6 @@
-// The Huffman code of header fields, RFC 7541, appendix B. It is canonical: the lengths of the codes say what they are.
+// The Huffman code of header fields (RFC 7541, appendix B). It is canonical, so the lengths determine the codes.
 
-/** Of the code for each byte, and of the one that ends a text. */
+/** The length of the code for each byte, followed by that of the end-of-string code. */
 const CODE_BITS = `
 13 23 28 28 28 28 28 28 28 24 30 28 28 30 28 28
 28 28 28 28 28 28 30 28 28 28 28 28 28 28 28 28
@@ -28,7 +28,7 @@ const MIN_BITS = 5;
 
 /** The bytes in the order of their codes. */
 const SYMBOLS = CODE_BITS.map((_, symbol) => symbol).sort((a, b) => bitsOf(a) - bitsOf(b) || a - b);
-/** By length: the first code that is longer, and how far a code is from its place in `SYMBOLS`. */
+/** For each length: the first longer code, and the offset from a code to its index in `SYMBOLS`. */
 const LIMITS = new Array<number>(MAX_BITS + 1).fill(0);
 const OFFSETS = new Array<number>(MAX_BITS + 1).fill(0);
 
@@ -47,7 +47,7 @@ function bitsOf(symbol: number): number {
   return CODE_BITS[symbol] ?? 0;
 }
 
-/** Undefined: it is no such text. */
+/** Returns undefined for an invalid encoding. */
 export function decodeHuffman(bytes: Uint8Array): string | undefined {
   let text = "";
   let value = 0;
@@ -64,6 +64,6 @@ export function decodeHuffman(bytes: Uint8Array): string | undefined {
       bits = 0;
     }
   }
-  // What fills the last byte is the beginning of the code that ends a text: ones only, and less than a byte.
+  // The padding must be a prefix of the end-of-string code: only ones, and fewer than eight.
   return bits < 8 && value === 2 ** bits - 1 ? text : undefined;
 }

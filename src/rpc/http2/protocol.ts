@@ -1,10 +1,10 @@
-// The numbers of HTTP/2 (RFC 9113) that this folder needs. Error codes are those of `node:http2`.
+// Constants of HTTP/2 (RFC 9113). Error codes come from `node:http2`.
 
 import { constants } from "node:http2";
 
 export const FRAME_HEADER_BYTES = 9;
 export const PREFACE = Buffer.from("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n");
-/** What either side may send before it is told otherwise. The server here never says otherwise. */
+/** The initial frame size limit. This server never raises it. */
 export const DEFAULT_MAX_FRAME_BYTES = 16_384;
 export const DEFAULT_WINDOW_BYTES = 65_535;
 export const MAX_WINDOW_BYTES = 0x7fff_ffff;
@@ -34,7 +34,7 @@ export const Setting = {
   maxHeaderListSize: 6,
 } as const;
 
-/** The client broke a rule that concerns the whole connection: it ends with this code. */
+/** A protocol violation that ends the whole connection with this code. */
 export class ConnectionError extends Error {
   override readonly name = "ConnectionError";
 

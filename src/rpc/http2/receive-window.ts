@@ -1,21 +1,21 @@
-// How much the other side may send before it is told that there is room again.
+// A flow-control window for received data.
 
 export class ReceiveWindow {
   #free: number;
-  /** What is free again, and not yet announced. */
+  /** Bytes that were released, but not yet announced with WINDOW_UPDATE. */
   #unannounced = 0;
 
   constructor(private readonly bytes: number) {
     this.#free = bytes;
   }
 
-  /** So much came. Returns whether it was allowed to. */
+  /** Records received bytes. Returns false if they exceed the window. */
   take(bytes: number): boolean {
     this.#free -= bytes;
     return this.#free >= 0;
   }
 
-  /** So much of it needs no room any more. Returns what is to be announced now; only when it is much. */
+  /** Releases bytes. Returns the increment to announce, which is 0 until half of the window is free. */
   release(bytes: number): number {
     this.#unannounced += bytes;
     if (this.#unannounced * 2 < this.bytes) return 0;

@@ -1,19 +1,19 @@
-// From header blocks to the headers of a request, as Node has them. Requests that RFC 9113 calls malformed are recognised here.
+// Converts header blocks to request headers in Node's format, and detects the requests that RFC 9113 calls malformed.
 
 import type { IncomingHttpHeaders } from "node:http2";
 import { HeaderDecoder } from "./header-decoder.js";
 import type { Field } from "./static-table.js";
 
-/** Why a request is not served; the connection goes on. */
+/** The reason why a request is refused. The connection stays open. */
 export type HeaderProblem = "malformed" | "tooLarge";
 
 export type RequestHeaders = Readonly<IncomingHttpHeaders>;
 
 const MAX_KNOWN = 16;
-/** Written out: a block of a few bytes can stand for many. */
+/** Limits the decoded size of a cached block too, since a few bytes can decode to many. */
 const MAX_KNOWN_BYTES = 2_048;
 const PSEUDO_HEADERS: ReadonlySet<string> = new Set([":method", ":scheme", ":authority", ":path"]);
-/** They say something of a connection, which HTTP/2 says otherwise. */
+/** Connection-specific headers, which HTTP/2 forbids. */
 const FORBIDDEN: ReadonlySet<string> = new Set([
   "connection",
   "keep-alive",
@@ -26,17 +26,17 @@ const BAD_VALUE = /[\0\r\n]|^[ \t]|[ \t]$/;
 
 export class RequestHeaderReader {
   readonly #decoder: HeaderDecoder;
-  /** A client sends the same few blocks again and again. They mean the same until the table changes. */
+  /** Caches decoded blocks until the dynamic table changes. Clients send the same few blocks repeatedly. */
   readonly #known = new Map<string, RequestHeaders>();
   #knownVersion = 0;
-  /** The last block changed the table: the same bytes would do so again. */
+  /** Whether the last block changed the table. Such a block must not be cached. */
   #hasChanged = false;
 
   constructor(maxListBytes: number) {
     this.#decoder = new HeaderDecoder(maxListBytes);
   }
 
-  /** Every block has to come here, in order. @throws ConnectionError */
+  /** Every block must be passed to `read` or `skip`, in order. @throws ConnectionError */
   read(block: Buffer): RequestHeaders | HeaderProblem {
     const key = block.length <= MAX_KNOWN_BYTES ? block.toString("latin1") : undefined;
     const known = key === undefined ? undefined : this.#known.get(key);
@@ -49,7 +49,7 @@ export class RequestHeaderReader {
     return headers;
   }
 
-  /** For a block that is not needed, such as trailers. @throws ConnectionError */
+  /** Decodes a block only to keep the table in sync, as for trailers. @throws ConnectionError */
   skip(block: Buffer): readonly Field[] | undefined {
     const fields = this.#decoder.decode(block);
     const { tableVersion } = this.#decoder;
@@ -79,7 +79,7 @@ function requestHeaders(fields: readonly Field[]): RequestHeaders | "malformed" 
   return isWhole ? Object.freeze(headers) : "malformed";
 }
 
-/** Whether HTTP/2 has a place for this field, which is no pseudo header. */
+/** Returns whether HTTP/2 allows this field as a regular header. */
 export function isPlainField(name: string, value: string): boolean {
   if (!NAME.test(name) || FORBIDDEN.has(name) || BAD_VALUE.test(value)) return false;
   return name !== "te" || value === "trailers";

@@ -1,5 +1,5 @@
-// Some of what clients may do costs the server more than them: to begin calls and cancel them at once ("rapid reset"), for one. Honest
-// clients do it, too: so much is let pass at once, and per second from then on.
+// A token bucket for frames that cost the server more than the client, as in a "rapid reset" attack. Well-behaved clients send them
+// too, so a burst and a steady rate are allowed.
 
 export interface ResetLimits {
   readonly streamResetBurst: number;
@@ -14,7 +14,7 @@ export class ResetLimiter {
     this.#left = limits.streamResetBurst;
   }
 
-  /** Returns whether one more is within the limits. */
+  /** Counts one frame, and returns whether it is within the limits. */
   admit(): boolean {
     const { streamResetBurst, streamResetsPerSecond } = this.limits;
     const nowMs = performance.now();

@@ -1,5 +1,5 @@
-// The server's side of one HTTP/2 connection (RFC 9113): keeps the rules and the windows, and hands out requests. Without priorities
-// and pushes, which calls have no use for.
+// The server side of an HTTP/2 connection (RFC 9113). It enforces the protocol and flow control, and passes requests on. Priorities
+// and server push are not implemented.
 
 import { constants } from "node:http2";
 import type { Socket } from "node:net";
@@ -34,30 +34,30 @@ export interface ServerConnectionOptions {
   readonly socket: Socket;
   readonly limits: ServerConnectionLimits;
   readonly budget: MemoryBudget;
-  /** The client has shown that it speaks HTTP/2. */
+  /** Is called when the client has sent its preface and settings. */
   readonly ready: () => void;
-  /** Serves a request, which may have begun only. Must not throw. */
+  /** Serves a request as soon as its headers have arrived. Must not throw. */
   readonly serve: (stream: ServerStream) => void;
-  /** The connection ends, because its client broke a rule. */
+  /** Is called when the connection ends because of a protocol violation. */
   readonly failed: (error: unknown) => void;
 }
 
 const MAX_HEADER_LIST_BYTES = 64 * 1_024;
-/** Of PING and SETTINGS, to a client that does not read them. */
+/** Maximum PING and SETTINGS acknowledgements queued for a client that does not read. */
 const MAX_UNREAD_ACKS = 1_000;
-/** Which were reset here, and on which more may come before the client knows. */
+/** How many reset streams are remembered. Frames for them may still be in flight. */
 const MAX_RESET_STREAMS = 1_000;
 const RESET_CODES: Readonly<Record<HeaderProblem, number>> = {
   malformed: constants.NGHTTP2_PROTOCOL_ERROR,
   tooLarge: constants.NGHTTP2_ENHANCE_YOUR_CALM,
 };
-/** On a connection on which nothing has moved for so long, its client may be gone without a word. */
+/** A connection that is silent for this long is probed, because its client may have vanished. */
 const IDLE_MS = 60_000;
 const PING = Buffer.alloc(8);
 const SETTING_BYTES = 6;
 const GOAWAY_BYTES = 8;
 const NO_BYTES = Buffer.alloc(0);
-/** "There is no table": what `header-encoder.ts` writes needs none, and some clients want to hear it. */
+/** Sets the size of the dynamic table to 0. The encoder uses none, and some clients require this update. */
 const NO_TABLE = Buffer.from([0x20]);
 
 export class ServerConnection implements StreamConnection, FrameReceiver {
@@ -71,7 +71,7 @@ export class ServerConnection implements StreamConnection, FrameReceiver {
   readonly #window: ReceiveWindow;
   readonly #streams = new Map<number, ServerStream>();
   readonly #resetStreams = new Set<number>();
-  /** With data to send, in the order of their turns. */
+  /** The streams that have data to send, in round-robin order. */
   readonly #queue = new Set<ServerStream>();
   #lastStreamId = 0;
   #sendWindow = DEFAULT_WINDOW_BYTES;
@@ -108,7 +108,7 @@ export class ServerConnection implements StreamConnection, FrameReceiver {
     socket.on("timeout", () => this.#probeClient());
   }
 
-  /** Takes no more requests, and ends when those that are here are answered. */
+  /** Refuses new requests, and ends the connection when the open ones are complete. */
   close(): void {
     if (this.#isClosing || this.#hasFailed) return;
     this.#isClosing = true;
@@ -116,7 +116,7 @@ export class ServerConnection implements StreamConnection, FrameReceiver {
     this.#endIfDone();
   }
 
-  /** Ends it, and does not wait for the client, unless it is new or something is under way. Returns whether. */
+  /** Closes the connection without waiting for the client, unless it is new or has open streams. Returns whether it did. */
   closeIfIdle(): boolean {
     if (!this.#isReady || this.#streams.size > 0) return false;
     this.close();
@@ -124,14 +124,14 @@ export class ServerConnection implements StreamConnection, FrameReceiver {
     return true;
   }
 
-  // What comes.
+  // FrameReceiver
 
   headers(streamId: number, isLast: boolean, block: Buffer): void {
     // The connection may have been evicted in the middle of a read.
     if (this.#hasFailed) return;
     const open = this.#streams.get(streamId);
     if (open !== undefined) {
-      // What follows a body: it is not needed.
+      // Request trailers are ignored.
       this.#headers.skip(block);
       if (open.hasRequestEnded) this.#failStream(open, constants.NGHTTP2_STREAM_CLOSED);
       else if (isLast) this.#endRequest(open);
@@ -179,7 +179,7 @@ export class ServerConnection implements StreamConnection, FrameReceiver {
         else if (payload.length > 0) throw frameSizeError("a SETTINGS frame with ACK must be empty");
         return;
       case FrameType.ping:
-        if ((flags & Flag.ack) === 0) this.#answer(FrameType.ping, payload);
+        if ((flags & Flag.ack) === 0) this.#acknowledge(FrameType.ping, payload);
         return;
       case FrameType.windowUpdate:
         this.#takeWindowUpdate(streamId, payload.readUInt32BE() & MAX_WINDOW_BYTES);
@@ -187,11 +187,11 @@ export class ServerConnection implements StreamConnection, FrameReceiver {
       case FrameType.pushPromise:
         throw protocolError("a client must not send PUSH_PROMISE");
       default:
-      // GOAWAY: the client opens no more streams, and those that are open go on.
+      // After GOAWAY the client opens no more streams, and open ones continue.
     }
   }
 
-  // What streams need.
+  // StreamConnection
 
   sendHeaders({ id }: ServerStream, block: Buffer, isLast: boolean): void {
     let rest = this.#hasSentHeaders ? block : Buffer.concat([NO_TABLE, block]);
@@ -255,8 +255,8 @@ export class ServerConnection implements StreamConnection, FrameReceiver {
   }
 
   /**
-   * TCP ends a connection on which sent data is not acknowledged for minutes. So a client that is alive may stay, however long
-   * the response takes. What waits to be sent does the same as a PING.
+   * TCP closes a connection whose data stays unacknowledged for minutes. A live client may therefore stay, however long it takes
+   * to respond. Queued data has the same effect as a PING.
    */
   #probeClient(): void {
     if (this.socket.writableLength === 0) this.#output.frame(FrameType.ping, 0, 0, PING);
@@ -267,7 +267,7 @@ export class ServerConnection implements StreamConnection, FrameReceiver {
     if (error instanceof ConnectionError) this.#sendGoaway(error.code, error.message);
     else this.#sendGoaway(constants.NGHTTP2_INTERNAL_ERROR, "");
     this.#output.flush();
-    // A client that does not read cannot be told.
+    // GOAWAY cannot reach a client that does not read.
     if (this.#output.isBlocked) this.socket.destroy();
     else this.socket.destroySoon();
     this.#closeStreams();
@@ -301,13 +301,13 @@ export class ServerConnection implements StreamConnection, FrameReceiver {
     else this.#failStream(stream, constants.NGHTTP2_PROTOCOL_ERROR);
   }
 
-  /** The client broke a rule on one stream. */
+  /** Resets a stream on which the client violated the protocol. */
   #failStream(stream: ServerStream, code: number): void {
     this.#countGlitch();
     stream.reset(code);
   }
 
-  /** Something came for a stream that is over. */
+  /** Handles a frame for a closed stream, which is allowed only if the server has reset it recently. */
   #requireReset(streamId: number): void {
     if (streamId > this.#lastStreamId) throw protocolError(`stream ${streamId} is idle`);
     if (this.#resetStreams.has(streamId)) return;
@@ -320,7 +320,7 @@ export class ServerConnection implements StreamConnection, FrameReceiver {
     this.#streams.get(streamId)?.close();
   }
 
-  /** The client did what costs more here than there. */
+  /** Counts a frame that costs the server more than the client. */
   #countGlitch(): void {
     if (this.#glitches.admit()) return;
     throw new ConnectionError(
@@ -345,7 +345,7 @@ export class ServerConnection implements StreamConnection, FrameReceiver {
       }
     }
     if (windowBytes !== this.#initialSendWindow) this.#resizeWindows(windowBytes);
-    this.#answer(FrameType.settings, NO_BYTES);
+    this.#acknowledge(FrameType.settings, NO_BYTES);
     this.#send();
     if (!this.#isReady) this.#options.ready();
     this.#isReady = true;
@@ -379,8 +379,8 @@ export class ServerConnection implements StreamConnection, FrameReceiver {
     else if (stream.hasMore) this.#queue.add(stream);
   }
 
-  /** To a frame that wants one. A client that sends such frames and reads nothing would fill the memory. */
-  #answer(type: number, payload: Buffer): void {
+  /** Acknowledges a PING or SETTINGS frame. Unread acknowledgements are limited, because they would fill the memory. */
+  #acknowledge(type: number, payload: Buffer): void {
     this.#output.frame(type, Flag.ack, 0, payload);
     if (!this.#output.isBlocked) return;
     this.#unreadAcks += 1;
@@ -430,7 +430,7 @@ export class ServerConnection implements StreamConnection, FrameReceiver {
     this.#output.frame(type, 0, streamId, payload);
   }
 
-  /** @param problem for the client's log */
+  /** @param problem debug data for the client's log */
   #sendGoaway(code: number, problem: string): void {
     const payload = Buffer.alloc(GOAWAY_BYTES + Buffer.byteLength(problem));
     payload.writeUInt32BE(this.#lastStreamId);

@@ -1,4 +1,4 @@
-// One request on an HTTP/2 connection, and its answer.
+// One request on an HTTP/2 connection, and its response.
 
 import { constants } from "node:http2";
 import type { CallEnding, Cancel } from "../../node/ports.js";
@@ -10,15 +10,15 @@ import type { RequestHeaders } from "./request-headers.js";
 /** Receives the events of a stream. */
 export interface StreamReceiver {
   data(piece: Buffer): void;
-  /** The client has sent all. */
+  /** The request is complete. */
   end(): void;
-  /** After a `write` that had to wait: there is room again. */
+  /** The queued data has been sent, after `write` returned false. */
   drain?(): void;
-  /** The stream is over, whether or not the request had ended. */
+  /** The stream has closed, whether or not the request was complete. */
   close?(): void;
 }
 
-/** What a stream needs of its connection. */
+/** The part of a connection that a stream uses. */
 export interface StreamConnection {
   readonly memory: ConnectionMemory;
   /** Takes over the charge for a buffer that sent frames may still refer to. */
@@ -26,17 +26,17 @@ export interface StreamConnection {
   sendHeaders(stream: ServerStream, block: Buffer, isLast: boolean): void;
   sendData(stream: ServerStream, data: Uint8Array, isLast: boolean): void;
   sendReset(stream: ServerStream, code: number): void;
-  /** The stream has something to send, in its turn. */
+  /** Schedules the stream, which has data to send. */
   enqueue(stream: ServerStream): void;
-  /** So much of a request was taken in, and as much may come. */
+  /** Returns consumed bytes to the flow-control windows. */
   release(stream: ServerStream, bytes: number): void;
-  /** The stream is over. */
+  /** Removes a closed stream. */
   forget(stream: ServerStream): void;
 }
 
 const NO_RECEIVER: StreamReceiver = { data: () => {}, end: () => {} };
 const NO_BYTES = Buffer.alloc(0);
-/** A client that still sends when the answer is out is let go on for so long: many read nothing before they have sent all. */
+/** How long a client may keep sending after the response is complete. Many read nothing until they have sent everything. */
 const DISCARD_MS = 2_000;
 
 export class ServerStream implements CallEnding {
@@ -45,7 +45,7 @@ export class ServerStream implements CallEnding {
 
   #receiver = NO_RECEIVER;
   #isPaused = false;
-  /** What came while it was paused. */
+  /** The data that arrived while the stream was paused. */
   readonly #held: Buffer[] = [];
   #heldBytes = 0;
   #received = 0;
@@ -56,7 +56,7 @@ export class ServerStream implements CallEnding {
   /** How much of the first piece in the queue has been sent. */
   #sentBytes = 0;
   #wantsDrain = false;
-  #isAnswered = false;
+  #isResponseEnded = false;
   #trailers: Buffer | undefined;
   #hasSentAll = false;
 
@@ -69,7 +69,7 @@ export class ServerStream implements CallEnding {
     readonly id: number,
     readonly headers: RequestHeaders,
     readonly window: ReceiveWindow,
-    /** How much data the client takes; its connection counts. */
+    /** The client's flow-control window for this stream. The connection updates it. */
     public sendWindow: number,
   ) {
     this.#connection = connection;
@@ -78,12 +78,12 @@ export class ServerStream implements CallEnding {
     );
   }
 
-  /** To be called in the turn in which the request came. */
+  /** Must be called in the turn in which the request arrived. */
   receive(receiver: StreamReceiver): void {
     this.#receiver = receiver;
   }
 
-  /** Hands nothing more out. Soon the client can send no more. */
+  /** Stops passing data to the receiver. Flow control then stops the client. */
   pause(): void {
     this.#isPaused = true;
   }
@@ -99,26 +99,26 @@ export class ServerStream implements CallEnding {
     if (this.#hasRequestEnded && !this.#isPaused) this.#notifyRequestEnd();
   }
 
-  /** @param headers of `encodeHeaders` @param isAll nothing follows them */
+  /** @param headers the result of `encodeHeaders` @param isAll the response has no body and no trailers */
   respond(headers: Buffer, isAll = false): void {
-    if (this.#isAnswered) return;
-    this.#isAnswered = isAll;
+    if (this.#isResponseEnded) return;
+    this.#isResponseEnded = isAll;
     this.#connection.sendHeaders(this, headers, isAll);
     if (isAll) this.#sentAll();
   }
 
-  /** Returns whether there is room for more; if not, the receiver is told when there is. @param data must not change any more */
+  /** Returns false if the caller should wait for `drain`. @param data must not be modified afterwards */
   write(data: Uint8Array): boolean {
-    if (this.#isAnswered) return true;
+    if (this.#isResponseEnded) return true;
     this.#add(data);
     this.#wantsDrain = this.hasMore;
     return !this.#wantsDrain;
   }
 
-  /** @param trailers of `encodeTrailers` */
+  /** @param trailers the result of `encodeTrailers` */
   end(data: Uint8Array = NO_BYTES, trailers?: Buffer): void {
-    if (this.#isAnswered) return;
-    this.#isAnswered = true;
+    if (this.#isResponseEnded) return;
+    this.#isResponseEnded = true;
     this.#trailers = trailers;
     if (data.length > 0) this.#add(data);
     // The end needs no flow-control window, so it does not wait in the send queue.
@@ -126,19 +126,19 @@ export class ServerStream implements CallEnding {
     else this.memory.add(trailers?.length ?? 0);
   }
 
-  /** Gives the call up. */
+  /** Cancels the stream with RST_STREAM. */
   reset(code: number): void {
     if (this.#hasEnded) return;
     this.#connection.sendReset(this, code);
     this.close();
   }
 
-  /** Nothing can be added to the answer: it is complete, or the client has given the call up. */
-  get isAnswered(): boolean {
-    return this.#isAnswered;
+  /** Whether the response is complete or the stream was cancelled, so that nothing can be added. */
+  get isResponseEnded(): boolean {
+    return this.#isResponseEnded;
   }
 
-  /** Request and answer are through, or one of both sides has given the call up. */
+  /** Whether the stream has closed, normally or because either side cancelled it. */
   get hasEnded(): boolean {
     return this.#hasEnded;
   }
@@ -150,13 +150,13 @@ export class ServerStream implements CallEnding {
     };
   }
 
-  // The rest is for its connection.
+  // Only the connection uses the remaining members.
 
   get hasRequestEnded(): boolean {
     return this.#hasRequestEnded;
   }
 
-  /** The request has as many bytes as it said. */
+  /** Whether the body matches the `content-length` header. */
   get isWhole(): boolean {
     const announced = this.headers["content-length"];
     return announced === undefined || Number(announced) === this.#received;
@@ -168,7 +168,7 @@ export class ServerStream implements CallEnding {
 
   take(piece: Buffer): void {
     this.#received += piece.length;
-    if (this.#isPaused && !this.#isAnswered) this.#chargeHeld(addPiece(this.#held, piece));
+    if (this.#isPaused && !this.#isResponseEnded) this.#chargeHeld(addPiece(this.#held, piece));
     else this.#handOut(piece);
   }
 
@@ -178,7 +178,7 @@ export class ServerStream implements CallEnding {
     if (this.#hasSentAll) this.close();
   }
 
-  /** Sends one frame if there may be one, and returns whether. */
+  /** Sends one frame if flow control allows it. Returns whether it did. */
   sendFrame(maxBytes: number): boolean {
     const [first] = this.#queue;
     const capacity = Math.min(maxBytes, this.sendWindow);
@@ -194,18 +194,18 @@ export class ServerStream implements CallEnding {
       this.#sentBytes = 0;
       this.memory.add(-queuedBytes(first));
     }
-    if (this.#isAnswered && !this.hasMore) this.#sendLast(data);
+    if (this.#isResponseEnded && !this.hasMore) this.#sendLast(data);
     else this.#connection.sendData(this, data, false);
     if (isComplete) this.#connection.keepUntilSent(first.length);
-    if (!this.#isAnswered && !this.hasMore) this.#notifyDrained();
+    if (!this.#isResponseEnded && !this.hasMore) this.#notifyDrained();
     return true;
   }
 
-  /** The stream is over, for whatever reason. */
+  /** Releases the stream and notifies its listeners. */
   close(): void {
     if (this.#hasEnded) return;
     this.#hasEnded = true;
-    this.#isAnswered = true;
+    this.#isResponseEnded = true;
     clearTimeout(this.#discardTimer);
     this.memory.close();
     if (this.#sentBytes > 0) this.#connection.keepUntilSent(this.#queue[0]?.length ?? 0);
@@ -220,11 +220,11 @@ export class ServerStream implements CallEnding {
 
   #handOut(piece: Buffer): void {
     this.#connection.release(this, piece.length);
-    if (!this.#isAnswered) this.#receiver.data(piece);
+    if (!this.#isResponseEnded) this.#receiver.data(piece);
   }
 
   #notifyRequestEnd(): void {
-    if (this.#hasNotifiedRequestEnd || this.#isAnswered) return;
+    if (this.#hasNotifiedRequestEnd || this.#isResponseEnded) return;
     this.#hasNotifiedRequestEnd = true;
     this.#receiver.end();
   }

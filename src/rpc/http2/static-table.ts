@@ -1,4 +1,4 @@
-// Header fields that every HTTP/2 connection knows from the start, by their number: RFC 7541, appendix A.
+// The static table of HPACK (RFC 7541, appendix A).
 
 export type Field = readonly [name: string, value: string];
 
@@ -65,13 +65,13 @@ vary
 via
 www-authenticate`;
 
-/** The first has number 1: number 0 is none. */
+/** Indexes start at 1. Entry 0 is a placeholder. */
 export const STATIC_TABLE: readonly Field[] = FIELDS.split("\n").map((line) => {
   const space = line.indexOf(" ");
   return space === -1 ? [line, ""] : [line.slice(0, space), line.slice(space + 1)];
 });
 
-/** The number of the first field of this name. */
+/** Maps each name to the index of its first entry. */
 export const STATIC_NAMES: ReadonlyMap<string, number> = new Map(
   STATIC_TABLE.map(([name], number) => [name, number] as const).reverse(),
 );

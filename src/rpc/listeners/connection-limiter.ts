@@ -1,5 +1,5 @@
-// Limits the connections of a listener: their number, how long each may take to complete its handshake and to show that it
-// speaks the listener's protocol, and how many may be doing so at once. Has those found out whose clients vanished without a word.
+// Limits the number of a listener's connections, and the number and duration of their handshakes. Enables TCP keep-alive to detect
+// clients that have vanished.
 
 import type { Server, Socket } from "node:net";
 import type { Logger } from "../../node/ports.js";
@@ -13,18 +13,18 @@ export interface ConnectionLimiterOptions {
   readonly logger: Logger;
 }
 
-/** Over TLS the socket that speaks HTTP is another object than the one that was accepted; both have these. */
+/** Identifies a connection. Over TLS, the socket that speaks HTTP is not the object that was accepted. */
 export type Caller = Pick<Socket, "remoteAddress" | "remotePort">;
 
 /**
- * When the system asks whether the other side is still there. Seldom: as Node sets it up it gives up after ten seconds, and a client that
- * lives may be without a network for as long. On HTTP/2 PINGs come first, which are more patient.
+ * The idle time before TCP keep-alive probes. It is long because Node's settings close the connection after ten seconds without a
+ * reply, and a live client can be offline for that long. On HTTP/2, PINGs come first and wait longer.
  */
 const KEEP_ALIVE_DELAY_MS = 600_000;
 
 export class ConnectionLimiter {
   readonly #options: ConnectionLimiterOptions;
-  /** In the order in which they came. */
+  /** Oldest first. */
   readonly #pendingHandshakes = new Map<string, Socket>();
 
   constructor(server: Server, options: ConnectionLimiterOptions) {
@@ -42,12 +42,12 @@ export class ConnectionLimiter {
     });
   }
 
-  /** This connection speaks the protocol, and may stay. */
+  /** Records that the connection speaks the listener's protocol. */
   handshakeDone(caller: Caller): void {
     this.#pendingHandshakes.delete(nameOf(caller));
   }
 
-  /** Cuts those that have not shown their protocol yet. */
+  /** Destroys the connections that have not completed their handshake. */
   destroyPending(): void {
     for (const socket of this.#pendingHandshakes.values()) socket.destroy();
   }
@@ -56,10 +56,10 @@ export class ConnectionLimiter {
     socket.setKeepAlive(true, KEEP_ALIVE_DELAY_MS);
     const { handshakeTimeoutMs, maxPendingHandshakes } = this.#options.limits;
     const name = nameOf(socket);
-    const giveUp = (): void => {
+    const onTimeout = (): void => {
       if (this.#pendingHandshakes.get(name) === socket) socket.destroy();
     };
-    const timeout = setTimeout(giveUp, handshakeTimeoutMs);
+    const timeout = setTimeout(onTimeout, handshakeTimeoutMs);
     socket.once("close", () => {
       clearTimeout(timeout);
       if (this.#pendingHandshakes.get(name) === socket) this.#pendingHandshakes.delete(name);
@@ -67,7 +67,7 @@ export class ConnectionLimiter {
     this.#pendingHandshakes.set(name, socket);
     if (this.#pendingHandshakes.size <= maxPendingHandshakes) return;
     for (const [oldest, pending] of this.#pendingHandshakes) {
-      // At once: the next one may come before this one has closed.
+      // Removed now, because the next connection may arrive before this one has closed.
       this.#pendingHandshakes.delete(oldest);
       pending.destroy();
       return;

@@ -5,11 +5,11 @@ import type { IncomingMessage } from "node:http";
 
 const SAFE_METHODS: readonly (string | undefined)[] = ["GET", "HEAD", "OPTIONS"];
 
-/** Whether a page of another site sent this without showing a token, which it would have to know. */
+/** Returns whether a page of another site sent this request without a token. */
 export function isCrossSiteWrite({ method, headers }: Pick<IncomingMessage, "method" | "headers">): boolean {
   const token = headers.authorization ?? headers["token"];
   if (SAFE_METHODS.includes(method) || token !== undefined) return false;
-  // Browsers say it themselves where they trust the connection; elsewhere both names must be the same.
+  // Browsers send `sec-fetch-site` only to trusted origins. Otherwise, `origin` must match `host`.
   const site = headers["sec-fetch-site"];
   if (site !== undefined) return site !== "same-origin" && site !== "none";
   const { origin } = headers;

@@ -12,32 +12,32 @@ import { callServices, closeServer, type Listener, type ListenerOptions, reloadT
 
 export interface Http1ServerOptions extends ListenerOptions {
   /**
-   * Present: TLS only. With `requestCert` and `rejectUnauthorized`, routes are served to clients with a verified
-   * certificate only, and `fallback` to all: probes have no certificate.
+   * Makes the listener accept only TLS. With `requestCert` and `rejectUnauthorized`, routes require a verified client
+   * certificate. `fallback` does not, because probes have none.
    */
   readonly tls?: ServerOptions | undefined;
 }
 
-/** Serves connections that come in elsewhere. */
+/** Serves connections that another listener has accepted. */
 export interface SharedPortHttp1 {
   accept(socket: Socket): void;
-  /** Those that wait for their next request. */
+  /** Closes the connections that are waiting for their next request. */
   closeIdleConnections(): void;
   close(): Promise<void>;
 }
 
 export interface Http1Listener extends Listener {
-  /** Uses renewed certificates for every connection from now on. */
+  /** Uses the given certificates for new connections. */
   reloadTls(tls: ServerOptions): void;
 }
 
-// A client that dawdles over its headers or body must not hold a connection for ever.
+// A client that sends its headers or body slowly must not hold a connection forever.
 const HEADERS_TIMEOUT_MS = 10_000;
 const REQUEST_TIMEOUT_MS = 120_000;
 
 /**
- * Listens and serves.
- * @throws ListenError when the address cannot be had.
+ * Starts an HTTP/1.1 listener.
+ * @throws ListenError if the address cannot be bound
  */
 export async function listenHttp1(options: Http1ServerOptions): Promise<Http1Listener> {
   const { server, secureServer, close } = serve(options);
@@ -52,12 +52,12 @@ export async function listenHttp1(options: Http1ServerOptions): Promise<Http1Lis
   };
 }
 
-/** For a port that speaks HTTP/2 too. */
+/** Creates the HTTP/1.1 side of a port that also speaks HTTP/2. */
 export function http1OnSharedPort(
   options: Omit<Http1ServerOptions, keyof ListenTarget | "tls">,
 ): SharedPortHttp1 {
   const { server, close } = serve(options);
-  // By this event Node begins to watch over idle and slow connections.
+  // Node starts to check for idle and slow connections on this event.
   server.emit("listening");
   return {
     accept: (socket) => void server.emit("connection", socket),
@@ -83,12 +83,12 @@ function serve(options: Omit<Http1ServerOptions, keyof ListenTarget>) {
       : createTlsServer({ ...settings, ...tls, rejectUnauthorized: false }, handler);
   const server = secureServer ?? createServer(settings, handler);
   const connections = new ConnectionLimiter(server, { limits, logger });
-  // A connection was refused because of the limit: idle ones are closed to make room.
+  // A connection was refused because of the limit. Closing idle ones frees capacity.
   server.on("drop", () => server.closeIdleConnections());
   server.on("request", ({ socket }: IncomingMessage, response: ServerResponse) => {
     connections.handshakeDone(socket);
     response.once("close", () => {
-      // Its client would keep the connection for a next request, which would not be served.
+      // Otherwise the client would keep the connection for a request that will not be served.
       if (shutdown.signal.aborted) server.closeIdleConnections();
     });
   });
@@ -102,7 +102,7 @@ function serve(options: Omit<Http1ServerOptions, keyof ListenTarget>) {
         endIdle: () => server.closeIdleConnections(),
         destroyConnections: () => {
           server.closeAllConnections();
-          // Node counts a connection among these only when its TLS handshake is done.
+          // `closeAllConnections` misses connections that are still in their TLS handshake.
           connections.destroyPending();
         },
       }),

@@ -1,5 +1,5 @@
-// The listener for peers and for gRPC and Connect clients: HTTP/2, in the clear or over TLS. Whatever arrives, the
-// process lives on, and closing takes a bounded time.
+// The HTTP/2 listener for peers and for gRPC and Connect clients, with or without TLS. No input can crash the process, and closing
+// takes a bounded time.
 
 import type { SecureServerOptions } from "node:http2";
 import { createServer, type Server, type Socket } from "node:net";
@@ -18,23 +18,23 @@ import { callServices, closeServer, type Listener, type ListenerOptions, reloadT
 import { divideByProtocol } from "./shared-port.js";
 
 export interface Http2ServerOptions extends ListenerOptions {
-  /** Takes connections that speak HTTP/1.1. Default: they are closed. */
+  /** Serves connections that speak HTTP/1.1. Default: they are closed. */
   readonly http1?: SharedPortHttp1 | undefined;
-  /** Present: TLS only. With `requestCert` and `rejectUnauthorized`: mutual TLS. */
+  /** Makes the listener accept only TLS. `requestCert` and `rejectUnauthorized` enable mutual TLS. */
   readonly tls?: SecureServerOptions | undefined;
 }
 
 export interface Http2Listener extends Listener {
-  /** Uses renewed certificates for every connection from now on. */
+  /** Uses the given certificates for new connections. */
   reloadTls(tls: SecureServerOptions): void;
 }
 
-/** Answers of one turn are written together. */
+/** The responses of one turn are written together, so Nagle's algorithm would only delay them. */
 const SOCKET_OPTIONS = { noDelay: true, highWaterMark: 128 * 1_024 };
 
 /**
- * Listens and serves.
- * @throws ListenError when the address cannot be had.
+ * Starts an HTTP/2 listener.
+ * @throws ListenError if the address cannot be bound
  */
 export async function listenHttp2(options: Http2ServerOptions): Promise<Http2Listener> {
   const { logger, http1 } = options;
@@ -58,7 +58,7 @@ export async function listenHttp2(options: Http2ServerOptions): Promise<Http2Lis
     speakHttp1,
   );
   const connections = new ConnectionLimiter(server, { limits, logger });
-  // A connection was refused because of the limit: the one that was idle for longest is closed. Its client can come back.
+  // A connection was refused because of the limit. The one that was idle longest is closed; its client can reconnect.
   server.on("drop", () => {
     http1?.closeIdleConnections();
     sessions.closeIdlest();
@@ -94,12 +94,12 @@ interface Http2SessionsOptions {
   readonly budget: MemoryBudget;
   /** Must not throw. */
   readonly serve: (stream: ServerStream, socket: Socket) => void;
-  /** The other side has shown that it speaks HTTP/2. */
+  /** Is called when the client has sent its HTTP/2 preface. */
   readonly ready: (socket: Socket) => void;
 }
 
 class Http2Sessions {
-  /** Whose last request is the oldest comes first. */
+  /** Ordered by the time of the last request, oldest first. */
   readonly #open = new Set<ServerConnection>();
 
   constructor(private readonly options: Http2SessionsOptions) {}
@@ -124,7 +124,7 @@ class Http2Sessions {
     socket.once("close", () => this.#open.delete(session));
   }
 
-  /** The one that has been without a request for longest. */
+  /** Closes the idle connection whose last request is the oldest. */
   closeIdlest(): void {
     for (const session of this.#open) {
       if (!session.closeIfIdle()) continue;
@@ -138,7 +138,7 @@ class Http2Sessions {
   }
 }
 
-/** @param speakHttp1 absent: who speaks HTTP/1.1 is cut off */
+/** @param speakHttp1 if undefined, HTTP/1.1 connections are closed */
 function createServers(
   tls: SecureServerOptions | undefined,
   speakHttp2: (socket: Socket) => void,
@@ -154,7 +154,7 @@ function createServers(
   const server = createTlsServer({ ...SOCKET_OPTIONS, ...tls, ALPNCallback });
   server.on("secureConnection", (socket: TLSSocket) => {
     socket.disableRenegotiation();
-    // Of a client that tries it all the same, Node.js only tells.
+    // Node only emits an error when a client tries to renegotiate anyway.
     socket.on("error", () => socket.destroy());
     if (socket.alpnProtocol === "h2") speakHttp2(socket);
     else if (speakHttp1 === undefined) socket.destroy();
@@ -165,7 +165,7 @@ function createServers(
 
 type Negotiation = { readonly protocols: readonly string[] };
 
-/** Undefined: the connection is refused. */
+/** Returns undefined to refuse the connection. */
 function chooseProtocol({ protocols }: Negotiation): string | undefined {
   return ["h2", "http/1.1"].find((known) => protocols.includes(known));
 }

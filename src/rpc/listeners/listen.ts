@@ -1,4 +1,4 @@
-// Binding an address, with errors that say what to do.
+// Binds an address, with errors that say what to do.
 
 import { createServer, type Server } from "node:net";
 
@@ -8,13 +8,13 @@ export interface ListenAddress {
 }
 
 export interface ListenTarget extends ListenAddress {
-  /** Holds the address until a server listens there, and hands its socket over; see `reserveAddress`. */
+  /** Holds the address until a server listens on its socket. See `reserveAddress`. */
   readonly reservation?: Server | undefined;
 }
 
 /**
- * Binds an address before there is anything to serve: until then connections are reset, as if the port were closed. Port 0: any
- * free one. @throws ListenError
+ * Binds an address before there is anything to serve. Until then, connections are reset as if the port were closed. Port 0 picks a
+ * free port. @throws ListenError
  */
 export async function reserveAddress({
   host,
@@ -22,12 +22,12 @@ export async function reserveAddress({
 }: ListenAddress): Promise<ListenTarget & { readonly reservation: Server }> {
   const reservation = createServer((socket) => socket.resetAndDestroy());
   const address = await listenOn(reservation, { host, port });
-  // With too many files open, for example. Accepted connections would only be reset: nothing is lost.
+  // Errors such as EMFILE are harmless here, because accepted connections would only be reset.
   reservation.on("error", () => {});
   return { host, port: address.port, reservation };
 }
 
-/** The address could not be listened on. Nothing was started. */
+/** The address could not be bound. Nothing was started. */
 export class ListenError extends Error {
   override readonly name = "ListenError";
   constructor(
@@ -39,7 +39,7 @@ export class ListenError extends Error {
   }
 }
 
-/** Listens where it is told to, on the socket that was reserved if there is one. @throws ListenError */
+/** Listens on the address, or on its reserved socket if there is one. @throws ListenError */
 export async function listenOn(
   server: Server,
   { host, port, reservation }: ListenTarget,

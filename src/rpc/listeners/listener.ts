@@ -1,4 +1,4 @@
-// What listeners for HTTP/1.1 and HTTP/2 have in common.
+// The options and the shutdown that the HTTP/1.1 and HTTP/2 listeners share.
 
 import { setMaxListeners } from "node:events";
 import type { Server } from "node:net";
@@ -14,16 +14,16 @@ import { MemoryBudget } from "../memory-budget.js";
 import type { GatewayPaths } from "../protocols/json-gateway.js";
 import type { ListenAddress, ListenTarget } from "./listen.js";
 
-/** Port 0: any free one; see the answer's `address`. */
+/** Port 0 picks a free port, which `Listener.address` then has. */
 export interface ListenerOptions extends ListenTarget {
   readonly routes: Routes;
-  /** What calls get that name a group in the header `raft-group`, see `RoutingOptions`. Default: there are no groups. */
+  /** Serves calls that name a group in the header `raft-group`. Default: there are no groups. */
   readonly routesOfGroup?: RoutesOfGroup | undefined;
-  /** Authorizes every call of every route. Absent: all are accepted. */
+  /** Authorizes every call. Default: all are accepted. */
   readonly guard?: CallGuard | undefined;
-  /** Paths on which routes are called with plain JSON. Default: none. */
+  /** The paths of the JSON gateway. Default: none. */
   readonly gateway?: GatewayPaths | undefined;
-  /** Serves paths that no route has, such as probes. Default: 404. */
+  /** Serves paths that have no route, such as probes. Default: 404. */
   readonly fallback?: NodeHandler | undefined;
   readonly logger: Logger;
   readonly limits?: Partial<TransportLimits> | undefined;
@@ -35,16 +35,16 @@ export interface ListenerOptions extends ListenTarget {
 
 export interface Listener {
   readonly address: ListenAddress;
-  /** Ends open calls with `Unavailable`, waits up to the grace, then cuts what is left. */
+  /** Ends open calls with `Unavailable`, waits up to `shutdownGraceMs`, and then destroys the remaining connections. */
   close(): Promise<void>;
 }
 
-/** What a listener serves calls with. */
+/** The parts that a listener needs to serve calls. */
 export interface CallServices {
   readonly limits: TransportLimits;
   readonly pipeline: Pipeline;
   readonly budget: MemoryBudget;
-  /** Ends the calls under way. */
+  /** Ends the calls in flight. */
   readonly shutdown: AbortController;
 }
 
@@ -60,7 +60,7 @@ export function callServices(options: Omit<ListenerOptions, keyof ListenTarget>)
   } = options;
   const limits = transportLimits(options.limits);
   const shutdown = new AbortController();
-  // Every call under way listens to it; that many are no leak.
+  // Every call in flight may listen to the signal, so many listeners are not a leak.
   setMaxListeners(0, shutdown.signal);
   const routing = buildRouting({
     routes,
@@ -98,7 +98,7 @@ export async function closeServer(
   }: {
     readonly shutdown: AbortController;
     readonly graceMs: number;
-    /** Connections without a call. */
+    /** Closes the connections that have no call. */
     readonly endIdle: () => void;
     readonly destroyConnections: () => void;
   },
@@ -111,7 +111,7 @@ export async function closeServer(
   clearTimeout(cut);
 }
 
-/** @param server undefined: it was started without TLS */
+/** @param server undefined if the listener was started without TLS */
 export function reloadTlsOf(server: TlsServer | undefined): (renewed: SecureContextOptions) => void {
   return (renewed) => {
     if (server === undefined) {

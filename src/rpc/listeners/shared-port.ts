@@ -1,11 +1,11 @@
-// HTTP/1.1 and HTTP/2 on one port, without TLS: the first bytes of a connection tell which of them it speaks.
+// Serves HTTP/1.1 and HTTP/2 on one port without TLS. The first bytes of a connection identify its protocol.
 
 import type { Server, Socket } from "node:net";
 
-/** Every connection of HTTP/2 begins so, and no request of HTTP/1.1. */
+/** Every HTTP/2 connection starts with these bytes, and no HTTP/1.1 request does. */
 const PREFACE = Buffer.from("PRI ");
 
-/** @param server of HTTP/2, without listeners yet */
+/** @param server a server whose connection listeners speak HTTP/2 */
 export function divideByProtocol(server: Server, speakHttp1: (socket: Socket) => void): void {
   const speakHttp2 = server.listeners("connection");
   server.removeAllListeners("connection");
@@ -15,7 +15,7 @@ export function divideByProtocol(server: Server, speakHttp1: (socket: Socket) =>
     const known = Math.min(first.length, PREFACE.length);
     const isHttp2 = first.subarray(0, known).equals(PREFACE.subarray(0, known));
     if (isHttp2 && known < PREFACE.length) {
-      // Kept here: given back now, it would be read again at once, and for ever.
+      // The bytes are kept here. After `unshift`, they would be read again at once, in an endless loop.
       socket.once("readable", () => detectProtocol(socket, first));
       return;
     }

@@ -1,16 +1,16 @@
-// One HTTP/2 session to one peer, kept alive, given up and dialled again as calls need it. Takes the place of
-// connect-node's own session manager, which throws uncaught after a lost PING and never times a connect out.
+// Manages the HTTP/2 session to one peer: connects on demand, sends PINGs, and reconnects with backoff. It replaces the session
+// manager of connect-node, which throws an uncaught error after a lost PING and has no connect timeout.
 //
-// | state | means | a call now | leaves to |
+// | state | meaning | a new call | next states |
 // | --- | --- | --- | --- |
 // | `idle` | no session | dials, then waits | connecting |
-// | `connecting` | TCP, TLS and HTTP/2 settings are under way, against a time limit | waits for the outcome | ready, backingOff, idle (reset) |
-// | `ready` | the peer has shown that it speaks HTTP/2; PINGed when silent | gets a stream | idle (GOAWAY, closed after it had answered, reset), backingOff |
+// | `connecting` | the TCP, TLS and HTTP/2 handshakes are in progress, with a deadline | waits for the outcome | ready, backingOff, idle (reset) |
+// | `ready` | the peer has shown that it speaks HTTP/2; PINGed when silent | gets a stream | idle (GOAWAY, closed after a response, reset), backingOff |
 // | `backingOff` | the last session failed; the wait doubles each time, with jitter | fails at once with that failure; dials when the wait is over | connecting, idle (reset) |
 // | `closed` | `close` was called | fails | – |
 //
 // A session that received GOAWAY is no longer the current one but finishes its streams. Every session keeps its
-// `error` listener for life: Node emits errors long after the last call has gone.
+// `error` listener for life: Node emits errors long after the last call has ended.
 
 import {
   type ClientHttp2Session,
@@ -44,9 +44,9 @@ export interface Http2SessionOptions {
   /** In [0, 1). */
   readonly random: () => number;
   readonly limits: Http2SessionLimits;
-  /** Asked anew for every dial, so that renewed certificates are used without a restart. */
+  /** Is called for every connection, so that renewed certificates are used without a restart. */
   readonly tls?: (() => SecureClientSessionOptions) | undefined;
-  /** A session that was ready has ended, or takes no new calls. Calls under way hear of it by themselves. */
+  /** Is called when a ready session has ended or accepts no new calls. Calls in flight get their own errors. */
   readonly onDisconnect?: (() => void) | undefined;
 }
 
@@ -84,16 +84,16 @@ interface Closed {
   readonly kind: "closed";
 }
 
-/** Node's default of 10 MB ends streams on which a large message is on its way. */
+/** Node's default of 10 MB resets streams that carry a large message. */
 const MAX_SESSION_MEMORY_MB = 128;
 const IDLE: Idle = { kind: "idle" };
 const CLOSED: Closed = { kind: "closed" };
-// A session may close between two calls; more than a few in a row is a peer that closes on sight.
+// A session may close between two calls; more than a few in a row mean that the peer closes every connection.
 const MAX_DIALS_PER_CALL = 3;
-/** The time for a connect is counted in so many parts. */
+/** The connect timeout is counted in this many ticks. */
 const CONNECT_TIMEOUT_PARTS = 10;
 
-/** Fits `sessionManager` of connect-node's transports. */
+/** Can be used as the `sessionManager` of connect-node's transports. */
 export class Http2Session {
   readonly authority: string;
   #state: State = IDLE;
@@ -110,13 +110,13 @@ export class Http2Session {
     return this.#state.kind;
   }
 
-  /** Stands for the session that new calls get, if there is one: another object after every dial. */
+  /** Identifies the session that new calls use, if there is one. It changes with every reconnect. */
   get connection(): object | undefined {
     return this.#current();
   }
 
   /**
-   * Opens a stream, dialling first if need be.
+   * Opens a stream, and connects first if necessary.
    * @throws TransportError at once while backing off, or when connecting fails or takes too long.
    */
   async request(
@@ -130,7 +130,7 @@ export class Http2Session {
   }
 
   /**
-   * Dials if need be, and resolves with how many streams the peer lets be open at once: others wait for one to end.
+   * Connects if necessary, and resolves with the peer's limit on concurrent streams.
    * @throws as `request`
    */
   async maxStreams(): Promise<number> {
@@ -172,7 +172,7 @@ export class Http2Session {
     throw new TransportError("closing", `${this.authority} closes every new session`);
   }
 
-  /** The peer was heard: no PING is needed for a while. */
+  /** Records that the peer is alive, which postpones the next PING. */
   notifyResponseByteRead(stream: ClientHttp2Stream): void {
     const state = this.#state;
     if (state.kind !== "ready" || stream.session !== state.session) return;
@@ -188,8 +188,8 @@ export class Http2Session {
   }
 
   /**
-   * Gives the present session up and forgets any backoff: the next call dials. For a peer that is known to have
-   * restarted; its old session may look alive for minutes.
+   * Destroys the current session and clears the backoff, so that the next call reconnects. Use it when the peer is known to have
+   * restarted: its old session may look alive for minutes.
    */
   reset(reason: TransportError): void {
     const state = this.#state;
@@ -200,7 +200,7 @@ export class Http2Session {
     if (state.kind === "connecting" || state.kind === "ready") destroySoon(state.session, reason);
   }
 
-  /** The next call dials, even if that failed a moment ago. */
+  /** Lets the next call connect, even if an attempt has just failed. */
   endBackoff(): void {
     if (this.#state.kind === "backingOff") this.#enter(IDLE);
   }
@@ -268,7 +268,7 @@ export class Http2Session {
     session.on("connect", () => {
       if (!session.destroyed) session.setLocalWindowSize(limits.sessionWindowBytes);
     });
-    // The first SETTINGS frame, not the TCP handshake, tells that a live process is there.
+    // The first SETTINGS frame, not the TCP handshake, proves that the process is alive.
     session.once("remoteSettings", () => this.#established(session));
     session.on("goaway", () => {
       if (this.#current() !== session || this.#state.kind !== "ready") return;
@@ -296,7 +296,7 @@ export class Http2Session {
     state.settle();
   }
 
-  /** A session ended, by itself or because it must. Only the current one matters. */
+  /** Handles the end or failure of a session. Only the current one affects the state. */
   #lost(session: ClientHttp2Session, cause: unknown): void {
     const state = this.#state;
     if (this.#current() !== session) return;
@@ -323,7 +323,7 @@ export class Http2Session {
     if (cause === undefined) {
       return new TransportError("killed", `the session with ${this.authority} ended`);
     }
-    // Whatever went wrong before the peer spoke: nothing was sent.
+    // No call was sent before the handshake was complete.
     const failure = state.kind === "connecting" ? "refused" : classifyFailure(cause);
     return new TransportError(failure, `${this.authority}: ${describeError(cause)}`, cause);
   }
@@ -342,14 +342,14 @@ export class Http2Session {
   }
 }
 
-/** In the turn in which a peer has reset a stream, Node would be busy with this for ever. */
+/** Node loops forever if a session is destroyed in the turn in which the peer has reset one of its streams. */
 function destroySoon(session: ClientHttp2Session, reason: TransportError): void {
   setImmediate(() => {
     if (!session.destroyed) session.destroy(reason);
   });
 }
 
-/** As a server of HTTP/1.1 answers the first bytes of HTTP/2: with words, not with frames. */
+/** Detects an HTTP/1.1 server, which responds to the HTTP/2 preface with text instead of frames. */
 function isOtherProtocol(cause: unknown): boolean {
   return cause instanceof Error && "code" in cause && cause.code === "ERR_HTTP2_ERROR";
 }
@@ -366,7 +366,7 @@ function connectingState(
   });
   // Calls that wait see the rejection; without any, it must not count as unhandled.
   outcome.catch(() => {});
-  // While this process is busy it reads no socket: however long that takes, it counts as one part.
+  // A busy process reads no socket, so a stall of any length counts as only one tick.
   let parts = 0;
   const cancelTimeout = clock.every(timeoutMs / CONNECT_TIMEOUT_PARTS, () => {
     parts += 1;
@@ -395,7 +395,7 @@ function readyState(
     if (clock.nowMs() - ready.heardAtMs < limits.pingIntervalMs) return;
     let answered = false;
     cancelAnswerTimeout = clock.after(limits.pingTimeoutMs, () => {
-      // After a stall of our own, the answer may be waiting in the socket: let it be read first.
+      // After a stall of our own, the response may be waiting in the socket, and must be read first.
       clock.soon(() => {
         if (!answered) onSilence(ready);
       });

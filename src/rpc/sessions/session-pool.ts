@@ -1,21 +1,21 @@
-// As many sessions with one peer as its open streams need: a peer limits how many there may be on a session, and HTTP/2 has
-// the next one wait, without a word, until another ends.
+// Opens as many sessions to one peer as its streams need. A peer limits the streams of a session, and HTTP/2 silently queues any
+// further stream until another one ends.
 
 import type { ClientHttp2Stream, OutgoingHttpHeaders } from "node:http2";
 import { TransportError } from "../transport-errors.js";
 import type { Http2Session } from "./http2-session.js";
 
-/** The rest is for calls beside those of the pool. */
+/** The remaining streams are left for calls that do not use the pool. */
 const SHARE_OF_STREAMS = 0.9;
 const MAX_SESSIONS = 16;
 
 interface Pooled {
   readonly session: Http2Session;
-  /** Open, or about to be if there is room. */
+  /** The streams that are open or being opened. */
   streams: number;
 }
 
-/** Fits `sessionManager` of connect-node's transports, as a session does. */
+/** Can be used as the `sessionManager` of connect-node's transports. */
 export class SessionPool {
   readonly #pooled: Pooled[];
 
@@ -26,7 +26,7 @@ export class SessionPool {
     this.#pooled = [{ session: first, streams: 0 }];
   }
 
-  /** @throws TransportError as a session does, and `refused` when there is no room on any */
+  /** @throws TransportError as a session does, and `refused` if all sessions are full */
   async request(
     method: string,
     path: string,
@@ -36,7 +36,7 @@ export class SessionPool {
     for (let at = 0; at < MAX_SESSIONS; at += 1) {
       const pooled = this.#pooled[at] ?? { session: this.create(), streams: 0 };
       this.#pooled[at] = pooled;
-      const stream = await requestIfRoom(pooled, () =>
+      const stream = await requestIfCapacity(pooled, () =>
         pooled.session.request(method, path, headers, options),
       );
       if (stream !== undefined) return stream;
@@ -54,15 +54,15 @@ export class SessionPool {
   }
 }
 
-async function requestIfRoom(
+async function requestIfCapacity(
   pooled: Pooled,
   request: () => Promise<ClientHttp2Stream>,
 ): Promise<ClientHttp2Stream | undefined> {
   pooled.streams += 1;
   let stream: ClientHttp2Stream | undefined;
   try {
-    const room = (await pooled.session.maxStreams()) * SHARE_OF_STREAMS;
-    if (pooled.streams <= room) stream = await request();
+    const capacity = (await pooled.session.maxStreams()) * SHARE_OF_STREAMS;
+    if (pooled.streams <= capacity) stream = await request();
   } finally {
     if (stream === undefined) pooled.streams -= 1;
   }

@@ -1,4 +1,4 @@
-// One session for many users that come one after the other: it is closed when it was unused for a moment.
+// A reference-counted session that is closed after it has been unused for a moment.
 
 import type { Cancel, Clock } from "../../node/ports.js";
 import type { TransportError } from "../transport-errors.js";
@@ -16,7 +16,7 @@ export class SharedSession {
     private readonly open: () => Http2Session,
   ) {}
 
-  /** To be given back by `release`. */
+  /** Each call must be matched by a call of `release`. */
   acquire(): Http2Session {
     this.#cancelClose();
     this.#users += 1;
@@ -35,7 +35,7 @@ export class SharedSession {
     this.#session?.reset(reason);
   }
 
-  /** Calls under way have a moment to end, see `Http2Session.close`. The next one gets another. */
+  /** Closes the session as `Http2Session.close` does. The next `acquire` opens a new one. */
   async close(): Promise<void> {
     this.#cancelClose();
     const session = this.#session;

@@ -1,4 +1,4 @@
-// Aborts something long that stops moving. A deadline would not do: a snapshot may honestly take an hour.
+// Aborts a long operation that stops making progress. A deadline would not work, because a snapshot can take an hour.
 
 import type { Cancel, Clock } from "../../node/ports.js";
 import { TransportError } from "../transport-errors.js";
@@ -26,7 +26,7 @@ export class StallWatch {
     });
   }
 
-  /** Fires when nothing moved for too long, or when the outer signal does. */
+  /** Aborts when there was no progress for too long, or when the outer signal does. */
   get signal(): AbortSignal {
     return this.#controller.signal;
   }
@@ -35,7 +35,7 @@ export class StallWatch {
     this.#movedAtMs = this.clock.nowMs();
   }
 
-  /** Gives up for another reason. */
+  /** Aborts for another reason. */
   abort(reason: TransportError): void {
     this.#controller.abort(reason);
   }

@@ -1,15 +1,15 @@
-// What comes back on the stream of one call, as a whole.
+// Reads the complete response of a call from its stream.
 
 import type { ClientHttp2Stream, IncomingHttpHeaders, OutgoingHttpHeaders } from "node:http2";
 import { classifyReset, TransportError } from "../transport-errors.js";
 
-/** What calls need of a session. */
+/** The part of a session that calls use. */
 export interface StreamSource {
   request(method: string, path: string, headers: OutgoingHttpHeaders): Promise<ClientHttp2Stream>;
   notifyResponseByteRead(stream: ClientHttp2Stream): void;
   /** Whether the stream's session is still the one for new calls. */
   isCurrent(stream: ClientHttp2Stream): boolean;
-  /** Stands for the session that new calls get, if there is one: another object after every dial. */
+  /** Identifies the session that new calls use, if there is one. It changes with every reconnect. */
   readonly connection: object | undefined;
 }
 
@@ -18,13 +18,13 @@ export interface StreamResponse {
   readonly headers: IncomingHttpHeaders;
   readonly trailers: IncomingHttpHeaders;
   readonly body: Buffer;
-  /** False: the stream was reset, or its session ended, before the peer had ended its answer. */
+  /** False if the stream was reset, or its session ended, before the response was complete. */
   readonly isWhole: boolean;
 }
 
 export const NGHTTP2_CANCEL = 8;
 
-/** @throws TransportError when the answer is too large, or does not come */
+/** @throws TransportError if the response is too large or missing */
 export function responseOn(
   source: StreamSource,
   stream: ClientHttp2Stream,
@@ -37,7 +37,7 @@ export function responseOn(
     let complete = false;
     let received = 0;
     const chunks: Buffer[] = [];
-    // What happened is told by the answer that does not come.
+    // The `close` handler reports the failure.
     stream.on("error", () => undefined);
     stream.on("response", (answered) => {
       headers = answered;
@@ -50,7 +50,7 @@ export function responseOn(
     stream.on("data", (chunk: Buffer) => {
       received += chunk.length;
       if (received > maxBytes) {
-        reject(new TransportError("tooLarge", `the answer exceeds ${maxBytes} bytes`));
+        reject(new TransportError("tooLarge", `the response exceeds ${maxBytes} bytes`));
         stream.close(NGHTTP2_CANCEL);
         return;
       }
@@ -59,7 +59,7 @@ export function responseOn(
     stream.on("end", () => {
       complete = true;
       const body = chunks.length === 1 ? (chunks[0] ?? Buffer.alloc(0)) : Buffer.concat(chunks);
-      // `end` also comes when the session died before any answer.
+      // `end` also comes when the session died before any response.
       if (status !== 0) resolve({ status, headers, trailers, body, isWhole: (stream.rstCode ?? 0) === 0 });
     });
     stream.on("close", () => {
@@ -72,6 +72,6 @@ export function responseOn(
 export function noResponse({ rstCode }: ClientHttp2Stream): TransportError {
   return new TransportError(
     classifyReset(rstCode),
-    `the call ended without an answer (HTTP/2 code ${rstCode})`,
+    `the call ended without a response (HTTP/2 code ${rstCode})`,
   );
 }

@@ -7,14 +7,14 @@ const TWO_TO_32 = 2 ** 32;
 
 /** Fills a buffer from its end towards its beginning. */
 export class BackwardWriter {
-  /** Where the bytes written so far begin. */
+  /** The start of the bytes written so far. */
   position: number;
 
   constructor(private readonly buffer: Buffer) {
     this.position = buffer.length;
   }
 
-  /** The bytes written so far, not copied. */
+  /** Returns a view of the bytes written so far. */
   written(): Uint8Array {
     return this.buffer.subarray(this.position);
   }
@@ -23,7 +23,7 @@ export class BackwardWriter {
     this.varint((field << 3) | wireType);
   }
 
-  /** A non-negative safe integer. */
+  /** Writes a non-negative safe integer. */
   varint(value: number): void {
     if (value < 0x80) {
       this.position -= 1;
@@ -48,7 +48,7 @@ export class BackwardWriter {
     this.buffer[at] = rest;
   }
 
-  /** A uint64 or int64 field; the default value is left out. */
+  /** Writes a uint64 or int64 field, unless it has the default value. */
   bigint(field: number, value: bigint): void {
     if (value === 0n) return;
     if (value > 0n && value < NUMBER_LIMIT) {
@@ -59,7 +59,7 @@ export class BackwardWriter {
     this.tag(field, VARINT);
   }
 
-  /** An enum or bool field; the default value is left out. */
+  /** Writes an enum or bool field, unless it has the default value. */
   small(field: number, value: number): void {
     if (value === 0) return;
     this.varint(value);
@@ -71,7 +71,7 @@ export class BackwardWriter {
     this.bytesAlways(field, value);
   }
 
-  /** Present even when it is empty: an element of a repeated field. */
+  /** Writes the field even if it is empty, as an element of a repeated field requires. */
   bytesAlways(field: number, value: Uint8Array): void {
     this.position -= value.length;
     this.buffer.set(value, this.position);
@@ -79,7 +79,7 @@ export class BackwardWriter {
     this.tag(field, BYTES);
   }
 
-  /** Present even when it is empty: a part of a map. */
+  /** Writes a string field even if it is empty, as a map entry requires. */
   text(field: number, value: string): void {
     const length = Buffer.byteLength(value);
     this.position -= length;

@@ -1,4 +1,4 @@
-// Errors of single calls and of single groups, which travel inside of an answer that is none.
+// Encodes the error of a single call or group, which is sent inside an otherwise successful response.
 
 import { create, toBinary } from "@bufbuild/protobuf";
 import { Code, ConnectError } from "@connectrpc/connect";
@@ -30,7 +30,7 @@ export function connectErrorOf({ code, message, details }: CallError): ConnectEr
 
 const UNKNOWN_GROUP_REASON = "unknownGroup";
 
-/** The process does not have this group, or not yet. */
+/** Returns the error for a group that this process has not opened. */
 export function unknownGroup(id: GroupId): ConnectError {
   const value = { reason: UNKNOWN_GROUP_REASON, outcome: ErrorDetail_Outcome.NOT_APPLIED };
   return new ConnectError(`group ${id} is not open here`, Code.NotFound, undefined, [

@@ -1,12 +1,12 @@
-// Memory for large envelopes, used again and again while they follow on one another. V8 collects what lies outside of its heap
-// late: with new memory for each, a node that catches a peer up grows by tens of megabytes.
+// Reuses the buffer of consecutive large envelopes. V8 collects memory outside its heap late, so with a new buffer for each, a
+// leader that catches up a peer would grow by tens of megabytes.
 
 const MIN_BYTES = 64 * 1024;
 
 export class BufferPool {
   #spare: Buffer | undefined;
 
-  /** At least so many bytes, with anything in them. */
+  /** Returns an uninitialized buffer of at least this size. */
   take(bytes: number): Buffer {
     const spare = this.#spare;
     // A small request is rarely followed by a large one.
@@ -16,7 +16,7 @@ export class BufferPool {
     return Buffer.allocUnsafeSlow(Math.ceil(bytes / MIN_BYTES) * MIN_BYTES);
   }
 
-  /** The memory is not in use any more. */
+  /** Returns a buffer to the pool. */
   release(memory: Buffer): void {
     if (memory.length >= MIN_BYTES) this.#spare = memory;
   }

@@ -1,5 +1,5 @@
-// Raft messages to bytes and back. What comes from the network is validated here, message by message, before the
-// core sees it: the core may then take for granted what raft-rs only hopes for.
+// Encodes and decodes Raft messages. Each received message is validated here, so the core can rely on properties that raft-rs
+// only assumes.
 
 import { fromBinary } from "@bufbuild/protobuf";
 import type { GroupId, NodeId } from "../../core/types.js";
@@ -10,7 +10,7 @@ import { readPlainMessage } from "./message-decoder.js";
 import { encodeMessageInto, messageBytesBound } from "./message-encoder.js";
 
 /**
- * Why bytes are not taken for a message.
+ * The reason why a received message is refused.
  *
  * | code | meaning |
  * | --- | --- |
@@ -42,15 +42,15 @@ export class EnvelopeError extends Error {
 }
 
 export interface MessageExpectation {
-  /** The node that reads: the only `to` that is taken. */
+  /** The id of this node, which is the only valid `to`. */
   readonly self: NodeId;
   /** The node that sent the envelope, if it is known. */
   readonly sender?: NodeId | undefined;
-  /** Limit for one message. */
+  /** The size limit of one message. */
   readonly maxMessageBytes?: number | undefined;
 }
 
-/** Encodes each message by itself. The arrays share one buffer and must not be changed. */
+/** Encodes each message separately. The arrays share one buffer and must not be modified. */
 export function encodeMessages(messages: readonly Message[]): Uint8Array[] {
   let bound = 0;
   for (const message of messages) bound += messageBytesBound(message);
@@ -66,13 +66,13 @@ export function encodeMessages(messages: readonly Message[]): Uint8Array[] {
   return ends.reverse();
 }
 
-/** Tag and length of a message in an envelope. */
+/** The size of the tag and length of a message in an envelope. */
 const ENVELOPE_PREFIX_BYTES = 8;
 
-/** The same of a group, and its id. */
+/** The size of the tag, length and id of a group in an envelope. */
 const GROUP_PREFIX_BYTES = ENVELOPE_PREFIX_BYTES + 11;
 
-/** What a group has in an envelope. */
+/** The messages of one group in an envelope. */
 export interface EnvelopePart {
   readonly group: { readonly id: GroupId };
   readonly messages: readonly Message[];
@@ -85,7 +85,7 @@ export function envelopeBytesBound(parts: readonly EnvelopePart[], bound: number
   return bytes;
 }
 
-/** A whole encoded SendRaftMessageRequest, without a copy per message: a part of `memory`. */
+/** Encodes a SendRaftMessageRequest into `memory` without copying each message, and returns a view of it. */
 export function encodeEnvelope(parts: readonly EnvelopePart[], memory: Buffer): Uint8Array {
   const writer = new BackwardWriter(memory);
   for (let nth = parts.length - 1; nth >= 0; nth -= 1) {
@@ -93,7 +93,7 @@ export function encodeEnvelope(parts: readonly EnvelopePart[], memory: Buffer): 
     if (part === undefined) continue;
     const { group, messages } = part;
     const end = writer.position;
-    // Group 0 has a field for itself, which every sender and receiver knows.
+    // Group 0 has its own field, which every version understands.
     const field = group.id === 0n ? 1 : 2;
     for (let at = messages.length - 1; at >= 0; at -= 1) {
       const message = messages[at];
@@ -114,7 +114,7 @@ const READ_OPTIONS = { readUnknownFields: false };
 
 /**
  * Decodes one message and checks everything about it that can be checked without the node's state.
- * @throws EnvelopeError; nothing else.
+ * @throws EnvelopeError, and no other error
  */
 export function decodeMessage(bytes: Uint8Array, expect: MessageExpectation): Message {
   const limit = expect.maxMessageBytes ?? Number.POSITIVE_INFINITY;
@@ -141,7 +141,7 @@ export function decodeMessage(bytes: Uint8Array, expect: MessageExpectation): Me
   return message;
 }
 
-/** Types that a node forwards for another one: their `from` stays the original asker's. */
+/** The types that a node forwards for another one. Their `from` remains the original sender. */
 function isForwardable(type: MessageType): boolean {
   return (
     type === MessageType.MsgPropose ||

@@ -1,5 +1,5 @@
-// Reads eraftpb.Message by hand as long as it looks like what nodes write: known fields in ascending order, numbers below
-// 2^53. protobuf-es reads the rest, and says what is wrong with it. Followers spend much of their time here.
+// A fast decoder for eraftpb.Message in the form that nodes write: known fields in ascending order, and numbers below 2^53.
+// protobuf-es decodes everything else and reports errors. Followers spend much of their time here.
 
 import { NO_BYTES, newEntry, newMessage } from "../../core/messages.js";
 import { type Entry, type Message, MessageType } from "../../gen/eraftpb_pb.js";
@@ -7,7 +7,7 @@ import { BYTES, PlainReader, VARINT } from "./plain-reader.js";
 
 const ENTRIES = (7 << 3) | BYTES;
 
-/** The message, which keeps nothing of `bytes` and whose entries are frozen; undefined: it is for protobuf-es to read. */
+/** Returns the message with frozen entries and no reference to `bytes`, or undefined if protobuf-es has to decode it. */
 export function readPlainMessage(bytes: Uint8Array): Message | undefined {
   const reader = new PlainReader(bytes);
   const message = newMessage(MessageType.MsgHup, 0n);

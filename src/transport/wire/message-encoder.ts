@@ -1,6 +1,5 @@
-// Writes eraftpb.Message by hand, back to front, so that a length is known when its turn comes and one pass is
-// enough. The bytes equal those of protobuf-es `toBinary` (a property test holds the two together), at a fraction
-// of its cost: every append to every peer passes through here.
+// A fast encoder for eraftpb.Message, which every append to every peer passes through. It writes from back to front, so one pass is
+// enough. A property test checks that the bytes equal those of protobuf-es.
 
 import type { Entry, Message, Snapshot } from "../../gen/eraftpb_pb.js";
 import type { BackwardWriter } from "../../rpc/wire/backward-writer.js";
@@ -10,7 +9,7 @@ const MAX_VARINT_BYTES = 10;
 const MAX_PREFIX_BYTES = 7;
 const MAX_SCALARS_BYTES = 17 * (MAX_VARINT_BYTES + 2);
 
-/** At least as many bytes as `encodeMessageInto` will write for it, and not many more. */
+/** Returns a close upper bound for the size that `encodeMessageInto` writes. */
 export function messageBytesBound(message: Message): number {
   let bytes = MAX_SCALARS_BYTES + message.context.length + MAX_PREFIX_BYTES;
   for (const entry of message.entries) {
@@ -35,7 +34,7 @@ function snapshotBytesBound(snapshot: Snapshot): number {
   return bytes + 5 * MAX_PREFIX_BYTES + 2 + ids * MAX_VARINT_BYTES;
 }
 
-/** Fields stand in descending order here, because the writer goes backwards. */
+/** Writes the fields in descending order, because the writer goes backwards. */
 export function encodeMessageInto(writer: BackwardWriter, message: Message): void {
   writer.bigint(100, message.bootstrapId ?? 0n);
   writer.bigint(16, message.priority);

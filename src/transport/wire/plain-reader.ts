@@ -1,9 +1,9 @@
-// Reads protobuf's wire format as long as it looks like what this program writes. What does not is no error here: the caller
-// leaves it to protobuf-es, which reads everything, at several times the price.
+// Reads protobuf in the form that this program writes. Other input is not an error: the caller passes it to protobuf-es, which reads
+// everything but is several times slower.
 
 import { ARENA_CHUNK_BYTES, NO_BYTES } from "../../core/messages.js";
 
-/** Wire types: a tag is a field's number, shifted by three, and one of these. */
+/** Wire types. A tag combines one of these with the field number, shifted left by three. */
 export const VARINT = 0;
 export const BYTES = 2;
 
@@ -14,7 +14,7 @@ export class PlainReader {
   position = 0;
   isPlain = true;
   readonly #bytes: Uint8Array;
-  /** An own copy of the bytes from `#keptFrom` to `#keptTo`, for entries to be windows on. */
+  /** A copy of the bytes from `#keptFrom` to `#keptTo`, which entries are views of. */
   #kept = NO_BYTES;
   #keptFrom = 0;
   #keptTo = 0;
@@ -23,13 +23,13 @@ export class PlainReader {
     this.#bytes = bytes;
   }
 
-  /** Ends every loop that reads. */
+  /** Marks the input as unsupported, which ends every reading loop. */
   giveUp(): void {
     this.isPlain = false;
     this.position = Number.POSITIVE_INFINITY;
   }
 
-  /** Calls `read` with the tag of each field up to `end`, in ascending order: no field twice. */
+  /** Calls `read` with the tag of each field up to `end`. Fields must be in ascending order and must not repeat. */
   fields(end: number, read: (tag: number) => void): void {
     for (let last = 0; this.position < end; ) {
       const tag = this.varint();
@@ -63,7 +63,7 @@ export class PlainReader {
     return value;
   }
 
-  /** Reads a length; returns where what follows it ends. */
+  /** Reads a length, and returns the position at which the value ends. */
   end(): number {
     const length = this.varint();
     const end = this.position + length;
@@ -71,7 +71,7 @@ export class PlainReader {
     return end;
   }
 
-  /** Copies what lies before `end`, and more, unless that was done already: one copy serves many entries. */
+  /** Copies the bytes up to at least `end`, unless they are copied already. One copy serves many entries. */
   keep(end: number): void {
     if (!this.isPlain || end <= this.#keptTo) return;
     this.#keptFrom = this.position;
@@ -89,7 +89,7 @@ export class PlainReader {
     return new Uint8Array(buffer, byteOffset + start - this.#keptFrom, end - start);
   }
 
-  /** As `bytes`, but a window on what is read. */
+  /** Like `bytes`, but returns a view of the input. */
   view(end: number): Uint8Array {
     const start = this.position;
     if (!this.isPlain || end === start) return NO_BYTES;
@@ -97,7 +97,7 @@ export class PlainReader {
     return this.#bytes.subarray(start, end);
   }
 
-  /** Text of ASCII characters; any other is not plain. */
+  /** Reads an ASCII string. Other characters make the input unsupported. */
   ascii(end: number): string {
     const start = this.position;
     if (!this.isPlain || end === start) return "";

@@ -374,7 +374,7 @@ test("the streams for small and for large requests are closed together", async (
 test("what came before and behind a message that is too large is told apart where ids begin anew", async () => {
   const [source, clock] = [new HeldPeer(), new ManualClock()];
   const stream = await source.request("POST", EXCHANGE_PATH, {});
-  const events = { onRoom: () => undefined, onRefused: () => undefined };
+  const events = { onCapacity: () => undefined, onRefused: () => undefined };
   const callStream = new CallStream(stream, { source, clock, maxResponseBytes: 1_000 }, undefined, events);
   const send = (id: number, bytes: number) =>
     new Promise((resolve) => {

@@ -52,7 +52,7 @@ function open() {
         for (const { id } of readResponse(body)) answered.add(id);
       return client.reads;
     },
-    ...{ onRoom: () => undefined, onIdle: () => undefined },
+    ...{ onCapacity: () => undefined, onIdle: () => undefined },
     onMalformed: (error) => expect(error).toBeUndefined(),
   });
   let lastId = 0;

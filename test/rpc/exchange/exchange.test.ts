@@ -370,10 +370,10 @@ describe("a client that sends a great many calls in one message", () => {
         }),
         headers: {},
         connection: connectionOf(shutdown, () => undefined),
-        ...{ send: () => true, onRoom: () => undefined, onIdle: resolve, onMalformed: () => undefined },
+        ...{ send: () => true, onCapacity: () => undefined, onIdle: resolve, onMalformed: () => undefined },
       });
       exchange.take(Buffer.alloc(20_000, Buffer.from(one)));
-      expect(exchange.hasRoom).toBe(false);
+      expect(exchange.hasCapacity).toBe(false);
     });
   });
 });
@@ -398,7 +398,7 @@ describe("answers that may take their time", () => {
         sent.push([...readResponse(frame?.body ?? new Uint8Array())].map(({ id }) => id));
         return true;
       },
-      onRoom: () => undefined,
+      onCapacity: () => undefined,
       onIdle: () => undefined,
       onMalformed: (error) => expect(error).toBeUndefined(),
     });

@@ -91,7 +91,7 @@ const ANSWERS: Readonly<Record<keyof typeof REFUSAL, readonly Case[]>> = {
     [
       "an error that cannot be read",
       [{ ":status": 401, "content-type": "application/json" }, "<p>"],
-      { code: Code.Unauthenticated, rawMessage: "the peer answered HTTP 401" },
+      { code: Code.Unauthenticated, rawMessage: "the peer responded with HTTP 401" },
     ],
     ["a proxy's page", [{ ":status": 502 }, "<p>"], { code: Code.Unavailable }],
     ["JSON that is no error", [{ ...CONNECT, "content-type": "application/json" }, "{}"], OTHER],

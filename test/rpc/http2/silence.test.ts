@@ -37,13 +37,13 @@ function open() {
   };
 }
 
-test.each([true, false])("each silence is broken by one PING, answered: %s", async (isAnswered) => {
+test.each([true, false])("each silence is broken by one PING, answered: %s", async (isResponseEnded) => {
   const { socket, failures, beSilent } = open();
   expect(socket.timeout).toBe(60_000);
   for (let round = 0; round < ROUNDS; round += 1) {
     const [ping, ...more] = await beSilent();
     expect([ping?.length, more]).toEqual([8, []]);
-    if (isAnswered) socket.emit("data", frame(Type.ping, ACK, 0, ping));
+    if (isResponseEnded) socket.emit("data", frame(Type.ping, ACK, 0, ping));
   }
   expect([failures, socket.destroyed, socket.writableEnded]).toEqual([[], false, false]);
   socket.destroy();
