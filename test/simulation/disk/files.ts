@@ -53,3 +53,4 @@ export async function rm(path: string): Promise<void> {
     disk.stores.delete(path);
   });
 }
+export const LOG_FILE = "raft.mdb";
