@@ -3,9 +3,9 @@
 
 import { setTimeout as sleep } from "node:timers/promises";
 import { type MetricsResponse, Role } from "../gen/service_pb.js";
-import { isSameAddress } from "../node/membership/membership.js";
 import type { ClusterMembers, PlacementClient } from "../placement/client/client.js";
 import { PlacementError } from "../placement/client/error.js";
+import { isSameAddress } from "../util/same-address.js";
 import { partlyDone, REFUSALS } from "./client-session.js";
 import { CommandError, ExitStatus } from "./exit-status.js";
 

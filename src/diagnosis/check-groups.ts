@@ -3,7 +3,7 @@
 
 import { maxOf } from "../core/types.js";
 import { type GroupReport, GroupState, type Member, type ProcessReport } from "../gen/service_pb.js";
-import { isSameAddress } from "../node/membership/membership.js";
+import { isSameAddress } from "../util/same-address.js";
 import {
   checkClocks,
   checkVersions,

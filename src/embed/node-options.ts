@@ -5,7 +5,6 @@ import { existsSync } from "node:fs";
 import { join } from "node:path";
 import type { GroupId, NodeId } from "../core/types.js";
 import { RaftNodeError } from "../node/errors.js";
-import { canonicalAddress } from "../node/membership/membership.js";
 import {
   completeCompaction,
   completeLimits,
@@ -19,6 +18,7 @@ import { type TransportLimits, transportLimits } from "../rpc/limits.js";
 import { addressProblem, formatAddress, type HostAndPort, splitAddress } from "../services/address.js";
 import { FORWARDING } from "../services/leader/forwarding.js";
 import { completeSpaceLimits, type SpaceLimits } from "../storage/space-guard.js";
+import { canonicalAddress } from "../util/same-address.js";
 
 /** 1 or higher; a number as long as it has no more digits than numbers keep. */
 export type IdOption = NodeId | number;

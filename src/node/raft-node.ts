@@ -4,20 +4,14 @@ import { fromBinary, toBinary } from "@bufbuild/protobuf";
 import { withJson } from "../core/json-view.js";
 import type { LogIndex, NodeId, Term } from "../core/types.js";
 import { type ConfChangeV2, ConfChangeV2Schema, ConfStateSchema } from "../gen/eraftpb_pb.js";
+import { isSameAddress } from "../util/same-address.js";
 import { NodeRemoved, RaftNodeError } from "./errors.js";
 import type { EventStream, EventStreamOptions } from "./event-stream.js";
 import type { NodeEvents } from "./events.js";
 import type { Impairment } from "./health/impairment.js";
 import { systemClock } from "./loop/system-clock.js";
 import { type InitialMember, initialize } from "./membership/initialize.js";
-import {
-  confStateOf,
-  isLearner,
-  isMember,
-  isSameAddress,
-  type Membership,
-  wasRemoved,
-} from "./membership/membership.js";
+import { confStateOf, isLearner, isMember, type Membership, wasRemoved } from "./membership/membership.js";
 import {
   type MembershipOptions,
   type MembershipStep,

@@ -4,8 +4,8 @@ import type { NodeId } from "../../core/types.js";
 import type { HostFacts } from "../../diagnosis/check-groups.js";
 import { groupBy } from "../../diagnosis/group-by.js";
 import { type GroupReport, GroupState, type Member } from "../../gen/service_pb.js";
-import { isSameAddress } from "../../node/membership/membership.js";
 import type { PlacementClient } from "../../placement/client/client.js";
+import { isSameAddress } from "../../util/same-address.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
 import {
   promoteWhenReady,

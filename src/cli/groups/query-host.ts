@@ -12,8 +12,8 @@ import {
   ProcessReportSchema,
   RaftHostService,
 } from "../../gen/service_pb.js";
-import { isSameAddress } from "../../node/membership/membership.js";
 import { failureOf } from "../../placement/client/error.js";
+import { isSameAddress } from "../../util/same-address.js";
 import type { ClientOptions } from "../arguments.js";
 import { withDialer } from "../client-session.js";
 import { CommandError, ExitStatus } from "../exit-status.js";

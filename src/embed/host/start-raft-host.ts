@@ -3,10 +3,11 @@
 import type { GroupId, NodeId } from "../../core/types.js";
 import type { Machine } from "../../machine/machine.js";
 import { NodeRemoved } from "../../node/errors.js";
-import { isSameAddress, NO_MEMBERSHIP } from "../../node/membership/membership.js";
+import { NO_MEMBERSHIP } from "../../node/membership/membership.js";
 import { readInvitation } from "../../node/membership/readmission.js";
 import type { StateMachine } from "../../node/ports.js";
 import type { Routes } from "../../rpc/calls/routing.js";
+import { isSameAddress } from "../../util/same-address.js";
 import type { GroupSettings } from "../group/group-options.js";
 import type { GroupBootstrap } from "../group/group-startup.js";
 import { resolveMachine } from "../group/machine-group.js";

@@ -5,6 +5,7 @@ import { create, toBinary } from "@bufbuild/protobuf";
 import type { NodeId, Term } from "../../core/types.js";
 import { ConfStateSchema, SnapshotMetadataSchema, SnapshotSchema } from "../../gen/eraftpb_pb.js";
 import { MembershipRecordSchema, SnapshotDescriptorSchema } from "../../gen/records_pb.js";
+import { canonicalAddress, isSameAddress } from "../../util/same-address.js";
 import { toError } from "../../util/thrown.js";
 import { RaftNodeError } from "../errors.js";
 import type { Cancel, MembershipRecord, Snapshot } from "../ports.js";
@@ -14,9 +15,7 @@ import { bootstrapIdOf } from "./bootstrap-id.js";
 import {
   BOOTSTRAP_INDEX,
   BOOTSTRAP_TERM,
-  canonicalAddress,
   fromRecord,
-  isSameAddress,
   isVoter,
   type Membership,
   memberIds,

@@ -11,17 +11,10 @@ import {
   ConfChangeV2Schema,
 } from "../../gen/eraftpb_pb.js";
 import { MembershipContextSchema } from "../../gen/records_pb.js";
+import { isSameAddress } from "../../util/same-address.js";
 import { RaftNodeError } from "../errors.js";
 import type { CallOptions } from "../requests/calls.js";
-import {
-  addressList,
-  isJoint,
-  isLearner,
-  isMember,
-  isSameAddress,
-  isVoter,
-  type Membership,
-} from "./membership.js";
+import { addressList, isJoint, isLearner, isMember, isVoter, type Membership } from "./membership.js";
 
 export type MembershipStep =
   | { readonly type: "addVoter"; readonly id: NodeId; readonly address: string }

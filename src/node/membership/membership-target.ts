@@ -1,7 +1,8 @@
 // A membership as it is wanted, and the steps that lead there from the one that is.
 
 import type { NodeId } from "../../core/types.js";
-import { isJoint, isMember, isSameAddress, isVoter, type Membership, memberIds } from "./membership.js";
+import { isSameAddress } from "../../util/same-address.js";
+import { isJoint, isMember, isVoter, type Membership, memberIds } from "./membership.js";
 import { invalid, type MembershipChange, type MembershipStep, refused } from "./membership-change.js";
 
 export interface TargetMember {

@@ -82,6 +82,8 @@ export class Agreement {
     const { log, role, tracker } = this.parts.node.raft;
     if (role.kind !== "leader" || role.transferTarget !== undefined || role.reads.size > 0) return false;
     if (tracker.conf.voters.isJoint()) return false;
+    // A process that shares no group with this one yet sends nothing by itself, so it would never count as alive.
+    if (tracker.ids().some((id) => !tracker.isVoter(id) && tracker.get(id)?.matched === 0n)) return false;
     const alive = this.#alivePeers();
     return (
       tracker.hasQuorum(new Set([this.parts.id, ...alive])) &&

@@ -16,9 +16,10 @@ import {
   type UpdateAddressRequest,
 } from "../../gen/service_pb.js";
 import { RaftNodeError } from "../../node/errors.js";
-import { isSameAddress, type Membership } from "../../node/membership/membership.js";
+import type { Membership } from "../../node/membership/membership.js";
 import type { TargetMember } from "../../node/membership/membership-target.js";
 import type { CallOptions } from "../../node/requests/calls.js";
+import { isSameAddress } from "../../util/same-address.js";
 import { addressProblem } from "../address.js";
 import type { PeerDialer } from "../leader/forwarding.js";
 import type { LeaderCalls } from "../leader/leader-calls.js";

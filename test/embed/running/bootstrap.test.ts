@@ -55,5 +55,5 @@ test("a single group reports a node that was started with other members, and tak
   await expect.poll(doctor).toMatch(/problem +identity .*bootstrapped .*: node 1 \| node 2/);
   await alone.node.addLearner(second.id, second.address);
   await expect.poll(() => newcomer.stateMachine.text).toBe("first");
-  expect(newcomer.node.membership).toEqual(alone.node.membership);
+  await expect.poll(() => newcomer.node.membership).toEqual(alone.node.membership);
 });

@@ -76,6 +76,7 @@ class TestProcess {
 class History {
   /** Of a group that has begun. */
   #text: string | undefined;
+  #beganEmpty = false;
   #state: "absent" | "open" | "removed" = "absent";
 
   constructor(
@@ -88,7 +89,13 @@ class History {
     const begin = { id, members: [member] };
     if (kind === "wait") await this.#open(host, { id }, undefined);
     else if (kind === "begin") await this.#open(host, begin, "");
-    else if (kind === "split") await this.#open(host, { ...begin, state: Buffer.from(SPLIT_OFF) }, SPLIT_OFF);
+    else if (kind === "split" && this.#beganEmpty && this.#state === "open") {
+      // Until it has a leader, it would still take the state.
+      await host.group(id)?.read(() => {});
+      const split = host.createGroup({ ...begin, state: Buffer.from(SPLIT_OFF) });
+      await expect(split).rejects.toThrow("has already begun without an initial state");
+    } else if (kind === "split")
+      await this.#open(host, { ...begin, state: Buffer.from(SPLIT_OFF) }, SPLIT_OFF);
     else if (kind === "remove") {
       const removed = host.removeGroup(id);
       // One that never was here leaves its id free.
@@ -122,6 +129,7 @@ class History {
     const [one, other] = await both;
     expect(one.node).toBe(other.node);
     this.#state = "open";
+    if (this.#text === undefined) this.#beganEmpty = text === "";
     this.#text ??= text;
   }
 

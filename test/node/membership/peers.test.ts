@@ -6,7 +6,6 @@ import {
   fromRecord,
   isLearner,
   isMember,
-  isSameAddress,
   isVoter,
   memberIds,
   membershipOf,
@@ -14,6 +13,7 @@ import {
   wasRemoved,
 } from "../../../src/node/membership/membership.js";
 import { Peers } from "../../../src/node/membership/peers.js";
+import { isSameAddress } from "../../../src/util/same-address.js";
 import { ManualClock } from "../../support/node-clock.js";
 import { TestLiveness } from "../../support/node-liveness.js";
 

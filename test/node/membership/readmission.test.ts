@@ -10,6 +10,7 @@ import {
   readInvitation,
 } from "../../../src/node/membership/readmission.js";
 import { addressOf, ELECTION_MS, Group, type Station } from "../../support/node-harness.js";
+import { TestLiveness } from "../../support/node-liveness.js";
 import { MemoryLog, MemorySnapshots } from "../../support/node-log.js";
 import { NotebookMachine } from "../../support/node-machine.js";
 
@@ -98,6 +99,18 @@ test("a returning replica that has inherited a higher term catches up, also with
   const { machine } = await readmit(group, old, invitation, 40n);
   await group.clock.advance(6 * ELECTION_MS);
   expect(machine.commands).toEqual(["before"]);
+  await group.stop();
+});
+
+test("a leader keeps inviting a learner whose process does not count as alive", async () => {
+  const liveness = new TestLiveness();
+  liveness.lose(2n);
+  const group = await Group.led([1n], { liveness });
+  await group.settled(group.node(1n).addLearner(2n, addressOf(2n)));
+  await group.clock.advance(5 * ELECTION_MS);
+  const invitations = listenAs(group, 2n);
+  await group.clock.advance(ELECTION_MS);
+  expect(invitations[0]).toMatchObject({ leader: 1n });
   await group.stop();
 });
 

@@ -3,12 +3,13 @@
 
 import type { ProgressStatus } from "../../../core/status.js";
 import type { GroupId, NodeId } from "../../../core/types.js";
-import { isSameAddress, type Membership } from "../../../node/membership/membership.js";
+import type { Membership } from "../../../node/membership/membership.js";
 import type { Cancel, Clock, Logger, PeerLiveness } from "../../../node/ports.js";
 import type { CallOptions } from "../../../node/requests/calls.js";
 import { canTakeOver } from "../../../node/requests/transfer.js";
 import type { NodeStatus } from "../../../node/status.js";
 import { delay } from "../../../util/delay.js";
+import { isSameAddress } from "../../../util/same-address.js";
 
 /** What is asked of a group's member here; a RaftNode fits. */
 export interface BalancedNode {
