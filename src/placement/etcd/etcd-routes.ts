@@ -22,7 +22,7 @@ export function etcdRoutes(parts: EtcdParts): (router: ConnectRouter) => void {
   const auth = etcdAuth(parts);
   const maintenance = etcdMaintenance(parts, store);
   return (router) => {
-    router.service(KV, etcdKv(store), { writeMaxBytes: MAX_RANGE_RESPONSE_BYTES });
+    router.service(KV, etcdKv(parts, store), { writeMaxBytes: MAX_RANGE_RESPONSE_BYTES });
     router.service(Watch, etcdWatch(parts, store));
     router.service(Lease, etcdLease(parts));
     router.service(Auth, auth);

@@ -181,12 +181,12 @@ test("a node that should get no clients says so, and why", async () => {
   ]);
 });
 
-test("every method has a path", () => {
+test("every method has a path, except RangeStream, as in etcd", () => {
   const all = [KV, Watch, Lease, Auth, Cluster, Maintenance, Lock, Election].flatMap((service) => [
     ...service.methods,
   ]);
   const served = [...ETCD_GATEWAY.paths.values()];
-  expect(all.filter((method) => !served.includes(method)).map(String)).toEqual([]);
+  expect(all.filter((method) => !served.includes(method))).toEqual([KV.method.rangeStream]);
 });
 
 test("leases are also where older clients look for them", () => {

@@ -162,6 +162,7 @@ const CALLS: Readonly<Record<string, readonly Case[]>> = {
   "KvService/Leases": of(own.leases.input, [{}, ["read .."]]),
 
   "KV/Range": ETCD_OPERATIONS.requestRange,
+  "KV/RangeStream": ETCD_OPERATIONS.requestRange,
   "KV/Put": ETCD_OPERATIONS.requestPut,
   "KV/DeleteRange": ETCD_OPERATIONS.requestDeleteRange,
   "KV/Txn": ETCD_OPERATIONS.requestTxn,
