@@ -3,6 +3,7 @@
 import { create, isMessage, type Message, type MessageInitShape } from "@bufbuild/protobuf";
 import { Code, type ConnectError, type HandlerContext, type ServiceImpl } from "@connectrpc/connect";
 import {
+  type ResponseHeader,
   type Watch,
   type WatchCreateRequest,
   type WatchRequest,
@@ -19,10 +20,11 @@ import { DEFAULT_WATCH_PROGRESS_INTERVAL_MS } from "../config.js";
 import { etcdSpan } from "../kv/commands/kv-etcd-range.js";
 import { detectIsolation, type WatchOptions, watchChanges } from "../kv/history/kv-watch.js";
 import type { KeySpan } from "../kv/kv-key-range.js";
+import { runInSlices } from "../kv/kv-work.js";
 import { streamWithEtcdErrors } from "./etcd-errors.js";
 import { type EtcdParts, etcdHeader } from "./etcd-parts.js";
 import type { EtcdStore } from "./etcd-store.js";
-import { etcdEvents } from "./etcd-watch-events.js";
+import { EventResponses } from "./etcd-watch-events.js";
 import { Outbox } from "./outbox.js";
 
 /** A watch ends if two checks in a row find no leader, so that its client moves to another node. */
@@ -78,6 +80,7 @@ interface OpenWatch {
   readonly id: bigint;
   readonly request: WatchCreateRequest;
   readonly span: KeySpan;
+  readonly responses: EventResponses;
   /** The first revision that the watch delivers. */
   readonly from: bigint;
   readonly controller: AbortController;
@@ -89,6 +92,7 @@ class WatchStream {
   /** Each item holds all fragments of a response: clients drop the response of another watch that comes between them. */
   readonly #outbox = new Outbox<readonly WatchResponse[]>();
   readonly #watches = new Map<bigint, OpenWatch>();
+  #header: ResponseHeader | undefined;
   #nextId = 0n;
   #isProgressDue = false;
   #isProgressScheduled = false;
@@ -163,7 +167,8 @@ class WatchStream {
     if (refusal !== undefined) return this.#refuse(refusal);
     const id = request.watchId === 0n ? this.#unusedId() : request.watchId;
     const from = request.startRevision > 0n ? request.startRevision : history.head + 1n;
-    const watch = { id, request, span, from, controller: new AbortController(), isIdle: false };
+    const responses = new EventResponses(id, request);
+    const watch = { id, request, span, responses, from, controller: new AbortController(), isIdle: false };
     this.#watches.set(id, watch);
     const delayMs = from <= history.head ? CATCH_UP_DELAY_MS : 0;
     await this.#send(id, { created: true });
@@ -293,16 +298,20 @@ class WatchStream {
     };
   }
 
-  #sendEvents(
-    { id, request }: OpenWatch,
+  async #sendEvents(
+    { responses, controller }: OpenWatch,
     revision: bigint,
     changes: readonly WatchEvent[],
-  ): Promise<void> | undefined {
-    const parts = etcdEvents(changes, request);
-    if (parts.length === 0) return undefined;
-    return this.#outbox.push(
-      parts.map((events, at) => this.#response(id, { events, fragment: at < parts.length - 1 }, revision)),
-    );
+  ): Promise<void> {
+    const { clock, node } = this.parts;
+    // Watches that receive the same revision share its header.
+    if (this.#header?.revision !== revision || this.#header.raftTerm !== node.term) {
+      this.#header = etcdHeader(this.parts, revision);
+    }
+    const pause = (): Promise<void> => new Promise((resolve) => clock.soon(resolve));
+    const building = runInSlices(responses.build(this.#header, changes), { clock, pause });
+    const built = building instanceof Promise ? await building : building;
+    if (built.length > 0 && !controller.signal.aborted) await this.#outbox.push(built);
   }
 
   #send(id: bigint, response: ResponseInit, revision?: bigint): Promise<void> {

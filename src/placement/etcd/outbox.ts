@@ -1,4 +1,4 @@
-// Many writers, one reader: what several watches of one stream have to say, in the order in which they said it.
+// A queue with many writers and one reader, for the responses of all watches on one stream.
 
 interface Waiting<T> {
   readonly item: T;
@@ -10,7 +10,7 @@ export class Outbox<T> {
   #wake: () => void = () => {};
   #ended = false;
 
-  /** Resolves when the item was taken, or nothing more is: writers wait for a slow reader. */
+  /** Resolves when the reader has taken the item or has stopped, so writers wait for a slow reader. */
   push(item: T): Promise<void> {
     if (this.#ended) return Promise.resolve();
     return new Promise((taken) => {
@@ -19,7 +19,7 @@ export class Outbox<T> {
     });
   }
 
-  /** The reader gets what is there, and no more. */
+  /** The reader still receives the queued items. */
   end(): void {
     this.#ended = true;
     this.#wake();
@@ -28,9 +28,11 @@ export class Outbox<T> {
   async *[Symbol.asyncIterator](): AsyncGenerator<T> {
     try {
       for (;;) {
-        const next = this.#waiting.shift();
+        const next = this.#waiting[0];
         if (next !== undefined) {
+          // It stays in the queue meanwhile, so that its writer is released if the reader stops here.
           yield next.item;
+          this.#waiting.shift();
           next.taken();
         } else if (this.#ended) {
           return;

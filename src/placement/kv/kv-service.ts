@@ -31,6 +31,7 @@ import {
 } from "./commands/kv-command.js";
 import { txnProblem } from "./commands/kv-service-txn.js";
 import { detectIsolation, watchChanges } from "./history/kv-watch.js";
+import { withSharedEncoding } from "./history/watch-events.js";
 import { keyRangeProblem, keySpan } from "./kv-key-range.js";
 import { DEFAULT_MAX_VALUE_BYTES, keyProblem } from "./kv-limits.js";
 import type { KvStateMachine } from "./kv-state-machine.js";
@@ -224,7 +225,7 @@ class Watches {
       });
       for await (const response of changes) {
         if (response.events.length === 0) yield { ...response, storeId: machine.storeId ?? 0n };
-        else yield* splitResponse(response);
+        else for (const part of splitResponse(response)) yield withSharedEncoding(part);
       }
     } finally {
       this.#count -= 1;

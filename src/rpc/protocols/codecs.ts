@@ -16,6 +16,7 @@ import type { UniversalHandlerOptions } from "@connectrpc/connect/protocol";
 import { messageOf } from "../../util/thrown.js";
 import { decodedBinaryBytes } from "./decoded-size.js";
 import { decodedJsonBytes, withExactNumbers } from "./json-text.js";
+import { ownEncoding } from "./shared-encoding.js";
 
 type CodecOptions = Pick<UniversalHandlerOptions, "binaryOptions" | "jsonOptions">;
 
@@ -40,7 +41,8 @@ export const BINARY: Codec = {
       throw new ConnectError(problem, Code.InvalidArgument);
     }
   },
-  encode: (schema, message, { binaryOptions }) => toBinary(schema, create(schema, message), binaryOptions),
+  encode: (schema, message, { binaryOptions }) =>
+    ownEncoding(message) ?? toBinary(schema, create(schema, message), binaryOptions),
 };
 
 /** Parsers quote the input in their errors. */

@@ -1,53 +1,49 @@
-// A watch: changes of a span of keys from a revision on, in order, each once. It reads the history at its own pace, so
-// that a slow one holds nothing but its place; when its place is about to be forgotten it is ended.
+// A watch delivers the changes of a span of keys from a revision on, in order and exactly once. It reads the history at its own
+// pace, so a slow watch holds only its position. It ends when that position is about to be removed from the history.
 
 import { create } from "@bufbuild/protobuf";
 import { minOf, type NodeId } from "../../../core/types.js";
-import {
-  type WatchEvent,
-  WatchEvent_Kind,
-  WatchEventSchema,
-  type WatchResponse,
-  WatchResponseSchema,
-} from "../../../gen/service_pb.js";
+import { type WatchEvent, type WatchResponse, WatchResponseSchema } from "../../../gen/service_pb.js";
 import { RaftNodeError } from "../../../node/errors.js";
 import type { Clock } from "../../../node/ports.js";
 import { ServiceError } from "../../../services/connect-errors.js";
 import type { KeySpan } from "../kv-key-range.js";
-import { keyValue } from "../kv-record.js";
-import { type KvEvent, type KvHistory, lacksPrevious } from "./kv-history.js";
+import { ChangeWaiter } from "./change-waiter.js";
+import type { KvHistory } from "./kv-history.js";
+import { RevisionEvents } from "./watch-events.js";
 
 export interface WatchOptions {
   readonly history: KvHistory;
   readonly span: KeySpan;
-  /** The first revision of interest; 0n: the one behind the newest. */
+  /** The first revision to deliver. 0n starts after the newest one. */
   readonly fromRevision: bigint;
   readonly previousValues: boolean;
-  /** Of one revision; more are left out, all of them. Default 8 MiB. */
+  /** If the previous values of one revision exceed this size, all of them are omitted. Default 8 MiB. */
   readonly maxPreviousBytes?: number | undefined;
   readonly progressIntervalMs: number;
   readonly clock: Clock;
   readonly signal: AbortSignal;
-  /** Throws when nothing of what this node has may be told any more. Asked before every response. */
+  /** Called before every response. Throws if this node may no longer serve its state. */
   readonly requireServing: () => void;
-  /** Called before every progress mark but the first: an error ends the watch, so that the client goes on at another node. */
+  /** Called before every progress mark but the first: an error ends the watch, so that the client moves to another node. */
   readonly interruption: () => Error | undefined;
-  /** Told when everything has been delivered, and when the watch goes on after that. */
+  /** Called when the watch has delivered everything, and when it wakes up again. */
   readonly idle?: (isIdle: boolean) => void;
 }
 
 /** A large revision is read in several turns. */
 interface Unfinished {
-  readonly events: KvEvent[];
+  readonly found: RevisionEvents;
   readonly position: number;
 }
 
 /** A response is sent when it holds this much, and never cuts a revision in two. */
 const RESPONSE_EVENTS = 1_000;
 const RESPONSE_BYTES = 1024 * 1024;
-/** Revisions that are looked at before others have their turn. */
+/** The most revisions that a watch scans in one turn. */
 const SCAN_REVISIONS = 4_096;
 const MAX_PREVIOUS_BYTES = 8 * 1024 * 1024;
+const NO_EVENTS = create(WatchResponseSchema);
 
 /**
  * Ends normally when `signal` fires, with a last progress mark: a client that continues at another node does so from there.
@@ -59,47 +55,53 @@ export async function* watchChanges(options: WatchOptions): AsyncGenerator<Watch
   const begunAt = history.head;
   let next = options.fromRevision === 0n ? begunAt + 1n : options.fromRevision;
   history.requireNotCompacted(next);
-  let told = next - 1n;
-  yield create(WatchResponseSchema, { revision: told });
+  let delivered = next - 1n;
+  yield create(WatchResponseSchema, { revision: delivered });
   let sentMs = clock.nowMs();
   let unfinished: Unfinished | undefined;
-  const isMarkDue = () => told < history.remindedAt || clock.nowMs() - sentMs >= progressIntervalMs;
-  while (!signal.aborted) {
-    const turn = next <= history.head || isMarkDue() ? history.turns.next() : undefined;
-    if (turn !== undefined) {
-      await turn;
-      if (signal.aborted) break;
+  const isMarkDue = (): boolean =>
+    delivered < history.remindedAt || clock.nowMs() - sentMs >= progressIntervalMs;
+  const waiter = new ChangeWaiter(options);
+  try {
+    while (!signal.aborted) {
+      const turn = next <= history.head || isMarkDue() ? history.turns.next() : undefined;
+      if (turn !== undefined) {
+        await turn;
+        if (signal.aborted) break;
+      }
+      if (history.ended) throw new RaftNodeError("nodeStopped", "this node is stopping: watch another one");
+      options.requireServing();
+      requireKeepingUp(history, next, begunAt);
+      const part = collect(options, next, unfinished);
+      next = part.next;
+      unfinished = part.unfinished;
+      if (part.events.length > 0) {
+        delivered = next - 1n;
+        yield { ...NO_EVENTS, revision: delivered, events: part.events };
+        sentMs = clock.nowMs();
+        continue;
+      }
+      // The scan continues in the next turn.
+      if (next <= history.head) continue;
+      if (isMarkDue()) {
+        const interruption = options.interruption();
+        if (interruption !== undefined) throw interruption;
+        delivered = next - 1n;
+        yield create(WatchResponseSchema, { revision: delivered });
+        sentMs = clock.nowMs();
+        continue;
+      }
+      options.idle?.(true);
+      // Revisions that do not concern the watch while it waits need not be scanned.
+      const seen = await waiter.wait(progressIntervalMs - (clock.nowMs() - sentMs));
+      // A watch may begin in the future.
+      if (seen !== undefined && seen > next) next = seen;
+      options.idle?.(false);
     }
-    if (history.ended) throw new RaftNodeError("nodeStopped", "this node is stopping: watch another one");
-    options.requireServing();
-    requireKeepingUp(history, next, begunAt);
-    const part = collect(options, next, unfinished);
-    next = part.next;
-    unfinished = part.unfinished;
-    if (part.events.length > 0) {
-      told = next - 1n;
-      yield create(WatchResponseSchema, { revision: told, events: part.events });
-      sentMs = clock.nowMs();
-      continue;
-    }
-    // There is more to look at, in its next turn.
-    if (next <= history.head) continue;
-    if (isMarkDue()) {
-      const interruption = options.interruption();
-      if (interruption !== undefined) throw interruption;
-      told = next - 1n;
-      yield create(WatchResponseSchema, { revision: told });
-      sentMs = clock.nowMs();
-      continue;
-    }
-    options.idle?.(true);
-    // What was seen is all there is, and what others change meanwhile need not be looked at.
-    const seen = await waitForChange(progressIntervalMs - (clock.nowMs() - sentMs), options);
-    // A watch may begin in the future.
-    if (seen !== undefined && seen > next) next = seen;
-    options.idle?.(false);
+  } finally {
+    waiter.close();
   }
-  if (next - 1n === told) return;
+  if (next - 1n === delivered) return;
   options.requireServing();
   yield create(WatchResponseSchema, { revision: next - 1n });
 }
@@ -118,7 +120,7 @@ export function detectIsolation(node: { readonly leaderId: NodeId | undefined })
   };
 }
 
-/** One that began far back may catch up; one that fell back so far is ended while it can still go on elsewhere. */
+/** A watch that began far back may catch up. One that has fallen that far behind ends while another node can still resume it. */
 function requireKeepingUp(history: KvHistory, next: bigint, begunAt: bigint): void {
   if (next > begunAt && next > history.floor && history.isNearlyCompacted(next) && next <= history.head) {
     throw new ServiceError(
@@ -142,44 +144,11 @@ function collect(
   for (; next <= last && events.length < RESPONSE_EVENTS && bytes < RESPONSE_BYTES; next += 1n) {
     const begun = next === from ? unfinished : undefined;
     const part = history.read(next, span, begun?.position);
-    const wanted = begun?.events ?? [];
-    for (const event of part.events) wanted.push(event);
-    if (part.next !== undefined) return { next, events, unfinished: { events: wanted, position: part.next } };
-    const previousBytes = wanted.reduce((sum, { previous }) => sum + (previous?.value.length ?? 0), 0);
-    const previous = !previousValues ? "none" : previousBytes > maxPreviousBytes ? "omitted" : "all";
-    for (const event of wanted) events.push(watchEvent(event, next, previous));
+    const found = begun?.found ?? new RevisionEvents(next, previousValues ? maxPreviousBytes : undefined);
+    for (const change of part.events) found.add(change);
+    if (part.next !== undefined) return { next, events, unfinished: { found, position: part.next } };
+    for (const event of found.events) events.push(event);
     bytes += part.bytes;
   }
   return { next, events };
-}
-
-function watchEvent(event: KvEvent, revision: bigint, wanted: "none" | "omitted" | "all"): WatchEvent {
-  const { key, record, previous } = event;
-  const kind = record === undefined ? WatchEvent_Kind.DELETE : WatchEvent_Kind.SET;
-  const entry = record === undefined ? { key, modRevision: revision } : keyValue(key, record);
-  if (wanted === "none") return create(WatchEventSchema, { kind, entry });
-  const previousOmitted = lacksPrevious(event) || (wanted === "omitted" && previous !== undefined);
-  if (previousOmitted || previous === undefined) {
-    return create(WatchEventSchema, { kind, entry, previousOmitted });
-  }
-  return create(WatchEventSchema, { kind, entry, previous: keyValue(key, previous) });
-}
-
-/** Resolves with the next revision of interest, as far as that is known. */
-function waitForChange(
-  delayMs: number,
-  { history, span, clock, signal }: WatchOptions,
-): Promise<bigint | undefined> {
-  return new Promise((resolve) => {
-    const done = (next: bigint | undefined) => {
-      cancelTimer();
-      cancelChange();
-      signal.removeEventListener("abort", end);
-      resolve(next);
-    };
-    const end = () => done(history.head + 1n);
-    const cancelTimer = clock.after(delayMs, end);
-    const cancelChange = history.onChange(span, done);
-    signal.addEventListener("abort", end, { once: true });
-  });
 }

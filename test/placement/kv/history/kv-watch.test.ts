@@ -346,7 +346,7 @@ test("a watch holds one timer and one listener, however many changes it has told
     expect([...held(), idle.at(-1)]).toEqual([1, 1, 1, true]);
     append(history, "k");
     expect((await next).value?.events).toHaveLength(1);
-    expect([...held(), idle.at(-1)]).toEqual([0, 0, 0, false]);
+    expect([...held(), idle.at(-1)]).toEqual([0, 1, 1, false]);
   }
   const last = watch.next();
   await clock.settle();

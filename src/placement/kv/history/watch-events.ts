@@ -1,0 +1,67 @@
+// Turns the changes of the history into watch events. Watches share the events of cached changes, and their encoding.
+
+import { create, toBinary } from "@bufbuild/protobuf";
+import {
+  type WatchEvent,
+  WatchEvent_Kind,
+  WatchEventSchema,
+  type WatchResponse,
+  WatchResponseSchema,
+} from "../../../gen/service_pb.js";
+import { sharedFieldEncoder, withEncoder } from "../../../rpc/protocols/shared-encoding.js";
+import { keyValue } from "../kv-record.js";
+import { type KvEvent, lacksPrevious } from "./kv-history.js";
+
+const withoutPrevious = new WeakMap<KvEvent, WatchEvent>();
+const withPrevious = new WeakMap<KvEvent, WatchEvent>();
+const encodeEvent = sharedFieldEncoder(WatchResponseSchema.field.events, WatchEventSchema);
+
+/** Collects the events of one revision, which may be read in several turns. */
+export class RevisionEvents {
+  events: WatchEvent[] = [];
+  #previousBytes = 0;
+
+  /** @param maxPreviousBytes if the previous values exceed it, all of them are omitted; undefined if they are not wanted */
+  constructor(
+    private readonly revision: bigint,
+    private readonly maxPreviousBytes: number | undefined,
+  ) {}
+
+  add(change: KvEvent): void {
+    const { maxPreviousBytes } = this;
+    const event = sharedEvent(change, this.revision, maxPreviousBytes !== undefined);
+    const wasOver = this.#previousBytes > (maxPreviousBytes ?? 0);
+    this.#previousBytes += event.previous?.value.length ?? 0;
+    this.events.push(wasOver ? omitPrevious(event) : event);
+    if (!wasOver && this.#previousBytes > (maxPreviousBytes ?? 0))
+      this.events = this.events.map(omitPrevious);
+  }
+}
+
+export function withSharedEncoding(response: WatchResponse): WatchResponse {
+  const { revision, partial, storeId, events } = response;
+  return withEncoder(response, () => {
+    const head = toBinary(WatchResponseSchema, create(WatchResponseSchema, { revision, partial, storeId }));
+    return Buffer.concat([head, ...events.map(encodeEvent)]);
+  });
+}
+
+function sharedEvent(change: KvEvent, revision: bigint, wantsPrevious: boolean): WatchEvent {
+  const cache = wantsPrevious ? withPrevious : withoutPrevious;
+  const known = cache.get(change);
+  if (known !== undefined) return known;
+  const { key, record, previous } = change;
+  const event = create(WatchEventSchema, {
+    kind: record === undefined ? WatchEvent_Kind.DELETE : WatchEvent_Kind.SET,
+    entry: record === undefined ? { key, modRevision: revision } : keyValue(key, record),
+    previousOmitted: wantsPrevious && lacksPrevious(change),
+  });
+  if (wantsPrevious && previous !== undefined) event.previous = keyValue(key, previous);
+  cache.set(change, event);
+  return event;
+}
+
+function omitPrevious(event: WatchEvent): WatchEvent {
+  const { kind, entry, previous } = event;
+  return previous === undefined ? event : create(WatchEventSchema, { kind, entry, previousOmitted: true });
+}
