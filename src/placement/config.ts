@@ -123,7 +123,7 @@ export const MIN_WATCH_PROGRESS_INTERVAL_MS = 100;
 export const MAX_WATCH_PROGRESS_INTERVAL_MS = 3_600_000;
 
 export const MAX_HISTORY_REVISIONS = 1_000_000_000_000;
-export const MAX_HISTORY_BYTES = 1024 ** 5;
+export const MAX_HISTORY_BYTES = 1024 ** 4;
 /** The default limits protect a store that nobody compacts. They must not cut a retention short. */
 const WITH_AUTO_COMPACTION: Partial<PlacementLimits> = {
   historyRevisions: MAX_HISTORY_REVISIONS,

@@ -137,8 +137,8 @@ describe("the limits of numbers", () => {
     ...{ "--keys": [1n, 10n ** 6n, 1_000], "--value-bytes": [0n, MIB, 256], "--reads": [0n, 100n, 50] },
     ...{ "--tick-ms": [1n, 60_000n], "--default-deadline-ms": [1n, 60_000n] },
     ...{ "--max-value-bytes": [1n, 8n * MIB], "--log-quota-bytes": [MIB, MIB * MIB] },
-    ...{ "--min-free-bytes": [128n * MIB, MIB * MIB], "--history-bytes": [1n, 4_096n * MIB] },
-    ...{ "--history-revisions": [1n, 10n ** 7n], "--compact-after-entries": [1n, 10n ** 9n] },
+    ...{ "--min-free-bytes": [128n * MIB, MIB * MIB], "--history-bytes": [1n, MIB * MIB] },
+    ...{ "--history-revisions": [1n, 10n ** 12n], "--compact-after-entries": [1n, 10n ** 9n] },
     ...{ "--compact-keep-entries": [0n, 10n ** 9n], "--restored-before": [0n, 1_000n] },
     "--watch-progress-interval-ms": [100n, 3_600_000n],
   };

@@ -84,10 +84,7 @@ test("a node that is told no more than it needs has no members, no TLS, and the 
     ...{ id: 4n, clusterId: "c", dataDir: "d", listen: "127.0.0.1:7001", console: "on" },
     ...{ insecurePeers: false, access: { anonymous: false } },
     ...{ tickIntervalMs: 100, leaseReads: false, forwarding: "forward" },
-    limits: {
-      ...{ maxValueBytes: MIB, defaultDeadlineMs: 5_000 },
-      ...{ historyRevisions: 100_000, historyBytes: 32 * MIB },
-    },
+    limits: { maxValueBytes: 1.5 * MIB, defaultDeadlineMs: 5_000 },
     compaction: { afterEntries: 10_000, keepEntries: 5_000 },
     watchProgressIntervalMs: 10_000,
     space: { quotaBytes: 8_192 * MIB, minFreeBytes: 256 * MIB },

@@ -273,7 +273,7 @@ describe("what is refused says why", () => {
       status: 2,
       stderr: expect.stringContaining("key is empty"),
     });
-    writeFileSync(join(folder, "large"), Buffer.alloc(1024 * 1024 + 1));
+    writeFileSync(join(folder, "large"), Buffer.alloc(1.5 * 1024 * 1024 + 1));
     const large = await fails("put", "large", "--file", join(folder, "large"), "--json");
     expect(large).toMatchObject({ status: 1, stdout: "" });
     expect(JSON.parse(large.stderr)).toMatchObject({ error: { reason: "tooLarge" } });

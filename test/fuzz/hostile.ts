@@ -40,7 +40,8 @@ const STRINGS = [
   "127.0.0.1:1",
   "[::1]:99999",
   "localhost",
-  "x".repeat(1_025),
+  "x".repeat(2_000),
+  "x".repeat(16_385),
   "é".repeat(600),
   "\ud800",
 ];

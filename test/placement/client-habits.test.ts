@@ -238,14 +238,14 @@ describe.each(Object.entries(PLACES))("%s", (_, open) => {
 
   test("what the store refuses, it refuses in the same words", async () => {
     const { client } = setUp();
-    await expect(client.set("k".repeat(2_000), "")).rejects.toMatchObject({ reason: "invalidArgument" });
+    await expect(client.set("k".repeat(20_000), "")).rejects.toMatchObject({ reason: "invalidArgument" });
     await expect(client.set("k", new Uint8Array(2 ** 21))).rejects.toMatchObject({ reason: "tooLarge" });
-    const value = new Uint8Array(800_000);
+    const value = new Uint8Array(900_000);
     await expect(
       client.txn({ success: ["a", "b"].map((key) => ({ kind: "set", key, value })) }),
     ).rejects.toMatchObject({
       reason: "tooLarge",
-      message: expect.stringContaining("a command may have 1572864 bytes"),
+      message: expect.stringContaining("a command may have 1638400 bytes"),
     });
     await expect(client.keepLease(404n)).rejects.toMatchObject({ reason: "leaseNotFound" });
     const { modRevision } = await client.set("k", "1");

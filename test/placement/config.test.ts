@@ -131,7 +131,7 @@ describe("a configuration", () => {
       http: undefined,
       etcd: undefined,
       console: "on",
-      limits: { maxValueBytes: 1_048_576, defaultDeadlineMs: 5_000, historyRevisions: 100_000 },
+      limits: { maxValueBytes: 1_572_864, defaultDeadlineMs: 5_000, historyRevisions: 1_000_000 },
     });
   });
 
@@ -259,9 +259,9 @@ describe("a configuration", () => {
   ])[] = [
     ["maxValueBytes", (maxValueBytes) => ({ limits: { maxValueBytes } }), 1, 8 * 1024 ** 2],
     ["defaultDeadlineMs", (defaultDeadlineMs) => ({ limits: { defaultDeadlineMs } }), 1, 60_000],
-    ["historyRevisions", (historyRevisions) => ({ limits: { historyRevisions } }), 1, 10_000_000],
+    ["historyRevisions", (historyRevisions) => ({ limits: { historyRevisions } }), 1, 1e12],
     ["watchProgressIntervalMs", (watchProgressIntervalMs) => ({ watchProgressIntervalMs }), 100, 3_600_000],
-    ["historyBytes", (historyBytes) => ({ limits: { historyBytes } }), 1, 4 * 1024 ** 3],
+    ["historyBytes", (historyBytes) => ({ limits: { historyBytes } }), 1, 1024 ** 4],
     [
       "autoCompaction.retentionMs",
       (retentionMs) => ({ autoCompaction: { retentionMs } }),
@@ -272,7 +272,7 @@ describe("a configuration", () => {
       "autoCompaction.retentionRevisions",
       (retentionRevisions) => ({ autoCompaction: { retentionRevisions } }),
       1,
-      10_000_000,
+      1e12,
     ],
   ];
   test.each(limits)("has %s up to its limits, and no further", (name, with_, least, most) => {
@@ -287,13 +287,18 @@ describe("a configuration", () => {
     }
   });
 
+  test("does not limit a history that is compacted automatically, unless a limit is given", () => {
+    const config = { ...good, autoCompaction: { retentionMs: 60_000 }, limits: { historyBytes: 5 } };
+    expect(checkPlacementConfig(config).limits).toMatchObject({ historyRevisions: 1e12, historyBytes: 5 });
+  });
+
   test("has the default of a limit that is left undefined", () => {
     const given: object = { maxValueBytes: undefined, historyRevisions: 7 };
     expect(checkPlacementConfig({ ...good, limits: { ...given } }).limits).toEqual({
-      maxValueBytes: 1_048_576,
+      maxValueBytes: 1_572_864,
       defaultDeadlineMs: 5_000,
       historyRevisions: 7,
-      historyBytes: 32 * 1024 ** 2,
+      historyBytes: 1024 ** 3,
     });
   });
 });

@@ -147,7 +147,7 @@ describe.each(CLIENTS)("%s", (name, create) => {
       reason: "invalidArgument",
       message: expect.stringMatching(/key/),
     });
-    const large = client.unary(kv.set, { key: key("large"), value: new Uint8Array(1_100_000) }, held);
+    const large = client.unary(kv.set, { key: key("large"), value: new Uint8Array(1_600_000) }, held);
     await expect(large).rejects.toMatchObject({ code: "ResourceExhausted", reason: "tooLarge" });
     const watch = client.stream(kv.watch, { progressIntervalMs: 1 }, held)[Symbol.asyncIterator]();
     await expect(watch.next()).rejects.toMatchObject({ code: "InvalidArgument", reason: "invalidArgument" });

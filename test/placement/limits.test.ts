@@ -11,7 +11,7 @@ import { TestCluster } from "./cluster.js";
 const MIB = 1024 * 1024;
 const MAX_VALUE_BYTES = 3 * MIB;
 
-test("values are as large as they may be, and the past takes no more memory than it may", async () => {
+test("values are as large as they may be, and the past takes no more space than it may", async () => {
   const limits = { maxValueBytes: MAX_VALUE_BYTES, historyBytes: 4 * MIB, historyRevisions: 5 };
   const cluster = await TestCluster.start(onTestFinished, 1, { overrides: { limits } });
   await cluster.leader();
@@ -26,8 +26,10 @@ test("values are as large as they may be, and the past takes no more memory than
   );
   await expect(etcd.put({ key, value: larger })).rejects.toThrow(/too large/);
   const { store } = cluster.node(1n);
-  expect([store.revision, store.history.floor]).toEqual([2n, 1n]);
-  for (let time = 0; time < 8; time += 1) await own.set({ key: "small" });
+  expect([store.revision, store.history.floor]).toEqual([2n, 0n]);
+  await own.set({ key: "k" });
+  await expect.poll(() => store.history.floor).toBe(2n);
+  for (let time = 0; time < 7; time += 1) await own.set({ key: "small" });
   expect([store.revision, store.history.floor]).toEqual([10n, 5n]);
 });
 

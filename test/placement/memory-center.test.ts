@@ -36,7 +36,7 @@ test("a client has the options that it is given", async () => {
 test("what is too large for a node's log is refused as a whole", async () => {
   await using center = new MemoryPlacementCenter();
   const client = center.client();
-  const value = new Uint8Array(800_000);
+  const value = new Uint8Array(900_000);
   const success = ["a", "b"].map((key) => ({ kind: "set", key, value }) as const);
   await expect(client.txn({ success })).rejects.toMatchObject({ reason: "tooLarge", outcome: "notApplied" });
   expect(await client.get("a")).toBeUndefined();

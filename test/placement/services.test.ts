@@ -123,8 +123,8 @@ describe("reads and writes", () => {
     const calls = [
       kv.set({ key: "", value: new Uint8Array(1) }),
       kv.get({ key: "" }),
-      kv.delete({ key: "é".repeat(513) }),
-      kv.exists({ key: "x".repeat(1_025) }),
+      kv.delete({ key: "é".repeat(8_193) }),
+      kv.exists({ key: "x".repeat(16_385) }),
       kv.set({ key: "key", value: new Uint8Array(1_001) }),
     ];
     const errors = await Promise.all(calls.map((call) => errorOf(call)));
@@ -136,13 +136,13 @@ describe("reads and writes", () => {
       "ResourceExhausted",
     ]);
     expect(errors.map(({ rawMessage }) => rawMessage)).toEqual([
-      "key is empty: give 1 to 1,024 bytes of UTF-8",
-      "key is empty: give 1 to 1,024 bytes of UTF-8",
-      "key has more than 1,024 bytes of UTF-8 (at least 1,026): use a shorter one",
-      "key has more than 1,024 bytes of UTF-8 (at least 1,025): use a shorter one",
+      "key is empty: give 1 to 16,384 bytes of UTF-8",
+      "key is empty: give 1 to 16,384 bytes of UTF-8",
+      "key has more than 16,384 bytes of UTF-8 (at least 16,386): use a shorter one",
+      "key has more than 16,384 bytes of UTF-8 (at least 16,385): use a shorter one",
       "value has 1,001 bytes, the limit is 1,000: store something smaller",
     ]);
-    await kv.set({ key: "x".repeat(1_024), value: new Uint8Array(1_000) });
+    await kv.set({ key: "x".repeat(16_384), value: new Uint8Array(1_000) });
   });
 });
 

@@ -233,7 +233,7 @@ test("a watch that cannot be right is refused with what is wrong", async () => {
     ),
   );
   expect(messages).toEqual([
-    "key is empty: give 1 to 1,024 bytes of UTF-8",
+    "key is empty: give 1 to 16,384 bytes of UTF-8",
     "progress_interval_ms is 5: give 100 to 600000, or 0 for 10000",
   ]);
 });

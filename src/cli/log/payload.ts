@@ -39,8 +39,10 @@ export function entryTypeName(type: EntryType): string {
 function summarizeCommand(data: Uint8Array): string {
   const { command } = fromBinary(KvCommandSchema, data);
   switch (command.case) {
-    case "set":
-      return `set ${JSON.stringify(command.value.key)} ${shown(command.value.value)}${underLease(command.value.leaseId)}`;
+    case "set": {
+      const { key, binaryKey, value, leaseId } = command.value;
+      return `set ${binaryKey === undefined ? JSON.stringify(key) : shown(binaryKey)} ${shown(value)}${underLease(leaseId)}`;
+    }
     case "delete":
       return `delete ${JSON.stringify(command.value.key)}`;
     case "deleteRange":

@@ -157,10 +157,12 @@ export class EtcdStore {
   /** At the leader. Most puts are nothing but a Set, which is written and applied for a fraction of a transaction's price. */
   put(request: PutRequest, context: HandlerContext): Promise<PutResponse> {
     const { calls, machine, writer, maxValueBytes } = this.parts;
-    if (!isPlainPut(request, maxValueBytes)) return this.#putByTxn(request, context);
+    const isText = isUtf8(request.key);
+    const isSetKey = isText || machine.commandFormats.allowed >= MULTI_VERSION;
+    if (!isSetKey || !isPlainPut(request, maxValueBytes)) return this.#putByTxn(request, context);
     const put = (call: ProposeOptions): Promise<PutResponse> => {
       const leaseId = BigInt.asUintN(64, request.lease);
-      const command = encodeSet(keyText(request.key), request.value, { leaseId });
+      const command = encodeSet(isText ? keyText(request.key) : request.key, request.value, { leaseId });
       return writer.propose(command, call).then(({ revision }) => ({
         $typeName: "etcdserverpb.PutResponse",
         header: etcdHeader(this.parts, revision),
@@ -269,7 +271,7 @@ function withHeaders(txn: TxnResponse, header: ResponseHeader): TxnResponse {
 function isPlainPut(request: PutRequest, maxValueBytes: number): boolean {
   const { key, value, prevKv, ignoreValue, ignoreLease } = request;
   if (prevKv || ignoreValue || ignoreLease || value.length > maxValueBytes) return false;
-  return key.length > 0 && keyLengthProblem(key.length) === undefined && isUtf8(key);
+  return key.length > 0 && keyLengthProblem(key.length) === undefined;
 }
 
 function checkTxn(txn: TxnRequest, maxValueBytes: number): void {

@@ -6,6 +6,9 @@ import { isUtf8 } from "node:buffer";
 const ESCAPE = 0xdc00;
 const LAST_ESCAPE = 0xdcff;
 const MAX_BYTES_PER_UNIT = 3;
+const ASCII = /^[\0-\x7f]*$/;
+
+let converted = { text: "", binary: "" };
 
 export function keyText(bytes: Uint8Array): string {
   const key = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length);
@@ -44,9 +47,22 @@ export function keyBytes(text: string): Buffer {
   return bytes.subarray(0, length);
 }
 
+/** `keyBytes` as a string with one character for each byte. */
+export function binaryKey(text: string): string {
+  if (ASCII.test(text)) return text;
+  // A write converts its key several times in a row.
+  if (text !== converted.text) converted = { text, binary: keyBytes(text).toString("latin1") };
+  return converted.binary;
+}
+
+/** What `binaryKey` was given. */
+export function keyOfBinary(binary: string): string {
+  return ASCII.test(binary) ? binary : keyText(Buffer.from(binary, "latin1"));
+}
+
 /** The length of `keyBytes`. */
 export function keyLength(text: string): number {
-  return text.isWellFormed() ? Buffer.byteLength(text, "utf8") : keyBytes(text).length;
+  return binaryKey(text).length;
 }
 
 /** How many bytes from here on are one character; 0: none. */

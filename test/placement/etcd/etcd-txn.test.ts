@@ -7,6 +7,7 @@ import {
   type CompareSchema,
   Compare_CompareResult as Is,
   KV,
+  Lease,
   type RequestOpSchema,
   Compare_CompareTarget as The,
   TxnRequestSchema,
@@ -295,6 +296,22 @@ test.each([
   await expect(read(2n)).rejects.toThrow("required revision has been compacted");
   await expect(read(99n)).rejects.toThrow("required revision is a future revision");
   expect((await kv.range({ key: bytes("b") })).header?.revision).toBe(before);
+});
+
+test("puts of long and binary keys with large leased values are read back as they were written", async () => {
+  const { transport } = await startUpgradedNode(onTestFinished);
+  const kv = createClient(KV, transport);
+  const { ID: lease } = await createClient(Lease, transport).leaseGrant({ TTL: 60n });
+  const keys = ["k".repeat(16_384), "\xfe", "\xff".repeat(5_000)].map(bytes);
+  const value = new Uint8Array(20_000);
+  for (const key of keys.toReversed()) await kv.put({ key, value, lease });
+  const all = { key: bytes("\0"), rangeEnd: bytes("\0") };
+  expect(
+    (await kv.range(all)).kvs.map((entry) => [text(entry.key), entry.value.length, entry.lease]),
+  ).toEqual(keys.map((key) => [text(key), 20_000, lease]));
+  await expect(kv.put({ key: bytes("\xff".repeat(16_385)) })).rejects.toThrow("more than 16,384 bytes");
+  await createClient(Lease, transport).leaseRevoke({ ID: lease });
+  expect((await kv.range(all)).count).toBe(0n);
 });
 
 test("a put keeps the value or the lease that it is told to keep", async () => {

@@ -21,9 +21,11 @@ import type { DeleteRangeRequest, TxnRequest, WriteId } from "../../../gen/servi
 import type { Command } from "../../../node/ports.js";
 import type { KvAuth } from "../../users/auth.js";
 import { commandDenial } from "../../users/command-caller.js";
+import { keyText } from "../kv-key.js";
 import { keyRangeProblem, keySpan } from "../kv-key-range.js";
 import {
   type CommandLimits,
+  keyLengthProblem,
   keyProblem,
   LIMITS,
   LIMITS_BEFORE_FORMAT_5,
@@ -76,7 +78,8 @@ export interface SetOptions extends WriteOptions {
   readonly leaseId?: bigint | undefined;
 }
 
-export function encodeSet(key: string, value: Uint8Array, options: SetOptions = {}): Uint8Array {
+/** @param key as bytes only from format 5 on */
+export function encodeSet(key: string | Uint8Array, value: Uint8Array, options: SetOptions = {}): Uint8Array {
   return encodeSetCommand(key, value, options.ifModRevision, options.writeId, options.leaseId);
 }
 
@@ -248,7 +251,10 @@ function commandProblem({ command, writeId }: KvCommand, format: number): string
   switch (command.case) {
     case "set": {
       const { key, value, leaseId } = command.value;
-      return keyProblem(key, limits) ?? leasedValueProblem(leaseId, value, limits);
+      const binary = binaryKeyOf(command.value, format);
+      const problem =
+        binary === undefined ? keyProblem(key, limits) : keyLengthProblem(binary.length, limits);
+      return problem ?? leasedValueProblem(leaseId, value, limits);
     }
     case "delete":
       return keyProblem(command.value.key, limits);
@@ -323,7 +329,15 @@ function compact(view: KvView, to: bigint): KvResult {
   return create(KvResultSchema, { revision: view.revision, refused });
 }
 
-function set(view: KvView, { key, value, ifModRevision, leaseId }: SetCommand): KvResult {
+/** Earlier versions do not know the field, so it has no effect in their formats. */
+function binaryKeyOf({ binaryKey }: SetCommand, format: number): Uint8Array | undefined {
+  return format >= MULTI_VERSION && binaryKey?.length !== 0 ? binaryKey : undefined;
+}
+
+function set(view: KvView, command: SetCommand): KvResult {
+  const { value, ifModRevision, leaseId } = command;
+  const binary = binaryKeyOf(command, view.commandFormat);
+  const key = binary === undefined ? command.key : keyText(binary);
   const refusal = refusalOf(view, key, ifModRevision);
   if (refusal !== undefined) return refusal;
   const problem = leaseId === 0n ? undefined : view.leases.problemOf([{ key, leaseId }]);

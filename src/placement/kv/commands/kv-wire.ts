@@ -16,7 +16,7 @@ import {
 } from "../../../gen/records_pb.js";
 import type { WriteId } from "../../../gen/service_pb.js";
 import { PlainReader } from "../../../transport/wire/plain-reader.js";
-import { keyBytes, keyLength, keyText } from "../kv-key.js";
+import { binaryKey, keyLength, keyText } from "../kv-key.js";
 
 // Field number and wire type.
 const SET = (1 << 3) | 2;
@@ -24,6 +24,7 @@ const SET_KEY = (1 << 3) | 2;
 const SET_VALUE = (2 << 3) | 2;
 const SET_IF_MOD_REVISION = 3 << 3;
 const SET_LEASE_ID = 4 << 3;
+const SET_BINARY_KEY = (5 << 3) | 2;
 const WRITE_ID = (15 << 3) | 2;
 const WRITE_ID_CLIENT = (1 << 3) | 2;
 const WRITE_ID_SEQUENCE = 2 << 3;
@@ -43,15 +44,15 @@ const HISTORY_REVISION = 1 << 3;
 const HISTORY_KEY = (2 << 3) | 2;
 const HISTORY_PREVIOUS = (3 << 3) | 2;
 
-/** A KvCommand that holds a SetCommand. */
+/** A KvCommand that holds a SetCommand. A key that is given as bytes becomes its `binary_key`. */
 export function encodeSetCommand(
-  key: string,
+  key: string | Uint8Array,
   value: Uint8Array,
   ifModRevision: bigint | undefined,
   writeId: WriteId | undefined,
   leaseId = 0n,
 ): Uint8Array {
-  const keyBytes = Buffer.byteLength(key, "utf8");
+  const keyBytes = Buffer.byteLength(key);
   const setBytes =
     fieldBytes(keyBytes) +
     fieldBytes(value.length) +
@@ -61,7 +62,7 @@ export function encodeSetCommand(
   const idFieldBytes = writeId === undefined ? 0 : 1 + varintBytes(idBytes) + idBytes;
   const target = Buffer.allocUnsafe(1 + varintBytes(setBytes) + setBytes + idFieldBytes);
   let at = putVarint(target, putTag(target, 0, SET), setBytes);
-  if (keyBytes > 0) {
+  if (typeof key === "string" && keyBytes > 0) {
     at = putVarint(target, putTag(target, at, SET_KEY), keyBytes);
     at += target.write(key, at, "utf8");
   }
@@ -70,6 +71,7 @@ export function encodeSetCommand(
     at = putVarint(target, putTag(target, at, SET_IF_MOD_REVISION), ifModRevision);
   }
   at = putNumber(target, at, SET_LEASE_ID, leaseId);
+  if (typeof key !== "string") at = putBytes(target, at, SET_BINARY_KEY, key);
   if (writeId !== undefined) {
     at = putVarint(target, putTag(target, at, WRITE_ID), idBytes);
     at = putBytes(target, at, WRITE_ID_CLIENT, writeId.clientId);
@@ -119,6 +121,7 @@ function readSet(reader: PlainReader, end: number): SetCommand {
     else if (tag === SET_VALUE) set.value = reader.view(reader.end());
     else if (tag === SET_IF_MOD_REVISION) set.ifModRevision = reader.bigint();
     else if (tag === SET_LEASE_ID) set.leaseId = reader.bigint();
+    else if (tag === SET_BINARY_KEY) set.binaryKey = reader.view(reader.end());
     else reader.giveUp();
   });
   return set;
@@ -253,13 +256,13 @@ export interface HistoryChange {
 
 /** What `putPastChange` writes. */
 export function historyChangeBytes(revision: bigint, key: string, previous: KvRecord | undefined): number {
-  const bytes = historyChangeBodyBytes(revision, key, previous);
+  const bytes = historyChangeBodyBytes(revision, keyLength(key), previous);
   return 1 + varintBytes(bytes) + bytes;
 }
 
-function historyChangeBodyBytes(revision: bigint, key: string, previous: KvRecord | undefined): number {
+function historyChangeBodyBytes(revision: bigint, keySize: number, previous: KvRecord | undefined): number {
   const previousBytes = previous === undefined ? 0 : recordBytes(previous);
-  return numberBytes(revision) + fieldBytes(keyLength(key)) + fieldBytes(previousBytes);
+  return numberBytes(revision) + fieldBytes(keySize) + fieldBytes(previousBytes);
 }
 
 /** Writes one of the changes of a KvPastPage. Returns where it ends. */
@@ -270,11 +273,12 @@ export function putHistoryChange(
   key: string,
   previous: KvRecord | undefined,
 ): number {
-  const bytes = historyChangeBodyBytes(revision, key, previous);
+  const keySize = keyLength(key);
+  const bytes = historyChangeBodyBytes(revision, keySize, previous);
   let at = putVarint(target, putTag(target, offset, HISTORY_CHANGE), bytes);
   at = putNumber(target, at, HISTORY_REVISION, revision);
-  if (key !== "") at = putVarint(target, putTag(target, at, HISTORY_KEY), keyLength(key));
-  at += key.isWellFormed() ? target.write(key, at, "utf8") : keyBytes(key).copy(target, at);
+  if (key !== "") at = putVarint(target, putTag(target, at, HISTORY_KEY), keySize);
+  at += target.write(binaryKey(key), at, "latin1");
   if (previous === undefined) return at;
   const previousBytes = recordBytes(previous);
   at = putVarint(target, putTag(target, at, HISTORY_PREVIOUS), previousBytes);

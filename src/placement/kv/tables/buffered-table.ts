@@ -42,6 +42,7 @@ interface BufferedRow<V> {
 /** Memory of a buffered row apart from its key and value. An estimate. */
 const BYTES_PER_ROW = 256;
 const MIN_SWEPT_ROWS = 64;
+const EVERY_KEY: Bounds = { start: "", end: undefined };
 
 export class BufferedTable<V> {
   /** False while the file must not have this table, or there is no file: all rows then stay in memory. */
@@ -117,7 +118,7 @@ export class BufferedTable<V> {
     const [number, bytes] = [this.#batch, this.waitingBytes];
     if (bytes === 0) return undefined;
     const rows = this.#sorted
-      .first({ start: "", end: undefined }, Number.POSITIVE_INFINITY)
+      .first(EVERY_KEY, Number.POSITIVE_INFINITY)
       .filter(({ batch }) => batch === number)
       .map(({ key, value }) => ({ key, value }));
     this.#batch += 1;
@@ -153,7 +154,10 @@ export class BufferedTable<V> {
   }
 
   #retain(keep: (row: BufferedRow<V>) => boolean): void {
-    this.#sorted.retain((row) => keep(row) || !this.#byKey.delete(row.key));
+    this.#sorted.retain(keep);
+    // Most rows go, so a new map costs less than deleting them.
+    this.#byKey = new Map();
+    for (const row of this.#sorted.first(EVERY_KEY, Number.POSITIVE_INFINITY)) this.#byKey.set(row.key, row);
   }
 }
 

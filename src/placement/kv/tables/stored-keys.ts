@@ -3,27 +3,25 @@
 
 import { createHash } from "node:crypto";
 import type { KvRecord } from "../../../gen/records_pb.js";
-import { keyBytes, keyText } from "../kv-key.js";
+import { binaryKey, keyOfBinary, keyText } from "../kv-key.js";
 import type { KeySpan } from "../kv-key-range.js";
-import { type Bounds, binaryString, bytesOf } from "./rows.js";
+import { type Bounds, binaryString } from "./rows.js";
 
 /** Keys up to this length are stored as they are. */
 const PLAIN_BYTES = 1_920;
 const HASH_BYTES = 32;
 export const MAX_STORED_KEY_BYTES = PLAIN_BYTES + HASH_BYTES;
 const AFTER_EVERY_HASH = "\xff".repeat(HASH_BYTES + 1);
-const ASCII = /^[\0-\x7f]*$/;
 
 export function storedKey(key: string): string {
-  const binary = ASCII.test(key) ? key : binaryString(keyBytes(key));
+  const binary = binaryKey(key);
   if (!isLong(binary)) return binary;
   return groupOf(binary) + binaryString(createHash("sha256").update(binary, "latin1").digest());
 }
 
 /** The key that a record is stored for. */
 export function keyOf(stored: string, { longKey }: Pick<KvRecord, "longKey">): string {
-  if (longKey !== undefined) return keyText(longKey);
-  return ASCII.test(stored) ? stored : keyText(bytesOf(stored));
+  return longKey === undefined ? keyOfBinary(stored) : keyText(longKey);
 }
 
 export function isLong(key: string | Uint8Array): boolean {
