@@ -115,7 +115,8 @@ function fairLevel(ranked: readonly ConnectionMemory[], excessBytes: number): nu
 export class ConnectionMemory {
   /** The buffers of the connection itself. */
   readonly own: MemoryAccount;
-  readonly #accounts = new Set<MemoryAccount>();
+  /** An array in which each account knows its index: a Set would be rehashed all the time. */
+  readonly #accounts: MemoryAccount[] = [];
   #share: Share;
   #bytes = 0;
 
@@ -147,7 +148,7 @@ export class ConnectionMemory {
    */
   open(baseBytes: number, cancel: () => void): MemoryAccount {
     const account = new MemoryAccount(this, baseBytes, cancel);
-    this.#accounts.add(account);
+    account.index = this.#accounts.push(account) - 1;
     this.charge(baseBytes);
     return account;
   }
@@ -166,10 +167,10 @@ export class ConnectionMemory {
   close(): void {
     this.#share.connections.delete(this);
     this.own.close();
-    for (const account of this.#accounts) account.evict();
+    for (const account of [...this.#accounts]) account.evict();
   }
 
-  /** Evicts the largest accounts first, and the oldest of equal ones. */
+  /** Evicts the largest accounts first. */
   evictDownTo(bytes: number): void {
     for (const account of [...this.#accounts].sort((a, b) => b.bytes - a.bytes)) {
       if (this.#bytes <= bytes) return;
@@ -183,13 +184,19 @@ export class ConnectionMemory {
   }
 
   forget(account: MemoryAccount): void {
-    this.#accounts.delete(account);
+    const last = this.#accounts.pop();
+    if (last !== undefined && last !== account) {
+      last.index = account.index;
+      this.#accounts[account.index] = last;
+    }
     this.charge(-account.bytes);
   }
 }
 
 /** The memory of one HTTP request, or of a connection's own buffers. */
 export class MemoryAccount {
+  /** The position in the list of its connection. */
+  index = 0;
   #bufferedBytes = 0;
   #pinnedBytes = 0;
   /** Set when the account is closed: the share that its pinned bytes remain charged to. */
@@ -257,9 +264,13 @@ const REQUEST_BYTES = 4 * 1024;
 /** The strings and the dictionary entry of a header, beside its characters. */
 const HEADER_BYTES = 64;
 
+let last: { readonly headers: HeaderValues; readonly bytes: number } = { headers: {}, bytes: 0 };
+
 /** Estimates the memory of a request with these headers, without its body. */
 export function requestBytes(headers: HeaderValues): number {
-  return REQUEST_BYTES + headerBytes(headers);
+  // HTTP/2 passes the same object for repeated header blocks.
+  if (last.headers !== headers) last = { headers, bytes: REQUEST_BYTES + headerBytes(headers) };
+  return last.bytes;
 }
 
 type HeaderValues = Readonly<Record<string, string | readonly string[] | undefined>>;

@@ -71,3 +71,10 @@ test("no default gets in the way of another one", () => {
   expect(limits.maxSnapshotBytes).toBeGreaterThanOrEqual(2 ** 40);
   expect(limits.maxSnapshotSends).toBeLessThanOrEqual(limits.maxSnapshotReceives);
 });
+
+test.each([
+  [{ maxRequestBufferBytes: 1, maxUnreadBytes: 2 }, 3],
+  [{ maxRequestBufferBytes: 1, maxCallMemoryBytes: 9 }, 9],
+])("the deprecated buffer limits %j give a memory budget of %i", (given, bytes) => {
+  expect(transportLimits(given).maxCallMemoryBytes).toBe(bytes);
+});

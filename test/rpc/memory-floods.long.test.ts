@@ -8,11 +8,16 @@ import { connect, type Socket } from "node:net";
 import { fileURLToPath } from "node:url";
 import { gzipSync } from "node:zlib";
 import { create, type MessageInitShape, toBinary, toJsonString } from "@bufbuild/protobuf";
-import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { createClient } from "@connectrpc/connect";
+import { createGrpcTransport } from "@connectrpc/connect-node";
+import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import { TxnRequestSchema } from "../../src/gen/etcd/rpc_pb.js";
+import { KvService } from "../../src/gen/service_pb.js";
 import { EXCHANGE_PATH, encodeRequest } from "../../src/rpc/exchange/exchange-codec.js";
 import { encodeTrailers } from "../../src/rpc/http2/header-encoder.js";
+import { listenHttp2 } from "../../src/rpc/listeners/http2-server.js";
 import { framed } from "../../src/rpc/wire/message-frames.js";
+import { RecordingLogger } from "../transport/support/doubles.js";
 import { END_HEADERS, END_STREAM, frame, PREFACE, SETTINGS, Type } from "./http2/raw-client.js";
 
 const KiB = 1024;
@@ -207,4 +212,20 @@ test("a client that reads none of its refusals is disconnected", async () => {
     await new Promise((resolve) => socket.write(Buffer.concat(frames), resolve));
   }
   await expectBounded(() => undefined);
+});
+
+test("a listener with the default limits takes a request of 1.5 MiB and sends a response of 64 MiB", async () => {
+  const listener = await listenHttp2({
+    host: "127.0.0.1",
+    port: 0,
+    logger: new RecordingLogger(),
+    shutdownGraceMs: 0,
+    routes: (router) => router.rpc(KvService.method.get, () => ({ value: Buffer.alloc(64 * 1024 ** 2) })),
+  });
+  onTestFinished(() => listener.close());
+  const baseUrl = `http://127.0.0.1:${listener.address.port}`;
+  const { value } = await createClient(KvService, createGrpcTransport({ baseUrl })).get({
+    key: "k".repeat(1.5 * 1024 ** 2),
+  });
+  expect(value.length).toBe(64 * 1024 ** 2);
 });

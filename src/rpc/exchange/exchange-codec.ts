@@ -197,31 +197,34 @@ function readCall(bytes: Uint8Array, stopsAtBody = false): IncomingCall {
   let timeoutMs = 0;
   let deferrable = false;
   let headers: Record<string, string> | undefined;
-  const requireSmallHead = (): void => {
-    if (reader.pos - body.length <= MAX_CALL_HEAD_BYTES) return;
-    throw new Error(`the path and headers of a call exceed ${MAX_CALL_HEAD_BYTES} bytes`);
-  };
-  const head = (): Uint8Array => {
-    const field = reader.bytes();
-    requireSmallHead();
-    return field;
-  };
   while (reader.pos < reader.len) {
-    requireSmallHead();
+    requireSmallHead(reader, body);
     const tag = reader.uint32();
     if (stopsAtBody && tag === bytesField(3)) break;
     if (tag === varintField(1)) id = reader.uint32();
-    else if (tag === bytesField(2)) path = textOf(head());
+    else if (tag === bytesField(2)) path = textOf(headField(reader, body));
     else if (tag === bytesField(3)) body = reader.bytes();
     else if (tag === varintField(4)) timeoutMs = reader.uint32();
     else if (tag === bytesField(5)) {
       headers ??= {};
-      const [name, value] = readHeader(head());
+      const [name, value] = readHeader(headField(reader, body));
       headers[name.toLowerCase()] = value;
     } else if (tag === varintField(6)) deferrable = reader.bool();
     else skip(reader, tag);
   }
   return { kind: "call", id, path, headers, body, timeoutMs, deferrable };
+}
+
+/** Reads the path or a header of a call. */
+function headField(reader: BinaryReader, body: Uint8Array): Uint8Array {
+  const field = reader.bytes();
+  requireSmallHead(reader, body);
+  return field;
+}
+
+function requireSmallHead(reader: BinaryReader, body: Uint8Array): void {
+  if (reader.pos - body.length <= MAX_CALL_HEAD_BYTES) return;
+  throw new Error(`the path and headers of a call exceed ${MAX_CALL_HEAD_BYTES} bytes`);
 }
 
 function readHeader(bytes: Uint8Array): [name: string, value: string] {

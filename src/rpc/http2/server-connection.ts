@@ -3,6 +3,7 @@
 
 import { constants } from "node:http2";
 import type { Socket } from "node:net";
+import { RingMap } from "../../util/ring-map.js";
 import type { ConnectionMemory, MemoryBudget } from "../memory-budget.js";
 import { FrameInput, type FrameReceiver } from "./frame-input.js";
 import { FrameOutput } from "./frame-output.js";
@@ -53,6 +54,8 @@ const RESET_CODES: Readonly<Record<HeaderProblem, number>> = {
 };
 /** A connection that is silent for this long is probed, because its client may have vanished. */
 const IDLE_MS = 60_000;
+/** The size to which the table of streams grows before it overflows into a Map. Clients use only odd ids. */
+const STREAM_SLOTS = 1_024;
 const PING = Buffer.alloc(8);
 const SETTING_BYTES = 6;
 const GOAWAY_BYTES = 8;
@@ -69,7 +72,7 @@ export class ServerConnection implements StreamConnection, FrameReceiver {
   readonly #headers = new RequestHeaderReader(MAX_HEADER_LIST_BYTES);
   readonly #glitches: ResetLimiter;
   readonly #window: ReceiveWindow;
-  readonly #streams = new Map<number, ServerStream>();
+  readonly #streams = new RingMap<ServerStream>(STREAM_SLOTS);
   readonly #resetStreams = new Set<number>();
   /** The streams that have data to send, in round-robin order. */
   readonly #queue = new Set<ServerStream>();
@@ -225,8 +228,14 @@ export class ServerConnection implements StreamConnection, FrameReceiver {
   }
 
   enqueue(stream: ServerStream): void {
-    this.#queue.add(stream);
-    this.#send();
+    // Most responses fit into one frame and wait for nothing, so they skip the queue.
+    if (this.#queue.size === 0 && this.#maySend) {
+      this.#isSending = true;
+      stream.sendFrame(Math.min(this.#sendWindow, DEFAULT_MAX_FRAME_BYTES));
+      this.#isSending = false;
+    }
+    if (stream.hasMore) this.#queue.add(stream);
+    if (this.#queue.size > 0) this.#send();
   }
 
   release(stream: ServerStream, bytes: number): void {
@@ -388,9 +397,13 @@ export class ServerConnection implements StreamConnection, FrameReceiver {
     throw new ConnectionError(constants.NGHTTP2_ENHANCE_YOUR_CALM, "the client does not read the responses");
   }
 
+  get #maySend(): boolean {
+    return !this.#isSending && this.#sendWindow > 0 && !this.#output.isBlocked;
+  }
+
   /** Sends one frame of each stream in turn, for as long as the socket and the window of the connection allow. */
   #send(): void {
-    if (this.#isSending || this.#sendWindow <= 0 || this.#output.isBlocked) return;
+    if (!this.#maySend) return;
     this.#isSending = true;
     for (const stream of this.#queue) {
       this.#queue.delete(stream);
@@ -446,6 +459,6 @@ export class ServerConnection implements StreamConnection, FrameReceiver {
   }
 
   #closeStreams(): void {
-    for (const stream of [...this.#streams.values()]) stream.close();
+    for (const stream of this.#streams.values()) stream.close();
   }
 }

@@ -101,6 +101,8 @@ interface Http2SessionsOptions {
 class Http2Sessions {
   /** Ordered by the time of the last request, oldest first. */
   readonly #open = new Set<ServerConnection>();
+  /** The last entry of `#open`, which need not be moved. */
+  #newest: ServerConnection | undefined;
 
   constructor(private readonly options: Http2SessionsOptions) {}
 
@@ -115,13 +117,18 @@ class Http2Sessions {
       budget,
       ready: () => ready(socket),
       serve: (stream) => {
-        if (this.#open.delete(session)) this.#open.add(session);
+        if (session !== this.#newest && this.#open.delete(session)) this.#open.add(session);
+        this.#newest = session;
         serve(stream, socket);
       },
       failed,
     });
     this.#open.add(session);
-    socket.once("close", () => this.#open.delete(session));
+    this.#newest = session;
+    socket.once("close", () => {
+      this.#open.delete(session);
+      if (this.#newest === session) this.#newest = undefined;
+    });
   }
 
   /** Closes the idle connection whose last request is the oldest. */

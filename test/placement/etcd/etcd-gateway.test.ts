@@ -80,6 +80,15 @@ test("errors have the status, the code and the sentence that clients of etcd's g
   expect((await post("kv/nothing", {})).status).toBe(404);
 });
 
+test("a login must be small, under either prefix", async () => {
+  const { http } = await start();
+  const body = JSON.stringify({ name: "root", password: "x".repeat(10_000) });
+  for (const prefix of ["v3", "v3beta"]) {
+    const response = await fetch(`http://${http}/${prefix}/auth/authenticate`, { method: "POST", body });
+    expect(await read(response)).toMatchObject({ code: 8, message: expect.stringContaining("8192") });
+  }
+});
+
 test("a page in somebody's browser cannot write when it is of another site", async () => {
   const { post, call } = await start();
   const sent = (type: string, more: object = { origin: "http://elsewhere" }) =>

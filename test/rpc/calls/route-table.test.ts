@@ -1,12 +1,14 @@
-// What routes set for themselves holds for them, whether connect-es frames their calls or not; for all else the table's limits do.
+// The options of a route apply to its calls. Where it has none, the limits of the listener do.
 
-import { create, toBinary } from "@bufbuild/protobuf";
+import { gunzipSync } from "node:zlib";
+import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { Code, ConnectError, type ConnectRouter, type Interceptor } from "@connectrpc/connect";
 import type { UniversalHandlerOptions } from "@connectrpc/connect/protocol";
 import { describe, expect, test, vi } from "vitest";
 import { GetRequestSchema, KvService } from "../../../src/gen/service_pb.js";
 import type { CallGuard } from "../../../src/rpc/calls/call-guard.js";
 import type { Routes } from "../../../src/rpc/calls/routing.js";
+import { WAYS } from "../support/ways.js";
 import { nearNode, wordsOf } from "./near-node.js";
 
 type Own = Partial<UniversalHandlerOptions>;
@@ -90,6 +92,41 @@ test.each([
   };
   expect(await ask(0)).toContain("writeMaxBytes 5");
   expect(await ask(6)).toContain("readMaxBytes 5");
+});
+
+test.each(WAYS.filter(([, { http }]) => http === "2"))(
+  "an interceptor sees the handler's own error in %s",
+  async (_, way) => {
+    const translate: Interceptor = (next) => async (request) => {
+      try {
+        const response = await next(request);
+        if (response.stream) for await (const _ of response.message);
+        return response;
+      } catch (error) {
+        throw new ConnectError(`translated ${error}`, Code.NotFound);
+      }
+    };
+    const fail = (): never => {
+      throw new RangeError("own");
+    };
+    const routes: Routes = (router) =>
+      router.service(KvService, { get: fail, watch: fail }, { interceptors: [translate] });
+    expect(wordsOf(await nearNode({ routes }).open(way).finish(way.body(0)))).toContain(
+      "translated RangeError: own",
+    );
+  },
+);
+
+test.each([
+  [{}, undefined],
+  [{ compressMinBytes: 100 }, "gzip"],
+])("a route with the options %j compresses its response with %s", async (own, encoding) => {
+  const value = Buffer.alloc(1_000);
+  const { open } = nearNode({ routes: (router) => router.rpc(get, () => ({ value }), own) });
+  const { headers, body } = await open(BINARY, { "accept-encoding": "gzip" }).finish();
+  expect(headers[0]?.["content-encoding"]).toBe(encoding);
+  const bytes = Buffer.from(body, "latin1");
+  expect(fromBinary(get.output, encoding === undefined ? bytes : gunzipSync(bytes)).value).toEqual(value);
 });
 
 test("routes can be chained and listed, and the last one for a path counts", async () => {

@@ -1,5 +1,5 @@
-// Calls that are served on their HTTP/2 stream and connect-node's own adapter get the same requests, well-formed and not, and must
-// give the same answers: status, headers, body, trailers. connect-node is right by definition.
+// The pipeline and connect-node's adapter get the same requests, valid and malformed, and must send the same status, headers, body and
+// trailers.
 
 import { EventEmitter, once } from "node:events";
 import { type ClientHttp2Session, connect, createServer, type IncomingHttpHeaders } from "node:http2";
@@ -14,6 +14,7 @@ import {
   GetRequestSchema,
   KvService,
   RaftMetricsService,
+  WatchRequestSchema,
 } from "../../../src/gen/service_pb.js";
 import { type Http2Listener, listenHttp2 } from "../../../src/rpc/listeners/http2-server.js";
 import { RecordingLogger } from "../../transport/support/doubles.js";
@@ -65,6 +66,13 @@ function routes(router: ConnectRouter): void {
           default:
             return { found: true, value: new TextEncoder().encode(request.key), version: 7n };
         }
+      },
+      async *watch({ previousValues }, { responseHeader, responseTrailer, protocolName }) {
+        responseHeader.set("x-header", protocolName);
+        yield { revision: 1n };
+        responseTrailer.set("x-trailer", "b");
+        if (previousValues) throw new ConnectError("no", Code.NotFound, { "x-meta": "c" });
+        yield { revision: 2n };
       },
     },
     { readMaxBytes: MAX_BYTES, writeMaxBytes: MAX_BYTES },
@@ -151,7 +159,7 @@ function exchange(
         body: isJson ? withoutSize(JSON.stringify(JSON.parse(text.toString()))) : text.toString("hex"),
       });
     });
-    stream.end(body);
+    if (!stream.writableEnded) stream.end(body);
   });
 }
 
@@ -177,7 +185,35 @@ interface Case {
 }
 
 const KEYS = ["a", "", "refused", "unexpected", "headers", "headers, and refused", "large"];
+const WATCH = { ":path": "/raftnode.v1.KvService/Watch" };
+const watchRequest = (previousValues: boolean): Uint8Array =>
+  frame(toBinary(WatchRequestSchema, create(WatchRequestSchema, { previousValues })));
+const NOTHING = new Uint8Array(0);
+const get = (title: string, query: string): Case => ({
+  title,
+  headers: { ":method": "GET", ":path": `/raftnode.v1.KvService/Get?${query}` },
+  body: NOTHING,
+});
+const base64 = (bytes: Uint8Array): string => Buffer.from(bytes).toString("base64url");
+
 const CASES: readonly Case[] = [
+  ...["application/grpc", "application/grpc-web+proto", "application/connect+proto"].flatMap((type) => {
+    const headers = { ...WATCH, "content-type": type };
+    return [
+      { title: `a stream in ${type}`, headers, body: watchRequest(false) },
+      { title: `a stream in ${type} that fails`, headers, body: watchRequest(true) },
+    ];
+  }),
+  { title: "a stream without a request", headers: { ...GRPC, ...WATCH }, body: NOTHING },
+  {
+    title: "a stream with the content type of a unary call",
+    headers: { ...CONNECT, ...WATCH },
+    body: NOTHING,
+  },
+  get("GET in JSON", `encoding=json&message=${encodeURIComponent('{"key":"a"}')}`),
+  get("GET in base64", `encoding=proto&base64=1&message=${base64(request("a"))}`),
+  get("compressed GET", `encoding=proto&base64=1&compression=gzip&message=${base64(gzipSync(request("a")))}`),
+  get("GET without an encoding", "message="),
   ...KEYS.map((key) => ({
     title: `Connect, ${key || "an empty message"}`,
     headers: CONNECT,
@@ -288,8 +324,8 @@ const CASES: readonly Case[] = [
   },
 ];
 
-describe("a unary call on a stream of its own", () => {
-  it.each(CASES)("is answered as connect-node does: $title", async ({ headers, body }) => {
+describe("a call on a stream of its own", () => {
+  it.each(CASES)("gets the same response as from connect-node: $title", async ({ headers, body }) => {
     const [ours, theirs] = [
       await exchange(sessions.ours, headers, body),
       await exchange(sessions.stock, headers, body),

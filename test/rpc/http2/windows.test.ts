@@ -1,8 +1,8 @@
 // Who may send how much: answers wait for their clients, large ones share the way with small ones, and a request that is not taken
 // in holds its client back.
 
-import { afterEach, expect, test } from "vitest";
-import type { ServerStream } from "../../../src/rpc/http2/server-stream.js";
+import { afterEach, expect, onTestFinished, test, vi } from "vitest";
+import { ServerStream } from "../../../src/rpc/http2/server-stream.js";
 import { body, get, OK, post, readyConnection, room, settings } from "./near-connection.js";
 import {
   ACK,
@@ -246,4 +246,16 @@ test("who writes again as soon as there is room does not overtake others", async
     "DATA 3: 2 bytes",
     "DATA 1: 3 bytes, END_STREAM",
   ]);
+});
+
+test("responses that wait for the window of the connection are not visited again for each update", async () => {
+  const STREAMS = 500;
+  const { hears, served } = await readyConnection({ maxConcurrentStreams: STREAMS });
+  await hears(...Array.from({ length: STREAMS }, (_, nth) => get(2 * nth + 1)));
+  const attempts = vi.spyOn(ServerStream.prototype, "sendFrame");
+  onTestFinished(() => attempts.mockRestore());
+  for (const stream of served.values()) stream.end(Buffer.alloc(1_000));
+  await hears(...Array.from({ length: STREAMS }, () => room(0, 1_000)));
+  expect([...served.values()].filter(({ hasEnded }) => !hasEnded)).toEqual([]);
+  expect(attempts.mock.calls.length).toBeLessThan(3 * STREAMS);
 });
