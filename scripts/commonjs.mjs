@@ -3,7 +3,7 @@
 // storage. Node.js itself never loads it: package.json leads its `require()` to the modules, which `import` shares.
 
 import { readFileSync, writeFileSync } from "node:fs";
-import { join } from "node:path";
+import { basename, join } from "node:path";
 import { licenses } from "./licenses.mjs";
 
 const BUNDLE = "dist/commonjs.cjs";
@@ -24,7 +24,7 @@ export async function writeCommonJs(root) {
   const { build } = await import("esbuild");
   const { exports } = JSON.parse(readFileSync(join(root, "package.json"), "utf8"));
   const entries = Object.values(exports).flatMap(({ require: own, default: module }) =>
-    own === undefined ? [] : [{ own, module }],
+    own === undefined ? [] : [{ own: own.default, module }],
   );
   const getters = entries.map(({ own, module }) => `get "${own}"() { return require("${module}"); }`);
   const { metafile, outputFiles } = await build({
@@ -45,9 +45,11 @@ export async function writeCommonJs(root) {
     join(root, BUNDLE),
     `/*!\n${licenses(root, Object.keys(metafile.inputs))}*/\n${HEAD}\n${code}`,
   );
-  for (const { own } of entries) {
+  for (const { own, module } of entries) {
     const way = "../".repeat(own.split("/").length - 3);
     writeFileSync(join(root, own), `module.exports = require("./${way}commonjs.cjs")["${own}"];\n`);
+    // The same declarations for both editions: classes with private members would otherwise be incompatible.
+    writeFileSync(join(root, own.replace(/\.cjs$/, ".d.cts")), `export * from "./${basename(module)}";\n`);
   }
 }
 

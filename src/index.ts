@@ -124,6 +124,7 @@ export type { ReadIndexOptions } from "./node/requests/reads.js";
 export type { CompactionOptions } from "./node/snapshots/snapshotting.js";
 export type { NodeRole, NodeState, NodeStatus } from "./node/status.js";
 export type { StopOptions } from "./node/stopping.js";
+export type { ProposalTrace, TracePropagation, TraceProposal } from "./node/tracing.js";
 export {
   type PlacementConfig,
   type PlacementLimits,

@@ -160,7 +160,8 @@ describe("imports", () => {
 
   test("of packages are declared dependencies, used where they belong", () => {
     const manifest: unknown = JSON.parse(readText("package.json"));
-    const declared = new Set(Object.keys(dependenciesOf(manifest, "dependencies")));
+    const kinds = ["dependencies", "peerDependencies"] as const;
+    const declared = new Set(kinds.flatMap((kind) => Object.keys(dependenciesOf(manifest, kind))));
     const bundled = new Set([...declared, ...Object.keys(dependenciesOf(manifest, "devDependencies"))]);
     const wrong = src.flatMap((file) =>
       packagesOf(file).flatMap((name) => {
@@ -339,7 +340,10 @@ function runs(imported: ImportedModule): boolean {
   return imported.file !== undefined && imported.kind === "value";
 }
 
-function dependenciesOf(manifest: unknown, kind: "dependencies" | "devDependencies"): object {
+function dependenciesOf(
+  manifest: unknown,
+  kind: "dependencies" | "devDependencies" | "peerDependencies",
+): object {
   if (!isRecord(manifest) || !isRecord(manifest[kind])) throw new Error(`package.json has no ${kind}`);
   return manifest[kind];
 }

@@ -16,6 +16,7 @@ import type {
   StateMachine,
 } from "./ports.js";
 import type { CompactionOptions } from "./snapshots/snapshotting.js";
+import type { TraceProposal } from "./tracing.js";
 
 /** Nothing in a node grows beyond these. */
 export interface NodeLimits {
@@ -126,6 +127,8 @@ export interface RaftNodeOptions {
    * processes with many groups. Members without this option are never slept beside. Default: the group never sleeps.
    */
   readonly liveness?: PeerLiveness | undefined;
+  /** Follows each proposal, for tracing. `embedRaftNode` connects it to OpenTelemetry. Default: none. */
+  readonly traceProposal?: TraceProposal | undefined;
   readonly limits?: Partial<NodeLimits> | undefined;
   readonly compaction?: Partial<CompactionOptions> | undefined;
 }

@@ -460,6 +460,7 @@ export class Runtime implements NodeContext {
       },
       stateChanged: (soft, hard) => {
         if (soft?.raftState === "leader") this.isLeaving = false;
+        if (hard !== undefined) this.requests.proposals.committed(hard.commit);
         this.#leadership.changed(soft, hard);
       },
     });

@@ -27,6 +27,7 @@ export interface NodeSettings {
   readonly electionTimeoutMs: number;
   /** How long after asking a round that was confirmed no other node can lead; 0: no read is answered by a lease. */
   readonly leaseMs: number;
+  readonly traceProposal?: RaftNodeOptions["traceProposal"];
 }
 
 /** @throws RaftNodeError `invalidArgument` naming the option. */
@@ -43,5 +44,6 @@ export function nodeSettings(options: RaftNodeOptions): NodeSettings {
     ...{ limits, clock, randomInt, config, tickIntervalMs },
     electionTimeoutMs: config.electionTick * tickIntervalMs,
     leaseMs: leaseMs(config, tickIntervalMs, options.leaseReads),
+    traceProposal: options.traceProposal,
   };
 }

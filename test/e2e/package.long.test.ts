@@ -42,7 +42,7 @@ test("holds all that its documents and source maps lead to, and nothing that onl
   );
   expect(missing).toEqual([]);
   const known =
-    /^(dist\/.+\.(js|js\.map|d\.ts|cjs)|dist\/(cli|console|playground)\/.+\.(html|css|svg|txt)|(src|docs|deploy|proto|examples)\/.+|[A-Z]+(\.md)?|package\.json)$/;
+    /^(dist\/.+\.(js|js\.map|d\.c?ts|cjs)|dist\/(cli|console|playground)\/.+\.(html|css|svg|txt)|(src|docs|deploy|proto|examples)\/.+|[A-Z]+(\.md)?|package\.json)$/;
   expect(packed.filter((path) => !known.test(path))).toEqual([]);
 });
 
@@ -97,12 +97,9 @@ test(
     }
     symlinkSync(join(PROJECT_ROOT, "node_modules"), join(copy, "node_modules"));
     npm(copy, "run", "build");
-    const { exports }: { exports: Record<string, string | Record<string, string>> } = JSON.parse(
-      readText("package.json"),
-    );
-    const named = Object.values(exports).flatMap((entry) =>
-      typeof entry === "string" ? [entry] : Object.values(entry),
-    );
+    const pathsOf = (entry: string | object): string[] =>
+      typeof entry === "string" ? [entry] : Object.values(entry).flatMap(pathsOf);
+    const named = pathsOf(JSON.parse(readText("package.json")).exports);
     expect(named.filter((path) => !existsSync(join(copy, path)))).toEqual([]);
   },
   INSTALLED_WITHIN_MS,

@@ -47,6 +47,7 @@ export async function startNode<M extends StateMachine>(
     raft: id === 0n ? options.raft : electionTicks(options.raft, isPreferredLeader),
     leaseReads: options.leaseReads,
     isAwaited: () => stateMachine.isWatched !== false || calls?.isInUse !== false,
+    traceProposal: host.tracing?.proposalsOf(clusterId, nodeId, id),
     limits: options.nodeLimits,
     compaction: options.compaction,
   });
@@ -64,6 +65,7 @@ export async function startNode<M extends StateMachine>(
   const dialer = groupDialer(host.dialer, id);
   const { callBudget: budget, forwarding } = options;
   const rulesRevision = rules?.users && (() => rules.users?.revision);
-  calls = new LeaderCalls({ node, dialer, clock, logger, budget, forwarding, rulesRevision });
+  const tracing = host.tracing?.propagation;
+  calls = new LeaderCalls({ tracing, node, dialer, clock, logger, budget, forwarding, rulesRevision });
   return { node, inbox, dialer, calls, stateCalls: new StateCalls({ node, calls, stateMachine }) };
 }

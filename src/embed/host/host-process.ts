@@ -17,6 +17,7 @@ import { NodeAccess, type StoreRules } from "../access.js";
 import { Cleanup } from "../cleanup.js";
 import type { RunningProcess } from "../embedded-node.js";
 import { GroupLoggers } from "../group/group-logger.js";
+import { loadTracing, type Tracing } from "../open-telemetry.js";
 import { packageVersion } from "../package-files.js";
 import { ConnectDialer } from "../peer-dialer.js";
 import { Certificates, requireLoopback } from "../tls.js";
@@ -37,6 +38,8 @@ export interface HostProcess {
   readonly groupClock: Clock;
   readonly logger: Logger;
   readonly groupLoggers: GroupLoggers;
+  /** Undefined if OpenTelemetry is not installed. */
+  readonly tracing: Tracing | undefined;
   readonly groupTotals: GroupTotals;
   /** Of this run of the process. */
   readonly incarnation: string;
@@ -119,6 +122,7 @@ export async function prepareProcess<T>(
       groupClock: withSharedIntervals(common.clock),
       groupLoggers: new GroupLoggers(logger, common.clock),
       groupTotals: new GroupTotals(),
+      tracing: loadTracing(),
       version: packageVersion(),
     });
   } catch (error) {

@@ -8,8 +8,10 @@ import type { Entry } from "../../gen/eraftpb_pb.js";
 import { isBytes } from "../../util/bytes.js";
 import { RaftNodeError } from "../errors.js";
 import type { NodeContext } from "../node-context.js";
+import type { ProposalTrace, TraceProposal } from "../tracing.js";
 import type { Call, CallHooks, CallOptions, Calls } from "./calls.js";
 import { EntryCalls } from "./entry-calls.js";
+import { ProposalTraces } from "./proposal-traces.js";
 import { droppedBy, noSpace, notLeader, tooManyWaiting } from "./request-errors.js";
 
 const NO_CONTEXT = new Uint8Array(0);
@@ -33,6 +35,7 @@ export interface ProposalsOptions {
   readonly defaultDeadlineMs: number;
   /** How long the state machine takes for one command at the least, as it was lately. */
   readonly commandMs: () => number;
+  readonly traceProposal?: TraceProposal | undefined;
 }
 
 /** One that has not ended: what the core is given, which call waits for it, and what becomes of that call. */
@@ -41,6 +44,7 @@ class Proposal implements CallHooks {
   readonly call: Call<ProposeResult>;
   /** Where it was appended; undefined while it is queued, and then it is certain not to be applied. */
   entryId: EntryId | undefined;
+  trace: ProposalTrace | undefined;
 
   constructor(
     readonly data: Uint8Array,
@@ -70,6 +74,7 @@ class Proposal implements CallHooks {
 
 export class Proposals {
   readonly #entries: EntryCalls<Proposal>;
+  readonly #traces: ProposalTraces | undefined;
   #bytes = 0;
 
   constructor(
@@ -77,6 +82,7 @@ export class Proposals {
     private readonly options: ProposalsOptions,
   ) {
     this.#entries = new EntryCalls(context, "the command");
+    this.#traces = options.traceProposal && new ProposalTraces(options.traceProposal);
   }
 
   /** Queued or in the log, and not answered yet. */
@@ -96,6 +102,7 @@ export class Proposals {
     const proposal = new Proposal(data, this, calls, callOptions);
     this.#bytes += data.length;
     this.#entries.add(proposal);
+    proposal.trace = this.#traces?.begin(data.length, proposal.call.promise);
     return proposal.call.promise;
   }
 
@@ -103,6 +110,11 @@ export class Proposals {
   flush(node: RawNode): void {
     const queued = this.#entries.takeQueued();
     for (const batch of inBatches(queued, this.options.batchBytes)) this.#propose(node, batch);
+  }
+
+  /** The commit index has advanced. */
+  committed(index: LogIndex): void {
+    this.#traces?.committed(index);
   }
 
   /** The entry was applied; `result` is undefined for an entry that carries no command. */
@@ -174,6 +186,7 @@ export class Proposals {
     for (const proposal of batch) {
       index += 1n;
       this.#entries.appended(proposal, { index, term });
+      if (proposal.trace !== undefined) this.#traces?.appended(proposal.trace, { index, term });
     }
   }
 

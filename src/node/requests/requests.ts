@@ -35,6 +35,7 @@ export class Requests {
       batchBytes: limits.proposalBatchBytes,
       defaultDeadlineMs: limits.defaultDeadlineMs,
       commandMs,
+      traceProposal: settings.traceProposal,
     });
     this.confChanges = new ConfChanges(context);
     this.reads = new Reads(context, {

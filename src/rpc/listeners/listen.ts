@@ -44,11 +44,14 @@ export async function listenOn(
   server: Server,
   { host, port, reservation }: ListenTarget,
 ): Promise<ListenAddress> {
+  // Bun cannot take over the socket of another server, so the address is released and bound again.
+  const handle = "bun" in process.versions ? undefined : reservation;
+  if (handle !== reservation) await new Promise((resolve) => reservation?.close(resolve));
   await new Promise<void>((resolve, reject) => {
     const onError = (error: Error): void => reject(listenError(error, host, port));
     server.once("error", onError);
     try {
-      server.listen(reservation ?? { host, port }, () => {
+      server.listen(handle ?? { host, port }, () => {
         server.off("error", onError);
         resolve();
       });

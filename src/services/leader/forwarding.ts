@@ -10,6 +10,7 @@ import {
 import { RaftNodeError } from "../../node/errors.js";
 import type { Clock } from "../../node/ports.js";
 import type { CallOptions } from "../../node/requests/calls.js";
+import type { TracePropagation } from "../../node/tracing.js";
 import { bearer } from "../access/access-tokens.js";
 import { errorDetail, ServiceError } from "../connect-errors.js";
 import type { CallBudget } from "./call-budget.js";
@@ -79,6 +80,7 @@ export class Forwarder {
     private readonly node: Pick<RoutedNode, "id" | "leaderAddress" | "on">,
     private readonly dialer: PeerDialer,
     clock: Clock,
+    private readonly tracing?: TracePropagation,
   ) {
     this.#formerLeaderTimeout = new FormerLeaderTimeout(node, clock);
   }
@@ -91,11 +93,13 @@ export class Forwarder {
     context: HandlerContext,
   ): Promise<T> {
     const { signal, deadlineMs } = budget.options();
+    const headers = { ...clientHeadersOf(context), [FORWARDED_HEADER]: this.node.id.toString() };
+    this.tracing?.inject(headers);
     try {
       const answer = operation.there(this.dialer.dial(address), {
         signal,
         timeoutMs: Math.max(1, Math.floor(deadlineMs)),
-        headers: { ...clientHeadersOf(context), [FORWARDED_HEADER]: this.node.id.toString() },
+        headers,
       });
       return await this.#formerLeaderTimeout.apply(answer, address, operation.repeatable);
     } catch (error) {
@@ -120,8 +124,15 @@ function deadlineExceeded(budget: CallBudget, cause: unknown): RaftNodeError {
 }
 
 export function isForwarded(context: HandlerContext): boolean {
-  const lazy = lazyContextOf(context);
-  return lazy?.hasRequestHeader(FORWARDED_HEADER) ?? context.requestHeader.has(FORWARDED_HEADER);
+  return hasHeader(context, FORWARDED_HEADER);
+}
+
+export function isTraced(context: HandlerContext): boolean {
+  return hasHeader(context, "traceparent");
+}
+
+function hasHeader(context: HandlerContext, name: string): boolean {
+  return lazyContextOf(context)?.hasRequestHeader(name) ?? context.requestHeader.has(name);
 }
 
 /** What a client showed goes with its call: the leader authorizes it again, and this node lends it nothing. */

@@ -11,6 +11,7 @@ import type { Cancel, Clock, Logger } from "../../node/ports.js";
 import type { CallOptions } from "../../node/requests/calls.js";
 import type { ReadIndexOptions } from "../../node/requests/reads.js";
 import { stateLost } from "../../node/requests/request-errors.js";
+import type { TracePropagation } from "../../node/tracing.js";
 import { type Backoff, backoffMs } from "../../util/backoff.js";
 import { delay } from "../../util/delay.js";
 import { messageOf } from "../../util/thrown.js";
@@ -29,6 +30,7 @@ import {
   Forwarder,
   type Forwarding,
   isForwarded,
+  isTraced,
   type LeaderOperation,
   type PeerDialer,
 } from "./forwarding.js";
@@ -67,6 +69,8 @@ export interface LeaderCallsOptions {
   readonly dialer: PeerDialer;
   readonly clock: Clock;
   readonly logger?: Logger | undefined;
+  /** Continues the traces of callers, and passes them on to the leader. Default: only their headers are passed on. */
+  readonly tracing?: TracePropagation | undefined;
   readonly budget?: Partial<CallBudgetLimits> | undefined;
   /** Another one whenever others may do what they do; see CurrentRules. Default: that never changes. */
   readonly rulesRevision?: (() => bigint | undefined) | undefined;
@@ -88,6 +92,7 @@ export class LeaderCalls {
   readonly #forwarder: Forwarder;
   readonly #clock: Clock;
   readonly #logger: Logger | undefined;
+  readonly #tracing: TracePropagation | undefined;
   readonly #limits: CallBudgetLimits;
   readonly #maxWaiting: number;
   readonly #random: () => number;
@@ -105,11 +110,12 @@ export class LeaderCalls {
     this.#refusesToForward = options.forwarding === "refuse";
     this.#clock = options.clock;
     this.#logger = options.logger;
+    this.#tracing = options.tracing;
     this.#limits = { ...DEFAULT_CALL_BUDGET, ...defined(options.budget ?? {}) };
     this.#maxWaiting = options.maxWaiting ?? 10_000;
     this.#random = options.random ?? Math.random;
     this.#rules = options.rulesRevision && new CurrentRules(options.node, options.rulesRevision);
-    this.#forwarder = new Forwarder(options.node, options.dialer, options.clock);
+    this.#forwarder = new Forwarder(options.node, options.dialer, options.clock, options.tracing);
   }
 
   /** Whether a client has lately read or written here, and may read the result. */
@@ -123,6 +129,11 @@ export class LeaderCalls {
    * @throws ConnectError with an ErrorDetail, always: fit to be thrown out of a handler.
    */
   write<T>(context: HandlerContext, operation: LeaderOperation<T>): Promise<T> {
+    if (this.#tracing === undefined || !isTraced(context)) return this.#write(context, operation);
+    return this.#tracing.continueTrace(context.requestHeader, () => this.#write(context, operation));
+  }
+
+  #write<T>(context: HandlerContext, operation: LeaderOperation<T>): Promise<T> {
     this.#lastUsedMs = this.#clock.nowMs();
     const guarded = this.#rules?.guard(operation, context) ?? operation;
     return this.#serve("write", context, (budget) => {
