@@ -2,6 +2,7 @@
 
 import { core } from "./core.js";
 import { etcd } from "./etcd.js";
+import { failover } from "./failover.js";
 import { groups } from "./groups.js";
 import { node } from "./node.js";
 import { placement } from "./placement.js";
@@ -10,6 +11,7 @@ import { storage } from "./storage.js";
 import { transport } from "./transport.js";
 
 // What the processes that a benchmark starts find in this bundle.
+export { runFailoverProcess } from "./failover/child.js";
 export { runGroupHost } from "./groups/child.js";
 export { runBenchNode } from "./node/child.js";
 export { runEchoServer } from "./node/yardsticks.js";
@@ -22,6 +24,7 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
   storage,
   node,
   groups,
+  failover,
   transport,
   placement,
   etcd,

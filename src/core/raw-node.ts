@@ -29,6 +29,7 @@ import {
   newMessage,
   snapshotPosition,
 } from "./messages.js";
+import { leaderUnreachable } from "./raft/election/early-election.js";
 import { countSelfVote, startElection } from "./raft/election/election.js";
 import { applyConfChange } from "./raft/membership/membership.js";
 import { applied, createRaft, entriesFetched, entriesPersisted, snapshotPersisted } from "./raft/raft.js";
@@ -367,6 +368,22 @@ export class RawNode {
     const { raft } = this;
     if (raft.role.kind !== "follower" || raft.settings.readOnlyOption === "leaseBased") return;
     if (leaderOf(raft) !== NO_NODE) becomeFollower(raft, raft.term, NO_NODE);
+  }
+
+  /**
+   * Reports evidence that this follower's leader is gone. The node forgets the leader, so that it may vote, and campaigns before its
+   * election timeout when its turn comes. With `preVote` and `checkQuorum`, wrong reports on a minority of the voters do no harm.
+   * Ignored with `readOnlyOption: "leaseBased"`; an embedder with leases of its own must wait them out first.
+   * @param successors The order in which voters campaign, two ticks apart. It should be the same on all nodes. A node that is not
+   *   listed only votes.
+   */
+  reportLeaderUnreachable(successors: readonly NodeId[]): void {
+    leaderUnreachable(this.raft, successors);
+  }
+
+  /** Cancels the turns that `reportLeaderUnreachable` has scheduled. The election timeout still applies. */
+  cancelEarlyElection(): void {
+    this.raft.earlyElection = undefined;
   }
 
   setPriority(priority: bigint): void {

@@ -118,6 +118,16 @@ export interface RaftNodeOptions {
    */
   readonly leaseReads?: boolean | undefined;
   /**
+   * Elects a new leader at once when a majority of the voters sees that the leader's process has ended, without waiting for the
+   * election timeout. Needs `raft.preVote`, `raft.checkQuorum` and a transport with `isDown`. Default true.
+   */
+  readonly fastFailover?: boolean | undefined;
+  /**
+   * Chooses the voter that campaigns first in a fast failover. It must choose alike on all nodes. Default: the lowest id. Processes
+   * with many groups use it to spread the groups of a lost process.
+   */
+  readonly preferredLeader?: ((candidates: readonly NodeId[]) => NodeId | undefined) | undefined;
+  /**
    * Whether a caller waits for what is applied on this node. Where none does, a leader tells it of a commit with the next
    * entries, or some milliseconds later: writes that come one by one take half as many messages. Default: always.
    */

@@ -306,6 +306,11 @@ export interface PeerTransport {
    * only at addresses that pass. Absent: all do.
    */
   addressProblem?(address: string): string | undefined;
+  /**
+   * Whether the peer's process has evidently ended: it has no connection to this one, and refuses new ones. Silence is no such
+   * evidence. A transport that implements this calls `PeerInbox.reportDown`. Absent: elections always wait for the timeout.
+   */
+  isDown?(id: NodeId): boolean;
   /** Queues messages by their `to`. Never waits, never throws; what does not fit is dropped and reported. */
   send(messages: readonly Message[]): void;
   /** Where each member is reached. Takes effect at once; peers that are gone are disconnected. */
@@ -343,6 +348,8 @@ export interface PeerInbox {
   step(messages: readonly Message[]): void;
   /** A message to this peer could not be delivered. */
   reportUnreachable(id: NodeId): void;
+  /** `PeerTransport.isDown` has become true for this peer. */
+  reportDown?(id: NodeId): void;
   /** The snapshot announced by a MsgSnapshot was delivered, or not. */
   reportSnapshot(id: NodeId, delivered: boolean): void;
   /** A member has answered that this node was removed. Absent: it is ignored. */

@@ -8,6 +8,7 @@ import type { LogIndex, NodeId, StepOutcome, Term } from "../core/types.js";
 import { toError } from "../util/thrown.js";
 import { RaftNodeError } from "./errors.js";
 import { EventHub } from "./events.js";
+import { Failover } from "./failover.js";
 import { Health } from "./health/health.js";
 import type { Impairment } from "./health/impairment.js";
 import { Leadership } from "./leadership.js";
@@ -67,6 +68,7 @@ export class Runtime implements NodeContext {
   readonly #applier: Applier;
   readonly #ticker: Ticker;
   readonly #loop: ReadyLoop;
+  readonly #failover: Failover;
   readonly #sleep: Sleep | undefined;
   readonly #feed: CoreFeed;
   readonly #spaceMonitor: SpaceMonitor;
@@ -141,6 +143,7 @@ export class Runtime implements NodeContext {
     });
     this.#spaceMonitor = new SpaceMonitor(this, automaticTransfer);
     this.#loop = this.#makeLoop();
+    this.#failover = this.#makeFailover();
     this.#sleep = this.#makeSleep();
     this.#feed = this.#makeFeed();
   }
@@ -400,6 +403,7 @@ export class Runtime implements NodeContext {
       inbox: this.inbox,
       peers: this.peers,
       open: () => !this.#ended,
+      isAsleep: () => this.isAsleep,
       reportedRemoved: () => this.#applied.reportedRemoved(),
     });
   }
@@ -466,12 +470,31 @@ export class Runtime implements NodeContext {
     });
   }
 
+  #makeFailover(): Failover {
+    const { id, liveness, preferredLeader, fastFailover = true } = this.options;
+    const { config, electionTimeoutMs, leaseMs } = this.settings;
+    // Without both settings, one node with wrong evidence could depose a healthy leader.
+    const isEnabled = fastFailover && config.preVote && config.checkQuorum;
+    return new Failover({
+      id,
+      node: this.#node,
+      clock: this.clock,
+      isDown: (peer) => isEnabled && this.#transport.isDown?.(peer) === true,
+      liveness,
+      preferredLeader,
+      electionTimeoutMs,
+      leaseMs,
+    });
+  }
+
   #makeSleep(): Sleep | undefined {
     const { id, liveness } = this.options;
     if (liveness === undefined) return undefined;
-    const { electionTimeoutMs, randomInt } = this.settings;
     return new Sleep(this, {
-      ...{ id, liveness, electionTimeoutMs, randomInt },
+      id,
+      liveness,
+      randomInt: this.settings.randomInt,
+      failover: this.#failover,
       node: this.#node,
       ticker: this.#ticker,
       peers: this.peers,
@@ -485,6 +508,7 @@ export class Runtime implements NodeContext {
       node: this.#node,
       inbox: this.inbox,
       gate: this.#makeGate(),
+      failover: this.#failover,
       loop: this.#loop,
       ticker: this.#ticker,
       requests: this.requests,

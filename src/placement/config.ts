@@ -81,6 +81,8 @@ export interface PlacementConfig {
   readonly tickIntervalMs?: number | undefined;
   /** Whether the leader may answer reads with consistency `leaderLease` by its lease; the same on all nodes. Default no. */
   readonly leaseReads?: boolean | undefined;
+  /** Whether a leader whose process has ended is replaced without waiting for the election timeout. Default true. */
+  readonly fastFailover?: boolean | undefined;
   /** What a node that does not lead does with writes and linearizable reads. Default `forward`. */
   readonly forwarding?: Forwarding | undefined;
   readonly limits?: Partial<PlacementLimits> | undefined;

@@ -13,7 +13,7 @@ export interface ConnectTransportOptions extends HostTransportOptions {
 
 export interface ConnectPeerTransport
   extends PeerTransport,
-    Pick<HostTransport, "metrics" | "learnAddress" | "observeIncarnation"> {}
+    Pick<HostTransport, "metrics" | "learnAddress" | "observeIncarnation" | "observeConnection"> {}
 
 /**
  * Creates a transport that connects to each peer when it first has a message for it.
@@ -26,11 +26,13 @@ export function createConnectTransport(options: ConnectTransportOptions): Connec
   return {
     maxCommandBytes: group.maxCommandBytes,
     addressProblem,
+    isDown: (id) => group.isDown?.(id) === true,
     send: (messages) => group.send(messages),
     setMembers: (addresses) => group.setMembers(addresses),
     metrics: () => host.metrics(),
     learnAddress: (id, address) => host.learnAddress(id, address),
     observeIncarnation: (id, incarnation) => host.observeIncarnation(id, incarnation),
+    observeConnection: (id, connection) => host.observeConnection(id, connection),
     close: () => host.close(),
   };
 }

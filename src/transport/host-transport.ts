@@ -5,13 +5,14 @@ import type { GroupId, NodeId } from "../core/types.js";
 import { type Message, MessageType } from "../gen/eraftpb_pb.js";
 import type { Clock, Logger, PeerInbox, PeerLiveness, PeerTransport, SnapshotStore } from "../node/ports.js";
 import { type TransportLimits, transportLimits } from "../rpc/limits.js";
-import { TransportError } from "../rpc/transport-errors.js";
+import { classifyFailure, TransportError } from "../rpc/transport-errors.js";
 import { endsWithin } from "../util/delay.js";
 import { isAddress } from "./headers.js";
+import { CrashDetector, type InboundConnection } from "./liveness/crash-detector.js";
 import { ProcessLiveness } from "./liveness/process-liveness.js";
 import { AddressBook, type Addresses } from "./peers/address-book.js";
 import { type GroupServices, GroupTransport, type OpenGroups } from "./peers/open-groups.js";
-import { type Peer, PeerConnector } from "./peers/peer-connector.js";
+import { type Peer, PeerConnector, type PeerConnectorOptions } from "./peers/peer-connector.js";
 import { SnapshotSender } from "./snapshots/snapshot-sender.js";
 import { ReceivedMetrics, type TransportMetricsView } from "./transport-metrics.js";
 
@@ -57,6 +58,8 @@ export interface HostTransport {
   learnAddress(id: NodeId, address: string): void;
   /** Which incarnation a sender showed. When it changed, the sessions with its predecessor are given up at once. */
   observeIncarnation(id: NodeId, incarnation: string): void;
+  /** An admitted request of a peer has arrived on this connection. Without these calls, no peer is ever reported as down. */
+  observeConnection(id: NodeId, connection: InboundConnection): void;
   /** Closes all groups: sends what is queued, within `closeGraceMs`, then disconnects. */
   close(): Promise<void>;
 }
@@ -82,6 +85,7 @@ class SharedTransport implements HostTransport, GroupServices {
   readonly #options: HostTransportOptions;
   readonly #limits: TransportLimits;
   readonly #connector: PeerConnector;
+  readonly #crashes: CrashDetector;
   readonly #snapshots: SnapshotSender;
   readonly #groups = new Map<GroupId, GroupTransport>();
   readonly #peers = new Map<NodeId, Peer>();
@@ -105,13 +109,20 @@ class SharedTransport implements HostTransport, GroupServices {
   constructor(options: HostTransportOptions, limits: TransportLimits) {
     this.#options = options;
     this.#limits = limits;
+    const peers = (): NodeId[] => [...this.#addresses.members].filter((id) => id !== options.id);
     this.liveness = new ProcessLiveness({
       clock: options.clock,
       electionTimeoutMs: options.electionTimeoutMs ?? DEFAULT_ELECTION_TIMEOUT_MS,
-      peers: () => [...this.#addresses.members].filter((id) => id !== options.id),
+      peers,
       sendHeartbeat: (to) => this.#peerOf(to)?.sender.sendHeartbeat(),
     });
-    this.#connector = new PeerConnector({ ...options, liveness: this.liveness }, limits);
+    this.#crashes = new CrashDetector({
+      clock: options.clock,
+      peers,
+      probe: (id) => this.#probe(id),
+      onDown: (id) => this.#reportDown(id),
+    });
+    this.#connector = new PeerConnector({ ...options, liveness: this.#contactObserver() }, limits);
     this.#received = options.received ?? new ReceivedMetrics();
     this.#addresses = new AddressBook(limits.maxLearnedAddresses);
     this.#snapshots = new SnapshotSender({ limits, clock: options.clock, logger: options.logger });
@@ -191,6 +202,14 @@ class SharedTransport implements HostTransport, GroupServices {
     }
   }
 
+  isDown(id: NodeId): boolean {
+    return this.#crashes.isDown(id);
+  }
+
+  observeConnection(id: NodeId, connection: InboundConnection): void {
+    if (!this.#closed && this.#addresses.addressOf(id) !== undefined) this.#crashes.heard(id, connection);
+  }
+
   observeIncarnation(id: NodeId, incarnation: string): void {
     if (this.#closed || this.#addresses.addressOf(id) === undefined) return;
     const known = this.#incarnations.get(id);
@@ -209,7 +228,8 @@ class SharedTransport implements HostTransport, GroupServices {
       "a peer restarted",
     );
     const reason = restarted(peer);
-    peer.session.reset(reason);
+    // A session that was opened after the predecessor had ended is with the new process, and may carry a vote request.
+    if (!this.#crashes.hasEnded(id) || peer.session.state === "backingOff") peer.session.reset(reason);
     peer.snapshotSession.reset(reason);
     this.#snapshots.cancel(id, reason);
   }
@@ -256,6 +276,46 @@ class SharedTransport implements HostTransport, GroupServices {
     this.#addresses.replace(before, group.members);
     for (const id of [...this.#incarnations.keys()]) {
       if (this.#addresses.addressOf(id) === undefined) this.#incarnations.delete(id);
+    }
+    this.#crashes.retain((id) => this.#addresses.addressOf(id) !== undefined);
+  }
+
+  /** Passes the outcomes of calls and connections to both detectors. */
+  #contactObserver(): PeerConnectorOptions["liveness"] {
+    const { liveness } = this;
+    return {
+      sent: (id) => liveness.sent(id),
+      answered: (id) => {
+        this.#crashes.reached(id);
+        liveness.answered(id);
+      },
+      failed: (id, failure) => {
+        if (failure === "refused") this.#crashes.refused(id);
+        // While the peer is still connected, a refusal comes from a proxy or a firewall.
+        liveness.failed(id, failure === "refused" && this.#crashes.isConnected(id) ? "reset" : failure);
+      },
+      disconnected: (id) => {
+        this.#crashes.disconnected(id);
+        liveness.disconnected(id);
+      },
+    };
+  }
+
+  #probe(id: NodeId): void {
+    const session = this.#closed ? undefined : this.#peerOf(id)?.session;
+    session?.endBackoff();
+    session?.maxStreams().then(
+      () => this.#crashes.reached(id),
+      (error: unknown) => {
+        if (classifyFailure(error) === "refused") this.#crashes.refused(id);
+      },
+    );
+  }
+
+  #reportDown(id: NodeId): void {
+    this.liveness.failed(id, "refused");
+    for (const group of this.#groups.values()) {
+      if (!group.isClosed && group.members.has(id)) group.inbox.reportDown?.(id);
     }
   }
 

@@ -18,6 +18,7 @@ const TEXTS: Readonly<Record<SettingName, string>> = {
   ...{ join: "false", tlsCert: "crt", tlsKey: "key", tlsCa: "ca", tlsPeerNames: "a,b" },
   ...{ tlsOptionalClientCerts: "true", insecurePeers: "true", tokens: "tokens", peerTokenFile: "peer" },
   ...{ anonymous: "true", tickMs: "11", maxValueBytes: "12", leaseReads: "true", forwarding: "refuse" },
+  fastFailover: "false",
   ...{ defaultDeadlineMs: "13", historyRevisions: "14", historyBytes: "15", autoCompactionMode: "revision" },
   ...{ autoCompactionRetention: "16", logQuotaBytes: "17000000", minFreeBytes: "18000000000" },
   ...{ compactAfterEntries: "20", compactKeepEntries: "19", logLevel: "warn" },
@@ -34,7 +35,7 @@ const CONFIG: PlacementConfig = {
   },
   insecurePeers: true,
   access: { tokensFile: "tokens", peerTokenFile: "peer", anonymous: true },
-  ...{ tickIntervalMs: 11, leaseReads: true, forwarding: "refuse" },
+  ...{ tickIntervalMs: 11, leaseReads: true, fastFailover: false, forwarding: "refuse" },
   limits: { maxValueBytes: 12, defaultDeadlineMs: 13, historyRevisions: 14, historyBytes: 15 },
   autoCompaction: { retentionRevisions: 16 },
   watchProgressIntervalMs: 210,
@@ -83,7 +84,7 @@ test("a node that is told no more than it needs has no members, no TLS, and the 
   const usual: PlacementConfig = {
     ...{ id: 4n, clusterId: "c", dataDir: "d", listen: "127.0.0.1:7001", console: "on" },
     ...{ insecurePeers: false, access: { anonymous: false } },
-    ...{ tickIntervalMs: 100, leaseReads: false, forwarding: "forward" },
+    ...{ tickIntervalMs: 100, leaseReads: false, fastFailover: true, forwarding: "forward" },
     limits: { maxValueBytes: 1.5 * MIB, defaultDeadlineMs: 5_000 },
     compaction: { afterEntries: 10_000, keepEntries: 5_000 },
     watchProgressIntervalMs: 10_000,
@@ -119,6 +120,7 @@ const WRONG_TEXTS: Readonly<Partial<Record<SettingName, readonly string[]>>> = {
   ...{ join: NO_SWITCH, tlsOptionalClientCerts: NO_SWITCH, insecurePeers: NO_SWITCH },
   ...{ anonymous: NO_SWITCH, leaseReads: NO_SWITCH, tlsPeerNames: ["a,,b", "a, "] },
   ...{ console: ["true", "readonly"], forwarding: ["redirect"], logLevel: ["trace", "configured"] },
+  fastFailover: NO_SWITCH,
   autoCompactionMode: ["hourly"],
   autoCompactionRetention: ["1d", "h", "-1h", "1h30", "1h 30m", "1000000000"],
 };

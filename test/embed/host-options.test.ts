@@ -169,6 +169,7 @@ const FOUND: {
   tickIntervalMs: [777, ({ node }) => node?.tickIntervalMs],
   raft: [{ electionTick: 20 }, ({ node }) => ({ electionTick: node?.raft?.electionTick })],
   leaseReads: [true, ({ node }) => node?.leaseReads],
+  fastFailover: [false, ({ node }) => node?.fastFailover],
   nodeLimits: [{ maxProposalBytes: 7 }, ({ node }) => node?.limits],
   compaction: [{ keepEntries: 9 }, ({ node }) => node?.compaction],
   callBudget: [

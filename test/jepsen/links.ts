@@ -9,6 +9,8 @@ export type Party = number | "client";
 
 export type LinkRule =
   | { readonly kind: "cut" }
+  /** Open connections end, and new ones are closed at once. */
+  | { readonly kind: "reject" }
   | { readonly kind: "slow"; readonly delayMs: number; readonly jitterMs: number };
 
 const MAX_HELD_BYTES = 1024 * 1024;
@@ -74,7 +76,7 @@ class NodeProxy {
     this.#server = createServer((caller) => {
       const from = whoCalls(caller.remotePort ?? 0, caller.localPort ?? 0);
       // Its process has ended meanwhile.
-      if (from === undefined) return void caller.destroy();
+      if (from === undefined || ruleFor(from)?.kind === "reject") return void caller.destroy();
       const node = createConnection({ host: "127.0.0.1", port: this.realPort });
       const connection = new Connection(caller, node, () => ruleFor(from), this.random);
       this.#connections.add(connection);
@@ -115,9 +117,11 @@ class NodeProxy {
 class Connection {
   readonly #pipes: readonly Pipe[];
   readonly #sockets: readonly Socket[];
+  readonly #rule: () => LinkRule | undefined;
 
   constructor(caller: Socket, node: Socket, rule: () => LinkRule | undefined, random: Random) {
     this.#sockets = [caller, node];
+    this.#rule = rule;
     this.#pipes = [new Pipe(caller, node, rule, random), new Pipe(node, caller, rule, random)];
     for (const socket of this.#sockets) {
       socket.setNoDelay(true);
@@ -128,7 +132,8 @@ class Connection {
   }
 
   wake(): void {
-    for (const pipe of this.#pipes) pipe.wake();
+    if (this.#rule()?.kind === "reject") this.break();
+    else for (const pipe of this.#pipes) pipe.wake();
   }
 
   break(): void {

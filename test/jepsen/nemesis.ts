@@ -70,6 +70,8 @@ export class Nemesis {
     () => this.#isolate("isolate the leader", true, true),
     () => this.#isolate("nobody hears the leader", false, true),
     () => this.#isolate("the leader hears nobody", true, false),
+    () => this.#isolate("a firewall rejects the leader", true, true, "reject"),
+    () => this.#isolate("a firewall rejects calls to the leader", true, false, "reject"),
     () => this.#split(),
     () => this.#ring(),
     () => this.#slow(),
@@ -132,15 +134,20 @@ export class Nemesis {
     if (this.context.cluster.members.has(member.id)) member.start(room);
   }
 
-  async #isolate(fault: string, itHears: boolean, itIsHeard: boolean): Promise<void> {
+  async #isolate(
+    fault: string,
+    itHears: boolean,
+    itIsHeard: boolean,
+    kind: "cut" | "reject" = "cut",
+  ): Promise<void> {
     const { cluster, tell } = this.context;
     const victims = await this.#leader();
     tell(fault, names(victims));
     for (const { id } of victims) {
       for (const other of cluster.all) {
         if (other.id === id) continue;
-        if (itIsHeard) cluster.links.rule(id, other.id, { kind: "cut" });
-        if (itHears) cluster.links.rule(other.id, id, { kind: "cut" });
+        if (itIsHeard) cluster.links.rule(id, other.id, { kind });
+        if (itHears) cluster.links.rule(other.id, id, { kind });
       }
     }
     await this.#holdThenHeal();

@@ -331,6 +331,7 @@ test("every option reaches the part of the node that it is for", async () => {
     ...{
       tickIntervalMs: 77,
       leaseReads: true,
+      fastFailover: false,
       forwarding: "refuse",
       autoCompaction: { retentionRevisions: 9 },
     },
@@ -355,6 +356,7 @@ test("every option reaches the part of the node that it is for", async () => {
   const { tickIntervalMs, leaseReads, compaction, space, clusterId, access, insecurePeers } = config;
   expect(parts.node.mock.lastCall?.[0]).toMatchObject({
     ...{ id: 1n, clusterId, tickIntervalMs, leaseReads, compaction },
+    fastFailover: false,
     // Members of earlier versions know nothing of sleep.
     liveness: undefined,
     limits: { defaultDeadlineMs: 700, maxProposalBytes: 3_000_000 + 64 * 1_024 },

@@ -551,6 +551,7 @@ export class Host implements Tenant {
         if (this.#process?.alive === true) for (const message of messages) this.#noteVote(run, message);
         transport.send(messages);
       },
+      isDown: (id) => transport.isDown?.(id) === true,
       setMembers: (addresses) => transport.setMembers(addresses),
       close: () => transport.close(),
     };

@@ -36,6 +36,13 @@ export const MUTANTS: readonly Mutant[] = [
     theme: "other initial members",
   },
   {
+    name: "lease not waited out in a fast failover",
+    why: "a leader that only looks dead serves reads while its successor accepts writes",
+    find: "waitMs = LEASE_MARGIN * leaseMs;",
+    replace: "waitMs = 0 * leaseMs;",
+    theme: "fast failovers",
+  },
+  {
     name: "vote not written",
     why: "a vote that a crash forgets is given twice in one term",
     find: "return newHardState(term, vote, reached);",

@@ -98,6 +98,8 @@ export class Nemesis {
         network.cut(host.id, other.id);
         return this.#later(() => network.heal(), 4_000);
       }
+      case "rejectingFirewall":
+        return this.#reject(this.random.chance(0.7) ? (operator.leader() ?? host) : host);
       case "loss":
         network.weather.lossProbability = this.random.pick([0.01, 0.1, 0.3]);
         return this.#later(() => {
@@ -189,6 +191,14 @@ export class Nemesis {
         host.crash("its state is gone");
         host.disk.stores.clear();
         return this.#restartLater(host);
+      case "lostStateAndSnapshot":
+        // Some member must keep the state.
+        if (!this.world.hosts().every(({ up }) => up?.node.isStateLost === false)) return false;
+        host.crash("its state and its snapshot are gone");
+        host.disk.stores.clear();
+        host.disk.snapshots.latest = undefined;
+        host.disk.snapshots.complete.clear();
+        return this.#restartLater(host);
       case "oldState":
         if (host.disk.hasCopiedStores) {
           // First: what it was writing belongs to the state that goes.
@@ -227,6 +237,19 @@ export class Nemesis {
     const inside = this.random.chance(0.3) ? [leader, ...others.splice(0, 1)] : [leader];
     const { electionTick, tickIntervalMs } = this.world.swarm;
     return this.#part(inside, others, 4 * electionTick * tickIntervalMs);
+  }
+
+  /** The host keeps running, but looks dead to one peer or to all of them. */
+  #reject(host: Host): true {
+    const { hosts, network, trace } = this.world;
+    const others = this.random.shuffled(hosts().filter((other) => other !== host));
+    const rejected = this.random.chance(0.3) ? others.slice(0, 1) : others;
+    trace.add("nemesis", `rejects connections between ${host.id} and ${rejected.map(({ id }) => id).join()}`);
+    for (const { id } of rejected) {
+      network.reject(id, host.id);
+      network.reject(host.id, id);
+    }
+    return this.#later(() => network.heal(), 2_000);
   }
 
   #part(inside: readonly Host[], outside: readonly Host[], mostMs: number): true {

@@ -23,3 +23,11 @@ test.each(["missed initial states", "other initial members"])(
   },
   SEED_TIMEOUT_MS,
 );
+
+test.each(["fast failovers", "fetched states"])(
+  "a group violates no safety property through %s",
+  async (theme) => {
+    await expectPromisesKept(simulator(), 1, theme);
+  },
+  SEED_TIMEOUT_MS,
+);

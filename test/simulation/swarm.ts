@@ -32,9 +32,10 @@ export const FAULTS = [
   "membership",
   "requestSnapshot",
   "stop",
+  "rejectingFirewall",
 ] as const;
 
-export type Fault = (typeof FAULTS)[number] | DirectedFault;
+export type Fault = (typeof FAULTS)[number] | DirectedFault | "lostStateAndSnapshot";
 
 /** A few faults, one soon after the other: what takes several in a row is met more often than in the great mixture. */
 export interface Theme {
@@ -237,6 +238,17 @@ const DIRECTED_THEMES = {
   "other initial members": {
     faults: BOOTSTRAP_FAULTS,
     needs: { ...EARLY_FAULTS, oddBootstrap: "other members" },
+  },
+  // Leaders that die, and leaders that only look dead to their followers while they serve reads by their lease.
+  "fast failovers": {
+    faults: ["rejectingFirewall", "crash"],
+    needs: { ...LONG_LEASES, voters: 3, thinkMs: 40, calmMs: 1_500, safetyMs: 20_000 },
+    raft: { ...LEASES, preVote: true },
+  },
+  // One member after the other loses its state, and has no snapshot of its own.
+  "fetched states": {
+    faults: ["lostStateAndSnapshot", "crash", "isolatedLeader", "transfer"],
+    needs: { voters: 3, thinkMs: 100, calmMs: 600, compaction: SHORT_LOG, safetyMs: 20_000, restores: 0 },
   },
   "late logs": { faults: ["lateLog"], needs: LATE_DISKS },
   "late states": { faults: ["lateState"], needs: LATE_DISKS },

@@ -8,8 +8,9 @@ import type { RawNode } from "../../src/core/index.js";
 /**
  * What is worked out from the rest when it is needed: whether that has happened yet is no state.
  * `#scratch` means nothing between two calls, `#sortedIds` is filled by the first who asks.
+ * `heldPreVote` is an input that has not been handled yet, like a message that is still in the network.
  */
-const DERIVED: ReadonlySet<string> = new Set(["#scratch", "#sortedIds"]);
+const DERIVED: ReadonlySet<string> = new Set(["#scratch", "#sortedIds", "heldPreVote"]);
 
 /** A node with all that it knows: role, log, tracker, outbox, what it has handed out, and its storage. */
 export function stateImage(node: RawNode): string {

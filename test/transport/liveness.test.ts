@@ -237,13 +237,16 @@ describe("a thousand groups", () => {
     return { clock, watchers, sum };
   }
 
-  it("hear of a loss without delay, and of the return soon", async () => {
+  it("hear of a loss in batches within a second, and of the return soon", async () => {
     const { clock, watchers, sum } = thousand();
     watchers.tell(2n, true);
     await clock.advance(500);
     expect([sum("lives"), sum("lost")]).toEqual([1_000, 0]);
     watchers.tell(2n, false);
-    await clock.advance(1);
+    await clock.advance(100);
+    expect(sum("lost")).toBeGreaterThan(0);
+    expect(sum("lost")).toBeLessThan(200);
+    await clock.advance(900);
     expect(sum("lost")).toBe(1_000);
     watchers.tell(2n, true);
     await clock.advance(500);
@@ -278,7 +281,7 @@ describe("a thousand groups", () => {
     const known = sum("lives");
     watchers.tell(2n, false);
     watchers.tell(2n, true);
-    await clock.advance(500);
+    await clock.advance(1_000);
     expect(sum("lives") - known).toBe(1_000);
   });
 

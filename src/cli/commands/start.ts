@@ -163,6 +163,7 @@ function readPlacementConfig(given: ConfiguredSettings) {
       anonymous: settingValue(given, SETTINGS.anonymous),
     },
     tickIntervalMs: requiredSetting(given, SETTINGS.tickMs),
+    fastFailover: settingValue(given, SETTINGS.fastFailover),
     leaseReads: settingValue(given, SETTINGS.leaseReads),
     forwarding: requiredSetting(given, SETTINGS.forwarding),
     limits: {

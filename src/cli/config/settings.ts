@@ -205,6 +205,13 @@ export const SETTINGS = {
     defaultText: "false",
     parse: parseSwitch,
   }),
+  fastFailover: setting({
+    key: "fast-failover",
+    description:
+      "elect a new leader at once when the leader's process has ended, without waiting for the election timeout",
+    defaultText: "true",
+    parse: parseSwitch,
+  }),
   forwarding: setting({
     key: "forwarding",
     valueName: "way",

@@ -48,6 +48,7 @@ export function createRaft(config: Config, storage: Storage, initial: InitialSta
     role: { kind: "follower", leader: NO_NODE },
     electionElapsed: 0,
     randomizedElectionTimeout: 0,
+    earlyElection: undefined,
     ticksSinceStart: 0,
     pendingRequestSnapshot: 0n,
     wantsSnapshot: false,

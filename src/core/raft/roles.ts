@@ -99,6 +99,7 @@ function reset(raft: RaftState, term: Term): void {
     raft.vote = NO_NODE;
   }
   raft.electionElapsed = 0;
+  raft.earlyElection = undefined;
   raft.randomizedElectionTimeout = raft.settings.randomInt(
     minElectionTick(raft.settings),
     maxElectionTick(raft.settings),

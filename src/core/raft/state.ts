@@ -5,13 +5,14 @@
 // | term, role | roles.ts |
 // | vote | roles.ts, election.ts (a vote granted to another) |
 // | electionElapsed | roles.ts, tick.ts, election.ts, append-handling.ts, transfer.ts |
+// | earlyElection | early-election.ts; ended by roles.ts, tick.ts, append-handling.ts, raw-node.ts |
 // | randomizedElectionTimeout | roles.ts |
 // | pendingRequestSnapshot, wantsSnapshot | roles.ts, snapshot-restore.ts |
 // | needsSnapshot | snapshot-restore.ts |
 // | promotable | membership.ts |
 // | readStates, outbox | filled anywhere through their functions, emptied by raw-node.ts |
 
-import type { HardState } from "../../gen/eraftpb_pb.js";
+import type { HardState, Message } from "../../gen/eraftpb_pb.js";
 import type { Config } from "../config.js";
 import type { RaftLog } from "../log/raft-log.js";
 import { newHardState } from "../messages.js";
@@ -27,6 +28,20 @@ export interface FollowerRole {
   readonly kind: "follower";
   /** Whose log this node follows; NO_NODE until it hears from a leader of its term. */
   leader: NodeId;
+  /**
+   * The last pre-vote request that was ignored because of the leader's lease, unless the leader was heard since. Its sender may only
+   * have noticed the leader's death a moment before this node does.
+   */
+  heldPreVote?: Message | undefined;
+}
+
+/** This node has evidence that its leader is gone, and waits for its turn to campaign. */
+export interface EarlyElection {
+  ticksUntilTurn: number;
+  /** The ticks between two turns of this node. */
+  readonly roundTicks: number;
+  /** After these ticks only the usual timeouts count. */
+  ticksLeft: number;
 }
 
 /** Asks for votes (candidate), or whether it would get them (pre-candidate). The answers are in the tracker. */
@@ -73,6 +88,7 @@ export interface RaftState {
   /** Ticks since this node heard from a leader, granted a vote, or (leader) last checked its quorum. */
   electionElapsed: number;
   randomizedElectionTimeout: number;
+  earlyElection: EarlyElection | undefined;
   /** Ticks since construction. */
   ticksSinceStart: number;
   /** The lowest snapshot index this node asks its leader for; 0 when it does not. */

@@ -2,6 +2,7 @@
 
 import { assertNever } from "../errors.js";
 import { NO_NODE } from "../types.js";
+import { tickEarlyElection } from "./election/early-election.js";
 import { startElection } from "./election/election.js";
 import { checkQuorum } from "./election/quorum-check.js";
 import { abortTransfer } from "./election/transfer.js";
@@ -40,7 +41,8 @@ function tickElection(raft: RaftState): boolean {
   // Without pre-votes, others that cannot win would begin its wait again and again.
   const defersElection = (log.isRestoring || raft.defersElections) && settings.preVote;
   const timeouts = defersElection ? DEFERRED_ELECTION_TIMEOUTS : 1;
-  if (electionElapsed < timeouts * randomizedElectionTimeout) return false;
+  if (electionElapsed < timeouts * randomizedElectionTimeout) return tickEarlyElection(raft);
+  raft.earlyElection = undefined;
   // Also when the campaign is refused: the node waits for another full timeout.
   raft.electionElapsed = 0;
   const hasCampaigned = raft.promotable && startElection(raft, false).accepted;

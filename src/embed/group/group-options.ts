@@ -26,6 +26,8 @@ export interface GroupOptions<M extends StateMachine> {
   readonly raft?: RaftOptions | undefined;
   /** Whether the leader may answer reads by its lease; the same on all nodes. See `RaftNodeOptions.leaseReads`. */
   readonly leaseReads?: boolean | undefined;
+  /** Whether a leader whose process has ended is replaced without waiting for the election timeout. Default true. */
+  readonly fastFailover?: boolean | undefined;
   readonly nodeLimits?: Partial<NodeLimits> | undefined;
   /** When the log is compacted, and how much of it stays for peers that are a little behind. */
   readonly compaction?: Partial<CompactionOptions> | undefined;

@@ -35,7 +35,7 @@ export async function startNode<M extends StateMachine>(
   cleanup.add(async () => network.identities.forget(id));
   let inbox: PeerInbox | undefined;
   let calls: LeaderCalls | undefined;
-  const node = await RaftNode.start({
+  const node: RaftNode = await RaftNode.start({
     ...{ id: nodeId, clusterId, log, snapshots, stateMachine, clock: host.groupClock, logger },
     transport: (given) => {
       inbox = given;
@@ -46,6 +46,9 @@ export async function startNode<M extends StateMachine>(
     tickIntervalMs: options.tickIntervalMs,
     raft: id === 0n ? options.raft : electionTicks(options.raft, isPreferredLeader),
     leaseReads: options.leaseReads,
+    fastFailover: options.fastFailover,
+    preferredLeader: (candidates) =>
+      preferredLeader(id, node.membership.voters, (voter) => candidates.includes(voter)),
     isAwaited: () => stateMachine.isWatched !== false || calls?.isInUse !== false,
     traceProposal: host.tracing?.proposalsOf(clusterId, nodeId, id),
     limits: options.nodeLimits,

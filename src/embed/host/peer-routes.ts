@@ -56,6 +56,7 @@ function senderChecks({ options, network, fail }: HostProcess): SenderChecksOpti
       return rejection?.kind === "removed" ? removedSender(from, clusterId) : rejection?.problem;
     },
     learnAddress: (from, address) => transport.learnAddress(from, address),
+    observeConnection: (from, connection) => transport.observeConnection(from, connection),
     observeIncarnation: (from, incarnation) => {
       if (duplicates.isNewest(from, incarnation)) transport.observeIncarnation(from, incarnation);
     },

@@ -2,6 +2,7 @@
 // heartbeat that waits here must count before the time that passed meanwhile does; then what callers want.
 
 import type { RawNode } from "../../core/raw-node.js";
+import type { Failover } from "../failover.js";
 import type { NodeContext } from "../node-context.js";
 import type { SnapshotStore } from "../ports.js";
 import type { Requests } from "../requests/requests.js";
@@ -19,6 +20,7 @@ export interface CoreFeedParts {
   readonly node: RawNode;
   readonly inbox: Inbox;
   readonly gate: MessageGate;
+  readonly failover: Pick<Failover, "check" | "heard">;
   readonly loop: Pick<ReadyLoop, "received">;
   readonly ticker: Ticker;
   readonly requests: Requests;
@@ -37,16 +39,18 @@ export class CoreFeed {
   ) {}
 
   feed(): void {
-    const { node, requests, sleep } = this.parts;
+    const { node, requests, sleep, failover } = this.parts;
     sleep?.beginTurn();
     this.#feedMessages();
     this.#feedReports();
+    // A message of the leader that is still queued would end the early election.
+    if (this.parts.inbox.size === 0) failover.check();
     this.#feedTicks();
     requests.flush(node);
   }
 
   #feedMessages(): void {
-    const { node, inbox, gate, loop, ticker, sleep, snapshots } = this.parts;
+    const { node, inbox, gate, loop, ticker, sleep, snapshots, failover } = this.parts;
     if (this.#beforeTicks === 0 && ticker.isDue) this.#beforeTicks = inbox.size;
     const messages = inbox.takeMessages(MAX_TURN_BYTES);
     this.#beforeTicks = Math.max(0, this.#beforeTicks - messages.length);
@@ -55,6 +59,7 @@ export class CoreFeed {
       const accepted = gate.accepts(message) && node.step(message).accepted;
       if (!accepted) this.context.metrics.count("messagesDropped");
       if (message.snapshot !== undefined) releaseUnlessAccepted(message, node.snap(), snapshots);
+      failover.heard(message);
       sleep?.heard(message);
     }
     if (inbox.size > 0) this.context.wake();

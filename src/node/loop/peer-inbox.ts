@@ -14,6 +14,7 @@ export interface NodeInboxOptions {
   /** False once the node has ended. */
   readonly open: () => boolean;
   readonly reportedRemoved: () => void;
+  readonly isAsleep: () => boolean;
 }
 
 export class NodeInbox implements PeerInbox {
@@ -53,6 +54,11 @@ export class NodeInbox implements PeerInbox {
   reportUnreachable(id: NodeId): void {
     this.options.inbox.report({ kind: "unreachable", id });
     this.context.wake();
+  }
+
+  /** Sleeping groups are woken through `PeerLiveness`, a few at a time. */
+  reportDown(): void {
+    if (!this.options.isAsleep()) this.context.wake();
   }
 
   reportSnapshot(id: NodeId, delivered: boolean): void {

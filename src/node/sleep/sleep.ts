@@ -12,14 +12,13 @@ import { leaderOf } from "../../core/raft/state.js";
 import type { RawNode } from "../../core/raw-node.js";
 import { NO_NODE, type NodeId } from "../../core/types.js";
 import { type Message, MessageType } from "../../gen/eraftpb_pb.js";
+import { type Failover, isFromLeader } from "../failover.js";
 import type { Ticker } from "../loop/ticker.js";
 import type { Peers } from "../membership/peers.js";
-import { isLeaderMessage } from "../message-kinds.js";
 import type { NodeContext } from "../node-context.js";
 import type { Cancel, PeerLiveness } from "../ports.js";
 import { Agreement } from "./agreement.js";
 import { confirmsRead, encodeAsleep, READY, readSleepRequest, says, WAKE_UP } from "./marks.js";
-import { Succession } from "./succession.js";
 
 export interface SleepParts {
   readonly id: NodeId;
@@ -29,7 +28,7 @@ export interface SleepParts {
   readonly peers: Pick<Peers, "pause" | "resume">;
   /** The group has gone on without this node. */
   readonly isRemoved: () => boolean;
-  readonly electionTimeoutMs: number;
+  readonly failover: Pick<Failover, "leaderLost" | "leaderResigned" | "nameSuccessor">;
   readonly randomInt: (min: number, max: number) => number;
   readonly send: (messages: readonly Message[]) => void;
 }
@@ -38,7 +37,6 @@ const NO_MARK: Uint8Array = new Uint8Array(0);
 
 export class Sleep {
   readonly #agreement: Agreement;
-  readonly #succession: Succession;
   readonly #unwatch: Cancel;
   #isAsleep = false;
   /** Something has happened that does not wait for the node as a message or call. */
@@ -47,11 +45,10 @@ export class Sleep {
   #answer = NO_MARK;
 
   constructor(
-    private readonly context: Pick<NodeContext, "calls" | "clock" | "wake">,
+    private readonly context: Pick<NodeContext, "calls" | "wake">,
     private readonly parts: SleepParts,
   ) {
     this.#agreement = new Agreement(parts);
-    this.#succession = new Succession({ ...parts, clock: context.clock });
     this.#unwatch = parts.liveness.watch((id, isAlive) => this.#livenessChanged(id, isAlive));
   }
 
@@ -74,7 +71,6 @@ export class Sleep {
   beginTurn(): void {
     if (this.#isInterrupted || !this.context.calls.isEmpty) this.#wakeUp();
     this.#isInterrupted = false;
-    this.#succession.check();
   }
 
   /** The core has taken in a message from a peer. */
@@ -82,10 +78,9 @@ export class Sleep {
     const { raft } = this.parts.node;
     const isOfTerm = message.term === raft.term;
     if (isOfTerm && message.msgType === MessageType.MsgHeartbeatResponse && this.#isAnswered(message)) return;
-    const isFromLeader = isOfTerm && message.from === leaderOf(raft) && isLeaderMessage(message);
-    if (isFromLeader) this.#succession.heard();
-    if (isFromLeader && this.#sleepsOnRequest(message)) return;
-    this.#wakeUp(isFromLeader || says(message, WAKE_UP));
+    const isLeaders = isFromLeader(this.parts.node, message);
+    if (isLeaders && this.#sleepsOnRequest(message)) return;
+    this.#wakeUp(isLeaders || says(message, WAKE_UP));
   }
 
   /** The core has counted a tick. */
@@ -102,7 +97,6 @@ export class Sleep {
       this.#fallAsleep();
       return;
     }
-    this.#succession.ticked();
     if (raft.role.kind === "follower" && this.#hasWaited(raft.electionElapsed)) this.#wakePeers();
   }
 
@@ -128,7 +122,7 @@ export class Sleep {
       // One that comes back may lack something. Without a quorum the leader has to find out that it has no followers.
       if (isAlive || !this.#hasAliveQuorum()) this.interrupt();
     } else if (!isAlive && id === leaderOf(raft)) {
-      this.#succession.leaderLost();
+      this.parts.failover.leaderLost();
       this.#isInterrupted = true;
       this.context.wake();
     }
@@ -160,7 +154,7 @@ export class Sleep {
     const { raft } = this.parts.node;
     const isWakeUp = says(message, WAKE_UP);
     if (raft.role.kind !== "leader") {
-      if (isWakeUp && message.from === leaderOf(raft)) this.#succession.leaderResigned();
+      if (isWakeUp && message.from === leaderOf(raft)) this.parts.failover.leaderResigned();
       return false;
     }
     // Its next heartbeat is on its way.
@@ -174,7 +168,7 @@ export class Sleep {
     const rest = message.msgType === MessageType.MsgHeartbeat ? readSleepRequest(message) : undefined;
     if (rest === undefined || !this.#maySleep()) return false;
     this.#answer = encodeAsleep(rest.round);
-    this.#succession.name(rest.successor);
+    this.parts.failover.nameSuccessor(rest.successor);
     if (!this.#isAsleep) this.#fallAsleep();
     return true;
   }

@@ -12,6 +12,8 @@ export interface Connection {
   readonly isCertified: boolean;
   /** The names in the client's certificate (common name, DNS names), if it presented one that was verified. */
   readonly certificateNames: readonly string[];
+  /** Calls the listener once, when the connection has closed. Absent if that cannot be observed. */
+  readonly onClose?: ((listener: () => void) => void) | undefined;
 }
 
 const UNKNOWN: Connection = {
@@ -52,12 +54,17 @@ function inspect(socketOf: () => Socket | undefined): Connection {
     const socket = socketOf();
     if (socket === undefined) return UNKNOWN;
     const remoteAddress = socket.remoteAddress ?? "";
+    const onClose = (listener: () => void): void => {
+      if (socket.destroyed) queueMicrotask(listener);
+      else socket.once("close", listener);
+    };
     if (!(socket instanceof TLSSocket)) {
-      return { remoteAddress, isEncrypted: false, isCertified: false, certificateNames: [] };
+      return { remoteAddress, onClose, isEncrypted: false, isCertified: false, certificateNames: [] };
     }
     const certificate = verifiedCertificate(socket);
     return {
       remoteAddress,
+      onClose,
       isEncrypted: true,
       isCertified: certificate !== undefined,
       certificateNames: certificate === undefined ? [] : namesOf(certificate),

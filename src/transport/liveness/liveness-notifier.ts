@@ -1,7 +1,8 @@
-// Tells a thousand groups whether processes live, some at a time, so that what they do about it does not come all at once.
+// Notifies thousands of groups whether processes are alive, in batches, so that they do not all react at once.
 //
-// That a process is lost is told without delay. That it is back can wait: it is told more slowly the more often it was lost lately,
-// and those that have not heard of its return need not hear that it is lost again. So a process that comes and goes wakes few.
+// A loss is reported at a steady pace. Groups that have callers notice it by themselves, and their elections must not queue behind
+// those of hundreds of idle groups. A return is reported more slowly the more often the process was lost lately, and listeners that
+// have not heard of it need not hear of the next loss. So a process that comes and goes wakes few groups.
 
 import type { NodeId } from "../../core/types.js";
 import type { Cancel, Clock } from "../../node/ports.js";
@@ -21,6 +22,8 @@ interface ProcessState {
 }
 
 const BATCH_SIZE = 64;
+/** The pause before each batch of listeners that are notified of a loss. */
+const LOSS_PAUSE_MS = 40;
 /** Between batches of listeners that are told of a return. */
 const PAUSE: Backoff = { firstMs: 5, longestMs: 2_000 };
 /** A loss is forgotten after so long. */
@@ -66,7 +69,7 @@ export class LivenessNotifier {
       process.losses = Math.max(0, process.losses - decayed) + 1;
       process.hasUnreportedLoss = true;
     }
-    this.#scheduleBatch(id, process, 0);
+    this.#scheduleBatch(id, process, process.notifiedAlive.size > BATCH_SIZE && !isAlive ? LOSS_PAUSE_MS : 0);
   }
 
   /** This process is not watched any more. */
@@ -102,6 +105,11 @@ export class LivenessNotifier {
       else notifiedAlive.add(listener);
       listener(id, !hasUnreportedLoss);
     }
-    this.#scheduleBatch(id, process, hasUnreportedLoss ? 0 : fullBackoffMs(PAUSE, Math.max(0, losses - 1)));
+    const lossPauseMs = notifiedAlive.size > 0 ? LOSS_PAUSE_MS : 0;
+    this.#scheduleBatch(
+      id,
+      process,
+      hasUnreportedLoss ? lossPauseMs : fullBackoffMs(PAUSE, Math.max(0, losses - 1)),
+    );
   }
 }

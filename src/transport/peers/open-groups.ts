@@ -30,6 +30,7 @@ export interface OpenGroups {
 /** What the process does for each of its groups. */
 export interface GroupServices {
   readonly maxCommandBytes: number;
+  isDown(id: NodeId): boolean;
   send(group: GroupTransport, messages: readonly Message[]): void;
   setMembers(group: GroupTransport, addresses: Addresses): void;
   closeGroup(group: GroupTransport): Promise<void>;
@@ -58,6 +59,10 @@ export class GroupTransport implements PeerTransport, OpenGroup, SendingGroup {
 
   addressProblem(address: string): string | undefined {
     return addressProblem(address);
+  }
+
+  isDown(id: NodeId): boolean {
+    return this.services.isDown(id);
   }
 
   get tasks(): Set<GroupTask> {

@@ -5,6 +5,7 @@ import type { NodeId } from "../../core/types.js";
 import type { PeerInbox } from "../../node/ports.js";
 import { connectionKey } from "../../rpc/calls/connection.js";
 import { IDENTITY_HEADER, isAddress } from "../headers.js";
+import type { InboundConnection } from "../liveness/crash-detector.js";
 import type { ReceivedMetrics } from "../transport-metrics.js";
 import {
   type ConnectionRules,
@@ -29,6 +30,8 @@ export interface SenderChecksOptions extends ConnectionRules {
   readonly learnAddress?: ((id: NodeId, address: string) => void) | undefined;
   /** An admitted sender shows its incarnation. */
   readonly observeIncarnation?: ((id: NodeId, incarnation: string) => void) | undefined;
+  /** Receives the connection of every admitted request. Fast failover needs the transport's function of this name here. */
+  readonly observeConnection?: ((id: NodeId, connection: InboundConnection) => void) | undefined;
 }
 
 export class SenderChecks {
@@ -63,6 +66,7 @@ export class SenderChecks {
     }
     if (sender.incarnation !== "") observeIncarnation?.(sender.id, sender.incarnation);
     if (isAddress(sender.address)) learnAddress?.(sender.id, sender.address);
+    this.options.observeConnection?.(sender.id, values.get(connectionKey));
     return sender;
   }
 

@@ -4,6 +4,7 @@ import { describe, expect, test, vi } from "vitest";
 import type { ConfigInput } from "../../../src/core/index.js";
 import { newMessage, newNormalEntry } from "../../../src/core/messages.js";
 import { type Message, MessageType } from "../../../src/gen/eraftpb_pb.js";
+import { Failover } from "../../../src/node/failover.js";
 import { NodeMetrics } from "../../../src/node/metrics.js";
 import { Calls } from "../../../src/node/requests/calls.js";
 import {
@@ -33,16 +34,31 @@ class Member {
   readonly steps: string[] = [];
   /** What was sent past the core. */
   readonly sent: Message[] = [];
+  readonly failover: Failover;
   readonly sleep: Sleep;
   isRemoved = false;
 
   constructor(readonly core: TestNode) {
     const { calls, clock, liveness } = this;
     const note = (step: string) => () => void this.steps.push(step);
+    const { id, node } = core;
+    const failover = new Failover({
+      id,
+      node,
+      clock,
+      liveness,
+      isDown: () => false,
+      electionTimeoutMs: ELECTION_MS,
+      leaseMs: 0,
+    });
+    this.failover = failover;
     this.sleep = new Sleep(
-      { calls, clock, wake: () => {} },
+      { calls, wake: () => {} },
       {
-        ...{ id: core.id, node: core.node, liveness, electionTimeoutMs: ELECTION_MS },
+        id,
+        node,
+        liveness,
+        failover,
         ticker: { start: note("start"), stop: note("stop") },
         peers: { pause: note("pause"), resume: note("resume") },
         isRemoved: () => this.isRemoved,
@@ -54,6 +70,7 @@ class Member {
 
   hear(message: Message): void {
     this.core.node.step(message);
+    this.failover.heard(message);
     this.sleep.heard(message);
     this.core.settle();
   }
@@ -205,10 +222,11 @@ test("a node that waits for a group stays awake while a caller waits there", () 
 });
 
 describe("when the leader's process is lost", () => {
-  function loseLeader({ clock, liveness, sleep }: Member): void {
+  function loseLeader({ clock, liveness, sleep, failover }: Member): void {
     clock.jump(ELECTION_MS);
     liveness.lose(1n);
     sleep.beginTurn();
+    failover.check();
   }
 
   test.each([
@@ -229,28 +247,6 @@ describe("when the leader's process is lost", () => {
     expect(members.filter((member) => member.campaigns() > 0).map(({ core }) => core.id)).toEqual([
       given.next,
     ]);
-  });
-
-  test("a successor that is refused leaves it to the others, and is no successor any more", () => {
-    const member = asleep(follower(), 2n);
-    loseLeader(member);
-    expect(member.campaigns()).toBe(1);
-    for (const from of [3, 4, 5])
-      member.hear(fromPeer(member.core, from, MessageType.MsgRequestPreVoteResponse, { reject: true }));
-    member.tick(4);
-    member.hear(fromPeer(member.core, 1, MsgHeartbeat));
-    loseLeader(member);
-    expect(member.campaigns()).toBe(0);
-  });
-
-  test("a successor that campaigns already does not begin anew", () => {
-    const member = asleep(follower(), 2n);
-    member.liveness.lose(1n);
-    member.sleep.beginTurn();
-    member.tick(ELECTION_TICKS);
-    member.clock.jump(ELECTION_MS);
-    member.tick(4);
-    expect(member.campaigns()).toBe(1);
   });
 
   test("only the leader itself can say that it leads no more", () => {

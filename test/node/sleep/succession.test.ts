@@ -110,7 +110,7 @@ test("a successor that was named in an earlier term waits like any other followe
   await group.stop();
 });
 
-test("a successor that gets no answer asks every other tick for one election timeout, then as rarely as any candidate", async () => {
+test("a successor that gets no answer takes turns with the other voter for one election timeout", async () => {
   const { group, leader, lose } = await ledGroup([1n, 2n, 3n]);
   await untilAsleep(group);
   await group.clock.advance(ELECTION_MS);
@@ -123,8 +123,8 @@ test("a successor that gets no answer asks every other tick for one election tim
   await group.clock.advance(ELECTION_MS);
   const successor = requests[0]?.from;
   const asked = () => requests.filter(({ from }) => from === successor).length;
-  expect(asked()).toBe(6);
+  expect(asked()).toBeGreaterThanOrEqual(3);
   await group.clock.advance(ELECTION_MS - TICK_MS);
-  expect(asked()).toBeLessThanOrEqual(7);
+  expect(asked()).toBeLessThanOrEqual(5);
   await group.stop();
 });

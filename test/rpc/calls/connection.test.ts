@@ -47,7 +47,7 @@ test.each([
     getPeerCertificate: () => certificate,
   });
   onTestFinished(() => void socket.destroy());
-  expect(connectionOf({}, () => socket)).toEqual({
+  expect(connectionOf({}, () => socket)).toMatchObject({
     ...{ ...UNKNOWN, isEncrypted: true },
     ...{ isCertified: names !== undefined, certificateNames: names ?? [] },
   });
@@ -58,7 +58,7 @@ test("a connection that is gone is trusted with nothing, unless it was known bef
     throw new Error("the socket is unbound");
   };
   for (const socketOf of [gone, () => undefined, () => new Socket()])
-    expect(connectionOf({}, socketOf)).toEqual(UNKNOWN);
+    expect(connectionOf({}, socketOf)).toMatchObject(UNKNOWN);
   const socket = Object.defineProperty(new Socket(), "remoteAddress", { value: "192.0.2.1" });
   const known = connectionOf(socket, () => socket);
   expect(connectionOf(socket, gone)).toBe(known);

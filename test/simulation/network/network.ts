@@ -23,6 +23,9 @@ export class Network {
   };
   /** `from>to` of each direction that is cut. */
   readonly #cut = new Set<string>();
+  /** The cut directions in which connections are reset and refused, not just silent. */
+  readonly #rejecting = new Set<string>();
+  readonly #rejectListeners: ((from: bigint, to: bigint) => void)[] = [];
   readonly #slow = new Map<string, number>();
 
   constructor(
@@ -35,12 +38,28 @@ export class Network {
     this.#cut.add(`${from}>${to}`);
   }
 
+  /** Cuts a direction as a rejecting firewall or a proxy that is down does. */
+  reject(from: bigint, to: bigint): void {
+    this.cut(from, to);
+    this.#rejecting.add(`${from}>${to}`);
+    for (const listener of this.#rejectListeners) listener(from, to);
+  }
+
+  onReject(listener: (from: bigint, to: bigint) => void): void {
+    this.#rejectListeners.push(listener);
+  }
+
+  isRejecting(from: bigint, to: bigint): boolean {
+    return this.#rejecting.has(`${from}>${to}`);
+  }
+
   slowDown(from: bigint, to: bigint, byMs: number): void {
     this.#slow.set(`${from}>${to}`, byMs);
   }
 
   heal(): void {
     this.#cut.clear();
+    this.#rejecting.clear();
     this.#slow.clear();
   }
 

@@ -15,6 +15,7 @@ import type { SendingGroup } from "../../../src/transport/peers/group-queues.js"
 import { PeerSender } from "../../../src/transport/peers/peer-sender.js";
 import { decodeMessage, encodeMessages } from "../../../src/transport/wire/envelope.js";
 import type { Process } from "../scheduler.js";
+import { CrashEvidence } from "./crash-evidence.js";
 import type { Network } from "./network.js";
 
 const LIMITS = transportLimits({ envelopeDeadlineMs: 1_000, maxQueuedControlMessages: 256 });
@@ -51,6 +52,7 @@ export function exchangeOf(headers: object): Exchange {
 
 export class Wiring {
   readonly #stations = new Map<NodeId, Station>();
+  readonly #crashes: CrashEvidence;
   #connections = 0;
 
   constructor(
@@ -60,10 +62,12 @@ export class Wiring {
     private readonly group: number | undefined,
   ) {
     exchanges.clear();
+    this.#crashes = new CrashEvidence(network);
   }
 
   disconnect(id: NodeId): void {
     this.#stations.delete(id);
+    this.#crashes.end(id);
   }
 
   connect(station: Station): PeerTransport {
@@ -76,6 +80,7 @@ export class Wiring {
       reportRemoved: () => station.inbox.reportRemoved?.(),
     };
     let members: ReadonlyMap<NodeId, string> = new Map();
+    const detector = this.#crashes.start(station, () => members.keys());
     let closed = false;
     const sendTo = (to: NodeId, messages: readonly Message[]): void => {
       const plain = messages.filter(({ msgType }) => msgType !== MessageType.MsgSnapshot);
@@ -93,6 +98,7 @@ export class Wiring {
       sender.send(group, plain);
     };
     return {
+      isDown: (peer) => detector.isDown(peer),
       send: (messages) => {
         station.onUse();
         if (closed || !station.process.alive) return;
@@ -193,6 +199,7 @@ export class Wiring {
       return new TransportError("refused", "nobody listens");
     }
     if (!listensTo(to, from, identityHeader)) return new TransportError("rejected", "not admitted");
+    this.#crashes.heard(from, to.inbox.id);
     const { message: encoded } = fromBinary(SendRaftMessageRequestSchema, body);
     const messages = encoded.map((bytes) => decodeMessage(bytes, { self: to.inbox.id, sender: from }));
     for (const message of messages) this.network.note(from, to.inbox.id, describeMessage(message));
@@ -222,6 +229,7 @@ export class Wiring {
         if (to === undefined) return unreachable();
         this.network.scheduler.soon(to.process, () => {
           if (this.#stations.get(toId) !== to || !listensTo(to, fromId, identityHeader)) return;
+          this.#crashes.heard(fromId, toId);
           const arrived = decodeMessage(copy, { self: toId, sender: fromId });
           this.network.note(fromId, toId, describeMessage(arrived));
           try {

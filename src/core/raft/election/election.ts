@@ -127,8 +127,8 @@ export function handleVoteResponse(raft: RaftState, candidate: CandidateRole, me
   return ACCEPTED;
 }
 
-/** Any role: a node asks for a vote, or whether it would get one. */
-export function handleVoteRequest(raft: RaftState, message: Message): StepOutcome {
+/** Grants or refuses a vote or a pre-vote. @returns whether it was granted */
+export function respondToVoteRequest(raft: RaftState, message: Message): boolean {
   const preVote = message.msgType === MessageType.MsgRequestPreVote;
   const responseType = preVote ? MessageType.MsgRequestPreVoteResponse : MessageType.MsgRequestVoteResponse;
   const mayVote =
@@ -149,12 +149,12 @@ export function handleVoteRequest(raft: RaftState, message: Message): StepOutcom
       raft.electionElapsed = 0;
       raft.vote = message.from;
     }
-    return ACCEPTED;
+    return true;
   }
   const { index: commit, term: commitTerm } = raft.log.commitInfo();
   send(raft, newMessage(responseType, message.from, { term: raft.term, reject: true, commit, commitTerm }));
   maybeCommitByVote(raft, message);
-  return ACCEPTED;
+  return false;
 }
 
 /**

@@ -10,7 +10,9 @@ import { requestSnapshot, sendSnapshotRequestWhenCommitted } from "./snapshot-re
 /** The sender leads this term: its election clock starts again. */
 export function recordLeaderContact(raft: RaftState, follower: FollowerRole, leader: NodeId): void {
   raft.electionElapsed = 0;
+  raft.earlyElection = undefined;
   follower.leader = leader;
+  if (follower.heldPreVote !== undefined) follower.heldPreVote = undefined;
 }
 
 /** raft-rs: `handle_append_entries`. */
