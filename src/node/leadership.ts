@@ -3,14 +3,19 @@
 import type { RawNode } from "../core/raw-node.js";
 import { NO_NODE, type NodeId, type SoftState, type Term } from "../core/types.js";
 import type { HardState } from "../gen/eraftpb_pb.js";
+import type { EventHub } from "./events.js";
 import { isLearner } from "./membership/membership.js";
-import type { Runtime } from "./runtime.js";
+import type { Peers } from "./membership/peers.js";
+import type { NodeContext } from "./node-context.js";
+import type { Requests } from "./requests/requests.js";
 import type { NodeRole } from "./status.js";
 
-type Listeners = Pick<
-  Runtime,
-  "clock" | "events" | "logger" | "metrics" | "options" | "peers" | "requests" | "wake"
->;
+export interface LeadershipContext extends Pick<NodeContext, "clock" | "logger" | "metrics" | "wake"> {
+  readonly events: Pick<EventHub, "emit">;
+  readonly options: { readonly id: NodeId };
+  readonly peers: Pick<Peers, "membership" | "reportedRemoved">;
+  readonly requests: Pick<Requests, "leaderChanged" | "reads">;
+}
 
 export class Leadership {
   #softState: SoftState;
@@ -18,7 +23,7 @@ export class Leadership {
   #ledSinceMs: number | undefined;
 
   constructor(
-    private readonly runtime: Listeners,
+    private readonly context: LeadershipContext,
     node: RawNode,
   ) {
     const { softState, hardState } = node.status();
@@ -40,19 +45,19 @@ export class Leadership {
   }
 
   get role(): NodeRole {
-    const { options, peers } = this.runtime;
+    const { options, peers } = this.context;
     const { raftState } = this.#softState;
     return raftState === "follower" && isLearner(peers.membership, options.id) ? "learner" : raftState;
   }
 
   /** How long this node has led without a break; 0: it does not. */
   get ledForMs(): number {
-    return this.#ledSinceMs === undefined ? 0 : this.runtime.clock.nowMs() - this.#ledSinceMs;
+    return this.#ledSinceMs === undefined ? 0 : this.context.clock.nowMs() - this.#ledSinceMs;
   }
 
   /** What a Ready says of it; undefined: as before. */
   changed(softState: SoftState | undefined, hardState: HardState | undefined): void {
-    const { clock, events, logger, metrics, peers, requests } = this.runtime;
+    const { clock, events, logger, metrics, peers, requests } = this.context;
     const isNewTerm = hardState !== undefined && hardState.term !== this.#term;
     if (hardState !== undefined) this.#term = hardState.term;
     if (softState === undefined) return;
@@ -69,7 +74,7 @@ export class Leadership {
       logger.info({ leaderId: leaderId?.toString(), term: term.toString() }, "the leader changed");
       requests.leaderChanged();
       events.emit("leader", { leaderId, term });
-      this.runtime.wake();
+      this.context.wake();
     }
     this.#ledSinceMs = this.isLeader ? (this.#ledSinceMs ?? clock.nowMs()) : undefined;
     if (softState.raftState !== before.raftState) events.emit("role", { role: this.role, term });
@@ -77,7 +82,7 @@ export class Leadership {
 
   /** A node that has ended does not lead, and knows no leader. */
   end(): void {
-    const { events } = this.runtime;
+    const { events } = this.context;
     const { role, leaderId, term } = this;
     this.#softState = { raftState: "follower", leaderId: NO_NODE };
     if (leaderId !== undefined) events.emit("leader", { leaderId: undefined, term });

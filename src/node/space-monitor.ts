@@ -1,11 +1,20 @@
 // What a node does when disk space runs out, or is free again: it leaves leadership to others, makes room, and says so.
 
+import type { EventHub } from "./events.js";
+import type { NodeContext } from "./node-context.js";
+import type { RaftNodeOptions } from "./options.js";
 import type { Cancel, SpaceState } from "./ports.js";
 import type { AutomaticTransfer } from "./requests/automatic-transfer.js";
-import type { Runtime } from "./runtime.js";
+import type { Snapshotting } from "./snapshots/snapshotting.js";
 
 /** While space is short. */
 const COMPACT_STATE_EVERY_MS = 60_000;
+
+export interface SpaceContext extends Pick<NodeContext, "clock" | "logger"> {
+  readonly events: Pick<EventHub, "emit">;
+  readonly options: Pick<RaftNodeOptions, "log" | "stateMachine">;
+  readonly snapshotting: Pick<Snapshotting, "spaceChecked">;
+}
 
 export class SpaceMonitor {
   readonly #unwatch: Cancel | undefined;
@@ -13,13 +22,10 @@ export class SpaceMonitor {
   #compactStateFromMs = 0;
 
   constructor(
-    private readonly runtime: Pick<
-      Runtime,
-      "clock" | "events" | "logger" | "options" | "snapshotting" | "space"
-    >,
+    private readonly context: SpaceContext,
     private readonly automaticTransfer: AutomaticTransfer,
   ) {
-    this.#unwatch = runtime.options.log.space?.watch((state) => this.#checked(state));
+    this.#unwatch = context.options.log.space?.watch((state) => this.#checked(state));
   }
 
   stop(): void {
@@ -27,7 +33,7 @@ export class SpaceMonitor {
   }
 
   #checked(state: SpaceState): void {
-    const { options, snapshotting } = this.runtime;
+    const { options, snapshotting } = this.context;
     snapshotting.spaceChecked(state, options.log.space);
     if (state !== "ok") {
       this.automaticTransfer.consider("outOfSpace");
@@ -37,7 +43,7 @@ export class SpaceMonitor {
   }
 
   #report(state: SpaceState): void {
-    const { events, logger, options } = this.runtime;
+    const { events, logger, options } = this.context;
     this.#reported = state;
     if (state === "ok") logger.info({}, "disk space for the log is free again: writes are accepted");
     else
@@ -50,7 +56,7 @@ export class SpaceMonitor {
 
   /** What was deleted from the state is free in its own files only: without this, the disk would stay full. */
   #compactState(): void {
-    const { clock, logger, options } = this.runtime;
+    const { clock, logger, options } = this.context;
     const nowMs = clock.nowMs();
     if (nowMs < this.#compactStateFromMs) return;
     this.#compactStateFromMs = nowMs + COMPACT_STATE_EVERY_MS;

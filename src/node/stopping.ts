@@ -3,8 +3,12 @@
 import type { NodeId } from "../core/types.js";
 import { delay, endsWithin } from "../util/delay.js";
 import { toError } from "../util/thrown.js";
-import { canTakeOver, mostUpToDate, transferLeadership } from "./requests/transfer.js";
-import type { Runtime } from "./runtime.js";
+import type { NodeContext } from "./node-context.js";
+import type { RaftNodeOptions } from "./options.js";
+import type { Requests } from "./requests/requests.js";
+import { canTakeOver, mostUpToDate, type TransferContext, transferLeadership } from "./requests/transfer.js";
+import type { NodeSettings } from "./settings.js";
+import type { NodeState } from "./status.js";
 
 export interface StopOptions {
   /**
@@ -16,25 +20,35 @@ export interface StopOptions {
   readonly closeMs?: number | undefined;
 }
 
+export interface StopContext extends TransferContext, Pick<NodeContext, "clock" | "logger"> {
+  isLeaving: boolean;
+  state: NodeState;
+  readonly options: Pick<RaftNodeOptions, "id" | "log" | "stateMachine">;
+  readonly requests: Pick<Requests, "proposals" | "transfers">;
+  readonly settings: Pick<NodeSettings, "electionTimeoutMs">;
+  closeTransport(): Promise<void>;
+  shutDown(): Promise<void>;
+}
+
 const DEFAULT_CLOSE_MS = 30_000;
 const DRAIN_POLL_MS = 10;
 
 /** @throws AggregateError of what did not close. */
-export async function stopInOrder(runtime: Runtime, options: StopOptions = {}): Promise<void> {
-  const { clock, logger, state } = runtime;
+export async function stopInOrder(context: StopContext, options: StopOptions = {}): Promise<void> {
+  const { clock, logger, state } = context;
   const closeMs = options.closeMs ?? DEFAULT_CLOSE_MS;
   if (state === "running") {
-    runtime.state = "stopping";
-    const handOverMs = options.handOverMs ?? runtime.settings.electionTimeoutMs;
+    context.state = "stopping";
+    const handOverMs = options.handOverMs ?? context.settings.electionTimeoutMs;
     if (handOverMs > 0) {
-      await handOver(runtime, handOverMs);
-      await drain(runtime, handOverMs);
+      await handOver(context, handOverMs);
+      await drain(context, handOverMs);
     }
   }
-  const { log, stateMachine } = runtime.options;
+  const { log, stateMachine } = context.options;
   const steps: readonly (readonly [string, () => Promise<void>])[] = [
-    ["the calls under way", () => runtime.shutDown()],
-    ["the transport", () => runtime.closeTransport()],
+    ["the calls under way", () => context.shutDown()],
+    ["the transport", () => context.closeTransport()],
     ["the log", () => log.close()],
     ["the state machine", () => stateMachine.close()],
   ];
@@ -48,20 +62,20 @@ export async function stopInOrder(runtime: Runtime, options: StopOptions = {}): 
       failures.push(toError(error));
     }
   }
-  if (runtime.state !== "failed") runtime.state = "stopped";
+  if (context.state !== "failed") context.state = "stopped";
   if (failures.length > 0) throw new AggregateError(failures, "the node stopped, but not everything closed");
 }
 
 /** Resolves with whether there was leadership to transfer, and a node to transfer it to. From now on leaders prefer other nodes. */
-export async function handOver(runtime: Runtime, deadlineMs: number): Promise<boolean> {
-  const { peers, options } = runtime;
-  runtime.isLeaving = true;
+export async function handOver(context: StopContext, deadlineMs: number): Promise<boolean> {
+  const { peers, options } = context;
+  context.isLeaving = true;
   const others = peers.membership.voters.filter((id) => id !== options.id);
-  if (!runtime.isLeader || others.length === 0) return false;
+  if (!context.isLeader || others.length === 0) return false;
   try {
-    await transferLeadership(runtime, chooseSuccessor(runtime), { deadlineMs });
+    await transferLeadership(context, chooseSuccessor(context), { deadlineMs });
   } catch (error) {
-    runtime.logger.warn(
+    context.logger.warn(
       { error },
       "leadership was not transferred before the stop; the other members will elect a leader",
     );
@@ -70,10 +84,10 @@ export async function handOver(runtime: Runtime, deadlineMs: number): Promise<bo
 }
 
 /** The target of the transfer that is under way; if that node cannot lead yet, the best one now. */
-function chooseSuccessor(runtime: Runtime): NodeId | undefined {
-  const { options, peers, requests } = runtime;
+function chooseSuccessor(context: StopContext): NodeId | undefined {
+  const { options, peers, requests } = context;
   const { transfers } = requests;
-  const core = runtime.coreStatus();
+  const core = context.coreStatus();
   const named = core.progress?.find(({ id }) => id === transfers.target);
   if (named !== undefined && peers.isActive(named.id) && canTakeOver(named, core.firstIndex)) return named.id;
   const best = mostUpToDate(core, options.id, peers);
@@ -82,10 +96,10 @@ function chooseSuccessor(runtime: Runtime): NodeId | undefined {
 }
 
 /** What was proposed before the handover is mostly committed by the new leader shortly after. */
-export async function drain(runtime: Runtime, deadlineMs: number): Promise<void> {
-  const { clock, requests, state } = runtime;
+export async function drain(context: StopContext, deadlineMs: number): Promise<void> {
+  const { clock, requests, state } = context;
   const untilMs = clock.nowMs() + deadlineMs;
-  while (requests.proposals.count > 0 && clock.nowMs() < untilMs && runtime.state === state) {
+  while (requests.proposals.count > 0 && clock.nowMs() < untilMs && context.state === state) {
     await delay(clock, DRAIN_POLL_MS);
   }
 }

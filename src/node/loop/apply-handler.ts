@@ -3,40 +3,41 @@
 
 import type { LogIndex } from "../../core/types.js";
 import type { Entry, Snapshot } from "../../gen/eraftpb_pb.js";
+import type { EventHub } from "../events.js";
 import { isMember, type Membership } from "../membership/membership.js";
+import type { Peers } from "../membership/peers.js";
+import type { NodeContext } from "../node-context.js";
+import type { RaftNodeOptions } from "../options.js";
 import { notMember, removedMeanwhile } from "../requests/request-errors.js";
-import type { Runtime } from "../runtime.js";
+import type { Requests } from "../requests/requests.js";
 import { isBootstrap } from "../snapshots/snapshot-bodies.js";
+import type { Snapshotting } from "../snapshots/snapshotting.js";
+import type { NodeRole } from "../status.js";
 import type { ApplyObserver, ConfChangeOutcome } from "./applier.js";
 
-type RuntimeParts = Pick<
-  Runtime,
-  | "calls"
-  | "events"
-  | "isRemoved"
-  | "logger"
-  | "metrics"
-  | "options"
-  | "peers"
-  | "requests"
-  | "role"
-  | "snapshotting"
-  | "term"
->;
+export interface ApplyContext extends Pick<NodeContext, "calls" | "logger" | "metrics" | "term"> {
+  readonly events: Pick<EventHub, "emit">;
+  readonly isRemoved: boolean;
+  readonly options: Pick<RaftNodeOptions, "id">;
+  readonly peers: Pick<Peers, "adopt" | "membership" | "reportedRemoved">;
+  readonly requests: Pick<Requests, "confChanges" | "entryApplied" | "reads" | "skippedBySnapshot">;
+  readonly role: NodeRole;
+  readonly snapshotting: Pick<Snapshotting, "progressed">;
+}
 
 export class ApplyHandler implements ApplyObserver {
   constructor(
-    private readonly runtime: RuntimeParts,
+    private readonly context: ApplyContext,
     /** There may be a new Ready. */
     private readonly scheduleTurn: () => void,
   ) {}
 
   entryApplied(entry: Entry, result: Uint8Array | undefined): void {
-    this.runtime.requests.entryApplied(entry, result);
+    this.context.requests.entryApplied(entry, result);
   }
 
   membershipApplied(membership: Membership): void {
-    const { events, logger, metrics, peers, requests, role: roleBefore } = this.runtime;
+    const { events, logger, metrics, peers, requests, role: roleBefore } = this.context;
     const removed = peers.adopt(membership);
     requests.reads.membershipChanged();
     requests.confChanges.membershipChanged();
@@ -45,12 +46,12 @@ export class ApplyHandler implements ApplyObserver {
     if (removed) logger.warn(told, "this node was removed from its group: stop it");
     else logger.info(told, "the membership has changed");
     events.emit("membership", { membership, removed });
-    const { role, term } = this.runtime;
+    const { role, term } = this.context;
     if (role !== roleBefore) events.emit("role", { role, term });
   }
 
   confChangeApplied(entry: Entry, outcome: ConfChangeOutcome): void {
-    const { logger, requests } = this.runtime;
+    const { logger, requests } = this.context;
     if (outcome.kind === "refused") {
       logger.warn(
         { index: entry.index, error: outcome.error },
@@ -62,7 +63,7 @@ export class ApplyHandler implements ApplyObserver {
   }
 
   snapshotApplied(snapshot: Snapshot, membership: Membership): void {
-    const { events, logger, metrics, requests } = this.runtime;
+    const { events, logger, metrics, requests } = this.context;
     const { metadata } = snapshot;
     const index = metadata?.index ?? 0n;
     if (isBootstrap(snapshot)) {
@@ -79,7 +80,7 @@ export class ApplyHandler implements ApplyObserver {
   }
 
   progressed(index: LogIndex): void {
-    const { requests, snapshotting } = this.runtime;
+    const { requests, snapshotting } = this.context;
     requests.reads.applied();
     snapshotting.progressed(index);
     this.scheduleTurn();
@@ -87,7 +88,7 @@ export class ApplyHandler implements ApplyObserver {
 
   /** A member turned this node away: it was removed while it was down, and its own log will never say so. */
   reportedRemoved(): void {
-    const { logger, options, peers } = this.runtime;
+    const { logger, options, peers } = this.context;
     if (peers.reportedRemoved || !isMember(peers.membership, options.id)) return;
     peers.reportedRemoved = true;
     logger.warn({}, "this node was removed from its group while it was down or unreachable: stop it");
@@ -96,7 +97,7 @@ export class ApplyHandler implements ApplyObserver {
 
   /** Whatever waits here would wait in vain: no leader tells this node anything any more. */
   #failCallsIfRemoved(): void {
-    const { calls, isRemoved } = this.runtime;
+    const { calls, isRemoved } = this.context;
     if (!isRemoved) return;
     calls.failAll((kind, isNotApplied) =>
       (kind === "proposal" || kind === "membership") && !isNotApplied ? removedMeanwhile() : notMember(),

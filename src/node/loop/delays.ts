@@ -1,19 +1,26 @@
 // What holds a node up: a slow disk, a slow state machine, a blocked event loop. Each is counted and logged.
 
+import type { EventHub } from "../events.js";
 import type { Operation } from "../health/impairment.js";
+import type { NodeContext } from "../node-context.js";
 import type { AutomaticTransfer } from "../requests/automatic-transfer.js";
-import type { Runtime } from "../runtime.js";
+import type { NodeSettings } from "../settings.js";
 import { SlownessMonitor } from "./slowness-monitor.js";
+
+export interface DelaysContext extends Pick<NodeContext, "clock" | "logger" | "metrics"> {
+  readonly events: Pick<EventHub, "emit">;
+  readonly settings: Pick<NodeSettings, "electionTimeoutMs" | "limits">;
+}
 
 export class Delays {
   readonly appends: SlownessMonitor;
   readonly applies: SlownessMonitor;
 
   constructor(
-    private readonly runtime: Pick<Runtime, "clock" | "events" | "logger" | "metrics" | "settings">,
+    private readonly context: DelaysContext,
     private readonly automaticTransfer: AutomaticTransfer,
   ) {
-    const { slowAppendMs, slowApplyMs } = runtime.settings.limits;
+    const { slowAppendMs, slowApplyMs } = context.settings.limits;
     this.appends = this.#monitor("slowAppends", slowAppendMs, "slow disk: a write to the log");
     this.applies = this.#monitor("slowApplies", slowApplyMs, "slow state machine: a call of apply");
   }
@@ -29,12 +36,12 @@ export class Delays {
     const appendingForMs = this.appends.check();
     this.applies.check();
     // A leader that is gone would be replaced after as long.
-    if (appendingForMs >= this.runtime.settings.electionTimeoutMs)
+    if (appendingForMs >= this.context.settings.electionTimeoutMs)
       this.automaticTransfer.consider("logWriteHangs");
   }
 
   stalled(stalledMs: number, skippedTicks: number): void {
-    const { events, logger, metrics } = this.runtime;
+    const { events, logger, metrics } = this.context;
     metrics.count("stalls");
     metrics.count("skippedTicks", skippedTicks);
     // A short one is nothing to tell an operator about.
@@ -44,7 +51,7 @@ export class Delays {
   }
 
   #monitor(counter: "slowAppends" | "slowApplies", slowMs: number, what: string): SlownessMonitor {
-    const { clock, logger, metrics } = this.runtime;
+    const { clock, logger, metrics } = this.context;
     return new SlownessMonitor({
       clock,
       slowMs,

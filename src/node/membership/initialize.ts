@@ -2,15 +2,17 @@
 // the same way as a leader's, so that a crash leaves the old or the new.
 
 import { create, toBinary } from "@bufbuild/protobuf";
+import type { Status } from "../../core/status.js";
 import type { NodeId, Term } from "../../core/types.js";
 import { ConfStateSchema, SnapshotMetadataSchema, SnapshotSchema } from "../../gen/eraftpb_pb.js";
 import { MembershipRecordSchema, SnapshotDescriptorSchema } from "../../gen/records_pb.js";
 import { canonicalAddress, isSameAddress } from "../../util/same-address.js";
 import { toError } from "../../util/thrown.js";
 import { RaftNodeError } from "../errors.js";
+import type { EventHub } from "../events.js";
+import type { NodeContext } from "../node-context.js";
 import type { Cancel, MembershipRecord, Snapshot } from "../ports.js";
 import type { CallOptions } from "../requests/calls.js";
-import type { Runtime } from "../runtime.js";
 import { bootstrapIdOf } from "./bootstrap-id.js";
 import {
   BOOTSTRAP_INDEX,
@@ -21,6 +23,16 @@ import {
   memberIds,
 } from "./membership.js";
 import { invalid, readNodeId, refused, requireAddress } from "./membership-change.js";
+import type { Peers } from "./peers.js";
+
+export interface InitializeContext extends Pick<NodeContext, "calls" | "term"> {
+  readonly events: Pick<EventHub, "on">;
+  readonly options: { readonly id: NodeId };
+  readonly peers: Pick<Peers, "membership">;
+  addressProblem(address: string): string | undefined;
+  bootstrap(snapshot: Snapshot): boolean;
+  coreStatus(): Status;
+}
 
 export interface InitialMember {
   readonly id: NodeId;
@@ -59,43 +71,43 @@ export function bootstrapRecord(members: readonly InitialMember[]): MembershipRe
 }
 
 export async function initialize(
-  runtime: Runtime,
+  context: InitializeContext,
   members: readonly InitialMember[],
   options: CallOptions | undefined,
 ): Promise<Membership> {
-  const { id } = runtime.options;
+  const { id } = context.options;
   const record = bootstrapRecord(members);
   const wanted = fromRecord(record);
   if (!isVoter(wanted, id)) {
     throw invalid(`this node, ${id}, is not among the voters: ask one of them, or name it`);
   }
-  const { membership } = runtime.peers;
+  const { membership } = context.peers;
   if (membership.voters.length > 0) return requireSame(membership, wanted);
   // Not before: a group that began with an earlier version may have other addresses, and asking again changes nothing.
   for (const member of members)
-    requireAddress(member.id, member.address, (address) => runtime.addressProblem(address));
+    requireAddress(member.id, member.address, (address) => context.addressProblem(address));
   // First, because it throws when the call cannot even begin: then nothing is done.
-  const answer = nextMembership(runtime, wanted, options);
+  const answer = nextMembership(context, wanted, options);
   // If the next step throws, no caller has heard of it.
   answer.catch(() => {});
   // A node that has heard of a group, or was asked twice, waits for the membership that is on its way.
-  runtime.bootstrap(bootstrapSnapshot(record));
+  context.bootstrap(bootstrapSnapshot(record));
   return answer;
 }
 
 function nextMembership(
-  runtime: Runtime,
+  context: InitializeContext,
   wanted: Membership,
   options: CallOptions | undefined,
 ): Promise<Membership> {
   let cancel: Cancel = () => {};
-  const call = runtime.calls.open<Membership>("membership", options, {
+  const call = context.calls.open<Membership>("membership", options, {
     // With a log, the membership is only on its way to the disk.
-    expired: () => (runtime.coreStatus().lastIndex > 0n ? undefined : waitsForLeader(runtime.term)),
+    expired: () => (context.coreStatus().lastIndex > 0n ? undefined : waitsForLeader(context.term)),
     outcome: () => "the group may have been created",
     ended: () => cancel(),
   });
-  cancel = runtime.events.on("membership", ({ membership }) => {
+  cancel = context.events.on("membership", ({ membership }) => {
     try {
       call.resolve(requireSame(membership, wanted));
     } catch (error) {

@@ -3,9 +3,11 @@
 
 import type { NodeId } from "../../core/types.js";
 import { RaftNodeError } from "../errors.js";
+import type { NodeContext } from "../node-context.js";
 import { notLeader } from "../requests/request-errors.js";
-import { mostUpToDate, transferLeadership } from "../requests/transfer.js";
-import type { Runtime } from "../runtime.js";
+import type { Requests } from "../requests/requests.js";
+import { mostUpToDate, type TransferContext, transferLeadership } from "../requests/transfer.js";
+import type { NodeSettings } from "../settings.js";
 import { isVoter, type Membership } from "./membership.js";
 import {
   checkMembershipChange,
@@ -15,65 +17,77 @@ import {
   votersAfter,
 } from "./membership-change.js";
 
+export interface MembershipRequestContext extends TransferContext, Pick<NodeContext, "clock" | "logger"> {
+  readonly requests: Pick<Requests, "confChanges" | "reads" | "transfers">;
+  readonly settings: Pick<NodeSettings, "electionTimeoutMs" | "limits" | "randomInt">;
+  addressProblem(address: string): string | undefined;
+  hasAppliedInTerm(): boolean;
+  /** @throws RaftNodeError unless this node runs and leads */
+  requireLeading(): this;
+}
+
 type OptionsWithDeadline = MembershipOptions & { readonly deadlineMs: number };
 
 /** @throws as `RaftNode.changeMembership` */
 export async function changeMembership(
-  runtime: Runtime,
+  context: MembershipRequestContext,
   change: MembershipChange,
   options: MembershipOptions | undefined,
 ): Promise<Membership> {
-  checkChange(runtime, change, options);
-  const begunMs = runtime.clock.nowMs();
-  await knowEarlierChanges(runtime, options);
+  checkChange(context, change, options);
+  const begunMs = context.clock.nowMs();
+  await knowEarlierChanges(context, options);
   if (options?.handOver === true) {
-    const voters = votersAfter(change, checkChange(runtime, change, options));
-    await transferBeforeRemoval(runtime, voters, remaining(runtime, options, begunMs));
+    const voters = votersAfter(change, checkChange(context, change, options));
+    await transferBeforeRemoval(context, voters, remaining(context, options, begunMs));
   }
   // After the last wait: a member may have fallen silent meanwhile, which is why handovers fail.
-  const membership = checkChange(runtime, change, options);
-  const { requests, settings } = runtime;
+  const membership = checkChange(context, change, options);
+  const { requests, settings } = context;
   // 16 random bytes: no two requests have the same.
   const requestId = Uint8Array.from({ length: 16 }, () => settings.randomInt(0, 256));
   const encoded = encodeMembershipChange(change, membership, requestId);
-  return requests.confChanges.submit(encoded, true, remaining(runtime, options, begunMs));
+  return requests.confChanges.submit(encoded, true, remaining(context, options, begunMs));
 }
 
 /** Changes what is missing; when nothing is, answers with the membership as it is. */
 export async function changeWhatIsMissing(
-  runtime: Runtime,
+  context: MembershipRequestContext,
   missing: (membership: Membership) => MembershipChange,
   options: MembershipOptions | undefined,
 ): Promise<Membership> {
-  const begunMs = runtime.requireLeading().clock.nowMs();
-  await knowEarlierChanges(runtime, options);
-  const { membership } = runtime.requireLeading().peers;
+  const begunMs = context.requireLeading().clock.nowMs();
+  await knowEarlierChanges(context, options);
+  const { membership } = context.requireLeading().peers;
   const steps = missing(membership);
   return steps.length === 0
     ? membership
-    : changeMembership(runtime, steps, remaining(runtime, options, begunMs));
+    : changeMembership(context, steps, remaining(context, options, begunMs));
 }
 
 /** A new leader cannot know whether another change is under way before it has applied an entry of its own term. */
-async function knowEarlierChanges(runtime: Runtime, options: MembershipOptions | undefined): Promise<void> {
-  if (!runtime.hasAppliedInTerm()) await runtime.requests.reads.submit(options);
+async function knowEarlierChanges(
+  context: MembershipRequestContext,
+  options: MembershipOptions | undefined,
+): Promise<void> {
+  if (!context.hasAppliedInTerm()) await context.requests.reads.submit(options);
 }
 
 /** The membership that the change was checked against. @throws RaftNodeError `membershipRefused`, `notLeader` */
 function checkChange(
-  runtime: Runtime,
+  context: MembershipRequestContext,
   change: MembershipChange,
   options: MembershipOptions | undefined,
 ): Membership {
-  const { peers, settings } = runtime.requireLeading();
+  const { peers, settings } = context.requireLeading();
   const { membership } = peers;
-  const { progress = [], lastIndex } = runtime.coreStatus();
+  const { progress = [], lastIndex } = context.coreStatus();
   checkMembershipChange(change, {
     membership,
     progress,
     lastIndex,
     isActive: (id) => peers.isActive(id),
-    addressProblem: (address) => runtime.addressProblem(address),
+    addressProblem: (address) => context.addressProblem(address),
     maxLagEntries: settings.limits.maxPromoteLagEntries,
     force: options?.force === true,
   });
@@ -82,14 +96,14 @@ function checkChange(
 
 /** @throws RaftNodeError `notLeader` when another of these voters leads now */
 async function transferBeforeRemoval(
-  runtime: Runtime,
+  context: MembershipRequestContext,
   voters: ReadonlySet<NodeId>,
   options: OptionsWithDeadline,
 ): Promise<void> {
-  const { peers, logger, settings } = runtime;
-  const { id: self } = runtime.options;
+  const { peers, logger, settings } = context;
+  const { id: self } = context.options;
   if (voters.has(self)) return;
-  const { progress = [], firstIndex } = runtime.coreStatus();
+  const { progress = [], firstIndex } = context.coreStatus();
   const candidates = progress.filter(
     ({ id }) => voters.has(id) && isVoter(peers.membership, id) && peers.isActive(id),
   );
@@ -97,11 +111,11 @@ async function transferBeforeRemoval(
   if (successor === undefined) return;
   try {
     const deadlineMs = Math.min(options.deadlineMs, settings.electionTimeoutMs);
-    await transferLeadership(runtime, successor, { ...options, deadlineMs });
+    await transferLeadership(context, successor, { ...options, deadlineMs });
   } catch (error) {
     logger.warn({ error }, "leadership was not transferred before this node leaves the group");
   }
-  if (!runtime.isLeader) throw notLeader(runtime.leaderId);
+  if (!context.isLeader) throw notLeader(context.leaderId);
 }
 
 /**
@@ -109,7 +123,7 @@ async function transferBeforeRemoval(
  * @throws RaftNodeError `deadlineExceeded`: nothing is left
  */
 function remaining(
-  { clock, settings }: Runtime,
+  { clock, settings }: MembershipRequestContext,
   options: MembershipOptions = {},
   begunMs: number,
 ): OptionsWithDeadline {

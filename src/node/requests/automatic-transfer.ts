@@ -16,7 +16,7 @@ const RETRY_MS = 10_000;
 
 export type TransferReason = ImpairmentKind | "outOfSpace";
 
-export interface TransferContext extends Pick<NodeContext, "clock" | "isLeader" | "logger"> {
+export interface AutomaticTransferContext extends Pick<NodeContext, "clock" | "isLeader" | "logger"> {
   readonly isAsleep: boolean;
   readonly ledForMs: number;
   readonly options: { readonly id: NodeId };
@@ -29,7 +29,7 @@ export class AutomaticTransfer {
   #notBeforeMs = 0;
 
   constructor(
-    private readonly context: TransferContext,
+    private readonly context: AutomaticTransferContext,
     private readonly transfers: Transfers,
   ) {}
 

@@ -6,10 +6,10 @@ import type { ProgressStatus, Status } from "../../core/status.js";
 import type { LogIndex, NodeId } from "../../core/types.js";
 import { type Message, MessageType } from "../../gen/eraftpb_pb.js";
 import { RaftNodeError } from "../errors.js";
+import type { EventHub } from "../events.js";
 import { isVoter } from "../membership/membership.js";
 import type { Peers } from "../membership/peers.js";
 import type { NodeContext } from "../node-context.js";
-import type { Runtime } from "../runtime.js";
 import type { Call, CallOptions } from "./calls.js";
 import { notLeader } from "./request-errors.js";
 
@@ -148,15 +148,23 @@ export function mostUpToDate(
   return best?.id;
 }
 
+export interface TransferContext extends Pick<NodeContext, "isLeader" | "leaderId"> {
+  readonly events: Pick<EventHub, "emit">;
+  readonly options: { readonly id: NodeId };
+  readonly peers: Pick<Peers, "hasRoom" | "isActive" | "membership">;
+  readonly requests: { readonly transfers: Transfers };
+  coreStatus(): Status;
+}
+
 /** @param to default: the one that has most of the log; followers have to name one @throws as `RaftNode.transferLeadership` */
 export async function transferLeadership(
-  runtime: Runtime,
+  context: TransferContext,
   to: NodeId | undefined,
   options: CallOptions | undefined,
 ): Promise<NodeId> {
-  const { peers, requests, leaderId } = runtime;
-  if (to === undefined && !runtime.isLeader) throw notLeader(leaderId);
-  const target = to ?? mostUpToDate(runtime.coreStatus(), runtime.options.id, peers);
+  const { peers, requests, leaderId } = context;
+  if (to === undefined && !context.isLeader) throw notLeader(leaderId);
+  const target = to ?? mostUpToDate(context.coreStatus(), context.options.id, peers);
   if (target === undefined) {
     throw new RaftNodeError("invalidArgument", "there is no other voter that could lead");
   }
@@ -164,6 +172,6 @@ export async function transferLeadership(
     throw new RaftNodeError("invalidArgument", `node ${target} is not a voter and cannot lead`);
   }
   if (leaderId === target) return target;
-  if (runtime.isLeader && !requests.transfers.underWay) runtime.events.emit("transfer", { to: target });
+  if (context.isLeader && !requests.transfers.underWay) context.events.emit("transfer", { to: target });
   return requests.transfers.submit(target, options);
 }
