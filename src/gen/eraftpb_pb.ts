@@ -152,6 +152,7 @@ export type Message = Message$1<"eraftpb.Message"> & {
 
   /**
    * MsgAppend: the entry before `entries`. Responses: the last index acknowledged or rejected.
+   * raft-node, MsgHeartbeat: if not 0, the leader's commit index, which invites a removed member back.
    *
    * @generated from field: uint64 index = 6;
    */
@@ -163,6 +164,8 @@ export type Message = Message$1<"eraftpb.Message"> & {
   entries: Entry[];
 
   /**
+   * raft-node, responses to appends and heartbeats: the applied index instead, while the sender restores a snapshot.
+   *
    * @generated from field: uint64 commit = 8;
    */
   commit: bigint;
@@ -192,6 +195,10 @@ export type Message = Message$1<"eraftpb.Message"> & {
   rejectHint: bigint;
 
   /**
+   * Votes: "CampaignTransfer" in a leadership transfer. Heartbeats and their responses: a read token of 8 bytes.
+   * raft-node: any other length is a signal, named by its first byte (docs/foreign-members.md). MsgAppendResponse: 1, commits may be
+   * announced later. MsgHeartbeat: 2, sleep. MsgHeartbeatResponse: 1, able to sleep; 3, asleep; 4, wake up; 5 and 6, bootstrap id.
+   *
    * @generated from field: bytes context = 12;
    */
   context: Uint8Array;
@@ -212,6 +219,7 @@ export type Message = Message$1<"eraftpb.Message"> & {
 
   /**
    * Votes: the election priority of the candidate.
+   * raft-node, responses to appends and heartbeats: 1 if the sender should not be made leader.
    *
    * @generated from field: int64 priority = 16;
    */

@@ -4,17 +4,19 @@
 import { expect, test } from "vitest";
 import { newMessage } from "../../src/core/messages.js";
 import { MessageType } from "../../src/gen/eraftpb_pb.js";
-import { markDeferrable } from "../../src/node/loop/commit-notices.js";
-import { markOutOfSpace, markRestoring, readOutOfSpaceMark } from "../../src/node/requests/transfer.js";
 import {
+  acceptsLeadership,
   encodeAsleep,
   encodeSleepRequest,
+  markDeclinesLeadership,
+  markDeferrable,
+  markRestoring,
   READY,
   readAsleep,
   readSleepRequest,
   says,
   WAKE_UP,
-} from "../../src/node/sleep/marks.js";
+} from "../../src/node/signals.js";
 
 const { MsgAppendResponse, MsgHeartbeat, MsgHeartbeatResponse } = MessageType;
 const hex = (bytes: Uint8Array) => Buffer.from(bytes).toString("hex");
@@ -40,11 +42,11 @@ test("in answers to a leader: that commits may be told later, and that there is 
   const answers = Object.values(MessageType).flatMap((type) => {
     if (typeof type !== "number") return [];
     const message = newMessage(type, 1n, { commit: 9n });
-    for (const tell of [markDeferrable, markOutOfSpace]) tell([message]);
+    for (const tell of [markDeferrable, markDeclinesLeadership]) tell([message]);
     markRestoring([message], 7n);
     const { context, priority, commit } = message;
     const isTold = context.length > 0 || priority > 0n || commit !== 9n;
-    return isTold ? [[type, hex(context), priority, commit, readOutOfSpaceMark(message)]] : [];
+    return isTold ? [[type, hex(context), priority, commit, acceptsLeadership(message)]] : [];
   });
   expect(answers).toEqual([
     [MsgAppendResponse, "01", 1n, 7n, false],

@@ -9,9 +9,8 @@
 import type { NodeId } from "../../core/types.js";
 import { type Message, MessageType } from "../../gen/eraftpb_pb.js";
 import type { Cancel, Clock } from "../ports.js";
+import { isMarkedDeferrable } from "../signals.js";
 
-/** In the context of a MsgAppendResponse, which Raft leaves empty: commits may be told later. */
-const DEFERRABLE = Uint8Array.of(1);
 /** How long a notice waits at most: a little longer than it usually takes until the next heartbeat. */
 export const COMMIT_NOTICE_DELAY_MS = 150;
 
@@ -43,9 +42,10 @@ export class CommitNotices {
   }
 
   /** A message from a peer: an acknowledgement says whether the peer has time, and a read never has. */
-  onReceived({ msgType, from, context }: Message): void {
+  onReceived(message: Message): void {
+    const { msgType, from } = message;
     if (msgType !== MessageType.MsgAppendResponse && msgType !== MessageType.MsgReadIndex) return;
-    if (msgType === MessageType.MsgAppendResponse && isMarkedDeferrable(context)) {
+    if (isMarkedDeferrable(message)) {
       this.#deferrable.add(from);
       return;
     }
@@ -147,17 +147,6 @@ export class CommitNotices {
       if (nextMs !== Number.POSITIVE_INFINITY) this.#watch(nextMs);
     });
   }
-}
-
-/** Has acknowledgements say that this node has time. */
-export function markDeferrable(messages: readonly Message[]): void {
-  for (const message of messages) {
-    if (message.msgType === MessageType.MsgAppendResponse) message.context = DEFERRABLE;
-  }
-}
-
-function isMarkedDeferrable(context: Uint8Array): boolean {
-  return context.length === 1 && context[0] === DEFERRABLE[0];
 }
 
 function isNotice({ msgType, entries }: Message): boolean {

@@ -8,7 +8,7 @@ import type { Peers } from "../membership/peers.js";
 import { asksForVote } from "../message-kinds.js";
 import type { NodeContext } from "../node-context.js";
 import type { Reads } from "../requests/reads.js";
-import { readOutOfSpaceMark } from "../requests/transfer.js";
+import { acceptsLeadership } from "../signals.js";
 import { isComplete } from "../snapshots/snapshot-bodies.js";
 
 /** A leader repeats what is ignored with its heartbeats, until an operator has solved the problem. */
@@ -47,7 +47,7 @@ export class MessageGate {
     const { msgType, from } = message;
     // Requests that are passed on name the node that asked, not the one that sent them.
     if (message.term !== 0n && msgType !== MessageType.MsgTransferLeader) peers.recordContact(from);
-    const hasRoom = readOutOfSpaceMark(message);
+    const hasRoom = acceptsLeadership(message);
     if (hasRoom !== undefined) peers.spaceReported(from, hasRoom);
     if (message.snapshot !== undefined && !isComplete(message.snapshot)) {
       const remedy =

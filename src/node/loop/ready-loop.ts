@@ -8,9 +8,9 @@ import type { NodeId, SoftState, Term } from "../../core/types.js";
 import type { NodeContext } from "../node-context.js";
 import type { DurableLog, HardState, Message, PeerTransport, Snapshot } from "../ports.js";
 import type { Reads } from "../requests/reads.js";
-import { markOutOfSpace, markRestoring } from "../requests/transfer.js";
+import { markDeclinesLeadership, markDeferrable, markRestoring } from "../signals.js";
 import type { Applier } from "./applier.js";
-import { CommitNotices, markDeferrable } from "./commit-notices.js";
+import { CommitNotices } from "./commit-notices.js";
 import type { SlownessMonitor } from "./slowness-monitor.js";
 
 export interface ReadyLoopParts {
@@ -197,7 +197,7 @@ export class ReadyLoop {
     this.context.metrics.count("messagesSent", messages.length);
     const { log } = this.parts.node.raft;
     if (log.isRestoring) markRestoring(messages, log.applied);
-    if (!this.parts.isEligibleAsLeader()) markOutOfSpace(messages);
+    if (!this.parts.isEligibleAsLeader()) markDeclinesLeadership(messages);
     this.parts.mark(messages);
     this.parts.transport.send(messages);
   }

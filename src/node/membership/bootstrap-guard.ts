@@ -9,7 +9,7 @@ import { BootstrapMismatch } from "../errors.js";
 import { asksForVote, isLeaderMessage, termNotice } from "../message-kinds.js";
 import type { NodeContext } from "../node-context.js";
 import type { DurableLog, PeerTransport } from "../ports.js";
-import { INTRODUCTION, INTRODUCTION_RESPONSE, says } from "../sleep/marks.js";
+import { INTRODUCTION, INTRODUCTION_RESPONSE, says } from "../signals.js";
 import { descriptorOf } from "../snapshots/snapshot-bodies.js";
 import {
   type BootstrapId,

@@ -4,7 +4,6 @@
 import type { RawNode } from "../../core/raw-node.js";
 import type { ProgressStatus, Status } from "../../core/status.js";
 import type { LogIndex, NodeId } from "../../core/types.js";
-import { type Message, MessageType } from "../../gen/eraftpb_pb.js";
 import { RaftNodeError } from "../errors.js";
 import type { EventHub } from "../events.js";
 import { isVoter } from "../membership/membership.js";
@@ -102,27 +101,6 @@ export function canTakeOver(
   firstIndex: LogIndex,
 ): boolean {
   return state === "Replicate" && committedIndex + 1n >= firstIndex;
-}
-
-/** What `canTakeOver` relies on: until a snapshot is restored, the leader hears of no commit beyond what is applied. */
-export function markRestoring(messages: readonly Message[], applied: LogIndex): void {
-  for (const message of messages) if (answersLeader(message)) message.commit = applied;
-}
-
-/** In the answers of a member to its leader, where Raft leaves it 0: as a leader it would refuse writes for want of space, or soon stop. */
-const OUT_OF_SPACE = 1n;
-
-export function markOutOfSpace(messages: readonly Message[]): void {
-  for (const message of messages) if (answersLeader(message)) message.priority = OUT_OF_SPACE;
-}
-
-/** Undefined: this message does not tell. */
-export function readOutOfSpaceMark(message: Message): boolean | undefined {
-  return answersLeader(message) ? message.priority !== OUT_OF_SPACE : undefined;
-}
-
-function answersLeader({ msgType }: Message): boolean {
-  return msgType === MessageType.MsgAppendResponse || msgType === MessageType.MsgHeartbeatResponse;
 }
 
 /**

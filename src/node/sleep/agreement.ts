@@ -6,7 +6,7 @@ import type { RawNode } from "../../core/raw-node.js";
 import type { NodeId } from "../../core/types.js";
 import type { Message } from "../../gen/eraftpb_pb.js";
 import type { PeerLiveness } from "../ports.js";
-import { encodeSleepRequest, READY, readAsleep, says } from "./marks.js";
+import { encodeSleepRequest, READY, readAsleep, says } from "../signals.js";
 
 export interface AgreementParts {
   readonly id: NodeId;

@@ -17,8 +17,8 @@ import type { Ticker } from "../loop/ticker.js";
 import type { Peers } from "../membership/peers.js";
 import type { NodeContext } from "../node-context.js";
 import type { Cancel, PeerLiveness } from "../ports.js";
+import { confirmsRead, encodeAsleep, READY, readSleepRequest, says, WAKE_UP } from "../signals.js";
 import { Agreement } from "./agreement.js";
-import { confirmsRead, encodeAsleep, READY, readSleepRequest, says, WAKE_UP } from "./marks.js";
 
 export interface SleepParts {
   readonly id: NodeId;

@@ -6,11 +6,8 @@ import { describe, expect, test } from "vitest";
 import { newMessage, newNormalEntry } from "../../../src/core/messages.js";
 import { maxOf, minOf } from "../../../src/core/types.js";
 import { type Message, MessageType } from "../../../src/gen/eraftpb_pb.js";
-import {
-  COMMIT_NOTICE_DELAY_MS,
-  CommitNotices,
-  markDeferrable,
-} from "../../../src/node/loop/commit-notices.js";
+import { COMMIT_NOTICE_DELAY_MS, CommitNotices } from "../../../src/node/loop/commit-notices.js";
+import { markDeferrable } from "../../../src/node/signals.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { Group, TICK_MS } from "../../support/node-harness.js";
 import { bytesOf } from "../../support/node-machine.js";

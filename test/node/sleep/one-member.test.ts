@@ -13,7 +13,7 @@ import {
   READY,
   readSleepRequest,
   WAKE_UP,
-} from "../../../src/node/sleep/marks.js";
+} from "../../../src/node/signals.js";
 import { Sleep } from "../../../src/node/sleep/sleep.js";
 import { ManualClock } from "../../support/node-clock.js";
 import { ELECTION_MS } from "../../support/node-harness.js";
