@@ -242,13 +242,13 @@ const DIRECTED_THEMES = {
   // Leaders that die, and leaders that only look dead to their followers while they serve reads by their lease.
   "fast failovers": {
     faults: ["rejectingFirewall", "crash"],
-    needs: { ...LONG_LEASES, voters: 3, thinkMs: 40, calmMs: 1_500, safetyMs: 20_000 },
+    needs: { ...LONG_LEASES, voters: 3, thinkMs: 40, calmMs: 1_000, safetyMs: 8_000 },
     raft: { ...LEASES, preVote: true },
   },
   // One member after the other loses its state, and has no snapshot of its own.
   "fetched states": {
     faults: ["lostStateAndSnapshot", "crash", "isolatedLeader", "transfer"],
-    needs: { voters: 3, thinkMs: 100, calmMs: 600, compaction: SHORT_LOG, safetyMs: 20_000, restores: 0 },
+    needs: { voters: 3, thinkMs: 100, calmMs: 600, compaction: SHORT_LOG, safetyMs: 8_000, restores: 0 },
   },
   "late logs": { faults: ["lateLog"], needs: LATE_DISKS },
   "late states": { faults: ["lateState"], needs: LATE_DISKS },
