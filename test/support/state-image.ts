@@ -70,8 +70,10 @@ function fieldsOf(holder: object): Field[] {
   }
   if (holder instanceof Set) return [...holder].map((element, position) => [`{${position}}`, element]);
   const open: Field[] = Object.entries(holder);
-  const hidden = mayHide(holder) ? privateFields(holder).filter(([name]) => !DERIVED.has(name)) : [];
-  return [...open, ...hidden].sort(([one], [other]) => (one < other ? -1 : one > other ? 1 : 0));
+  const hidden = mayHide(holder) ? privateFields(holder) : [];
+  return [...open, ...hidden]
+    .filter(([name]) => !DERIVED.has(name))
+    .sort(([one], [other]) => (one < other ? -1 : one > other ? 1 : 0));
 }
 
 const hiding = new Map<object, boolean>();
