@@ -1,7 +1,7 @@
-// One sentence of a contract that can be shown, for any test runner.
+// One test of a contract, independent of any test runner.
 
 /**
- * `run` resolves when the case holds and rejects with what was wrong. For a runner:
+ * `run` resolves if the case passes, and rejects with the failed assertion. Register the cases with your test runner:
  * `for (const { name, run } of storageContract(make)) test(name, run)`.
  */
 export interface ContractCase {

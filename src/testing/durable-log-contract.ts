@@ -1,5 +1,5 @@
-// What every DurableLog must do for a RaftNode: all that the core asks of a storage, through the log's own writes, and
-// what the runtime relies on when it sends acknowledgements.
+// Tests that every DurableLog must pass: the Storage contract, plus the durability and ordering that the runtime relies on when it
+// sends acknowledgements.
 
 import assert from "node:assert/strict";
 import { create, equals } from "@bufbuild/protobuf";
@@ -11,18 +11,18 @@ import { type StorageUnderTest, storageContract } from "./storage-contract.js";
 
 export interface DurableLogUnderTest {
   readonly log: DurableLog;
-  /** Closes the log and opens it again; absent for a log that forgets. */
+  /** Closes and reopens the log. Omit it if the log is not persistent. */
   readonly reopen?: (() => Promise<DurableLogUnderTest>) | undefined;
 }
 
-/** `make` returns a blank log that holds no membership yet: first index 1, last index 0. */
+/** Returns the test cases for a `DurableLog`. `make` must return an empty log without a membership: first index 1, last index 0. */
 export function durableLogContract(make: () => Promise<DurableLogUnderTest>): readonly ContractCase[] {
   const cases: ContractCase[] = [...storageContract(async () => asStorage(await make()))];
   const add = (name: string, run: (opened: DurableLogUnderTest) => Promise<void>): void => {
     cases.push({ name, run: async () => run(await make()) });
   };
 
-  add("appended entries can be read at once and in order, before they are on disk", async ({ log }) => {
+  add("appended entries are readable immediately, before they are durable", async ({ log }) => {
     const writes = [1, 2, 3, 4].map((index) => log.append(writeOf([entry(index, 1)])));
     assert.equal(log.storage.lastIndex(), 4n);
     assert.equal(log.storage.term(4n), 1n);
@@ -43,7 +43,7 @@ export function durableLogContract(make: () => Promise<DurableLogUnderTest>): re
     );
   });
 
-  add("a write is atomic: hard state, snapshot and entries are found together", async (opened) => {
+  add("a write is atomic: hard state, snapshot and entries are stored together", async (opened) => {
     const confState = newConfState({ voters: [1n, 2n, 3n] });
     await opened.log.append({
       snapshot: newSnapshot(7n, 2n, confState),
@@ -62,7 +62,7 @@ export function durableLogContract(make: () => Promise<DurableLogUnderTest>): re
     if (opened.reopen !== undefined) check(await opened.reopen());
   });
 
-  add("a write without fsync is on disk with the next one that has it", async (opened) => {
+  add("a write without fsync becomes durable with the next fsync", async (opened) => {
     const { log } = opened;
     const lazy = log.append({ ...writeOf([]), hardState: newHardState(4n, 0n, 0n), mustSync: false });
     await log.append(writeOf([entry(1, 4)]));
@@ -72,7 +72,7 @@ export function durableLogContract(make: () => Promise<DurableLogUnderTest>): re
     assert.equal(again.storage.lastIndex(), 1n);
   });
 
-  add("the membership that was saved last is found again, with its index and addresses", async (opened) => {
+  add("the last saved membership is returned with its index and addresses", async (opened) => {
     const record = create(MembershipRecordSchema, {
       confState: newConfState({ voters: [1n, 2n], learners: [3n] }),
       index: 5n,

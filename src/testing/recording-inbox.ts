@@ -1,18 +1,19 @@
-// A runtime that only notes what a transport tells it.
+// A PeerInbox that records what a transport delivers and reports.
 
 import type { NodeId } from "../core/types.js";
 import type { Message, PeerInbox } from "../node/ports.js";
 
 const DEFAULT_TIMEOUT_MS = 20_000;
 
+/** Stands in for a node in tests of a transport. */
 export class RecordingInbox implements PeerInbox {
-  /** Everything that arrived, in order. */
+  /** Every message that arrived, in order. */
   readonly stepped: Message[] = [];
-  /** How many messages each call of `step` brought. */
+  /** The number of messages in each call of `step`. */
   readonly batches: number[] = [];
   readonly unreachable: NodeId[] = [];
   readonly snapshotReports: { readonly id: NodeId; readonly delivered: boolean }[] = [];
-  /** Thrown by `step` while it is set. */
+  /** While this is set, `step` throws it. */
   refusal: Error | undefined;
   admitted: (from: NodeId) => boolean = () => true;
   isClosed = false;
@@ -42,8 +43,8 @@ export class RecordingInbox implements PeerInbox {
   }
 
   /**
-   * Resolves when `condition` holds; it is looked at whenever something was noted.
-   * @throws Error naming what was noted instead, after `timeoutMs`.
+   * Resolves when `condition` holds. It is checked after every recorded event.
+   * @throws Error after `timeoutMs`, with a summary of the recorded events.
    */
   async until(condition: (inbox: RecordingInbox) => boolean, timeoutMs = DEFAULT_TIMEOUT_MS): Promise<void> {
     let expired = false;
@@ -53,7 +54,7 @@ export class RecordingInbox implements PeerInbox {
     }, timeoutMs);
     try {
       while (!condition(this)) {
-        if (expired) throw new Error(`not within ${timeoutMs} ms; so far: ${this.#summary()}`);
+        if (expired) throw new Error(`timed out after ${timeoutMs} ms; recorded: ${this.#summary()}`);
         await new Promise<void>((resolve) => this.#waiters.add(resolve));
       }
     } finally {

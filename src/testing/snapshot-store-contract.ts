@@ -1,5 +1,5 @@
-// What every SnapshotStore must do for a RaftNode: a name stands for a whole body, transfers go on where they broke
-// off, and what a reader holds stays. Checksums are the store's own: bodies go from one store to another.
+// Tests that every SnapshotStore must pass: an id always refers to a complete body, interrupted transfers resume, and open readers
+// keep working. The store chooses its checksum, so received snapshots come from another instance of the same store.
 
 import assert from "node:assert/strict";
 import { create, fromBinary } from "@bufbuild/protobuf";
@@ -16,22 +16,22 @@ import type { ContractCase } from "./contract-case.js";
 
 export interface SnapshotStoreUnderTest {
   readonly store: SnapshotStore;
-  /** Lets go of the store and opens it again; absent for a store that forgets. */
+  /** Closes and reopens the store. Omit it if the store is not persistent. */
   readonly reopen?: (() => Promise<SnapshotStoreUnderTest>) | undefined;
 }
 
 const BODY = Uint8Array.from({ length: 10_000 }, (_, at) => (at * 31) & 0xff);
 
-/** `make` returns a blank store, another one with every call. */
+/** Returns the test cases for a `SnapshotStore`. `make` must return a new, empty store on every call. */
 export function snapshotStoreContract(make: () => Promise<SnapshotStoreUnderTest>): readonly ContractCase[] {
   const cases: ContractCase[] = [];
   const add = (name: string, run: (opened: SnapshotStoreUnderTest) => Promise<void>): void => {
     cases.push({ name, run: async () => run(await make()) });
   };
-  /** What another node has made. */
+  /** Creates a snapshot in another node's store. */
   const sent = async (body = BODY, index = 9): Promise<Snapshot> => makeIn((await make()).store, index, body);
 
-  add("a blank store has no snapshot", async ({ store }) => {
+  add("an empty store has no snapshot", async ({ store }) => {
     assert.equal(store.latest(), undefined);
     await assert.rejects(store.openRead("1-1-none"));
   });
@@ -56,7 +56,7 @@ export function snapshotStoreContract(make: () => Promise<SnapshotStoreUnderTest
     },
   );
 
-  add("an empty body is a body", async ({ store }) => {
+  add("a snapshot can have an empty body", async ({ store }) => {
     const snapshot = await makeIn(store, 7, new Uint8Array(0));
     assert.deepEqual(await readAll(store, snapshot), Buffer.alloc(0));
   });
@@ -73,18 +73,21 @@ export function snapshotStoreContract(make: () => Promise<SnapshotStoreUnderTest
     assert.deepEqual(await readAll(store, before), Buffer.from(BODY));
   });
 
-  add("a newer snapshot replaces an older one, which stays while it is read", async ({ store }) => {
-    const older = await makeIn(store, 7, BODY);
-    const reader = await store.openRead(descriptorOf(older).snapshotId);
-    const begun = await reader.read(0, 10);
-    const newer = await makeIn(store, 8, BODY.subarray(1));
-    assert.deepEqual(store.latest(), newer);
-    const rest = await reader.read(10, BODY.length);
-    assert.deepEqual(Buffer.concat([begun, rest]), Buffer.from(BODY));
-    await reader.close();
-    await assert.rejects(store.openRead(descriptorOf(older).snapshotId));
-    assert.deepEqual(await readAll(store, newer), Buffer.from(BODY.subarray(1)));
-  });
+  add(
+    "a newer snapshot replaces an older one, which stays readable until its reader is closed",
+    async ({ store }) => {
+      const older = await makeIn(store, 7, BODY);
+      const reader = await store.openRead(descriptorOf(older).snapshotId);
+      const begun = await reader.read(0, 10);
+      const newer = await makeIn(store, 8, BODY.subarray(1));
+      assert.deepEqual(store.latest(), newer);
+      const rest = await reader.read(10, BODY.length);
+      assert.deepEqual(Buffer.concat([begun, rest]), Buffer.from(BODY));
+      await reader.close();
+      await assert.rejects(store.openRead(descriptorOf(older).snapshotId));
+      assert.deepEqual(await readAll(store, newer), Buffer.from(BODY.subarray(1)));
+    },
+  );
 
   add("a received snapshot is the latest once it is installed, and not before", async (opened) => {
     const { store } = opened;
@@ -149,25 +152,22 @@ export function snapshotStoreContract(make: () => Promise<SnapshotStoreUnderTest
     },
   );
 
-  add(
-    "a body that is incomplete, or has another checksum than announced, is refused and deleted",
-    async ({ store }) => {
-      const snapshot = await sent();
-      const other = Uint8Array.from(BODY, (byte, at) => (at === 5_000 ? byte ^ 1 : byte));
-      for (const body of [BODY.subarray(0, 9_999), other]) {
-        const receiver = await store.receive(descriptorOf(snapshot));
-        assert.equal(receiver.receivedBytes, 0);
-        await receiver.write(0, body);
-        await assert.rejects(receiver.finish());
-        await assert.rejects(store.install(snapshot));
-      }
-      await receiveIn(store, snapshot, BODY);
-      await store.install(snapshot);
-      assert.deepEqual(await readAll(store, snapshot), Buffer.from(BODY));
-    },
-  );
+  add("a body that is incomplete, or has the wrong checksum, is refused and deleted", async ({ store }) => {
+    const snapshot = await sent();
+    const other = Uint8Array.from(BODY, (byte, at) => (at === 5_000 ? byte ^ 1 : byte));
+    for (const body of [BODY.subarray(0, 9_999), other]) {
+      const receiver = await store.receive(descriptorOf(snapshot));
+      assert.equal(receiver.receivedBytes, 0);
+      await receiver.write(0, body);
+      await assert.rejects(receiver.finish());
+      await assert.rejects(store.install(snapshot));
+    }
+    await receiveIn(store, snapshot, BODY);
+    await store.install(snapshot);
+    assert.deepEqual(await readAll(store, snapshot), Buffer.from(BODY));
+  });
 
-  add("what was never received cannot be installed", async ({ store }) => {
+  add("a snapshot that was never received cannot be installed", async ({ store }) => {
     const own = await makeIn(store, 7, BODY);
     await assert.rejects(store.install(await sent()));
     assert.deepEqual(store.latest(), own);
@@ -181,7 +181,7 @@ export function snapshotStoreContract(make: () => Promise<SnapshotStoreUnderTest
     assert.deepEqual(store.latest(), own);
   });
 
-  add("snapshots are there after a restart, also one that was received but not installed", async (opened) => {
+  add("snapshots survive a restart, including one that was received but not installed", async (opened) => {
     if (opened.reopen === undefined) return;
     const snapshot = await sent();
     await makeIn(opened.store, 7, BODY.subarray(1));
@@ -214,7 +214,7 @@ async function refused(receiver: SnapshotReceiver, offset: number, data: Uint8Ar
   await assert.rejects(receiver.write(offset, data));
 }
 
-/** In pieces, as a transfer and a restore read it. */
+/** Reads in chunks, as transfers and restores do. */
 async function readAll(store: SnapshotStore, snapshot: Snapshot): Promise<Buffer> {
   const reader: SnapshotReader = await store.openRead(descriptorOf(snapshot).snapshotId);
   const chunks: Uint8Array[] = [];
@@ -222,7 +222,7 @@ async function readAll(store: SnapshotStore, snapshot: Snapshot): Promise<Buffer
   for (;;) {
     const chunk = await reader.read(offset, 1_024);
     if (chunk.length === 0) break;
-    assert.ok(chunk.length <= 1_024, "a reader gave more than it was asked for");
+    assert.ok(chunk.length <= 1_024, "a reader returned more bytes than requested");
     chunks.push(chunk.slice());
     offset += chunk.length;
   }

@@ -1,5 +1,4 @@
-// What every Storage must do, as cases that any test runner can run: one list for the project's own storages and for
-// those of embedders. A case fails by throwing.
+// Tests that every Storage must pass, whether it is built in or custom.
 
 import assert from "node:assert/strict";
 import { StorageError, type StorageErrorCode } from "../core/errors.js";
@@ -8,30 +7,30 @@ import { entrySize, newConfState, newEntry, newNormalEntry } from "../core/messa
 import { type ConfState, type Entry, EntryType } from "../gen/eraftpb_pb.js";
 import type { ContractCase } from "./contract-case.js";
 
-/** A storage, and the writes that an embedder makes on behalf of a Ready. Each resolves when the core may read on. */
+/** A storage, and the writes that an embedder makes for a `Ready`. Each write resolves once its data is readable. */
 export interface StorageUnderTest {
   readonly storage: Storage;
-  /** Replaces everything from the first entry's index on. */
+  /** Appends the entries, replacing any existing entries at or after the first one's index. */
   append(entries: readonly Entry[]): Promise<void>;
-  /** Makes this the commit index, in term 1. */
+  /** Stores a hard state with this commit index and term 1. */
   commitTo(index: bigint): Promise<void>;
   compact(index: bigint): Promise<void>;
-  /** Replaces the log by a snapshot. */
+  /** Replaces the log with a snapshot. */
   applySnapshot(index: bigint, term: bigint, confState: ConfState): Promise<void>;
-  /** Closes and opens again whatever is behind it; absent for a storage that forgets. */
+  /** Closes and reopens the storage. Omit it if the storage is not persistent. */
   reopen?(): Promise<StorageUnderTest>;
 }
 
 const NOW: GetEntriesContext = { canAsync: false, purpose: "other" };
 const EVERYTHING = Number.POSITIVE_INFINITY;
 
-/** `make` returns a blank storage: first index 1, last index 0. */
+/** Returns the test cases for a `Storage`. `make` must return an empty storage: first index 1, last index 0. */
 export function storageContract(make: () => Promise<StorageUnderTest>): readonly ContractCase[] {
   const cases: ContractCase[] = [];
   const add = (name: string, run: (log: StorageUnderTest) => Promise<void>): void => {
     cases.push({ name, run: async () => run(await make()) });
   };
-  /** The same before and after whatever is behind the storage was closed and opened again. */
+  /** Adds a case whose check runs both before and after the storage is reopened. */
   const addDurable = (
     name: string,
     prepare: (log: StorageUnderTest) => Promise<void>,
@@ -45,7 +44,7 @@ export function storageContract(make: () => Promise<StorageUnderTest>): readonly
   };
 
   addDurable(
-    "a blank storage begins at 1 and holds nothing",
+    "an empty storage has first index 1 and no entries",
     async () => {},
     ({ storage }) => {
       assert.equal(storage.firstIndex(), 1n);
@@ -83,7 +82,7 @@ export function storageContract(make: () => Promise<StorageUnderTest>): readonly
   );
 
   addDurable(
-    "a size limit shortens the answer, but never below one entry",
+    "a size limit shortens the result, but never below one entry",
     (log) => log.append(run(1, 20, 1)),
     ({ storage }) => {
       const size = entrySize(run(1, 1, 1)[0] ?? newNormalEntry(1n, 1n));
@@ -110,7 +109,7 @@ export function storageContract(make: () => Promise<StorageUnderTest>): readonly
   );
 
   addDurable(
-    "reading behind the last entry is unavailable",
+    "reading past the last entry fails with unavailable",
     (log) => log.append(run(1, 5, 1)),
     ({ storage }) => {
       assertStorageError("unavailable", () => storage.entries(4n, 7n, EVERYTHING, NOW));
@@ -145,7 +144,7 @@ export function storageContract(make: () => Promise<StorageUnderTest>): readonly
   );
 
   addDurable(
-    "a suffix may be replaced again and again, longer and shorter",
+    "a suffix may be replaced repeatedly, by longer and shorter ones",
     async (log) => {
       await log.append(run(1, 10, 1));
       await log.append(run(5, 30, 2));
@@ -192,7 +191,7 @@ export function storageContract(make: () => Promise<StorageUnderTest>): readonly
   );
 
   addDurable(
-    "appending goes on after everything was compacted",
+    "appending continues after everything was compacted",
     async (log) => {
       await log.append(run(1, 6, 2));
       await log.commitTo(6n);
@@ -224,7 +223,7 @@ export function storageContract(make: () => Promise<StorageUnderTest>): readonly
   const members = newConfState({ voters: [1n, 2n], learners: [3n] });
 
   addDurable(
-    "a snapshot replaces the whole log, entries behind it included",
+    "a snapshot replaces the whole log, including entries after its index",
     async (log) => {
       await log.append(run(1, 10, 1));
       await log.applySnapshot(5n, 2n, members);
@@ -236,7 +235,7 @@ export function storageContract(make: () => Promise<StorageUnderTest>): readonly
       assertStorageError("compacted", () => storage.term(4n));
       assertStorageError("unavailable", () => storage.term(6n));
       const { hardState, confState } = storage.initialState();
-      assert.ok(hardState.commit >= 5n, "the commit index lies before the snapshot");
+      assert.ok(hardState.commit >= 5n, "the commit index is lower than the snapshot's index");
       assert.deepEqual(confState, members);
     },
   );
@@ -257,7 +256,7 @@ export function storageContract(make: () => Promise<StorageUnderTest>): readonly
   );
 
   addDurable(
-    "entries that a snapshot dropped do not come back behind what is appended after it",
+    "entries that a snapshot dropped do not reappear after later appends",
     async (log) => {
       await log.append(run(1, 10, 1));
       await log.applySnapshot(5n, 2n, members);
@@ -333,7 +332,7 @@ function indexes(entries: readonly Entry[]): number[] {
   return entries.map((entry) => Number(entry.index));
 }
 
-/** The terms of a range, as the entries say and as `term` says. */
+/** Returns the terms of a range, and checks that the entries and `term` agree. */
 function terms(storage: Storage, low: bigint, high: bigint): number[] {
   const entries = storage.entries(low, high, EVERYTHING, NOW);
   for (const entry of entries) assert.equal(storage.term(entry.index), entry.term);

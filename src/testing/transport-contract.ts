@@ -1,5 +1,4 @@
-// What every PeerTransport must do between two nodes, as cases that any test runner can run: one list for the
-// project's own transports and for those of embedders.
+// Tests that every PeerTransport must pass between two nodes, whether it is built in or custom.
 
 import assert from "node:assert/strict";
 import { create, equals, toBinary } from "@bufbuild/protobuf";
@@ -18,12 +17,12 @@ import type { ContractCase } from "./contract-case.js";
 import { MemorySnapshots } from "./memory-snapshots.js";
 import { RecordingInbox } from "./recording-inbox.js";
 
-/** One node's end of the network, both directions. */
+/** One node's endpoint, for both sending and receiving. */
 export interface TransportEndpoint {
   readonly transport: PeerTransport;
-  /** Where the other node reaches it: what `setMembers` is given. */
+  /** The address that the other node's `setMembers` receives. */
   readonly address: string;
-  /** Ends both directions, as when the process stops. Called once; `transport.close` may have been called before. */
+  /** Stops sending and receiving, as when the process exits. It is called once, possibly after `transport.close`. */
   stop(): Promise<void>;
 }
 
@@ -33,9 +32,10 @@ interface Station extends TransportEndpoint {
 }
 
 /**
- * @param start opens one node's end of a network: what arrives for `inbox.id` goes to `inbox`, bodies of snapshots are
- *   read from and written to `snapshots`. Called for nodes 1 and 2 in each case, and for a node again after it stopped.
- *   Connection attempts should be repeated within 100 ms or so, or the cases take long.
+ * Returns the test cases for a `PeerTransport`.
+ * @param start opens one node's endpoint. It must deliver messages for `inbox.id` to `inbox`, and read and write snapshot bodies
+ *   through `snapshots`. Each case calls it for nodes 1 and 2, and again to restart a node. Retry connections within about 100 ms,
+ *   or the cases are slow.
  */
 export function transportContract(
   start: (inbox: PeerInbox, snapshots: SnapshotStore) => Promise<TransportEndpoint>,
@@ -83,11 +83,11 @@ export function transportContract(
     );
   });
 
-  add("both directions work at once", async (network) => {
+  add("both directions work concurrently", async (network) => {
     const [one, two] = await network.pair();
     for (let index = 1; index <= 20; index += 1) {
       one.transport.send([append(index)]);
-      two.transport.send([answer(index)]);
+      two.transport.send([response(index)]);
     }
     await two.inbox.until(({ stepped }) => stepped.length === 20);
     await one.inbox.until(({ stepped }) => stepped.length === 20);
@@ -110,7 +110,7 @@ export function transportContract(
 
   add("a node that refuses a message is reported, and receives the next one", async (network) => {
     const [one, two] = await network.pair();
-    two.inbox.refusal = new Error("no room");
+    two.inbox.refusal = new Error("the inbox is full");
     one.transport.send([append(1)]);
     await one.inbox.until(({ unreachable }) => unreachable.includes(2n));
     assert.deepEqual(two.inbox.stepped, []);
@@ -148,20 +148,17 @@ export function transportContract(
     }
   });
 
-  add(
-    "a peer that has sent messages to a node is answered, although its membership does not name it",
-    async (network) => {
-      const one = await network.start(1n);
-      const two = await network.start(2n);
-      one.transport.setMembers(new Map([[2n, two.address]]));
-      one.transport.send([append(1)]);
-      await two.inbox.until(({ stepped }) => stepped.length === 1);
-      two.transport.send([answer(1)]);
-      await one.inbox.until(({ stepped }) => stepped.length === 1);
-    },
-  );
+  add("a node can respond to a peer that is not in its membership", async (network) => {
+    const one = await network.start(1n);
+    const two = await network.start(2n);
+    one.transport.setMembers(new Map([[2n, two.address]]));
+    one.transport.send([append(1)]);
+    await two.inbox.until(({ stepped }) => stepped.length === 1);
+    two.transport.send([response(1)]);
+    await one.inbox.until(({ stepped }) => stepped.length === 1);
+  });
 
-  add("a node that was removed from the membership is sent nothing more", async (network) => {
+  add("a node that was removed from the membership is sent no more messages", async (network) => {
     const [one, two] = await network.pair();
     one.transport.setMembers(new Map([[1n, one.address]]));
     one.transport.send([append(1)]);
@@ -169,28 +166,25 @@ export function transportContract(
     assert.deepEqual(two.inbox.stepped, []);
   });
 
-  add(
-    "a snapshot's message arrives when its body is there, and is reported delivered once",
-    async (network) => {
-      const [one, two] = await network.pair();
-      const body = Uint8Array.from({ length: 700_000 }, (_, at) => (at * 31) & 0xff);
-      one.snapshots.bodies.set("s-1", body);
-      let early = false;
-      two.snapshots.beforeWrite = () => {
-        early ||= two.inbox.stepped.length > 0;
-      };
-      one.transport.send([snapshot("s-1", body.length)]);
-      await one.inbox.until(({ snapshotReports }) => snapshotReports.length > 0);
-      assert.deepEqual(one.inbox.snapshotReports, [{ id: 2n, delivered: true }]);
-      assert.ok(!early, "the message came before the body was complete");
-      assert.equal(Buffer.compare(two.snapshots.bodies.get("s-1") ?? new Uint8Array(0), body), 0);
-      assert.deepEqual(two.snapshots.finished, ["s-1"]);
-      assert.deepEqual(
-        two.inbox.stepped.map(({ msgType }) => msgType),
-        [MessageType.MsgSnapshot],
-      );
-    },
-  );
+  add("a snapshot's message arrives after its body, and is reported delivered once", async (network) => {
+    const [one, two] = await network.pair();
+    const body = Uint8Array.from({ length: 700_000 }, (_, at) => (at * 31) & 0xff);
+    one.snapshots.bodies.set("s-1", body);
+    let early = false;
+    two.snapshots.beforeWrite = () => {
+      early ||= two.inbox.stepped.length > 0;
+    };
+    one.transport.send([snapshot("s-1", body.length)]);
+    await one.inbox.until(({ snapshotReports }) => snapshotReports.length > 0);
+    assert.deepEqual(one.inbox.snapshotReports, [{ id: 2n, delivered: true }]);
+    assert.ok(!early, "the message came before the body was complete");
+    assert.equal(Buffer.compare(two.snapshots.bodies.get("s-1") ?? new Uint8Array(0), body), 0);
+    assert.deepEqual(two.snapshots.finished, ["s-1"]);
+    assert.deepEqual(
+      two.inbox.stepped.map(({ msgType }) => msgType),
+      [MessageType.MsgSnapshot],
+    );
+  });
 
   add("a snapshot that cannot be sent is reported as not delivered", async (network) => {
     const [one, two] = await network.pair();
@@ -202,7 +196,7 @@ export function transportContract(
 
   add("a snapshot that a node refuses is reported as not delivered", async (network) => {
     const [one, two] = await network.pair();
-    two.inbox.refusal = new Error("no room");
+    two.inbox.refusal = new Error("the inbox is full");
     for (const [nth, sizeBytes] of [0, 1_000].entries()) {
       one.snapshots.bodies.set(`s-${nth}`, new Uint8Array(sizeBytes));
       one.transport.send([snapshot(`s-${nth}`, sizeBytes)]);
@@ -215,13 +209,13 @@ export function transportContract(
   });
 
   add(
-    "a snapshot that is interrupted is reported, and resumes from what arrived when it is sent again",
+    "a snapshot that is interrupted is reported, and resumes at the received offset when it is sent again",
     async (network) => {
       const [one, two] = await network.pair();
       const body = new Uint8Array(500_000).fill(3);
       one.snapshots.bodies.set("s-1", body);
       two.snapshots.partial.set("s-1", body.subarray(0, 100_000));
-      two.snapshots.beforeWrite = () => Promise.reject(new Error("the disk said no"));
+      two.snapshots.beforeWrite = () => Promise.reject(new Error("the disk write failed"));
       one.transport.send([snapshot("s-1", body.length)]);
       await one.inbox.until(({ snapshotReports }) => snapshotReports.length === 1);
       two.snapshots.beforeWrite = () => {};
@@ -283,7 +277,7 @@ class Network {
     for (const { transport } of stations) transport.setMembers(members);
   }
 
-  /** It was stopped by the case itself. */
+  /** Excludes a node that the case has already stopped. */
   forget(station: Station): void {
     this.#stations.delete(station);
   }
@@ -304,11 +298,11 @@ function append(index: number, bytes = 10): Message {
   });
 }
 
-function answer(index: number): Message {
+function response(index: number): Message {
   return newMessage(MessageType.MsgAppendResponse, 1n, { from: 2n, term: 3n, index: BigInt(index) });
 }
 
-/** One of each kind that travels between nodes outside of snapshot streams, with every field in use somewhere. */
+/** Returns one message of each type except snapshots. Together they use every field. */
 function everyKind(): Message[] {
   const base = { from: 1n, term: 7n };
   return [
@@ -358,7 +352,7 @@ function turn(): Promise<void> {
   return new Promise((resolve) => setImmediate(resolve));
 }
 
-/** A try that got lost is followed by another one. */
+/** Waits before a lost message is sent again. */
 function pause(): Promise<void> {
   return new Promise((resolve) => setTimeout(resolve, 20));
 }
