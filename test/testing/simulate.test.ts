@@ -233,6 +233,15 @@ describe("typed machines", () => {
     expect(message).toMatch(/handler threw: unlucky\n.*withdraw\(13\)/);
   });
 
+  test("a leader task that throws is reported, although the node only logs it", async () => {
+    const simulation = simulate({
+      machine: account,
+      workload: ({ node }) => node.commands.withdraw(1),
+      onOpen: (node) => node.whileLeader(() => JSON.parse("{")),
+    });
+    expect((await failureOf(simulation)).message).toContain("seed 1: a whileLeader task threw");
+  });
+
   test("an invariant that changes the state is blamed, not apply", async () => {
     const { message } = await failureOf(
       withdrawing(
@@ -306,13 +315,16 @@ describe("no false alarm for", () => {
   });
 
   test("a local field that `compare` excludes", async () => {
+    const progress: number[] = [];
     const { commands } = await simulate({
       machine: () => new MemoryStateMachine(new Numbered()),
-      seeds: 1,
-      steps: 20,
+      seeds: 2,
+      steps: 10,
+      onProgress: ({ seeds }) => progress.push(seeds),
       workload: ({ node }) => node.propose("a"),
       compare: ({ state }) => state.items,
     });
+    expect(progress).toEqual([1, 2]);
     expect(commands).toBeGreaterThan(10);
   });
 });

@@ -3,9 +3,11 @@
 import type { Machine } from "../../machine/machine.js";
 import { createReplica, type Replica } from "../../machine/replica/replica.js";
 import type { ReplicaPort } from "../../machine/replica/replica-port.js";
+import type { LeaderWork } from "../../machine/replica/while-leader.js";
 import type { TypedStateMachine } from "../../machine/typed-state-machine.js";
 import { DEFAULT_LIMITS, SILENT } from "../../node/options.js";
 import type { RaftNode } from "../../node/raft-node.js";
+import { messageOf } from "../../util/thrown.js";
 import { proposeAtLeader } from "./forwarding.js";
 import type { NodeProcess } from "./node-process.js";
 import { TestNode } from "./test-node.js";
@@ -29,7 +31,7 @@ export class TestReplica<M extends Machine = Machine>
     this.commands = advancingTime(replica.commands, process);
     this.queries = advancingTime(replica.queries, process);
     this.changes = replica.changes;
-    this.whileLeader = replica.whileLeader;
+    this.whileLeader = (work) => replica.whileLeader(reportingErrors(work, process));
   }
 
   /** The live state on this node, which may lag behind the leader's. Do not change it. */
@@ -44,6 +46,21 @@ function advancingTime<Calls extends object>(calls: Calls, process: NodeProcess)
     Object.assign((...args: unknown[]) => process.call(() => call(...args)), call),
   ]);
   return { ...calls, ...Object.fromEntries(wrapped) };
+}
+
+function reportingErrors(work: LeaderWork, { id, world }: NodeProcess): LeaderWork {
+  if (typeof work !== "function") return work;
+  return async (context) => {
+    try {
+      await work(context);
+    } catch (error) {
+      if (!context.signal.aborted) {
+        world.note(`node ${id}`, `a whileLeader task threw: ${messageOf(error)}`);
+        world.onTaskError(error);
+      }
+      throw error;
+    }
+  };
 }
 
 function portOf({ world, clock, random, options }: NodeProcess, node: RaftNode): ReplicaPort {

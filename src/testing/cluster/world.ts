@@ -23,6 +23,8 @@ export class World {
   /** The newest command format that each node could read when it last started. */
   readonly newestFormats = new Map<NodeId, number>();
   readonly random: Random;
+  /** Receives the exceptions of `whileLeader` tasks, which a node only logs. */
+  onTaskError: (error: unknown) => void = () => {};
 
   constructor(
     readonly seed: number,

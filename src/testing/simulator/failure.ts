@@ -7,7 +7,7 @@ import type { LogIndex } from "../../core/types.js";
  * - `snapshot`: a replica that was restored from a snapshot differs from the original.
  * - `recovery`: a replica that restarted from its own storage differs from the others.
  * - `invariant`: the invariant threw or returned false.
- * - `exception`: the state machine threw.
+ * - `exception`: the state machine or a `whileLeader` task threw.
  * - `workload`: the workload threw, or none of its commands was applied.
  * - `cluster`: a node failed for another reason, or the cluster did not recover after the faults.
  */

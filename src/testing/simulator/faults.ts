@@ -57,7 +57,7 @@ export class Faults {
 
   async #restartFromSnapshot(): Promise<void> {
     const node = this.#victim();
-    await node.compact();
+    await compact([node]);
     await this.cluster.restart(node.id);
   }
 
@@ -80,8 +80,7 @@ export class Faults {
     const { id } = this.random.pick(this.cluster.nodes);
     this.cluster.partition([id]);
     await this.#wait(15, 30);
-    const others = this.cluster.nodes.filter((node) => node.id !== id);
-    await Promise.all(others.map((node) => unlessUnavailable(node.compact())));
+    await compact(this.cluster.nodes.filter((node) => node.id !== id));
     this.cluster.heal();
   }
 
@@ -107,6 +106,11 @@ export class Faults {
   #wait(minTicks: number, maxTicks: number): Promise<void> {
     return this.cluster.tick(this.random.int(minTicks, maxTicks + 1));
   }
+}
+
+/** A snapshot can fail because the leader's replaces it. The audit reports a state machine whose `snapshot` throws. */
+async function compact(nodes: readonly TestNode[]): Promise<void> {
+  await Promise.allSettled(nodes.map((node) => node.compact()));
 }
 
 /** An operation may fail because of a fault in the other lane. */

@@ -18,6 +18,8 @@ export interface SimulateOptions<M, N = NodeOf<M>, Subject = SubjectOf<M>>
   extends SimulationSettings<N, Subject> {
   /** The result of `defineMachine` or `defineDurableMachine`, or a function that creates a `StateMachine`. */
   readonly machine: M;
+  /** Called after each seed that passes, with the totals so far. */
+  readonly onProgress?: ((report: SimulationReport) => void) | undefined;
 }
 
 export interface SimulationReport {
@@ -56,9 +58,13 @@ export async function simulate(
     size: requireInteger("size", options.size ?? 3, 3, 9),
   };
   const seeds = seedsOf(options.seeds ?? 10);
-  let commands = 0;
-  for (const seed of seeds) commands += await new Simulation(driver, settings, seed).run();
-  return { seeds: seeds.length, commands };
+  let report: SimulationReport = { seeds: 0, commands: 0 };
+  for (const seed of seeds) {
+    const commands = await new Simulation(driver, settings, seed).run();
+    report = { seeds: report.seeds + 1, commands: report.commands + commands };
+    options.onProgress?.(report);
+  }
+  return report;
 }
 
 function seedsOf(seeds: number | readonly number[]): readonly number[] {

@@ -93,6 +93,10 @@ export class Simulation<Subject> {
     const world = this.#world;
     const latencies = world.random.fork("latency");
     world.network.latencyMs = () => latencies.skewed(0.1, MAX_LATENCY_MS);
+    world.onTaskError = (error) => {
+      if (this.#isExpected(error)) return;
+      this.#problem ??= new Finding("exception", `a whileLeader task threw: ${messageOf(error)}`, [], error);
+    };
     const cluster = await TestCluster.start(this.#recording.observe(this.driver), this.settings, world);
     try {
       const faults = new Faults(cluster, world.random.fork("faults"));
@@ -117,7 +121,7 @@ export class Simulation<Subject> {
       try {
         await cluster.run(Promise.resolve(this.settings.workload(context)), MAX_STEP_TICKS);
       } catch (error) {
-        if (isCausedByFault(error) || this.driver.isRejection(error)) continue;
+        if (this.#isExpected(error)) continue;
         throw new Finding(
           "workload",
           `step ${context.step} of the workload threw: ${messageOf(error)}`,
@@ -126,6 +130,10 @@ export class Simulation<Subject> {
         );
       }
     }
+  }
+
+  #isExpected(error: unknown): boolean {
+    return isCausedByFault(error) || this.driver.isRejection(error);
   }
 
   #isOver(): boolean {
