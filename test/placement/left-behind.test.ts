@@ -1,5 +1,5 @@
 // What earlier versions have left behind, each a node's folder and a backup, with what was written there by hand: one from before
-// there were formats of commands, one of format 3. All of it opens whole.
+// there were formats of commands, one of format 3, and one of format 4 with a history. All of it opens whole.
 
 import { mkdir, readFile, writeFile } from "node:fs/promises";
 import { join } from "node:path";
@@ -13,7 +13,7 @@ import { KvService } from "../../src/gen/service_pb.js";
 import { PlacementClient } from "../../src/placement/client/client.js";
 import type { WatchedChange } from "../../src/placement/client/watch.js";
 import { startPlacementCenter } from "../../src/placement/server.js";
-import { temporaryFolder } from "./kv/support.js";
+import { entriesAt, temporaryFolder } from "./kv/support.js";
 
 const LEFT_BEHIND = fileURLToPath(new URL("./left-behind/", import.meta.url));
 const LEASE = 7n;
@@ -119,3 +119,26 @@ test.each([
     }
   },
 );
+
+test("a folder of command format 4 keeps its history when it is upgraded", async () => {
+  const dataDir = await unpackFolder("command-format-4");
+  for (const _start of ["first", "second"]) {
+    const { center, client, stop } = await startIn(dataDir);
+    await expect.poll(() => center.store.commandFormats.allowed).toBeGreaterThan(4);
+    expect([1n, 2n, 3n, 4n].map((revision) => entriesAt(center.store, revision))).toEqual([
+      ["a=one v1"],
+      ["a=one v1", "b=two v1"],
+      ["a=three v2", "b=two v1"],
+      ["a=three v2"],
+    ]);
+    expect((await client.get("a"))?.text).toBe("three");
+    await stop();
+  }
+});
+
+test("a cluster begins from a backup of command format 4", async () => {
+  const { client } = await startIn(await restoreFrom("command-format-4"));
+  expect((await client.range({ prefix: "" })).entries).toMatchObject([
+    { key: "a", text: "three", version: 2n },
+  ]);
+});

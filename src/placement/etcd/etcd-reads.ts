@@ -46,7 +46,7 @@ export function* readEtcdRange(view: KvReadView, request: RangeRequest): Work<Ra
   const query = { ...etcdRangeQuery(request, ETCD_ENTRY_BYTES), maxBytes: MAX_RANGE_BYTES };
   const range = yield* readRange(readerAt(view, request.revision), query);
   requireUsable(query, range);
-  return etcdRangeResponse(range);
+  return yield* etcdRangeResponse(range);
 }
 
 /** Of a transaction that does not write. @throws as `readEtcdRange` */
@@ -54,7 +54,7 @@ export function* readEtcdTxn(view: KvReadView, request: TxnRequest): Work<TxnRes
   const txn = etcdTransaction(request, ETCD_ENTRY_BYTES);
   const result = yield* readTransaction(view, (revision) => readerAt(view, revision), txn, MAX_RANGE_BYTES);
   requireAllUsable(result);
-  return etcdTxnResponse(result);
+  return yield* etcdTxnResponse(result);
 }
 
 /** The ranges of a writing transaction that name a revision. */
@@ -84,7 +84,7 @@ export function* readEarlierRanges(view: KvReadView, request: TxnRequest): Work<
         "a transaction that writes may read 3 MiB of earlier revisions: read them separately",
       );
     }
-    responses.set(one, etcdRangeResponse(range));
+    responses.set(one, yield* etcdRangeResponse(range));
   }
   return { txn, responses };
 }

@@ -52,6 +52,7 @@ import {
   readEtcdTxn,
   withEarlierRanges,
 } from "./etcd-reads.js";
+import { withEncodedRange, withEncodedTxn } from "./etcd-response-encoding.js";
 
 /** A key that no client would choose. */
 const NO_KEY = "\0";
@@ -74,7 +75,8 @@ export class EtcdStore {
       if (isPlainGet(request)) return this.#get(request.key);
       const parts = this.parts;
       return this.#read(context, function* (view) {
-        return { ...(yield* readEtcdRange(view, request)), header: etcdHeader(parts, view.revision) };
+        const response = yield* readEtcdRange(view, request);
+        return yield* withEncodedRange({ ...response, header: etcdHeader(parts, view.revision) });
       });
     });
   }
@@ -135,7 +137,8 @@ export class EtcdStore {
     const consistency = isSerializable ? ReadConsistency.SERIALIZABLE : ReadConsistency.LINEARIZABLE;
     return parts.calls.read(context, { consistency }, () =>
       this.#read(context, function* (view) {
-        return withHeaders(yield* readEtcdTxn(view, request), etcdHeader(parts, view.revision));
+        const response = yield* readEtcdTxn(view, request);
+        return yield* withEncodedTxn(withHeaders(response, etcdHeader(parts, view.revision)));
       }),
     );
   }

@@ -1,7 +1,7 @@
 // Ranges of many pages, and checksums of the whole store, while others write: all of an answer is of one revision. And ranges whose
 // bounds are longer than any key.
 
-import { create, type MessageInitShape, toBinary } from "@bufbuild/protobuf";
+import { create, fromBinary, type MessageInitShape, toBinary } from "@bufbuild/protobuf";
 import { Code, createClient } from "@connectrpc/connect";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { KeyValueSchema } from "../../../src/gen/etcd/kv_pb.js";
@@ -16,11 +16,14 @@ import {
   type RangeResponse,
   RequestOpSchema,
   TxnRequestSchema,
+  TxnResponseSchema,
 } from "../../../src/gen/etcd/rpc_pb.js";
 import { KvRecordSchema } from "../../../src/gen/records_pb.js";
 import { readEtcdRange } from "../../../src/placement/etcd/etcd-reads.js";
+import { withEncodedTxn } from "../../../src/placement/etcd/etcd-response-encoding.js";
 import { finish } from "../../../src/placement/kv/kv-work.js";
 import { KvReader } from "../../../src/placement/kv/tables/kv-reader.js";
+import { BINARY } from "../../../src/rpc/protocols/codecs.js";
 import { crc32 } from "../../../src/storage/checksum.js";
 import { startMemoryNode } from "../memory-node.js";
 
@@ -116,6 +119,30 @@ test("a range of more than 64 MiB is cut if it has a limit, and refused if it ha
     parts.machine.read((view) => readEtcdRange(view, create(RangeRequestSchema, { ...keys, limit: 100n }))),
   );
   expect([page.kvs.length, page.more]).toEqual([8, true]);
+});
+
+test("a response that is encoded in slices decodes as it was", () => {
+  const kvs = Array.from({ length: 1_100 }, (_, at) => ({
+    key: bytes(`k${at}`),
+    value: new Uint8Array(at % 3).fill(at),
+    createRevision: BigInt(at),
+    modRevision: BigInt(at) ** 5n,
+    version: 1n,
+    lease: BigInt((at % 3) - 1) * 2n ** 62n,
+  }));
+  const header = { revision: 7n };
+  const ranges = [{ header, kvs, more: true, count: 9n }, {}].map(
+    (value) => ({ response: { case: "responseRange", value } }) as const,
+  );
+  const nested = { response: { case: "responseTxn", value: { header, responses: ranges } } } as const;
+  const txn = create(TxnResponseSchema, { header, succeeded: true, responses: [nested, ...ranges] });
+  const encoded = BINARY.encode(TxnResponseSchema, finish(withEncodedTxn({ ...txn })), {});
+  expect(
+    Buffer.compare(
+      toBinary(TxnResponseSchema, fromBinary(TxnResponseSchema, encoded)),
+      toBinary(TxnResponseSchema, txn),
+    ),
+  ).toBe(0);
 });
 
 test("a checksum is of the revision that its answer names, whatever is written meanwhile", async () => {

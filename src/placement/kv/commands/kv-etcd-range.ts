@@ -10,10 +10,13 @@ import {
 import type { KvRecord } from "../../../gen/records_pb.js";
 import { keyBytes, keyText } from "../kv-key.js";
 import { intervalSpan, type KeySpan, singleSpan } from "../kv-key-range.js";
+import type { Work } from "../kv-work.js";
 import type { RangeQuery, RangeResult } from "../ranges/kv-range.js";
 
 /** Of an encoded KeyValue, in addition to its key and value. An estimate. */
 export const ETCD_ENTRY_BYTES = 40;
+
+const SLICE_ENTRIES = 1_024;
 
 const SORTS: Readonly<Partial<Record<RangeRequest_SortTarget, RangeQuery["sortBy"]>>> = {
   [RangeRequest_SortTarget.VERSION]: (a, b) => Number(a.version - b.version),
@@ -70,8 +73,9 @@ export function etcdRangeQuery(request: RangeRequest, entryBytes: number): Range
 }
 
 /** Without a header. */
-export function etcdRangeResponse({ entries, more, count }: RangeResult): RangeResponse {
-  const kvs = entries.map(({ key, record }) => etcdKeyValue(key, record));
+export function* etcdRangeResponse({ entries, more, count }: RangeResult): Work<RangeResponse> {
+  const kvs: EtcdKeyValue[] = [];
+  for (const { key, record } of entries) if (kvs.push(etcdKeyValue(key, record)) % SLICE_ENTRIES === 0) yield;
   return { $typeName: "etcdserverpb.RangeResponse", kvs, more, count: BigInt(count) };
 }
 

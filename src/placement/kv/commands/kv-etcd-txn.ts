@@ -50,7 +50,7 @@ export function* applyEtcdTxn(
     beyond: "refuse",
     countsPrevious: measuresWholeResult,
   });
-  if ("results" in outcome) return { etcdTxn: etcdTxnResponse(outcome) };
+  if ("results" in outcome) return { etcdTxn: yield* etcdTxnResponse(outcome) };
   if (!("problem" in outcome)) return outcome;
   if (outcome.problem === "keyNotFound") return { rejected: KEY_NOT_FOUND };
   if (outcome.problem === "tooManyDeletions") return { rejected: TOO_MANY_KEYS };
@@ -111,17 +111,17 @@ function operationOf({ request }: RequestOp, entryBytes: number): Operation | un
 }
 
 /** Without headers. The messages are literals, because `create` would cost more than the writes. */
-export function etcdTxnResponse({ succeeded, results }: TransactionResult): TxnResponse {
-  const responses = results.map(
-    (result): ResponseOp => ({ $typeName: "etcdserverpb.ResponseOp", response: responseOf(result) }),
-  );
+export function* etcdTxnResponse({ succeeded, results }: TransactionResult): Work<TxnResponse> {
+  const responses: ResponseOp[] = [];
+  for (const result of results)
+    responses.push({ $typeName: "etcdserverpb.ResponseOp", response: yield* responseOf(result) });
   return { $typeName: "etcdserverpb.TxnResponse", succeeded, responses };
 }
 
-function responseOf(result: OperationResult): ResponseOp["response"] {
+function* responseOf(result: OperationResult): Work<ResponseOp["response"]> {
   switch (result.kind) {
     case "range":
-      return { case: "responseRange", value: etcdRangeResponse(result.range) };
+      return { case: "responseRange", value: yield* etcdRangeResponse(result.range) };
     case "put": {
       const { put, previous } = result;
       const $typeName = "etcdserverpb.PutResponse";
@@ -140,7 +140,7 @@ function responseOf(result: OperationResult): ResponseOp["response"] {
       };
     }
     case "txn":
-      return { case: "responseTxn", value: etcdTxnResponse(result.txn) };
+      return { case: "responseTxn", value: yield* etcdTxnResponse(result.txn) };
     case "get":
     case "delete":
       return { case: undefined };

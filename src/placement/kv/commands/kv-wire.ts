@@ -1,9 +1,10 @@
-// The messages of every Set, a SetCommand, its KvResult, a KvRecord and the change in the store's past, byte for byte as protobuf-es encodes them, into memory
-// of the right size at once: its writer grows step by step, and the garbage of that is much of a Set's price.
+// The messages of every write and of every entry of a range, byte for byte as protobuf-es encodes them, but into memory of the
+// right size. Its writer grows step by step, and that garbage would be much of their cost.
 
 import { fromBinary } from "@bufbuild/protobuf";
 import { BinaryReader } from "@bufbuild/protobuf/wire";
 import { NO_BYTES } from "../../../core/messages.js";
+import type { KeyValue } from "../../../gen/etcd/kv_pb.js";
 import {
   Denial,
   type KvCommand,
@@ -39,6 +40,13 @@ const RECORD_MOD_REVISION = 3 << 3;
 const RECORD_VERSION = 4 << 3;
 const RECORD_LEASE_ID = 5 << 3;
 const RECORD_LONG_KEY = (6 << 3) | 2;
+const RANGE_ENTRY = (2 << 3) | 2;
+const ENTRY_KEY = (1 << 3) | 2;
+const ENTRY_CREATE_REVISION = 2 << 3;
+const ENTRY_MOD_REVISION = 3 << 3;
+const ENTRY_VERSION = 4 << 3;
+const ENTRY_VALUE = (5 << 3) | 2;
+const ENTRY_LEASE = 6 << 3;
 const HISTORY_CHANGE = (1 << 3) | 2;
 const HISTORY_REVISION = 1 << 3;
 const HISTORY_KEY = (2 << 3) | 2;
@@ -245,6 +253,31 @@ function readRecordFields(reader: PlainReader, end: number): KvRecord {
     else reader.giveUp();
   });
   return record;
+}
+
+/** The field `kvs` of etcd's RangeResponse. */
+export function encodeRangeEntries(kvs: readonly KeyValue[]): Uint8Array {
+  const sizes = kvs.map(
+    ({ key, createRevision, modRevision, version, value, lease }) =>
+      fieldBytes(key.length) +
+      numberBytes(createRevision) +
+      numberBytes(modRevision) +
+      numberBytes(version) +
+      fieldBytes(value.length) +
+      numberBytes(BigInt.asUintN(64, lease)),
+  );
+  const target = Buffer.allocUnsafe(sizes.reduce((sum, size) => sum + 1 + varintBytes(size) + size, 0));
+  let at = 0;
+  for (const [index, entry] of kvs.entries()) {
+    at = putVarint(target, putTag(target, at, RANGE_ENTRY), sizes[index] ?? 0);
+    at = putBytes(target, at, ENTRY_KEY, entry.key);
+    at = putNumber(target, at, ENTRY_CREATE_REVISION, entry.createRevision);
+    at = putNumber(target, at, ENTRY_MOD_REVISION, entry.modRevision);
+    at = putNumber(target, at, ENTRY_VERSION, entry.version);
+    at = putBytes(target, at, ENTRY_VALUE, entry.value);
+    at = putNumber(target, at, ENTRY_LEASE, BigInt.asUintN(64, entry.lease));
+  }
+  return target;
 }
 
 /** A KvPastChange, with its key as text. */

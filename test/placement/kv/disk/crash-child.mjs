@@ -2,11 +2,18 @@
 // Arguments: the store's folder, then `apply`, or `restore` and the files of two snapshot bodies.
 
 import { createReadStream } from "node:fs";
-import { encodeDelete, encodeSet } from "../../../../dist/placement/kv/commands/kv-command.js";
+import {
+  encodeAllowFormat,
+  encodeCompact,
+  encodeDelete,
+  encodeDeleteRange,
+  encodeSet,
+  MULTI_VERSION,
+} from "../../../../dist/placement/kv/commands/kv-command.js";
 import { KvStateMachine } from "../../../../dist/placement/kv/kv-state-machine.js";
 
 const [dir = "", mode, ...bodies] = process.argv.slice(2);
-const machine = await KvStateMachine.open({ dir, flushDelayMs: 0 });
+const machine = await KvStateMachine.open({ dir, flushDelayMs: 0, flushBytes: 20_000 });
 
 if (mode === "apply") {
   for (let index = machine.appliedIndex + 1n; ; index += 1n) {
@@ -25,6 +32,10 @@ if (mode === "apply") {
 
 /** The same in the test: every index has one command. */
 function commandAt(index) {
+  if (index === 1n) return encodeAllowFormat(MULTI_VERSION);
+  // It takes several transactions.
+  if (index % 150n === 0n) return encodeDeleteRange({ range: { range: { case: "prefix", value: "key-" } } });
+  if (index % 101n === 0n) return encodeCompact(index / 2n);
   const key = `key-${index % 97n}`;
   if (index % 7n === 0n) return encodeDelete(key);
   return encodeSet(key, Buffer.alloc(Number((index * 131n) % 5_000n), `${index}`));

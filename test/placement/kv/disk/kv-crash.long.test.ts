@@ -8,6 +8,7 @@ import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { fileURLToPath } from "node:url";
 import { describe, expect, onTestFinished, test } from "vitest";
+import { prefixSpan } from "../../../../src/placement/kv/kv-key-range.js";
 import { KvStateMachine } from "../../../../src/placement/kv/kv-state-machine.js";
 import { applyAll, setCommand, snapshotBytes, temporaryFolder } from "../support.js";
 
@@ -37,15 +38,18 @@ async function runAndKill(args: readonly string[], least: bigint, delayMs: numbe
   return last;
 }
 
-/** What the child's commands 1 to `applied` lead to: the key's value by its last command. */
-function expectedStore(applied: bigint): Map<string, Buffer> {
-  const expected = new Map<string, Buffer>();
-  for (let index = 1n; index <= applied; index += 1n) {
+/** The store at each revision that the child's commands up to `applied` lead to. */
+function expectedStores(applied: bigint): readonly ReadonlyMap<string, Buffer>[] {
+  const stores = [new Map<string, Buffer>()];
+  for (let index = 2n; index <= applied; index += 1n) {
     const key = `key-${index % 97n}`;
-    if (index % 7n === 0n) expected.delete(key);
-    else expected.set(key, Buffer.alloc(Number((index * 131n) % 5_000n), `${index}`));
+    const store = new Map(stores.at(-1));
+    if (index % 150n === 0n) store.clear();
+    else if (index % 101n === 0n || (index % 7n === 0n && !store.delete(key))) continue;
+    else if (index % 7n !== 0n) store.set(key, Buffer.alloc(Number((index * 131n) % 5_000n), `${index}`));
+    stores.push(store);
   }
-  return expected;
+  return stores;
 }
 
 async function opened<T>(dir: string, look: (machine: KvStateMachine) => Promise<T> | T): Promise<T> {
@@ -58,7 +62,7 @@ async function opened<T>(dir: string, look: (machine: KvStateMachine) => Promise
 }
 
 describe("after SIGKILL", () => {
-  test("a store that was being written to holds exactly the commands up to its applied index", async () => {
+  test("a store that was being written to holds exactly the records and the history up to its applied index", async () => {
     const dir = temporaryFolder(onTestFinished);
     let before = 0n;
     for (let round = 0; round < 6; round += 1) {
@@ -67,12 +71,24 @@ describe("after SIGKILL", () => {
       before = await opened(dir, (machine) => {
         expect(machine.appliedIndex).toBeGreaterThanOrEqual(reported);
         expect(reported).toBeGreaterThanOrEqual(enough);
-        const expected = expectedStore(machine.appliedIndex);
-        expect(machine.recordCount).toBe(BigInt(expected.size));
-        for (const [key, value] of expected) {
-          expect(Buffer.from(machine.get(key)?.value ?? []).equals(value), `${key} in round ${round}`).toBe(
-            true,
-          );
+        const stores = expectedStores(machine.appliedIndex);
+        expect([machine.revision, machine.recordCount]).toEqual([
+          BigInt(stores.length - 1),
+          BigInt(stores.at(-1)?.size ?? 0),
+        ]);
+        for (let revision = machine.revision; revision >= machine.compactedRevision; revision -= 13n) {
+          const { entries } = machine.range({
+            span: prefixSpan(""),
+            revision,
+            limit: 100,
+            maxBytes: 1e6,
+            keysOnly: false,
+          });
+          const expected = stores[Number(revision)];
+          const isSame =
+            entries.length === expected?.size &&
+            entries.every(({ key, value }) => expected.get(key)?.equals(value));
+          expect(isSame, `revision ${revision} in round ${round}`).toBe(true);
         }
         return machine.appliedIndex;
       });
