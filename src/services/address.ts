@@ -1,4 +1,4 @@
-// `host:port`, as members are addressed and as it is typed on a command line.
+// Parses and formats `host:port`, the form of addresses in the membership and on the command line.
 
 export interface HostAndPort {
   readonly host: string;
@@ -10,8 +10,8 @@ const HOST = /^[A-Za-z0-9]([A-Za-z0-9._-]{0,251}[A-Za-z0-9])?$/;
 const IPV6_HOST = /^\[([0-9A-Fa-f:.%]{2,64})\]$/;
 
 /**
- * Splits `host:port`; an IPv6 host stands in brackets, and loses them here. Port 0 is allowed: "choose one".
- * @returns what is wrong as words that begin behind the name of the value, or the parts.
+ * Splits `host:port`, and removes the brackets of an IPv6 host. Port 0 is allowed, and means any free port.
+ * @returns the parts, or a problem that is worded to follow the name of the value
  */
 export function splitAddress(text: string): HostAndPort | { readonly problem: string } {
   const shown = JSON.stringify(text);
@@ -30,7 +30,7 @@ export function splitAddress(text: string): HostAndPort | { readonly problem: st
   return { host, port };
 }
 
-/** What keeps `text` from being an address that others can dial; undefined when nothing does. */
+/** Returns why other nodes cannot dial this address, or undefined if they can. */
 export function addressProblem(text: string): string | undefined {
   const parts = splitAddress(text);
   if ("problem" in parts) return parts.problem;

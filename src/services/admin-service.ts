@@ -1,5 +1,4 @@
-// RaftAdminService: membership and leadership, done by the leader wherever a call was sent to; snapshots and the log of
-// the asked node.
+// RaftAdminService. Changes of membership and leadership are forwarded to the leader; snapshots and compaction are local.
 
 import { create } from "@bufbuild/protobuf";
 import type { ConnectRouter } from "@connectrpc/connect";
@@ -33,14 +32,14 @@ import {
 } from "./snapshot-download.js";
 import { callUnary } from "./unary.js";
 
-/** What is asked of the node here; a RaftNode fits. */
+/** The part of a RaftNode that this service uses. */
 export interface AdministeredNode extends SnapshottedNode, ChangedNode {
   transferLeadership(to?: NodeId, options?: CallOptions): Promise<NodeId>;
   initialize(members: readonly InitialMember[], options?: CallOptions): Promise<Membership>;
   compact(options?: CompactLogOptions): Promise<CompactedLog>;
 }
 
-/** How much a node logs, while it runs. */
+/** Reads and changes the log level of a running node. */
 export interface LogLevelControl {
   readonly levels: readonly string[];
   current(): Promise<string>;
@@ -50,7 +49,7 @@ export interface LogLevelControl {
 
 export interface AdminRoutesOptions extends MembershipCallsOptions {
   readonly node: AdministeredNode;
-  /** Absent: `LogLevel` is not served. */
+  /** Without it, `LogLevel` fails with `unsupported`. */
   readonly logLevel?: LogLevelControl | undefined;
 }
 
@@ -121,7 +120,7 @@ export function adminRoutes(options: AdminRoutesOptions): (router: ConnectRouter
     });
 }
 
-/** Answers with the level that holds then. @param level empty: that of now stays */
+/** Returns the level after the change. An empty `level` changes nothing. */
 export async function changeLogLevel(logLevel: LogLevelControl | undefined, level: string) {
   if (logLevel === undefined) {
     throw new ServiceError("unsupported", "this node was not told how its log level is changed");

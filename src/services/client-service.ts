@@ -1,5 +1,5 @@
-// RaftClientService: commands and queries of the embedder's own state machine, as bytes. Commands are done by the
-// leader, wherever they were sent to; queries are answered here, at the level that is asked for.
+// RaftClientService serves commands and queries of the application's state machine as bytes. Commands are forwarded to the
+// leader; queries run locally, at the requested consistency.
 
 import { create } from "@bufbuild/protobuf";
 import type { ConnectRouter } from "@connectrpc/connect";
@@ -11,7 +11,7 @@ import { ServiceError } from "./connect-errors.js";
 import type { LeaderCalls } from "./leader/leader-calls.js";
 import { callUnary } from "./unary.js";
 
-/** What is asked of the node here; a RaftNode fits. */
+/** The part of a RaftNode that this service uses. */
 export interface WritableNode {
   propose(
     data: Uint8Array,
@@ -22,13 +22,13 @@ export interface WritableNode {
 export interface ClientRoutesOptions {
   readonly node: WritableNode;
   readonly calls: LeaderCalls;
-  /** Without a `query`, reads are answered with `unsupported`. */
+  /** Without a `query` method, reads fail with `unsupported`. */
   readonly stateMachine: Pick<StateMachine, "appliedIndex" | "query">;
 }
 
 /**
- * Mounts RaftClientService on a Connect router. A caller that may call it can put any command into the log: the state machine
- * must bear what makes no sense.
+ * Mounts RaftClientService on a Connect router. Its callers can put any bytes into the log, so the state machine must tolerate
+ * invalid commands.
  */
 export function clientRoutes(options: ClientRoutesOptions): (router: ConnectRouter) => void {
   const { node, calls, stateMachine } = options;
@@ -43,9 +43,9 @@ export function clientRoutes(options: ClientRoutesOptions): (router: ConnectRout
       read: (request, context) =>
         calls.read(context, request, async () => {
           if (stateMachine.query === undefined) {
-            throw new ServiceError("unsupported", "the state machine of this node answers no queries");
+            throw new ServiceError("unsupported", "the state machine of this node has no query method");
           }
-          // Taken before: while a query waits, more may be applied, and the answer need not contain it.
+          // More entries may be applied while the query waits, and its result need not contain them.
           const applied = stateMachine.appliedIndex;
           const result = await stateMachine.query(request.query);
           return create(ReadResponseSchema, { result, applied });

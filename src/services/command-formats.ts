@@ -1,5 +1,5 @@
-// Lets commands of a new format into the log once every member can read them. A group is upgraded node by node: a node that does
-// not know a command would skip it, and have another state than the others from then on.
+// Enables a new command format once every member can read it. A group is upgraded node by node, and a node that skipped an
+// unknown command would diverge from the others.
 
 import type { NodeId } from "../core/types.js";
 import { RaftMetricsService } from "../gen/service_pb.js";
@@ -12,7 +12,7 @@ import { ServiceError } from "./connect-errors.js";
 import type { PeerDialer } from "./leader/forwarding.js";
 import { callUnary } from "./unary.js";
 
-/** What is asked of the node here; a RaftNode fits. */
+/** The part of a RaftNode that the monitor uses. */
 export interface ProposingMember {
   readonly id: NodeId;
   readonly isLeader: boolean;
@@ -23,7 +23,7 @@ export interface ProposingMember {
 
 export interface CommandFormatMonitorOptions {
   readonly node: ProposingMember;
-  /** Absent: the state machine knows no formats, and everything may be proposed. */
+  /** Undefined if the state machine has no formats, so that every command may be proposed. */
   readonly formats: CommandFormats | undefined;
   readonly dialer: PeerDialer;
   readonly clock: Clock;
@@ -33,10 +33,10 @@ export interface CommandFormatMonitorOptions {
 const CHECK_INTERVAL_MS = 2_000;
 const RESPONSE_TIMEOUT_MS = 1_000;
 
-/** What a member can read. */
+/** The newest format that a member can read. */
 interface MemberFormat {
   readonly id: NodeId;
-  /** Undefined: it did not answer. */
+  /** Undefined if the member did not respond. */
   readonly format: number | undefined;
 }
 
@@ -59,8 +59,8 @@ export class CommandFormatMonitor {
   }
 
   /**
-   * Resolves when commands of this format may be proposed here. Only the leader can find that out.
-   * @throws ServiceError `unsupported` when a member cannot read them; RaftNodeError `proposalDropped` when one does not answer
+   * Resolves when commands of this format may be proposed. Only the leader can determine that.
+   * @throws ServiceError `unsupported` if a member cannot read them; RaftNodeError `proposalDropped` if a member does not respond
    */
   async require(format: number): Promise<void> {
     const { formats } = this.#options;
@@ -76,7 +76,7 @@ export class CommandFormatMonitor {
     }
     const { id, format: known } = outdated;
     if (known === undefined) {
-      const problem = `node ${id} does not answer, and may run a version that cannot read this write`;
+      const problem = `node ${id} does not respond, and may run a version that cannot read this write`;
       throw new RaftNodeError("proposalDropped", `${problem}: start it, or remove it from the cluster`);
     }
     throw new ServiceError(
@@ -85,10 +85,10 @@ export class CommandFormatMonitor {
     );
   }
 
-  /** One check at a time; calls that come meanwhile join it. */
+  /** Runs one check at a time; concurrent callers share it. */
   #check(): Promise<readonly MemberFormat[]> {
     const { node, formats } = this.#options;
-    // Nothing that others could join: this node may lead in a moment.
+    // This empty result is not shared, because this node may become the leader in a moment.
     if (formats === undefined || !node.isLeader || formats.allowed >= formats.newest)
       return Promise.resolve([]);
     this.#checking ??= this.#enableNewest(formats).finally(() => {
@@ -97,7 +97,7 @@ export class CommandFormatMonitor {
     return this.#checking;
   }
 
-  /** Resolves with what the other members can read, as far as they were asked. */
+  /** Resolves with the formats of the other members. */
   async #enableNewest(formats: CommandFormats): Promise<readonly MemberFormat[]> {
     const { node, logger } = this.#options;
     const { membership } = node;
@@ -111,7 +111,7 @@ export class CommandFormatMonitor {
         await node.propose(formats.allow(format), { essential: true });
         logger.info({ format }, "all members support a newer command format: it is enabled");
       } catch {
-        // Another leader, or a later check, does it again: it can be done twice.
+        // A later check or the next leader tries again; the command is idempotent.
       }
     }
     return found;
@@ -122,9 +122,9 @@ export class CommandFormatMonitor {
     try {
       const there = this.#options.dialer.dial(address);
       const call = { timeoutMs: RESPONSE_TIMEOUT_MS };
-      const answer = await callUnary(there, RaftMetricsService.method.metrics, {}, call);
-      // Programs from before there were formats do not say which they read.
-      return { id, format: answer.id === id ? Math.max(answer.commandFormat, 1) : undefined };
+      const response = await callUnary(there, RaftMetricsService.method.metrics, {}, call);
+      // Versions that predate formats report 0.
+      return { id, format: response.id === id ? Math.max(response.commandFormat, 1) : undefined };
     } catch {
       return { id, format: undefined };
     }

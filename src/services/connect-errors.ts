@@ -1,5 +1,4 @@
-// Every error that the services answer on purpose: its Connect code, and what a caller may conclude. The only file
-// that knows both RaftNodeError and ConnectError. docs/errors.md lists the same table for people.
+// Maps the errors of the services to Connect codes and to the outcome of a write. docs/errors.md has the same table.
 
 import { fromBinary, toBinary } from "@bufbuild/protobuf";
 import { Code, ConnectError } from "@connectrpc/connect";
@@ -10,17 +9,18 @@ import { messageOf } from "../util/thrown.js";
 import { endToEndHeaders } from "./end-to-end-headers.js";
 
 /**
- * Reasons that the services give by themselves.
- * - `compacted`: what was asked about is too long ago.
- * - `watcherTooSlow`: the stream was ended; it may be resumed.
- * - `sessionExpired`: it is unknown whether an earlier attempt of this write was applied; this one was not.
- * - `answerLost`: the write was applied; its answer was too large to be kept, or to be sent.
- * - `txnAnswerLost`: as `answerLost`, of a transaction whose comparisons may not have held.
- * - `leaseNotFound`: it has expired, or was revoked.
- * - `unsupported`: the state machine here answers no queries.
- * - `shuttingDown`: the call came while the services were being closed: nothing was done about it.
- * - `unknownGroup`: the asked process has other groups, or does not have this one yet.
- * - `unauthenticated`: the caller is unknown. `permissionDenied`: the caller is known, and may not do this.
+ * The reasons that originate in the services rather than in the node.
+ * - `compacted`: the requested revision or index is no longer retained.
+ * - `watcherTooSlow`: the stream was ended, and can be resumed.
+ * - `sessionExpired`: this attempt was not applied, but an earlier one may have been.
+ * - `answerLost`: the write was applied, but its response was too large to keep or to send.
+ * - `txnAnswerLost`: the same for a transaction, whose comparisons may have failed.
+ * - `leaseNotFound`: the lease has expired or was revoked.
+ * - `unsupported`: this node or cluster does not support the call.
+ * - `shuttingDown`: the call arrived during shutdown, and had no effect.
+ * - `unknownGroup`: the process does not have this group, or not yet.
+ * - `unauthenticated`: the caller is unknown.
+ * - `permissionDenied`: the caller is known, but lacks the permission.
  */
 export const SERVICE_REASONS = [
   "compacted",
@@ -38,7 +38,7 @@ export const SERVICE_REASONS = [
 
 export type ServiceReason = (typeof SERVICE_REASONS)[number] | "notMember";
 
-/** `ErrorDetail.reason`. `internal` is whatever was not foreseen. */
+/** The values of `ErrorDetail.reason`. `internal` stands for every unexpected error. */
 export type ErrorReason = RaftNodeErrorCode | ServiceReason | "internal";
 
 export class ServiceError extends Error {
@@ -58,10 +58,10 @@ export class ShuttingDown extends ServiceError {
   }
 }
 
-/** Not to be tried again here: the caller has to be authorized again. */
+/** The client must repeat the call, so that it is authorized again. */
 export class RulesChanged extends ServiceError {
   override readonly name = "RulesChanged";
-  /** Nodes of other versions compare it. */
+  /** Nodes of other versions compare this text. */
   static readonly sentence = "permissions were changed during the call: call again";
   constructor() {
     super("shuttingDown", RulesChanged.sentence);
@@ -70,15 +70,15 @@ export class RulesChanged extends ServiceError {
 
 export interface ErrorRow {
   readonly code: Code;
-  /** For a write. A read changes nothing, so its errors say nothing here. */
+  /** The outcome of a write. Errors of reads have none. */
   readonly outcome: ErrorDetail_Outcome;
-  /** Whether the same call may succeed shortly, on the leader, without being changed. */
+  /** Whether the error is transient: the same call may soon succeed on the leader. */
   readonly passes: boolean;
 }
 
 /**
- * Milliseconds that a client should let pass before it tries again; not listed: it may do so at once, or should not at
- * all. Long enough that what stands in the way may be gone: an election takes some hundred, making room some thousand.
+ * The milliseconds that a client should wait before it retries, by reason. For other reasons it may retry at once, or should not
+ * retry. An election takes a few hundred milliseconds, and freeing disk space a few seconds.
  */
 export const RETRY_ADVICE: Readonly<Partial<Record<ErrorReason, number>>> = {
   proposalDropped: 50,
@@ -88,7 +88,7 @@ export const RETRY_ADVICE: Readonly<Partial<Record<ErrorReason, number>>> = {
   noSpace: 5_000,
 };
 
-/** An election is under way. */
+/** The advice while an election is in progress. */
 export const NO_LEADER_RETRY_MS = 250;
 
 const { APPLIED, NOT_APPLIED, UNKNOWN, UNSPECIFIED } = ErrorDetail_Outcome;
@@ -122,16 +122,16 @@ export const ERROR_TABLE: Readonly<Record<ErrorReason, ErrorRow>> = {
   internal: { code: Code.Internal, outcome: UNKNOWN, passes: false },
 };
 
-/** What was being done when the error came up. */
+/** The kind of call that failed. */
 export type CallPurpose = "read" | "write";
 
-/** Who leads, as far as the answering node knows. */
+/** The leader, as far as this node knows. */
 export interface LeaderView {
   readonly leaderId: NodeId | undefined;
   readonly leaderAddress: string | undefined;
 }
 
-/** What a client gets for anything that was thrown while its call was being served. */
+/** Converts anything that was thrown during a call to the error that its client receives. */
 export function toConnectError(
   error: unknown,
   purpose: CallPurpose,
@@ -161,19 +161,19 @@ function retryAfterMs(reason: ErrorReason, { leaderId }: LeaderView): number {
   return RETRY_ADVICE[reason] ?? 0;
 }
 
-/** What the runtime has no word for, in its own. */
+/** The closest RaftNodeError codes for reasons that only the services have. */
 const CODE_OF_REASON: Readonly<Partial<Record<string, RaftNodeErrorCode>>> = {
   shuttingDown: "nodeStopped",
   unauthenticated: "noLeader",
   permissionDenied: "noLeader",
 };
 
-/** For programs that call through their own node: the error as the node itself would have thrown it. */
+/** Converts an error back to a RaftNodeError, for programs that call their own node. */
 export function fromConnectError(error: unknown): unknown {
   const detail = errorDetail(error);
   if (detail === undefined || !(error instanceof ConnectError)) return error;
   const { reason, leaderId, outcome } = detail;
-  // As it arrives from other nodes. One made here has the whole schema in it, and test runners that print the error run out of memory.
+  // A local detail references its whole schema, and test runners run out of memory when they print it.
   error.details = [{ type: ErrorDetailSchema.typeName, value: toBinary(ErrorDetailSchema, detail) }];
   return new RaftNodeError(CODE_OF_REASON[reason] ?? codeOf(reason), error.rawMessage, {
     cause: error,
@@ -190,7 +190,7 @@ function isRuntimeReason(reason: string): reason is RaftNodeErrorCode {
   return isKnownReason(reason) && reason !== "internal" && !SERVICE_REASONS.some((own) => own === reason);
 }
 
-/** The detail that one of these services attached; undefined for errors that came about elsewhere. */
+/** Returns the detail that these services attach, or undefined for an error of another origin. */
 export function errorDetail(error: unknown): ErrorDetail | undefined {
   return error instanceof ConnectError ? error.findDetails(ErrorDetailSchema)[0] : undefined;
 }
@@ -200,12 +200,12 @@ export function isRetryable(error: unknown): boolean {
   if (error instanceof RaftNodeError) return ERROR_TABLE[error.code].passes && !isBackpressure(error);
   const detail = errorDetail(error);
   if (detail === undefined || !isKnownReason(detail.reason)) return false;
-  // The leader stopped before it had begun: the next one may take the call.
+  // The leader stopped before it started the call, so the next leader can take it.
   const isLeft = detail.reason === "nodeStopped" && detail.outcome === NOT_APPLIED;
   return isLeft || ERROR_TABLE[detail.reason].passes;
 }
 
-/** Of a write that failed: what its error says by itself counts for more than its reason. */
+/** Returns the outcome of a failed write. What the error itself states takes precedence over its reason. */
 export function outcomeOf(error: unknown): ErrorDetail_Outcome {
   const detail = errorDetail(error);
   if (detail !== undefined) return detail.outcome;
@@ -217,7 +217,7 @@ export function isKnownReason(reason: string): reason is ErrorReason {
   return Object.hasOwn(ERROR_TABLE, reason);
 }
 
-/** The group cannot keep up: the client should hear it rather than have its call tried again and again. */
+/** The group cannot keep up, so the client should slow down instead of having its call retried. */
 function isBackpressure(error: RaftNodeError): boolean {
   return error.reason === "uncommittedLimit";
 }
@@ -240,7 +240,7 @@ function decoded(detail: { type: string; value: Uint8Array }): ConnectError["det
   }
 }
 
-/** Of what was thrown in this process. */
+/** Returns the reason of an error that was thrown in this process. */
 export function reasonOf(error: unknown): ErrorReason {
   if (error instanceof RaftNodeError) return error.code;
   return error instanceof ServiceError ? error.reason : "internal";

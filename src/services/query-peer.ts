@@ -1,16 +1,19 @@
-// Queries other nodes on behalf of a client: what is wrong with one is an answer, too.
+// Queries other nodes on behalf of a client. The failure of a node is part of the result.
 
 import { Code, ConnectError, type HandlerContext } from "@connectrpc/connect";
 import { clientHeadersOf, type ForwardOptions } from "./leader/forwarding.js";
 
-/** No connection inside of a cluster takes longer to answer. */
+/** A healthy node of the cluster responds within this time. */
 const MAX_WAIT_MS = 2_000;
-/** Of the caller's own time: it wants to hear of those that answer, too. */
+/** The share of the caller's deadline that a query may use, so that the other nodes' results still arrive in time. */
 const SHARE = 0.8;
 
 export type QueryOptions = Partial<ForwardOptions> & { readonly timeoutMs: number };
 
-/** The other nodes authorize the caller by what it showed here. @param deadlineMs what the caller still has */
+/**
+ * Passes the caller's credentials on, so that the other nodes authorize it.
+ * @param deadlineMs the caller's remaining time
+ */
 export function queryOptions(
   context: HandlerContext,
   deadlineMs = MAX_WAIT_MS,
@@ -35,7 +38,7 @@ export async function queryPeer<T>(
   }
 }
 
-/** By how much a node's clock is ahead; as exact as half of what it took to ask. */
+/** Returns how far a node's clock is ahead. The error is at most half the round trip. */
 export function clockAheadMs(nowMs: bigint, queriedAtMs: number): bigint {
   return BigInt(Math.round(Number(nowMs) - (queriedAtMs + Date.now()) / 2));
 }

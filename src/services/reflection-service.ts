@@ -1,5 +1,5 @@
-// gRPC server reflection, under the name of today and that of older tools: what is served here, as descriptors, so that
-// grpcurl and its like need no proto files. Made from the descriptors that the generated code carries.
+// gRPC server reflection, v1 and v1alpha, so that tools such as grpcurl need no proto files. It serves the descriptors that the
+// generated code contains.
 
 import { createRegistry, type DescFile, type DescService, type Registry, toBinary } from "@bufbuild/protobuf";
 import {
@@ -17,13 +17,13 @@ import type { LeaderCalls } from "./leader/leader-calls.js";
 
 export interface ReflectionRoutesOptions {
   readonly calls: LeaderCalls;
-  /** What is served here besides reflection itself. */
+  /** The services to describe, besides reflection itself. */
   readonly services: () => readonly DescService[];
-  /** Conversations at a time; more are refused. Default 100. */
+  /** The maximum number of concurrent streams. Default 100. */
   readonly maxStreams?: number | undefined;
 }
 
-/** As a message of either version. */
+/** A response that fits both versions. */
 type Answer =
   | { readonly case: "listServicesResponse"; readonly value: { service: { name: string }[] } }
   | { readonly case: "fileDescriptorResponse"; readonly value: { fileDescriptorProto: Uint8Array[] } }
@@ -126,7 +126,7 @@ class DescriptorIndex {
   }
 }
 
-/** The full names of all that a file declares. */
+/** Returns the full names of all symbols that a file declares. */
 function symbolsOf({ package: scope, messageType, enumType, service }: FileDescriptorProto): string[] {
   return [
     ...messageType.flatMap((message) => symbolsOfMessage(scope, message)),
@@ -153,7 +153,7 @@ function symbolsOfEnum(scope: string, { name, value }: EnumDescriptorProto): str
   return [`${scope}.${name}`, ...value.map((each) => `${scope}.${each.name}`)];
 }
 
-/** The file, and whatever it imports. */
+/** Responds with the file and all its transitive imports. */
 function fileAnswer(file: DescFile | undefined, otherwise: string): Answer {
   if (file === undefined) return refusal(Code.NotFound, otherwise);
   const files = new Set<DescFile>();
@@ -162,7 +162,7 @@ function fileAnswer(file: DescFile | undefined, otherwise: string): Answer {
     files.add(each);
   };
   add(file);
-  // The one that was asked for comes first.
+  // The requested file comes first.
   const inOrder = [...files].reverse();
   return {
     case: "fileDescriptorResponse",

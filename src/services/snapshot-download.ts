@@ -1,4 +1,4 @@
-// Snapshots of this node, for backups: what there is to say about one, and its body piece by piece.
+// Streams this node's snapshots to clients, for backups.
 
 import { create, fromBinary, type MessageInitShape } from "@bufbuild/protobuf";
 import { type SnapshotDescriptor, SnapshotDescriptorSchema } from "../gen/records_pb.js";
@@ -17,23 +17,23 @@ import type { OpenSnapshot, OpenSnapshotOptions } from "../node/requests/mainten
 import { ServiceError } from "./connect-errors.js";
 import { membershipMessage } from "./membership/membership-message.js";
 
-/** What is asked of the node here; a RaftNode fits. */
+/** The part of a RaftNode that downloads use. */
 export interface SnapshottedNode {
   readonly clusterId: string;
   takeSnapshot(options?: CallOptions): Promise<Snapshot>;
   openSnapshot(options?: OpenSnapshotOptions): Promise<OpenSnapshot>;
 }
 
-/** Of the body in one message: far below the limit of any listener, and few enough messages for a large body. */
+/** Far below the message limit of any listener, yet large enough for big snapshots. */
 const CHUNK_BYTES = 256 * 1024;
-/** Each keeps a file on the disk that may be superseded, and a piece of it in memory. */
+/** Each download holds one chunk in memory, and keeps a file on disk that may be obsolete. */
 const MAX_DOWNLOADS = 4;
-/** One that takes nothing for so long, as when the disk that it writes to hangs, has its snapshot's file let go. */
+/** A client that reads nothing for this long, for example because its disk hangs, loses its download. */
 const MAX_PAUSE_MS = 5 * 60_000;
-/** Many gigabytes take their time; the client's signal ends the waiting sooner. */
+/** A snapshot of many gigabytes takes minutes. The client can cancel earlier. */
 export const LONG_WORK_BUDGET = { defaultDeadlineMs: 10 * 60_000, maxDeadlineMs: 60 * 60_000 };
 
-/** Without members a node has no state, and waits for a cluster to bring it one. */
+/** A node without members has no state: it waits to be added to a cluster. */
 export function requireState({ membership }: { readonly membership: Membership }): void {
   if (membership.voters.length > 0) return;
   throw new ServiceError(
@@ -65,28 +65,27 @@ export class SnapshotDownloads {
   ) {}
 
   /**
-   * First what the snapshot is, then its body in order. A piece is read when the one before it is on its way: a slow client costs
-   * one piece of memory.
-   * @throws RaftNodeError `inboxFull` when too many are under way, `deadlineExceeded` when none was taken for too long;
-   * StorageFault with the last piece of a body that is   damaged.
+   * Yields the description of a snapshot, and then its body. Each chunk is read only when the previous one has been taken.
+   * @throws RaftNodeError `inboxFull` if too many downloads are in flight, or `deadlineExceeded` if the client stops reading;
+   *   StorageFault instead of the last chunk of a damaged body
    */
   async *download(take: boolean, signal: AbortSignal): AsyncGenerator<DownloadSnapshotResponse> {
     const parts = this.#read(take, signal);
-    let isGivenUp = false;
-    const giveUp = (): void => {
-      isGivenUp = true;
-      // It waits for being asked for the next part, so this closes the file at once.
+    let isAbandoned = false;
+    const abandon = (): void => {
+      isAbandoned = true;
+      // The generator is suspended at a `yield`, so this closes the file at once.
       parts.return(undefined).catch(() => {});
     };
     for await (const part of parts) {
-      const cancel = this.clock.after(MAX_PAUSE_MS, giveUp);
+      const cancel = this.clock.after(MAX_PAUSE_MS, abandon);
       try {
         yield part;
       } finally {
         cancel();
       }
     }
-    if (!isGivenUp) return;
+    if (!isAbandoned) return;
     throw new RaftNodeError(
       "deadlineExceeded",
       `the client has read nothing for ${MAX_PAUSE_MS / 60_000} minutes`,

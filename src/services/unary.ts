@@ -1,4 +1,4 @@
-// One unary call by its method: what connect-es's createClient does, without making a client of all methods for it.
+// Makes one unary call, like connect-es's `createClient` but without building a client for all methods.
 
 import type { DescMessage, DescMethodUnary, MessageInitShape, MessageShape } from "@bufbuild/protobuf";
 import type { CallOptions, Transport } from "@connectrpc/connect";

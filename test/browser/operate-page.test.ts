@@ -48,7 +48,7 @@ test.runIf(hasBrowser)(
     await dialog.getByLabel("Node ID").fill("4");
     await dialog.getByLabel("Address").fill(cluster.address(4n));
     await confirm("Replace");
-    await dialog.getByText("nothing answers there").waitFor();
+    await dialog.getByText("nothing responds there").waitFor();
     await cluster.startNode(4n, { join: true });
     await confirm("Replace");
     await page.getByText(`Node 4 is in the place of node ${first}`).waitFor();

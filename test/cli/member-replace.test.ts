@@ -24,7 +24,7 @@ test("the leader is replaced by a new node, and doing it again changes nothing",
     `4=${cluster.address(1n)}`,
     ...endpoints,
   );
-  expect([taken.status, taken.notes]).toEqual([1, expect.stringContaining("node 1 answers there")]);
+  expect([taken.status, taken.notes]).toEqual([1, expect.stringContaining("node 1 responds there")]);
   const stranger = await runInProcess("member", "replace", "9", "--with", `4=${address}`, ...endpoints);
   expect([stranger.status, stranger.notes]).toEqual([1, expect.stringContaining("node 9 is not a member")]);
   expect((await runInProcess("member", "replace", leaderId, ...endpoints)).status).toBe(2);

@@ -1,5 +1,5 @@
-// RaftAdminService and RaftClientService on stand-ins of nodes, without sockets: every call is done by whom it is for, whoever is asked;
-// addresses are tried out whenever a member would be reached elsewhere; and a download that fails anywhere leaves room for the next.
+// RaftAdminService and RaftClientService on fake nodes, without sockets: which node runs each call, which addresses are probed,
+// and how downloads release their resources.
 
 import { create, type MessageInitShape, toBinary } from "@bufbuild/protobuf";
 import {
@@ -222,9 +222,9 @@ const CALLS: Readonly<Record<string, AdminCall>> = {
   },
 };
 
-describe("a call to administer the group", () => {
+describe("an administrative call", () => {
   test.each(RaftAdminService.methods.map(({ localName }) => localName))(
-    "%s is done once, by whom it is for",
+    "%s runs once, on the right node",
     async (name) => {
       const known = CALLS[name];
       if (known === undefined) throw new Error(`say in CALLS who does ${name}`);
@@ -241,7 +241,7 @@ describe("a call to administer the group", () => {
     },
   );
 
-  test("means all that there is, or whoever can, where nothing is named", async () => {
+  test("treats an omitted index as all entries, and an omitted target as any voter", async () => {
     const { leader, follower } = groupOf(everybody);
     await leader.admin.transferLeader({});
     await follower.admin.compact({});
@@ -258,7 +258,7 @@ describe("a call to administer the group", () => {
     expect(leader.done.slice(1)).toEqual(["logLevel debug"]);
   });
 
-  test("is refused where no node is named, and never reaches one", async () => {
+  test("is refused before it reaches a node if it lacks a node id", async () => {
     const { leader, dialed } = groupOf(everybody);
     const nowhere = { nodeId: 4n, address: "nowhere" };
     const { admin, done } = leader;
@@ -277,8 +277,8 @@ describe("a call to administer the group", () => {
   });
 });
 
-describe("where members are to be reached", () => {
-  test("is tried out for whoever is not reached there now, and for nobody else", async () => {
+describe("a member's address", () => {
+  test("is probed only if it is new", async () => {
     const { leader, dialed } = groupOf((address) => ({ id: BigInt(address.slice(1, 2)), commandFormat: 3 }));
     // Absent, where it is now without and with its address, and elsewhere.
     const choices = (id: bigint) => [undefined, "", ADDRESSES.get(id), `h${id}:2`];
@@ -303,7 +303,7 @@ describe("where members are to be reached", () => {
     }
   });
 
-  test("is no question of a member that stays where it is", async () => {
+  test("is not probed if it is unchanged", async () => {
     const { leader, dialed } = groupOf();
     await leader.admin.updateAddress({ nodeId: 3n, address: OLD_ADDRESS });
     expect([leader.done, dialed]).toEqual([[`updateAddress ["3","${OLD_ADDRESS}",{"force":false}]`], []]);
@@ -311,7 +311,7 @@ describe("where members are to be reached", () => {
 
   test.each<[string, Answering | undefined, RegExp, "may be forced" | "never"]>([
     ["nobody", undefined, /does not identify itself as a node/, "may be forced"],
-    ["another node", { id: 5n, commandFormat: 3 }, /node 5 answers there/, "may be forced"],
+    ["another node", { id: 5n, commandFormat: 3 }, /node 5 responds there/, "may be forced"],
     [
       "a node of another cluster",
       { id: 4n, clusterId: "d", commandFormat: 3 },
@@ -320,7 +320,7 @@ describe("where members are to be reached", () => {
     ],
     ["an older version", { id: 4n, commandFormat: 2 }, /runs an older version/, "never"],
     ["a version that names no format", { id: 4n }, /runs an older version/, "never"],
-  ])("%s must not answer, whichever call names the address", async (_, answering, problem, whenForced) => {
+  ])("%s is refused by every call that names the address", async (_, answering, problem, whenForced) => {
     const { leader } = groupOf(() => answering);
     const { admin, done } = leader;
     const calls = (force: boolean) => [
@@ -346,7 +346,7 @@ describe("where members are to be reached", () => {
 });
 
 describe("a query", () => {
-  test("is said to contain no more than was applied when it began", async () => {
+  test("reports the index that was applied when it began", async () => {
     const { follower, stateMachine } = groupOf();
     stateMachine.query = async (query) => {
       await Promise.resolve();
@@ -361,7 +361,7 @@ describe("a query", () => {
     expect((await client.read({})).applied).toBe(10n);
   });
 
-  test("may be asked of any node, a command is done by the leader", async () => {
+  test("is served by any node, while a command runs on the leader", async () => {
     const { leader, follower } = groupOf();
     const client = createClient(RaftClientService, follower.transport);
     expect(await client.write({ command: Uint8Array.of(1, 2) })).toMatchObject({ index: 9n });
@@ -411,7 +411,7 @@ describe("a download that ends early", () => {
     return { state, downloads, download };
   }
 
-  test("makes room for a fifth, which is refused while there are four", async () => {
+  test("frees its slot for a fifth download, which is refused while four are open", async () => {
     const { downloads } = setUp();
     const begin = () => downloads.download(false, new AbortController().signal);
     const open = Array.from({ length: AT_A_TIME }, begin);
@@ -422,7 +422,7 @@ describe("a download that ends early", () => {
     await expect(begin().next()).rejects.toMatchObject({ code: "inboxFull" });
   });
 
-  test.each(STEPS)("because there is no %s holds no file, and no place of another", async (step) => {
+  test.each(STEPS)("because there is no %s releases its file and only its own slot", async (step) => {
     const { state, download } = setUp();
     state.failing = step;
     for (let time = 0; time <= AT_A_TIME; time += 1) {
@@ -436,7 +436,7 @@ describe("a download that ends early", () => {
     expect(state.open).toBe(0);
   });
 
-  test("because its client has left does neither, wherever that was", async () => {
+  test("because its client disconnected releases its file and slot, at any point", async () => {
     const { state, downloads, download } = setUp();
     for (let taken = 1; taken <= AT_A_TIME; taken += 1) {
       const controller = new AbortController();
@@ -453,7 +453,7 @@ describe("a download that ends early", () => {
   });
 });
 
-test("backups are counted together, by whichever port they are asked for", async () => {
+test("downloads on all ports share one limit", async () => {
   const { leader } = groupOf();
   // None of them gets on.
   const read = vi.spyOn(reader, "read").mockReturnValue(new Promise(() => {}));

@@ -1,4 +1,4 @@
-// Commands of a new format are proposed only when every member has said that it reads them.
+// Commands of a new format are proposed only after every member has reported that it reads them.
 
 import { createRouterTransport } from "@connectrpc/connect";
 import { expect, test } from "vitest";
@@ -68,7 +68,7 @@ function keeperOf(reads: Record<string, number | undefined>, idAt = (address: st
   return { keeper, proposed, node, lead, clock, listeners, asked };
 }
 
-test("what the oldest member reads may be written, and no more", async () => {
+test("only formats that the oldest member reads are enabled", async () => {
   const { keeper, proposed } = keeperOf({ 2: 3, 3: 2 });
   await keeper.require(2);
   expect(proposed).toEqual([Uint8Array.of(2)]);
@@ -76,34 +76,34 @@ test("what the oldest member reads may be written, and no more", async () => {
   await expect(keeper.require(3)).rejects.toThrow(/node 3 runs an older version/);
 });
 
-test("a member from before there were formats keeps new commands out", async () => {
+test("a member that predates formats blocks new commands", async () => {
   const { keeper, proposed } = keeperOf({ 2: 0, 3: 3 });
   await expect(keeper.require(2)).rejects.toThrow(/node 2 runs an older version/);
   expect(proposed).toEqual([]);
 });
 
-test("a member that does not answer may be an old one: the write can be sent again", async () => {
+test("a member that does not respond blocks new commands with a retryable error", async () => {
   const reads: Record<string, number | undefined> = { 2: 3, 3: undefined };
   const { keeper, proposed } = keeperOf(reads);
   await expect(keeper.require(2)).rejects.toMatchObject({ code: "proposalDropped" });
   expect(proposed).toEqual([]);
   // Node 2 is older too, but can read this one.
   reads["2"] = 2;
-  await expect(keeper.require(2)).rejects.toThrow(/node 3 does not answer/);
+  await expect(keeper.require(2)).rejects.toThrow(/node 3 does not respond/);
   reads["2"] = 3;
   reads["3"] = 3;
   await keeper.require(2);
   expect(proposed).toEqual([Uint8Array.of(3)]);
 });
 
-test("a member that hangs keeps nobody waiting for long", async () => {
+test("a member that hangs delays the check only until its timeout", async () => {
   const { keeper, asked } = keeperOf({ 2: 3, 3: 3 });
   await keeper.require(2);
   expect(asked).toHaveLength(2);
   for (const timeoutMs of asked) expect(timeoutMs).toBeLessThanOrEqual(1_000);
 });
 
-test("a node that does not lead proposes nothing", async () => {
+test("a follower proposes nothing", async () => {
   const { keeper, proposed, node } = keeperOf({ 2: 3, 3: 3 });
   await keeper.require(2);
   node.isLeader = false;
@@ -112,7 +112,7 @@ test("a node that does not lead proposes nothing", async () => {
   expect(proposed).toEqual([]);
 });
 
-test("a node that leads as soon as it had looked in vain asks the others at once", async () => {
+test("a node that becomes the leader right after a check queries the members at once", async () => {
   const reads: Record<string, number | undefined> = { 2: 1, 3: 1 };
   const { proposed, lead, clock } = keeperOf(reads);
   await clock.settle();
@@ -123,13 +123,13 @@ test("a node that leads as soon as it had looked in vain asks the others at once
   expect(proposed).toEqual([Uint8Array.of(3)]);
 });
 
-test("a node that answers at the address of a member says nothing of it", async () => {
+test("another node at a member's address does not count as that member", async () => {
   const { keeper, proposed } = keeperOf({ 2: 3, 3: 3 }, () => 2n);
-  await expect(keeper.require(2)).rejects.toThrow(/node 3 does not answer/);
+  await expect(keeper.require(2)).rejects.toThrow(/node 3 does not respond/);
   expect(proposed).toEqual([]);
 });
 
-test("who joins while the others are asked is asked too, before anything new is written", async () => {
+test("a member that joins during a check is queried before a format is enabled", async () => {
   const reads: Record<string, number | undefined> = { 2: 3, 3: 3, 4: 1 };
   const { keeper, proposed, node } = keeperOf(reads);
   const addresses = new Map([...MEMBERSHIP.addresses, [4n, "4"] as const]);
@@ -139,7 +139,7 @@ test("who joins while the others are asked is asked too, before anything new is 
   expect(proposed).toEqual([]);
 });
 
-test("what all members read is allowed without being asked for, by whoever leads, until it stops", async () => {
+test("the leader enables a format that all members read by itself, until it stops", async () => {
   const reads: Record<string, number | undefined> = { 2: 1, 3: 1 };
   const { keeper, proposed, lead, clock, listeners, asked } = keeperOf(reads);
   lead(false);

@@ -1,4 +1,4 @@
-// The table of errors: every code of the runtime becomes a Connect error with a detail.
+// Every error code of the runtime becomes a Connect error with a detail.
 
 import { Code, ConnectError } from "@connectrpc/connect";
 import { describe, expect, test } from "vitest";
@@ -29,8 +29,8 @@ function runtimeReason(reason: ErrorReason): RaftNodeErrorCode {
 
 const LEADER = { leaderId: 3n, leaderAddress: "127.0.0.1:7003" };
 
-describe("when to try again", () => {
-  test("is said where waiting helps", () => {
+describe("retry advice", () => {
+  test("is given where waiting helps", () => {
     const adviceFor = (error: unknown, leader: Parameters<typeof toConnectError>[2]) =>
       errorDetail(received(toConnectError(error, "read", leader)))?.retryAfterMs;
     expect(adviceFor(new RaftNodeError("noSpace", ""), LEADER)).toBe(5_000);
@@ -50,9 +50,9 @@ const WAITS_MS: Readonly<Partial<Record<ErrorReason, number>>> = {
   noSpace: 5_000,
 };
 
-describe("what a client gets", () => {
+describe("the error that a client receives", () => {
   test.each(Object.keys(ERROR_TABLE).filter((reason) => reason !== "internal"))(
-    "%s carries its reason, its outcome, the leader, and when to try again",
+    "%s carries its reason, its outcome, the leader and the retry advice",
     (reason) => {
       if (!isKnownReason(reason) || reason === "internal") throw new Error("not in the table");
       const known = SERVICE_REASONS.find((name) => name === reason);
@@ -74,7 +74,7 @@ describe("what a client gets", () => {
   );
 
   test.each(["deadlineExceeded", "aborted", "nodeStopped"] as const)(
-    "%s says that nothing was done where that is certain",
+    "%s reports that nothing was applied when that is certain",
     (code) => {
       const thrown = new RaftNodeError(code, "not proposed yet", { mayBeApplied: false });
       const error = received(toConnectError(thrown, "write", LEADER));
@@ -83,12 +83,12 @@ describe("what a client gets", () => {
     },
   );
 
-  test("a read's error says nothing about an outcome", () => {
+  test("has no outcome for a read", () => {
     const error = toConnectError(new RaftNodeError("deadlineExceeded", "late"), "read", LEADER);
     expect(errorDetail(received(error))?.outcome).toBe(ErrorDetail_Outcome.UNSPECIFIED);
   });
 
-  test("what nobody foresaw is internal, with the words of what was thrown", () => {
+  test("is internal for an unexpected error, and includes its message", () => {
     const error = toConnectError(new TypeError("x is not a function"), "write", {
       leaderId: undefined,
       leaderAddress: undefined,
@@ -102,7 +102,7 @@ describe("what a client gets", () => {
     });
   });
 
-  test("the answer of another node is passed on without the headers that it came with", () => {
+  test("is another node's error without the protocol headers of its response", () => {
     const answer = new ConnectError("told", Code.FailedPrecondition, { "content-length": "309" }, [
       {
         desc: ErrorDetailSchema,
@@ -116,7 +116,7 @@ describe("what a client gets", () => {
   });
 });
 
-test("a program is told the reason of any node in the runtime's own words, and whether the write may be applied", () => {
+test("converts back to a RaftNodeError that says whether the write may be applied", () => {
   const others = { shuttingDown: "nodeStopped", unauthenticated: "noLeader", permissionDenied: "noLeader" };
   const runtime = Object.keys(ERROR_TABLE).filter(
     (reason) => reason !== "internal" && !SERVICE_REASONS.some((name) => name === reason),
@@ -139,14 +139,14 @@ test("a program is told the reason of any node in the runtime's own words, and w
   expect(fromConnectError(foreign)).toBe(foreign);
 });
 
-describe("what may be tried again", () => {
-  test("is only what was certainly not applied", () => {
+describe("a retryable error", () => {
+  test("is one that was certainly not applied", () => {
     for (const [reason, row] of Object.entries(ERROR_TABLE)) {
       if (row.passes) expect([reason, row.outcome]).toEqual([reason, ErrorDetail_Outcome.NOT_APPLIED]);
     }
   });
 
-  test("is not a push-back, and not what another server said", () => {
+  test("is neither backpressure nor the error of another server", () => {
     const dropped = (reason: "transferInProgress" | "uncommittedLimit") =>
       new RaftNodeError("proposalDropped", reason, { reason });
     expect(isRetryable(dropped("transferInProgress"))).toBe(true);

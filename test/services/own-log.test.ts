@@ -1,5 +1,5 @@
-// What an operator asks of one node's log, by RaftAdminService.Compact over real sockets in both protocols: it is cut, no
-// further than its state is safe, and its file gets smaller, and that of the state.
+// RaftAdminService.Compact truncates one node's log up to its durable state, and shrinks its files. Uses real sockets and both
+// protocols.
 
 import { createClient } from "@connectrpc/connect";
 import { expect, test } from "vitest";

@@ -1,5 +1,5 @@
-// gRPC server reflection of a real node over real sockets, in both versions and protocols: from what it answers alone a
-// client that has no proto files makes a call.
+// gRPC server reflection on a real node, in both versions and protocols. Its responses are enough for a client without proto
+// files to make a call.
 
 import {
   createFileRegistry,
@@ -103,7 +103,7 @@ function inEveryWay(check: Check): () => Promise<void> {
   };
 }
 
-describe("reflection in both versions and protocols", () => {
+describe("reflection works in both versions and protocols", () => {
   test(
     "lists the services, and describes each so that it can be called",
     inEveryWay(async (leader, version, protocol) => {

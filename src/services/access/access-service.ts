@@ -1,4 +1,4 @@
-// AccessService: tells callers who they are here, so that programs offer people only what they may do.
+// AccessService returns the caller's identity, so that a user interface can offer only what the caller may do.
 
 import type { MessageInitShape } from "@bufbuild/protobuf";
 import type { ConnectRouter, HandlerContext } from "@connectrpc/connect";
@@ -20,7 +20,7 @@ export function accessRoutes({ calls, identify }: AccessRoutesOptions): (router:
     });
 }
 
-/** What a caller is told of itself. */
+/** Converts an identity to the response of `WhoAmI`. */
 export function callerView({
   tokenName = "",
   roles,

@@ -1,49 +1,48 @@
-// The tokens that a node knows: who has which, and what it opens. The file holds hashes only, so a reader of it
-// cannot log in with them. A token is 32 random bytes: it cannot be guessed, hence one round of SHA-256 protects it as well as
-// a slow hash would, at a price that can be paid for every call.
+// The access tokens of a node, with their names and permissions. The file holds only hashes, so reading it does not allow a
+// login. A token is 32 random bytes and cannot be guessed, so one round of SHA-256 is enough, and is cheap enough for every call.
 
 import { hash, randomBytes, timingSafeEqual } from "node:crypto";
 import { parse, TomlError } from "smol-toml";
 import { ACCESS_ROLES, type AccessRole } from "./access-policy.js";
 
 /**
- * A file of tokens, or a token, that is of no use; the message is a sentence for operators. When a node starts, the `cause` is what is
- * wrong with a file, which may be put right meanwhile; without one it is a setting.
+ * A token or a token file is invalid. The message is meant for operators. At the start of a node, an error with a `cause` is
+ * about a file, which can be fixed in place; an error without one is about a setting.
  */
 export class AccessConfigInvalid extends Error {
   override readonly name = "AccessConfigInvalid";
 }
 
 export interface TokenEntry {
-  /** For logs: who has the token. Unique in the file. */
+  /** The holder's name in logs. It is unique in the file. */
   readonly name: string;
   readonly roles: readonly AccessRole[];
   /** SHA-256 of the token, 64 hexadecimal digits. */
   readonly sha256: string;
-  /** Opens only keys of the store that begin with one of these. Absent: all. */
+  /** Limits the token to keys with one of these prefixes. Default: all keys. */
   readonly prefixes?: readonly string[] | undefined;
-  /** Changes nothing in the store. Default false. */
+  /** The token cannot change the store. Default false. */
   readonly readOnly?: boolean | undefined;
 }
 
 export interface NewToken extends TokenEntry {
-  /** Shown once, and kept only by its holder. */
+  /** The secret. It is shown once, and only its holder keeps it. */
   readonly token: string;
 }
 
-/** Every request is compared with all of a token. */
+/** Every request is compared with all prefixes of its token. */
 const MAX_PREFIXES = 64;
-/** Every call is compared with all of them. */
+/** Every call is compared with all tokens. */
 const MAX_TOKENS = 256;
 const MAX_FILE_CHARACTERS = 256 * 1024;
 const NAME = /^[A-Za-z0-9._@-]{1,64}$/;
 const SHA256 = /^[0-9a-f]{64}$/;
 const TOKEN = /^[A-Za-z0-9._~+/=-]{16,512}$/;
 const RANDOM_BYTES = 32;
-/** Lets scanners for secrets, and people, see what it is. */
+/** Makes tokens recognizable to people and to secret scanners. */
 const PREFIX = "pct_";
 
-/** What a node compares tokens with. */
+/** The tokens that a node accepts. */
 export class TokenTable {
   readonly #entries: readonly { readonly entry: TokenEntry; readonly digest: Buffer }[];
 
@@ -51,7 +50,7 @@ export class TokenTable {
     this.#entries = entries.map((entry) => ({ entry, digest: Buffer.from(entry.sha256, "hex") }));
   }
 
-  /** Takes as long for any token, known or not. */
+  /** Takes the same time whether or not the token is known. */
   find(token: string): TokenEntry | undefined {
     const presented = hash("sha256", token, "buffer");
     let found: TokenEntry | undefined;
@@ -61,8 +60,8 @@ export class TokenTable {
 }
 
 /**
- * The text of a file: `[[token]]` tables with `name`, `roles` and `sha256`.
- * @throws AccessConfigInvalid saying where and what is wrong
+ * Parses a token file, which has `[[token]]` tables with `name`, `roles` and `sha256`.
+ * @throws AccessConfigInvalid with the location of the problem
  */
 export function parseTokens(text: string, file: string): TokenTable {
   const wrong = (what: string) => new AccessConfigInvalid(`${file}: ${what}`);
@@ -71,7 +70,7 @@ export function parseTokens(text: string, file: string): TokenTable {
   const { token: tables, ...others } = parseToml(text, file);
   const [unknown] = Object.keys(others);
   if (unknown !== undefined) throw wrong(`unknown key ${JSON.stringify(unknown)}: only [[token]] is allowed`);
-  // Also what a file looks like for a moment while it is written anew.
+  // A file is also empty for a moment while it is being rewritten.
   if (!Array.isArray(tables) || tables.length === 0) {
     throw wrong(
       "it has no [[token]], so every call would be refused (`placement-center token new` makes one)",
@@ -167,7 +166,7 @@ export function createToken(
   return { name, roles, token, sha256: hash("sha256", token), ...limits };
 }
 
-/** As it stands in the file. */
+/** Formats an entry of the token file. */
 export function tokenLines({ name, roles, sha256, prefixes, readOnly }: TokenEntry): string[] {
   const list = (texts: readonly string[]) => `[${texts.map((text) => JSON.stringify(text)).join(", ")}]`;
   return [
@@ -180,7 +179,7 @@ export function tokenLines({ name, roles, sha256, prefixes, readOnly }: TokenEnt
   ];
 }
 
-/** What a file with one token in it holds. @throws AccessConfigInvalid */
+/** Parses a file that holds one token. @throws AccessConfigInvalid */
 export function parseTokenFile(text: string, file: string): string {
   const token = text.trim();
   if (TOKEN.test(token)) return token;
@@ -189,7 +188,7 @@ export function parseTokenFile(text: string, file: string): string {
   );
 }
 
-/** As calls carry it in the header `authorization`. */
+/** Formats a token for the `authorization` header. */
 export function bearer(token: string): string {
   return `Bearer ${token}`;
 }

@@ -1,5 +1,5 @@
-// Who may do what: finds out who calls, by token, certificate or place, and compares with what the call needs. Counts
-// what it refuses, and says so in the log now and then.
+// Authorizes calls: compares the caller's roles with those that a method needs. Refusals are counted, and logged at a limited
+// rate.
 
 import type { DescMethod, Message } from "@bufbuild/protobuf";
 import { MethodOptions_IdempotencyLevel } from "@bufbuild/protobuf/wkt";
@@ -33,13 +33,13 @@ import type { CallLimits } from "./key-limits.js";
 import { SharedWork } from "./shared-work.js";
 
 export interface AccessControlOptions extends AuthenticatorOptions {
-  /** Absent: there are no tokens; who calls from this machine, or with a certificate, may do everything. */
+  /** Without tokens, callers on this machine and callers with a certificate may do everything. */
   readonly tokens?: TokenTable | undefined;
-  /** Of services that are not this project's. */
+  /** The roles that the application's own services need. */
   readonly serviceRoles?: ServiceRoles | undefined;
-  /** Resolves when this node has heard of all users that there are now. Default: it always has. */
+  /** Resolves when this node has applied all changes of users so far. Default: it never lags. */
   readonly catchUp?: (() => Promise<unknown>) | undefined;
-  /** Turns a rejection into the error that the clients of a method know. Default: it is passed on as it is. */
+  /** Converts a refusal to the error that the method's clients expect. Default: no conversion. */
   readonly translateError?: ErrorTranslator | undefined;
   /** Default: a refused request ends its stream. */
   readonly filterRequest?: RequestFilter | undefined;
@@ -47,7 +47,7 @@ export interface AccessControlOptions extends AuthenticatorOptions {
   readonly clock: Clock;
 }
 
-/** @param isAnonymous the caller has to say who it is, and has not: what is open already may have begun when no caller had to */
+/** @param isAnonymous the caller must authenticate but sent no credentials; its connection may be older than that requirement */
 export type ErrorTranslator = (
   method: DescMethod,
   refusal: ConnectError,
@@ -55,14 +55,14 @@ export type ErrorTranslator = (
 ) => ConnectError;
 
 /**
- * Takes out of a request what its caller may not ask for, if its handler answers that by itself and goes on with the others. False: it
- * does not.
+ * Removes the forbidden part of a request, for handlers that report such a refusal themselves and serve the rest. Returns false
+ * if the handler cannot do that.
  */
 export type RequestFilter = (request: Message, refusal: ConnectError) => boolean;
 
 export type RefusalReason = "unauthenticated" | "permissionDenied";
 
-/** Of one reason and one service: `page` stands for the pages of operators. */
+/** The number of refusals for one reason and service. The service `page` stands for the operator pages. */
 export interface RefusalCount {
   readonly reason: RefusalReason;
   readonly service: string;
@@ -73,31 +73,31 @@ export interface RefusalCount {
 export interface CallPermission {
   /** Authorizes a message of the call. Absent: all are accepted. @throws ConnectError as `authorizeCall` */
   readonly authorizeRequest?: (request: Message) => void;
-  /** Tells once when the permission is withdrawn. */
+  /** Notifies the listener once when the permission is withdrawn. */
   onWithdrawn(listener: (error: ConnectError) => void): Cancel;
 }
 
 interface Resource {
-  /** For people: `raftnode.v1.KvService/Get`, `/metrics`. */
+  /** The name in messages, such as `raftnode.v1.KvService/Get` or `/metrics`. */
   readonly name: string;
   readonly service: string;
   readonly roles: readonly AccessRole[];
-  /** Undefined: a page. */
+  /** Undefined for a page. */
   readonly method?: DescMethod;
 }
 
 interface OpenStream {
   readonly resource: Resource;
   readonly caller: Caller;
-  /** As of its last authorization. */
+  /** The identity at the last authorization. */
   identity: Identity;
   readonly end: (error: ConnectError) => void;
 }
 
 const LOG_INTERVAL_MS = 10_000;
-/** Of calls whose callers this node may not have heard of yet, while it finds out. */
+/** The total size of calls that may wait while this node catches up with new users. */
 const MAX_WAITING_BYTES = 32 * 1_024 * 1_024;
-/** What a call takes up beside its request. */
+/** The estimated memory of a call, without its request. */
 const CALL_BYTES = 8 * 1_024;
 const PAGE_SERVICE = "page";
 export class AccessControl {
@@ -106,7 +106,7 @@ export class AccessControl {
   readonly #streams = new Set<OpenStream>();
   readonly #counts = new Map<string, RefusalCount>();
   readonly #logged = new Map<RefusalReason, { atMs: number; since: number }>();
-  /** Any caller can make up logins, and must not take the room of reads with them. */
+  /** Shares one read among waiting calls, so that callers with invented logins cannot use up the capacity for reads. */
   readonly #catchUp: SharedWork | undefined;
   #waitingBytes = 0;
   readonly #authenticator: Authenticator;
@@ -117,7 +117,7 @@ export class AccessControl {
     this.#authenticator = new Authenticator(options, options.tokens);
   }
 
-  /** Undefined: there are none. */
+  /** Undefined if this node has no tokens. */
   get tokens(): TokenTable | undefined {
     return this.#authenticator.tokens;
   }
@@ -127,8 +127,8 @@ export class AccessControl {
   }
 
   /**
-   * Accepts a call, or not.
-   * @throws ConnectError `Unauthenticated` or `PermissionDenied`, with an ErrorDetail: nothing was done.
+   * Authorizes a call.
+   * @throws ConnectError `Unauthenticated` or `PermissionDenied`, with an ErrorDetail
    */
   authorizeCall(method: DescMethod, caller: Caller): CallPermission | undefined {
     const resource = this.#resourceOf(method);
@@ -151,8 +151,9 @@ export class AccessControl {
   }
 
   /**
-   * As `authorizeCall`; a caller that may be a user whom this node does not know yet waits until it has caught up.
-   * @param requestBytes that are held meanwhile
+   * Like `authorizeCall`, but if the token may belong to a user that this node does not know yet, it first waits for the node to
+   * catch up.
+   * @param requestBytes the size of the request, which is held while the call waits
    */
   admitCall(
     method: DescMethod,
@@ -182,7 +183,7 @@ export class AccessControl {
     } catch (cause) {
       const problem =
         "this node has not caught up, and does not know the token yet: retry, or use another node";
-      // A client that is told that a node belongs to no cluster tries another one.
+      // `notMember` is passed on, because it makes the client try another node.
       const error = cause instanceof ServiceError ? cause : new RaftNodeError("noLeader", problem, { cause });
       throw this.#toClientError(error, this.#resourceOf(method), caller);
     } finally {
@@ -198,19 +199,19 @@ export class AccessControl {
     return found;
   }
 
-  /** Undefined: the page may be shown. */
+  /** Returns undefined if the page may be shown. */
   authorizePage(path: string, caller: Caller): ServiceError | undefined {
     const found = this.#authorize({ name: path, service: PAGE_SERVICE, roles: PAGE_ROLES }, caller);
     return found instanceof ServiceError ? found : undefined;
   }
 
-  /** From now on these count, and what is open with others ends. */
+  /** Replaces the tokens, and ends the streams that the new ones do not allow. */
   replaceTokens(tokens: TokenTable): void {
     this.#authenticator.tokens = tokens;
     this.authorizeStreams();
   }
 
-  /** Ends streams of callers that would not be accepted now, or not with the same permissions. */
+  /** Ends the streams whose callers have lost their permission, or now have other limits. */
   authorizeStreams(): void {
     for (const stream of [...this.#streams]) {
       const found = this.#authorize(stream.resource, stream.caller, stream.identity.user);
@@ -244,7 +245,7 @@ export class AccessControl {
     };
   }
 
-  /** @param caller of a call that begins */
+  /** @param caller set at the start of a call, but not when an open stream is ended */
   #toClientError(refusal: ServiceError | RaftNodeError, { method }: Resource, caller?: Caller): ConnectError {
     const isRead = method?.idempotency === MethodOptions_IdempotencyLevel.NO_SIDE_EFFECTS;
     const noLeader = { leaderId: undefined, leaderAddress: undefined };
@@ -288,7 +289,7 @@ export class AccessControl {
 function missingRole(identity: Identity, resource: Resource): ServiceError | undefined {
   const { name, roles } = identity;
   const isOpen = resource.roles.some((role) => roles.includes(role));
-  // Users ask what is open to all, too, and have to hear that their login has ended.
+  // Users also call methods that are open to all, and must learn there that their login has expired.
   if (identity === UNKNOWN_BESIDE_USERS)
     return isOpen && !isOpenToAll(resource.roles) ? undefined : noUsersToken();
   if (isOpen) return undefined;
@@ -308,7 +309,7 @@ function isLimitedToKeys(resource: Resource, { roles }: Identity): boolean {
   return !roles.some((role) => role !== "client" && resource.roles.includes(role));
 }
 
-/** A stream that began under other limits cannot go on: what it was asked for may not be allowed any more. */
+/** A stream cannot continue after its limits have changed, because its earlier requests may no longer be allowed. */
 function limitsChanged(
   before: Pick<Identity, "limits">,
   now: Pick<Identity, "limits">,

@@ -1,4 +1,4 @@
-// Finds out who calls: by the token of a user or of the token file, by certificate, or by place.
+// Identifies a caller by a user's login token, an access token, a certificate or its address.
 
 import type { Cancel } from "../../node/ports.js";
 import { ServiceError } from "../connect-errors.js";
@@ -8,56 +8,56 @@ import { type CallLimits, type KeyUses, tokenLimits } from "./key-limits.js";
 
 export interface Caller {
   readonly remoteAddress: string;
-  /** On this machine, and by a name of it. */
+  /** The caller is on this machine, and used a loopback name to reach it. */
   readonly isLocal: boolean;
-  /** Showed a certificate that was verified. */
+  /** The caller presented a verified certificate. */
   readonly isCertified: boolean;
-  /** Showed one that lets it speak as a node. */
+  /** The caller's certificate allows it to act as a node. */
   readonly isPeer: boolean;
-  /** The header of this name. */
+  /** The value of the `authorization` header. */
   readonly authorization: string | undefined;
 }
 
-/** Users that are kept in the store, and log in there. */
+/** The users that the store keeps and authenticates. */
 export interface StoreUsers {
-  /** Another one whenever something may be open to others than before. Undefined: users are not enabled, and need no login. */
+  /** Changes whenever permissions may have changed. Undefined if users are not enabled. */
   readonly revision: bigint | undefined;
   /**
-   * Undefined: the token is unknown, or not valid any more.
-   * @param before whose it was when a stream began: that goes on for as long as the user is the same, also when the login has ended
+   * Returns undefined if the token is unknown or has expired.
+   * @param before the user at the start of a stream. The stream outlives its login for as long as that user is unchanged.
    */
   find(token: string, before?: StoreUser): StoreUser | undefined;
-  /** Whether the token may be that of a user that this node has not applied yet. Default: it never is. */
+  /** Whether the token may belong to a user that this node has not applied yet. Default: never. */
   mayBeNewUser?(token: string): boolean;
   onChange(listener: () => void): Cancel;
 }
 
 export interface StoreUser {
   readonly name: string;
-  /** Another one once the user was made anew, or has another password. For the store itself. */
+  /** Changes when the user is recreated or gets a new password. Only the store interprets it. */
   readonly since?: bigint | undefined;
-  /** Undefined: may do everything. */
+  /** Undefined if the user may do everything. */
   readonly limits: CallLimits | undefined;
 }
 
-/** Who calls, as far as that is known. */
+/** What is known about a caller. */
 export interface Identity {
   readonly name: string;
-  /** Of the token, or the user. */
+  /** The name of the token or the user. */
   readonly tokenName?: string;
   readonly roles: readonly AccessRole[];
-  /** Absent: all of the store. */
+  /** Absent if the caller may access the whole store. */
   readonly limits?: CallLimits | undefined;
-  /** Absent: not known by the store. */
+  /** Absent unless the caller is a user of the store. */
   readonly user?: StoreUser;
 }
 
 export interface AuthenticatorOptions {
-  /** Callers without token and certificate may do everything, wherever they are. */
+  /** Callers without a token or certificate may do everything, from any address. */
   readonly anonymous: boolean;
-  /** For tokens that are limited to keys, or to reading. Absent: they open nothing of the store. */
+  /** Checks tokens that are read-only or limited to some keys. Without it, such tokens cannot access the store. */
   readonly keyUses?: KeyUses | undefined;
-  /** The users of the store. Undefined: there are none, or there is no store yet. */
+  /** Returns the users of the store, or undefined if there is no store yet or it has no users. */
   readonly users?: (() => StoreUsers | undefined) | undefined;
 }
 
@@ -67,9 +67,9 @@ export const HOW_TO_AUTHENTICATE =
 
 const PEER_ROLES: readonly AccessRole[] = ["peer"];
 const ANONYMOUS: Identity = { name: "a caller without a token", roles: ACCESS_ROLES };
-/** What is left of that when the store has users: calls of nodes and operators are still accepted. */
+/** An anonymous caller while the store has users: only calls of nodes and of monitoring are still accepted. */
 export const ANONYMOUS_BESIDE_USERS: Identity = { ...ANONYMOUS, roles: ["metrics", "peer"] };
-/** The same with a token that no user has. It may be that of a node, where nodes get theirs one after the other. */
+/** The same for a token that belongs to no user. It may be a peer token while tokens are rolled out node by node. */
 export const UNKNOWN_BESIDE_USERS: Identity = { ...ANONYMOUS_BESIDE_USERS };
 
 export function tokenOf({ authorization }: Caller): string | undefined {
@@ -81,19 +81,19 @@ export class Authenticator {
 
   constructor(
     options: AuthenticatorOptions,
-    /** Undefined: there are none; who calls from this machine, or with a certificate, may do everything. */
+    /** Without tokens, callers on this machine and callers with a certificate may do everything. */
     public tokens: TokenTable | undefined,
   ) {
     this.#options = options;
   }
 
-  /** Undefined: none, or they are not enabled. */
+  /** Undefined unless users are enabled. */
   get users(): StoreUsers | undefined {
     const users = this.#options.users?.();
     return users?.revision === undefined ? undefined : users;
   }
 
-  /** @param before who it was when a stream began */
+  /** @param before the user at the start of a stream */
   authenticate(caller: Caller, before?: StoreUser): Identity | ServiceError {
     const users = this.users;
     if (users === undefined) return this.#authenticateByNode(caller, this.#options.anonymous);
@@ -116,7 +116,7 @@ export class Authenticator {
     return found === ANONYMOUS || (anonymous && presented === undefined) ? ANONYMOUS_BESIDE_USERS : found;
   }
 
-  /** By what the node knows without its store. */
+  /** Authenticates without the store's users. */
   #authenticateByNode(caller: Caller, anonymous: boolean): Identity | ServiceError {
     const tokens = this.tokens;
     if (tokens === undefined) {

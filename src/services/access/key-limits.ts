@@ -1,36 +1,36 @@
-// What a token may ask of the store that is limited to some of its keys, or to reading. Which keys a request is about, the
-// store itself says.
+// Checks tokens that are read-only or limited to some keys. The store reports which keys a request uses.
 
 import type { DescMethod, Message } from "@bufbuild/protobuf";
 import type { TokenEntry } from "./access-tokens.js";
 
-/** Some keys, and what a request does with them. */
+/** A set of keys that a request reads or writes. */
 export interface KeyUse {
   readonly isWrite: boolean;
-  /** Whether all of them begin like this. */
+  /** Whether all these keys have the prefix. */
   isWithin(prefix: string): boolean;
 }
 
-/** Undefined: the store does not know such requests. */
+/** Returns the keys that a request uses, or undefined if it is not a request to the store. */
 export type KeyUses = (method: DescMethod, request: Message) => readonly KeyUse[] | undefined;
 
-/** What a caller may ask of the store. */
+/** Limits a caller's access to the store. */
 export interface CallLimits {
-  /** Roughly, for programs that offer people only what they may do: how the keys begin that are open; undefined: anyhow. */
+  /** An approximation for user interfaces: the prefixes of the accessible keys. Undefined means all keys. */
   readonly prefixes?: readonly string[] | undefined;
   readonly readOnly?: boolean | undefined;
-  /** The same text: the same limits. */
+  /** Equal limits have equal texts. */
   readonly text: string;
-  /** Why a request is refused, as a sentence; undefined: it is not. */
+  /** Returns the reason why a request is refused, or undefined if it is allowed. */
   refusal(method: DescMethod, request: Message): string | undefined;
 }
 
-/** Undefined: the token has none. */
+/** Returns undefined if the token has no limits. */
 export function tokenLimits(entry: TokenEntry, keyUses: KeyUses | undefined): CallLimits | undefined {
   const { prefixes, readOnly = false } = entry;
   if (prefixes === undefined && !readOnly) return undefined;
   return {
-    ...{ prefixes, readOnly },
+    prefixes,
+    readOnly,
     get text() {
       return JSON.stringify([prefixes, readOnly]);
     },

@@ -1,5 +1,4 @@
-// Work that is shared by all callers that asked before it began: however many ask while it is under way, it is done once more for
-// all.
+// Shares one run of a task among all callers that asked before it started. Callers that ask during a run share the next one.
 
 export class SharedWork {
   #running: Promise<void> | undefined;
@@ -7,7 +6,7 @@ export class SharedWork {
 
   constructor(private readonly work: () => Promise<unknown>) {}
 
-  /** Resolves when work has ended that began after this call. Rejects as that does, or as what was under way. */
+  /** Resolves when a run that started after this call has finished. Rejects if that run, or the one in flight, fails. */
   done(): Promise<void> {
     if (this.#running === undefined) return this.#begin();
     this.#next ??= this.#running.then(() => this.#begin());

@@ -1,4 +1,4 @@
-// How long a call may still take, from the client's deadline or the default.
+// Tracks the remaining time of a call, from the client's deadline or the default.
 
 import { Code, ConnectError, type HandlerContext } from "@connectrpc/connect";
 import { RaftNodeError } from "../../node/errors.js";
@@ -7,7 +7,7 @@ import type { CallOptions } from "../../node/requests/calls.js";
 import { lazyContextOf } from "./lazy-call-context.js";
 
 export interface CallBudgetLimits {
-  /** For clients that name no deadline. Default 5 s. */
+  /** The deadline for calls that have none. Default 5 s. */
   readonly defaultDeadlineMs: number;
   /** The longest deadline that is honoured. Default 60 s. */
   readonly maxDeadlineMs: number;
@@ -15,7 +15,7 @@ export interface CallBudgetLimits {
 
 export const DEFAULT_CALL_BUDGET: CallBudgetLimits = { defaultDeadlineMs: 5_000, maxDeadlineMs: 60_000 };
 
-/** The answer must be on its way before the client stops listening: this share of its deadline, at most. */
+/** The response must be sent before the client's deadline. This share of the deadline is reserved for it. */
 const MARGIN_SHARE = 0.1;
 const MAX_MARGIN_MS = 100;
 
@@ -40,7 +40,7 @@ export class CallBudget {
     this.#deadlineAtMs = clock.nowMs() + this.deadlineMs;
   }
 
-  /** Asked for late: making it costs, and a call that waits for nothing has no need of it. */
+  /** The context creates its signal on first use, which is costly, and most calls do not need it. */
   get signal(): AbortSignal {
     return this.#context.signal;
   }
@@ -50,15 +50,15 @@ export class CallBudget {
   }
 
   /**
-   * For one call of the node.
-   * @throws RaftNodeError `deadlineExceeded` or `aborted` when nothing is left; the call has not begun.
+   * Returns the options for one call of the node.
+   * @throws RaftNodeError `deadlineExceeded` or `aborted` if the call is already over
    */
   options(): { readonly signal: AbortSignal; readonly deadlineMs: number } {
     const deadlineMs = this.#remainingDeadlineMs();
     return { signal: this.signal, deadlineMs };
   }
 
-  /** As `options`, for calls of this project's own node alone: without a signal, where the call can do without. */
+  /** Like `options`, but avoids creating a signal where possible. Only a RaftNode understands the result. */
   optionsWithoutSignal(): CallOptions {
     const deadlineMs = this.#remainingDeadlineMs();
     return this.#ending === undefined
@@ -76,7 +76,7 @@ export class CallBudget {
     return deadlineMs;
   }
 
-  /** Puts the reason into the place of `aborted`: what has given the call up: the client, its deadline or this node? */
+  /** Replaces `aborted` with its cause: the client's cancellation, its deadline, or the shutdown of this node. */
   explainAbort(error: unknown): unknown {
     if (!(error instanceof RaftNodeError) || error.code !== "aborted" || !this.signal.aborted) return error;
     const detail = { cause: error, mayBeApplied: error.mayBeApplied };
@@ -84,7 +84,7 @@ export class CallBudget {
       case Code.DeadlineExceeded:
         return new RaftNodeError("deadlineExceeded", "the client's deadline passed", detail);
       case Code.Unavailable:
-        return new RaftNodeError("nodeStopped", "this node stopped while the call was under way", detail);
+        return new RaftNodeError("nodeStopped", "this node stopped while the call was in flight", detail);
       default:
         return new RaftNodeError("aborted", "the client cancelled the call", detail);
     }

@@ -1,5 +1,5 @@
-// Who may do what can change while a call waits, and a node may hear of that late. A call was checked when it came. When this node
-// has caught up, and right before the call is done, this asks whether the rules are still the same.
+// Permissions can change while a call waits, and a node may learn of that late. A call is authorized when it arrives. Just before
+// it runs, and after this node has caught up, this checks that the permissions are unchanged.
 
 import type { HandlerContext } from "@connectrpc/connect";
 import { RaftNodeError } from "../../node/errors.js";
@@ -14,14 +14,14 @@ export interface AuthorizedCall extends CallOptions {
 }
 
 export class CurrentRules {
-  /** Of the leader, as far as this node knows. */
+  /** The number of leader changes that this node has seen. */
   #changes = 0;
-  /** Since that change this node has applied all that was committed before it. */
+  /** The leader change after which this node has applied all earlier entries. */
   #caughtUpWith: number | undefined;
 
   constructor(
     private readonly node: Pick<RoutedNode, "readIndex" | "on">,
-    /** Changes whenever permissions do. Undefined: every caller may do everything. */
+    /** Changes whenever permissions do. Returns undefined if users are not enabled. */
     private readonly revision: () => bigint | undefined,
   ) {
     node.on("leader", () => {
@@ -29,7 +29,7 @@ export class CurrentRules {
     });
   }
 
-  /** Returns how to ask, later on, whether they still hold. That throws RulesChanged if not: the client is to call again. */
+  /** Returns a function that throws RulesChanged if the permissions have changed since this call. */
   hold(): () => void {
     const known = this.revision();
     return () => {
@@ -37,7 +37,7 @@ export class CurrentRules {
     };
   }
 
-  /** The same write, done only if they still hold then. */
+  /** Returns the same write, which runs only if the permissions are unchanged by then. */
   guard<T>(operation: LeaderOperation<T>, context: HandlerContext): LeaderOperation<T> {
     const authorized = { context, rulesRevision: this.revision() };
     const requireSame = this.hold();
@@ -51,12 +51,12 @@ export class CurrentRules {
     };
   }
 
-  /** A former leader may have changed them, also where there are none as far as this node knows. */
+  /** A former leader may have changed the permissions, even if this node knows of none. */
   get areCurrent(): boolean {
     return this.#caughtUpWith === this.#changes;
   }
 
-  /** @throws RaftNodeError. Nothing was written, however long it took */
+  /** @throws RaftNodeError, whose outcome is always that nothing was written */
   async catchUp(options: CallOptions): Promise<void> {
     const change = this.#changes;
     try {

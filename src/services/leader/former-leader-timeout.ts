@@ -1,10 +1,10 @@
-// Calls that were sent to the leader and have no answer yet, when another node takes its place. The former leader soon knows
-// what became of them, and says so if it lives. One that is frozen or cut off would keep them waiting for seconds.
+// Limits the wait for forwarded calls once another node has become the leader. A former leader that is alive soon reports their
+// outcome, but one that is frozen or partitioned would keep them waiting for seconds.
 
 import type { NodeEvents } from "../../node/events.js";
 import type { Cancel, Clock } from "../../node/ports.js";
 
-/** How long a former leader may keep silent. Longer where its word is the only one. */
+/** How long a former leader may take to respond. A call that cannot be repeated waits longer. */
 const TIMEOUT_MS = 500;
 const REPEATABLE_TIMEOUT_MS = 100;
 
@@ -30,8 +30,8 @@ export class FormerLeaderTimeout {
   ) {}
 
   /**
-   * Ends as the call to the leader at this address does.
-   * @throws Error when another node leads and this one says nothing.
+   * Settles as the call to the leader at this address does.
+   * @throws Error if another node becomes the leader and the call gets no response in time
    */
   apply<T>(call: Promise<T>, address: string, isRepeatable = false): Promise<T> {
     return new Promise((resolve, reject) => {
@@ -40,7 +40,7 @@ export class FormerLeaderTimeout {
         timeoutMs: isRepeatable ? REPEATABLE_TIMEOUT_MS : TIMEOUT_MS,
         onTimeout: () => {
           this.#remove(waiting);
-          reject(new Error("another node leads, and the former leader does not answer"));
+          reject(new Error("another node leads, and the former leader does not respond"));
         },
         cancel: undefined,
       };

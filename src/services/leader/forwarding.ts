@@ -1,4 +1,4 @@
-// Sends a call on to the leader, one hop away: what goes along with it, and what may be concluded when it fails.
+// Forwards a call to the leader, over one hop, and determines its outcome when it fails.
 
 import {
   Code,
@@ -21,15 +21,15 @@ import { givenRequestId, REQUEST_ID_HEADER } from "./request-id.js";
 import { ForwardedCallLost } from "./unknown-outcome.js";
 
 /**
- * What a node that does not lead does with writes and linearizable reads:
- * - `forward`: has them done at the leader, and waits out elections.
- * - `refuse`: answers `notLeader` (FailedPrecondition) with who leads, at once.
+ * How a follower handles writes and linearizable reads:
+ * - `forward`: it serves them through the leader, and waits for elections to end.
+ * - `refuse`: it responds at once with `notLeader` (FailedPrecondition) and the leader's address.
  */
 export const FORWARDING = ["forward", "refuse"] as const;
 
 export type Forwarding = (typeof FORWARDING)[number];
 
-/** Marks a call that a node sends on for a client: the receiver answers it, and never forwards it again. */
+/** Marks a forwarded call, which is never forwarded again. */
 export const FORWARDED_HEADER = "raft-forwarded";
 
 /** Set on a unary call whose response headers are needed. Calls that share a stream have none. */
@@ -38,32 +38,29 @@ export const NEEDS_RESPONSE_HEADERS = createContextKey(false, { description: "ne
 /** The headers of W3C Trace Context and Baggage. */
 const TRACE_HEADERS = ["traceparent", "tracestate", "baggage"];
 
-/** How other nodes are reached. */
+/** Connects to other nodes. */
 export interface PeerDialer {
-  /** A transport to `host:port`, kept and reused. */
+  /** Returns a transport to `host:port`. Transports are cached. */
   dial(address: string): Transport;
-  /**
-   * As `dial`, for callers that have to know what is there now: its next call connects even if that has just failed. Absent: so
-   * does `dial`.
-   */
+  /** Like `dial`, but the next call connects even if an attempt has just failed. Default: `dial` is used. */
   dialAnew?(address: string): Transport;
   /** Whether a call that failed with this error certainly never reached the other side. */
   neverSent(error: unknown): boolean;
 }
 
-/** One operation that only the leader can do. */
+/** An operation that only the leader can run. */
 export interface LeaderOperation<T> {
-  /** `here` only passes its options on to the node: then they need no signal, which is cheaper. */
+  /** Set it if `here` only passes its options to the node. They then need no signal, which is cheaper. */
   readonly withoutSignal?: boolean;
   /** @deprecated the old name of `withoutSignal` */
   readonly lean?: boolean;
-  /** Doing it again does no more than doing it once, and has the same answer: a write with an id, for one. */
+  /** The operation is idempotent, like a write with an id, so it may run again after an unknown outcome. */
   readonly repeatable?: boolean;
-  /** Changes nothing that is replicated, and is wanted of a leader that lags, too. */
+  /** The operation does not use the replicated state, so it also runs on a leader that has not caught up. */
   readonly needsNoState?: boolean;
-  /** On this node, which leads. */
+  /** Runs the operation when this node is the leader. */
   here(options: CallOptions): Promise<T>;
-  /** On the node behind `transport`. The options must be passed on as they are. */
+  /** Calls the leader through `transport`. It must pass the options on unchanged. */
   there(transport: Transport, options: ForwardOptions): Promise<T>;
 }
 
@@ -85,7 +82,7 @@ export class Forwarder {
     this.#formerLeaderTimeout = new FormerLeaderTimeout(node, clock);
   }
 
-  /** @throws what the leader has answered, or why there is no answer */
+  /** @throws the leader's error, or the reason why there was no response */
   async forward<T>(
     address: string,
     operation: LeaderOperation<T>,
@@ -96,12 +93,12 @@ export class Forwarder {
     const headers = { ...clientHeadersOf(context), [FORWARDED_HEADER]: this.node.id.toString() };
     this.tracing?.inject(headers);
     try {
-      const answer = operation.there(this.dialer.dial(address), {
+      const response = operation.there(this.dialer.dial(address), {
         signal,
         timeoutMs: Math.max(1, Math.floor(deadlineMs)),
         headers,
       });
-      return await this.#formerLeaderTimeout.apply(answer, address, operation.repeatable);
+      return await this.#formerLeaderTimeout.apply(response, address, operation.repeatable);
     } catch (error) {
       if (errorDetail(error) !== undefined) throw error;
       if (error instanceof ConnectError && error.code === Code.Unimplemented) {
@@ -113,13 +110,13 @@ export class Forwarder {
       }
       if (signal.aborted) throw new RaftNodeError("aborted", "the call was cancelled", { cause: error });
       if (budget.remainingMs <= 0) throw deadlineExceeded(budget, error);
-      throw new ForwardedCallLost(`the call to the leader at ${address} was lost before its answer`, error);
+      throw new ForwardedCallLost(`the call to the leader at ${address} was lost before its response`, error);
     }
   }
 }
 
 function deadlineExceeded(budget: CallBudget, cause: unknown): RaftNodeError {
-  const message = `the leader did not answer within ${Math.round(budget.deadlineMs)} ms`;
+  const message = `the leader did not respond within ${Math.round(budget.deadlineMs)} ms`;
   return new RaftNodeError("deadlineExceeded", message, { cause });
 }
 
@@ -135,9 +132,9 @@ function hasHeader(context: HandlerContext, name: string): boolean {
   return lazyContextOf(context)?.hasRequestHeader(name) ?? context.requestHeader.has(name);
 }
 
-/** What a client showed goes with its call: the leader authorizes it again, and this node lends it nothing. */
+/** Returns the client's credentials, request id and trace context. The leader authorizes the call again. */
 export function clientHeadersOf(context: HandlerContext): ForwardOptions["headers"] {
-  // Without the first, this node would show its own; etcd's clients have the second.
+  // Without `authorization`, the call would carry this node's own token. etcd's clients use `token`.
   const token = context.requestHeader.get("token");
   const authorization = context.requestHeader.get("authorization") ?? (token && bearer(token));
   const requestId = givenRequestId(context);

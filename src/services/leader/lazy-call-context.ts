@@ -1,9 +1,9 @@
-// What a call's context offers beside connect-es's own parts, if this project framed it. Signals and header objects
-// made for every call are a large part of what a small call costs.
+// The built-in server's call contexts can be queried without creating a signal or a Headers object, which are a large part of the
+// cost of a small call.
 
 import type { LazyCallContext } from "../../node/ports.js";
 
-/** Undefined: it offers no more than connect-es does. */
+/** Returns undefined for a plain context of connect-es. */
 export function lazyContextOf(context: object): LazyCallContext | undefined {
   return isLazyContext(context) ? context : undefined;
 }

@@ -1,5 +1,5 @@
-// Has calls done where they can be done: writes at the leader, here or one hop away; linearizable reads here, once
-// the leader has confirmed an index. Waits out elections within the call's deadline.
+// Runs each call on the right node: writes on the leader, and linearizable reads locally once the leader has confirmed an index.
+// Calls wait for elections to end, up to their deadline.
 
 import { Code, ConnectError, type HandlerContext } from "@connectrpc/connect";
 import { defined } from "../../core/defined.js";
@@ -39,26 +39,26 @@ import { requireLeader } from "./leader-only.js";
 import { givenRequestId, newRequestId, REQUEST_ID_HEADER } from "./request-id.js";
 import { asUnknownOutcome, mayBeApplied } from "./unknown-outcome.js";
 
-/** What is asked of the node here; a RaftNode fits. */
+/** The part of a RaftNode that the routing of calls uses. */
 export interface RoutedNode {
   readonly id: NodeId;
   readonly isLeader: boolean;
   readonly leaderId: NodeId | undefined;
   readonly leaderAddress: string | undefined;
-  /** Absent: it belongs to a cluster. */
+  /** Whether the node belongs to a cluster. Default true. */
   readonly isMember?: boolean | undefined;
   /** The local state must not be read. Default false. */
   readonly isStateLost?: boolean | undefined;
-  /** Why it takes no calls any more. Absent: it does. */
+  /** The error that has stopped the node, if any. */
   readonly failure?: Error | undefined;
   readIndex(options?: ReadIndexOptions): Promise<LogIndex>;
   on(event: "leader", listener: (event: NodeEvents["leader"]) => void): Cancel;
 }
 
-/** How much a read must see. */
+/** The consistency of a read. */
 export interface ReadLevel {
   readonly consistency?: ReadConsistency | undefined;
-  /** Of a serializable read. 0: any age. */
+  /** The maximum age of the state for a serializable read. 0 means any age. */
   readonly maxStalenessMs?: number | undefined;
 }
 
@@ -72,17 +72,17 @@ export interface LeaderCallsOptions {
   /** Continues the traces of callers, and passes them on to the leader. Default: only their headers are passed on. */
   readonly tracing?: TracePropagation | undefined;
   readonly budget?: Partial<CallBudgetLimits> | undefined;
-  /** Another one whenever others may do what they do; see CurrentRules. Default: that never changes. */
+  /** Changes whenever permissions do; see CurrentRules. Default: permissions never change. */
   readonly rulesRevision?: (() => bigint | undefined) | undefined;
-  /** Calls that wait for a leader at most; more are refused with `inboxFull`. Default 10,000. */
+  /** The maximum number of calls that wait for a leader. Further calls fail with `inboxFull`. Default 10,000. */
   readonly maxWaiting?: number | undefined;
-  /** In [0, 1). */
+  /** Returns a number in [0, 1), for jitter. */
   readonly random?: (() => number) | undefined;
 }
 
 const BACKOFF: Backoff = { firstMs: 10, longestMs: 250 };
 const DRAIN_POLL_MS = 5;
-/** A client that was here is expected back for so long. */
+/** The node counts as in use for this long after a client's call. */
 const IN_USE_MS = 1_000;
 const NO_LEADER: LeaderView = { leaderId: undefined, leaderAddress: undefined };
 
@@ -118,15 +118,15 @@ export class LeaderCalls {
     this.#forwarder = new Forwarder(options.node, options.dialer, options.clock, options.tracing);
   }
 
-  /** Whether a client has lately read or written here, and may read the result. */
+  /** Whether a client has recently read or written on this node. */
   get isInUse(): boolean {
     return this.#clock.nowMs() - this.#lastUsedMs < IN_USE_MS;
   }
 
   /**
-   * Does a write at the leader. Tries again while an attempt is certain not to have been applied, or may be repeated. With
-   * forwarding `refuse`, and for calls that were forwarded already: here or not at all.
-   * @throws ConnectError with an ErrorDetail, always: fit to be thrown out of a handler.
+   * Runs a write on the leader. It retries if an attempt was certainly not applied, or if the operation is repeatable. A
+   * forwarded call is never forwarded again, and with `forwarding: "refuse"` none is.
+   * @throws ConnectError that a handler can rethrow: the operation's own, or one with an ErrorDetail
    */
   write<T>(context: HandlerContext, operation: LeaderOperation<T>): Promise<T> {
     if (this.#tracing === undefined || !isTraced(context)) return this.#write(context, operation);
@@ -143,9 +143,9 @@ export class LeaderCalls {
   }
 
   /**
-   * Reads the local state when that may be done at the level that is asked for. Linearizable, the default: it contains every
-   * write that was acknowledged before this call. With forwarding `refuse`, only the leader serves these. What is no member
-   * answers at no level: it receives no updates.
+   * Reads the local state once it meets the requested consistency. By default it contains every write that was acknowledged
+   * before this call; with `forwarding: "refuse"`, only the leader serves such reads. A node that is not a member serves no
+   * reads, because it receives no updates.
    */
   read<T>(context: HandlerContext, level: ReadLevel, answer: () => T | Promise<T>): Promise<T> {
     this.#lastUsedMs = this.#clock.nowMs();
@@ -167,8 +167,8 @@ export class LeaderCalls {
   }
 
   /**
-   * Does a call on this node, whichever node leads.
-   * @param limits for work that takes longer than calls do.
+   * Runs a call on this node, whichever node is the leader.
+   * @param limits other deadlines, for long work
    */
   own<T>(
     context: HandlerContext,
@@ -179,8 +179,8 @@ export class LeaderCalls {
   }
 
   /**
-   * Runs a stream of answers. It must end soon after `signal` fires, in any way; what it throws reaches the client as
-   * from the other calls. Ended when the node drains.
+   * Runs a stream of responses, and translates its errors like those of other calls. `run` must end soon after `signal` fires,
+   * which it also does when the node drains.
    */
   async *stream<T>(
     context: HandlerContext,
@@ -194,7 +194,7 @@ export class LeaderCalls {
     context.signal.addEventListener("abort", abort, { once: true });
     this.#streams.add(controller);
     try {
-      // A signal that fired before the call began fires no more.
+      // An abort before this point fires no event.
       requireCaller();
       yield* run(controller.signal);
       requireCaller();
@@ -210,7 +210,7 @@ export class LeaderCalls {
     }
   }
 
-  /** Runs a handler's own part, so that what it throws reaches the client in the same form. */
+  /** Runs synchronous code of a handler, and translates its errors like those of other calls. */
   local<T>(purpose: CallPurpose, context: HandlerContext, run: () => T): T {
     try {
       return run();
@@ -220,8 +220,8 @@ export class LeaderCalls {
   }
 
   /**
-   * Refuses every new call as not applied; resolves when those under way have ended, or `graceMs` has passed. For an
-   * orderly stop: the listeners are closed afterwards, which ends what is left.
+   * Refuses new calls as not applied, and resolves when the calls in flight have ended or `graceMs` has passed. Closing the
+   * listeners afterwards ends the remaining calls.
    */
   async drain(graceMs: number): Promise<void> {
     this.#draining = true;
@@ -230,7 +230,7 @@ export class LeaderCalls {
     while (this.#activeCalls > 0 && this.#clock.nowMs() < untilMs) {
       await delay(this.#clock, DRAIN_POLL_MS);
     }
-    // No leader comes to a node that has stopped: calls would wait for one until their own deadlines.
+    // A stopped node learns of no new leader, so these calls would wait until their deadlines.
     this.#isOver = true;
     for (const wake of this.#waiting) wake();
   }
@@ -256,11 +256,11 @@ export class LeaderCalls {
   }
 
   #toClientError(error: unknown, purpose: CallPurpose, context: HandlerContext): unknown {
-    // A client that asks for the state of this node must learn that it is the wrong one, not be redirected to a former leader.
+    // A removed node only knows a former leader, to which it must not redirect the client.
     const isNotMember = error instanceof ServiceError && error.reason === "notMember";
     const leader = isNotMember ? NO_LEADER : this.#node;
-    const answer = toConnectError(error, purpose, leader, givenRequestId(context) ?? newRequestId());
-    const { reason, requestId } = errorDetail(answer) ?? {};
+    const response = toConnectError(error, purpose, leader, givenRequestId(context) ?? newRequestId());
+    const { reason, requestId } = errorDetail(response) ?? {};
     const call = { requestId, method: `${context.service.name}/${context.method.name}`, reason };
     if (reason === "internal") {
       this.#logger?.error({ ...call, error }, "a call failed with an unexpected error");
@@ -268,14 +268,14 @@ export class LeaderCalls {
       this.#logger?.debug(call, "a call ended with an error");
     }
     // The same interceptors have run on both nodes, and a header must not be sent twice.
-    for (const name of [...answer.metadata.keys()]) {
-      if (context.responseHeader.has(name)) answer.metadata.delete(name);
+    for (const name of [...response.metadata.keys()]) {
+      if (context.responseHeader.has(name)) response.metadata.delete(name);
     }
-    if (!isForwarded(context)) return withoutMark(answer);
-    return reason === undefined ? markAsHandlerError(answer) : answer;
+    if (!isForwarded(context)) return withoutMark(response);
+    return reason === undefined ? markAsHandlerError(response) : response;
   }
 
-  /** Resolves when the local state may be read. @param requiresLeadership only a leader may confirm it */
+  /** Resolves when the local state may be read. @param requiresLeadership refuse the read on a follower */
   async #confirmRead(
     budget: CallBudget,
     kind: Pick<ReadIndexOptions, "lease" | "maxStalenessMs">,
@@ -301,19 +301,19 @@ export class LeaderCalls {
     return rules.catchUp(optionsFor(operation, budget)).then(() => this.#here(operation, budget));
   }
 
-  /** One attempt per call of the returned function; remembers where the last one was told to go. */
+  /** Returns a function that makes one attempt. It follows the leader hint of the previous attempt. */
   #writeAttempts<T>(
     operation: LeaderOperation<T>,
     budget: CallBudget,
     context: HandlerContext,
   ): () => Promise<T> {
-    let told: string | undefined;
+    let hint: string | undefined;
     return () => {
       if (this.#node.isLeader) return this.#here(operation, budget);
-      const address = told ?? this.#node.leaderAddress;
+      const address = hint ?? this.#node.leaderAddress;
       return this.#writeAt(address, operation, budget, context).catch((error) => {
         const { leaderAddress = "" } = errorDetail(error) ?? {};
-        told = leaderAddress === "" || leaderAddress === address ? undefined : leaderAddress;
+        hint = leaderAddress === "" || leaderAddress === address ? undefined : leaderAddress;
         throw error;
       });
     };
@@ -332,12 +332,12 @@ export class LeaderCalls {
     throw new RaftNodeError("noLeader", "no leader is known");
   }
 
-  /** Without one, no time brings a leader: an operator has to add this node. */
+  /** A node outside a cluster never gets a leader by waiting: an operator has to add it. */
   #requireCluster(): void {
     if (this.#node.leaderId === undefined) this.requireMember();
   }
 
-  /** @throws ServiceError `notMember` unless this node belongs to a cluster, as of what is applied here */
+  /** @throws ServiceError `notMember` unless this node is in the membership that it has applied */
   requireMember(): void {
     const { id, isMember = true, isStateLost = false } = this.#node;
     if (isMember && isStateLost) throw stateLost("readDropped");
@@ -348,7 +348,7 @@ export class LeaderCalls {
     );
   }
 
-  /** Most calls need one attempt: what further ones take is only made for those that do. */
+  /** Most calls need only one attempt, so the state for retries is created after the first failure. */
   #withRetries<T>(budget: CallBudget, attempt: () => Promise<T>, isRepeatable = false): Promise<T> {
     return attempt().catch((error) => this.#retry(budget, attempt, isRepeatable, error));
   }
@@ -379,7 +379,7 @@ export class LeaderCalls {
     }
   }
 
-  /** Waits for the delay, or less if another leader becomes known or the client gives up. */
+  /** Waits for the delay, or until a leader becomes known or the client cancels. */
   async #waitForLeaderChange(delayMs: number, signal: AbortSignal): Promise<void> {
     const undo: Cancel[] = [];
     await new Promise<void>((resolve) => {
@@ -402,7 +402,7 @@ function optionsFor(
   return withoutSignal === true ? budget.optionsWithoutSignal() : budget.options();
 }
 
-/** Why a stream ended before its client had enough. */
+/** Returns the reason why a stream was aborted. */
 function streamEndError(signal: AbortSignal): Error {
   if (!signal.aborted) return new ShuttingDown();
   switch (ConnectError.from(signal.reason).code) {
@@ -416,7 +416,7 @@ function streamEndError(signal: AbortSignal): Error {
 }
 
 function tooManyWaiting(count: number): RaftNodeError {
-  return new RaftNodeError("inboxFull", `${count} calls wait for a leader already; retry later`);
+  return new RaftNodeError("inboxFull", `${count} calls are already waiting for a leader; retry later`);
 }
 
 /** The deadline ran out between attempts, none of which was applied. */

@@ -1,11 +1,11 @@
-// For services that only the leader is to answer: other nodes answer with the leader's address.
+// For services that only the leader serves: the other nodes respond with the leader's address.
 
 import type { Interceptor } from "@connectrpc/connect";
 import type { NodeId } from "../../core/types.js";
 import { RaftNodeError } from "../../node/errors.js";
 import { toConnectError } from "../connect-errors.js";
 
-/** What is asked of the node here; a RaftNode fits. */
+/** The part of a RaftNode that `leaderOnly` uses. */
 export interface LedNode {
   readonly isLeader: boolean;
   readonly leaderId: NodeId | undefined;
@@ -13,10 +13,9 @@ export interface LedNode {
 }
 
 /**
- * An interceptor for Connect routes: `router.service(MyService, implementation, { interceptors: [leaderOnly(node)] })`. Calls
- * that reach a node that does not lead are answered `notLeader` (FailedPrecondition) with the leader's address, and never reach
- * the implementation. A node that was just deposed may not know it yet: what must not be stale still has to go through `propose`
- * or `readIndex`, which do.
+ * An interceptor that refuses calls on followers with `notLeader` (FailedPrecondition) and the leader's address:
+ * `router.service(MyService, implementation, { interceptors: [leaderOnly(node)] })`. A leader that was just replaced may not know
+ * that yet, so whatever must not be stale still has to use `propose` or `readIndex`.
  */
 export function leaderOnly(node: LedNode): Interceptor {
   return (next) => async (request) => {

@@ -1,4 +1,4 @@
-// By which id a call is found again in the logs of every node that had to do with it.
+// The id that identifies a call in the logs of every node that handled it.
 
 import { randomBytes } from "node:crypto";
 import type { HandlerContext } from "@connectrpc/connect";
@@ -8,7 +8,7 @@ export const REQUEST_ID_HEADER = "x-request-id";
 
 const VALID_ID = /^[!-~]{1,128}$/;
 
-/** As the client named the call; undefined if it did not, or by what would spoil a log. */
+/** Returns the client's request id, or undefined if it sent none or one that is unsafe to log. */
 export function givenRequestId(context: HandlerContext): string | undefined {
   if (lazyContextOf(context)?.hasRequestHeader(REQUEST_ID_HEADER) === false) return undefined;
   return requestIdIn(context.requestHeader);

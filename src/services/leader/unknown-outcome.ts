@@ -1,4 +1,4 @@
-// Forwarded calls without an answer, which may have been applied.
+// Handles forwarded calls that got no response, and may have been applied.
 
 import { ConnectError } from "@connectrpc/connect";
 import { ErrorDetail_Outcome } from "../../gen/service_pb.js";
@@ -6,7 +6,7 @@ import { RaftNodeError } from "../../node/errors.js";
 import { messageOf } from "../../util/thrown.js";
 import { errorDetail, isKnownReason, outcomeOf, reasonOf } from "../connect-errors.js";
 
-/** The leader was sent a call, and has not answered it. */
+/** A call was sent to the leader, but no response arrived. */
 export class ForwardedCallLost extends RaftNodeError {
   constructor(message: string, cause: unknown) {
     super("outcomeUnknown", message, { cause });
@@ -20,11 +20,11 @@ export function mayBeApplied(error: unknown): boolean {
   return error instanceof ForwardedCallLost || reason === "outcomeUnknown" || isStopped;
 }
 
-/** What the last attempt failed of says nothing about one before it, unless the state machine itself has answered. */
+/** An error of the last attempt says nothing about earlier attempts, unless it comes from the state machine. */
 export function asUnknownOutcome(last: unknown): unknown {
   const reason = errorDetail(last)?.reason ?? reasonOf(last);
   const isAnswer = !isKnownReason(reason) || reason === "leaseNotFound";
-  // The client would take it for news of its own first attempt, and send the write under another number.
+  // The client would attribute this to its own first attempt, and send the write again under a new id.
   const isForgotten = reason === "sessionExpired";
   if (isAnswer || (!isForgotten && outcomeOf(last) !== ErrorDetail_Outcome.NOT_APPLIED)) {
     return last;

@@ -1,4 +1,4 @@
-// Where clients reach each member: nodes that have a listener for clients alone say so when they are asked.
+// Finds the client address of each member. Nodes with a separate listener for clients report it in their metrics.
 
 import type { NodeId } from "../../core/types.js";
 import { RaftMetricsService } from "../../gen/service_pb.js";
@@ -10,7 +10,7 @@ import { callUnary } from "../unary.js";
 export interface ClientsAddressesOptions {
   /** A RaftNode fits. */
   readonly node: { readonly id: NodeId; readonly membership: Membership };
-  /** Of this node, for clients that reach it at its address in the membership; undefined: clients come there. */
+  /** Returns this node's client address, given its address in the membership; undefined if they are the same. */
   readonly ownAt: (address: string) => string | undefined;
   readonly dialer: PeerDialer;
   readonly clock: Clock;
@@ -19,7 +19,7 @@ export interface ClientsAddressesOptions {
 type Addresses = ReadonlyMap<string, string>;
 
 const KEPT_MS = 5_000;
-/** Clients wait for it. */
+/** The timeout is short, because a client is waiting. */
 const RESPONSE_TIMEOUT_MS = 500;
 
 export class ClientsAddresses {
@@ -34,8 +34,8 @@ export class ClientsAddresses {
   }
 
   /**
-   * By the address in the membership. Never fails: a node that does not answer keeps its last address, or the one in the
-   * membership.
+   * Maps each address in the membership to its client address. It never fails: for a node that does not respond, it uses the last
+   * known address, or else the one in the membership.
    */
   async list(): Promise<ReadonlyMap<string, string>> {
     const { node, clock } = this.#options;
@@ -52,19 +52,19 @@ export class ClientsAddresses {
       return [address, (await this.#askOne(id, address)) ?? this.#known.get(address) ?? address];
     });
     const addresses = new Map(await Promise.all(found));
-    // Newer members may have been asked meanwhile, and have answered sooner.
+    // A query for a newer membership may have finished first.
     if (this.#asked?.membership === membership) this.#known = addresses;
     return addresses;
   }
 
-  /** Undefined: it did not answer. */
+  /** Returns undefined if the node did not respond. */
   async #askOne(id: NodeId, address: string): Promise<string | undefined> {
     const { node, ownAt, dialer } = this.#options;
     if (id === node.id) return ownAt(address) ?? address;
     try {
       const call = { timeoutMs: RESPONSE_TIMEOUT_MS };
-      const answer = await callUnary(dialer.dial(address), RaftMetricsService.method.metrics, {}, call);
-      return answer.id === id ? answer.clientsAddress || address : undefined;
+      const response = await callUnary(dialer.dial(address), RaftMetricsService.method.metrics, {}, call);
+      return response.id === id ? response.clientsAddress || address : undefined;
     } catch {
       return undefined;
     }

@@ -1,10 +1,10 @@
-// A membership as the services show it.
+// Converts a membership to its protobuf message.
 
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import { type Membership as MembershipMessage, MembershipSchema } from "../../gen/service_pb.js";
 import { isJoint, isVoter, type Membership, memberIds } from "../../node/membership/membership.js";
 
-/** Members in id order; one without a known address has the address "". */
+/** Lists the members by id. An unknown address is empty. */
 export function membershipMessage(membership: Membership): MembershipMessage {
   const members = memberIds(membership).map((id) => ({
     id,

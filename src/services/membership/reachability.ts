@@ -1,5 +1,5 @@
-// Whether the node that is to be named as a member answers at the address that is to be its, before the group relies on it: a
-// typing error in a membership cannot be taken back without another change.
+// Checks that a new member responds at its address before the group relies on it, because a typo in the membership can only be
+// fixed by another change.
 
 import { Code, ConnectError, createClient } from "@connectrpc/connect";
 import type { NodeId } from "../../core/types.js";
@@ -16,19 +16,20 @@ export interface MemberAddress {
 export interface ReachabilityOptions {
   readonly dialer: PeerDialer;
   readonly clusterId: string;
-  /** Of the commands that they must be able to read, as of now; see `CommandFormats`. Default: any. */
+  /** Returns the command format that new members must be able to read; see `CommandFormats`. Default: any. */
   readonly commandFormat?: (() => number | undefined) | undefined;
 }
 
-/** No connection inside of a cluster takes longer to answer. */
+/** A healthy node of the cluster responds within this time. */
 const MAX_WAIT_MS = 2_000;
-/** Of the caller's own time: the change itself needs some as well. */
+/** The share of the caller's deadline that the check may use; the change itself needs the rest. */
 const MAX_DEADLINE_SHARE = 0.5;
 
 /**
- * @param call with `force`, only what answers and runs an older version is refused: its state would be another one for ever
- * @throws RaftNodeError `membershipRefused` naming the address and what is there instead: nothing, a node of another cluster,
- *   another node, something that is no node, or an older version of the program.
+ * Checks that each member responds at its address.
+ * @param call with `force`, only a node that runs an older version is refused, because its state would diverge
+ * @throws RaftNodeError `membershipRefused`, with the address and what was found there: nothing, a node of another cluster,
+ *   another node, another kind of server, or an older version
  */
 export async function requireReachable(
   members: readonly MemberAddress[],
@@ -52,11 +53,11 @@ async function checkMember(
   }
   requireKnownFormat(found, address, options);
   if (found.id === id || call.force === true) return;
-  throw refused(`node ${id}`, address, `node ${found.id} answers there`);
+  throw refused(`node ${id}`, address, `node ${found.id} responds there`);
 }
 
 /**
- * Which node answers at an address.
+ * Returns the id of the node at an address.
  * @throws RaftNodeError as `requireReachable`
  */
 export async function idAt(
@@ -75,7 +76,7 @@ interface FoundNode {
   readonly commandFormat: number;
 }
 
-/** @param who is expected there, for people */
+/** @param who names the expected node in messages */
 async function nodeAt(
   address: string,
   { dialer, clusterId }: ReachabilityOptions,
@@ -92,7 +93,7 @@ async function nodeAt(
     throw refused(who, address, whyNot(error, timeoutMs, dialer.neverSent(error)), error);
   }
   if (found.clusterId === clusterId) return found;
-  throw refused(who, address, `a node of cluster ${JSON.stringify(found.clusterId)} answers there`);
+  throw refused(who, address, `a node of cluster ${JSON.stringify(found.clusterId)} responds there`);
 }
 
 function requireKnownFormat(found: FoundNode, address: string, { commandFormat }: ReachabilityOptions): void {
@@ -105,8 +106,8 @@ function requireKnownFormat(found: FoundNode, address: string, { commandFormat }
 
 function whyNot(error: unknown, timeoutMs: number, neverSent: boolean): string {
   const { code, rawMessage } = ConnectError.from(error);
-  if (code === Code.DeadlineExceeded) return `nothing answered there within ${timeoutMs} ms`;
-  if (neverSent || code === Code.Unavailable) return `nothing answers there (${rawMessage})`;
+  if (code === Code.DeadlineExceeded) return `nothing responded there within ${timeoutMs} ms`;
+  if (neverSent || code === Code.Unavailable) return `nothing responds there (${rawMessage})`;
   return `the server there does not identify itself as a node (${rawMessage})`;
 }
 

@@ -1,4 +1,4 @@
-// What every member says of itself, asked at once by this node. Needs no leader: that there is none is what people want to see.
+// Collects the metrics of all members in parallel. It needs no leader, because operators use it most when there is none.
 
 import { create } from "@bufbuild/protobuf";
 import { createClient, type HandlerContext } from "@connectrpc/connect";
@@ -18,13 +18,13 @@ import { clockAheadMs, type QueryOptions, queryOptions, queryPeer } from "../que
 
 export interface ClusterReportOptions {
   readonly status: NodeStatus;
-  /** Of this node. */
+  /** The metrics of this node. */
   readonly metrics: MetricsResponse;
   readonly dialer: PeerDialer;
   readonly context: HandlerContext;
 }
 
-/** Never fails for other nodes: what is wrong with them is in the answer. */
+/** The failure of another node is reported in the response, not thrown. */
 export async function clusterReport(
   { status, metrics, dialer, context }: ClusterReportOptions,
   { signal, deadlineMs }: CallOptions,
@@ -53,7 +53,7 @@ async function ask(
   if ("problem" in asked) return create(NodeReportSchema, { id, address, ...asked });
   const { answer: metrics } = asked;
   if (metrics.id !== id) {
-    return create(NodeReportSchema, { id, address, problem: `node ${metrics.id} answers at ${address}` });
+    return create(NodeReportSchema, { id, address, problem: `node ${metrics.id} responds at ${address}` });
   }
   const ahead = clockAheadMs(metrics.nowMs, queriedAtMs);
   return create(NodeReportSchema, { id, address, metrics, clockAheadMs: ahead });

@@ -1,4 +1,4 @@
-// grpc.health.v1.Health: the readiness of this node, for every service that it has and for "", which is all of them.
+// grpc.health.v1.Health reports this node's readiness, for each of its services and for "", which stands for all of them.
 
 import { Code, ConnectError, type ConnectRouter } from "@connectrpc/connect";
 import {
@@ -17,9 +17,9 @@ export interface HealthRoutesOptions {
   readonly clock: Clock;
   /** The names of the services here, as in `raftnode.v1.KvService`. */
   readonly services: () => Iterable<string>;
-  /** How often `Watch` looks. Default 1,000. */
+  /** The interval at which `Watch` checks the readiness. Default 1,000. */
   readonly intervalMs?: number | undefined;
-  /** Watches at a time; more are refused. Default 1,000. */
+  /** The maximum number of concurrent watches. Default 1,000. */
   readonly maxWatches?: number | undefined;
 }
 

@@ -1,4 +1,4 @@
-// What operators and probes read over plain HTTP: /livez, /readyz, /status and /metrics.
+// The plain HTTP pages for operators and probes: /livez, /readyz, /status and /metrics.
 
 import { isVoter, memberIds } from "../../node/membership/membership.js";
 import type { NodeStatus } from "../../node/status.js";
@@ -6,12 +6,12 @@ import { PROMETHEUS_CONTENT_TYPE } from "./prometheus-text.js";
 import type { ReadinessReport, ReadinessReports } from "./readiness.js";
 
 export interface OperatorPagesOptions {
-  /** What `/status` tells, beside the readiness. */
+  /** Returns the content of `/status`, except for the readiness. */
   readonly status: () => object;
   readonly readiness: ReadinessReports;
-  /** Of the program. */
+  /** The version of the program. */
   readonly version: string;
-  /** In Prometheus's text format. */
+  /** Returns the metrics in Prometheus's text format. */
   readonly metrics: () => string;
 }
 
@@ -26,7 +26,7 @@ export const OPERATOR_PATHS: readonly string[] = ["/livez", "/readyz", "/status"
 const TEXT = "text/plain; charset=utf-8";
 const JSON_TYPE = "application/json";
 
-/** The page at a path with its query, if there is one; undefined: there is no such page. */
+/** Returns the page for a path and its query, or undefined if there is no such page. */
 export async function operatorPage(options: OperatorPagesOptions, url: string): Promise<Page | undefined> {
   const { status, readiness, version, metrics } = options;
   const [path = "", query = ""] = url.split("?", 2);
@@ -52,7 +52,7 @@ function text(status: number, body: string): Page {
 }
 
 function json(value: object): Page {
-  // 64-bit numbers as strings, as JSON of protobuf messages has them.
+  // 64-bit numbers become strings, as in protobuf's JSON.
   const body = JSON.stringify(value, (_, part: unknown) => (typeof part === "bigint" ? `${part}` : part), 2);
   return { status: 200, contentType: JSON_TYPE, body: `${body}\n` };
 }
@@ -62,7 +62,7 @@ function readinessText({ ready, checks }: ReadinessReport): string {
   return [...lines, ready ? "ready" : "not ready"].join("\n");
 }
 
-/** What a node says of itself there. */
+/** Converts a node's status to the content of `/status`. */
 export function statusPage({ membership, progress, ...status }: NodeStatus): object {
   const members = memberIds(membership).map((id) => ({
     id,

@@ -1,9 +1,9 @@
-// The text format in which Prometheus reads metrics (version 0.0.4). Times go out in seconds.
+// Writes Prometheus's text format, version 0.0.4. Durations are written in seconds.
 
-/** How many values fell at or below each bound; `counts` has one more, for what lies above all of them. */
+/** The number of values in each bucket. `counts` has one more element than there are bounds, for values above the last one. */
 export interface HistogramValues {
   readonly boundsMs: readonly number[];
-  /** Not cumulative. */
+  /** The counts are not cumulative. */
   readonly counts: readonly number[];
   readonly count: number;
   readonly sumMs: number;
@@ -14,13 +14,13 @@ export type Labels = Readonly<Record<string, string>>;
 export const PROMETHEUS_CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8";
 
 export class PrometheusText {
-  /** By name: all samples of a metric must stand together. */
+  /** The lines by metric name, because the samples of one metric must be adjacent. */
   readonly #families = new Map<string, string[]>();
 
-  /** @param prefix before every name but those of `raw`. */
+  /** @param prefix is prepended to every name, except in `raw` */
   constructor(private readonly prefix: string) {}
 
-  /** Only grows; the name ends in `_total`. */
+  /** Writes a value that only increases. Its name should end in `_total`. */
   counter(name: string, help: string, value: number | bigint, labels: Labels = {}): void {
     this.#sample(`${this.prefix}${name}`, "counter", help, value, labels);
   }
@@ -29,12 +29,12 @@ export class PrometheusText {
     this.#sample(`${this.prefix}${name}`, "gauge", help, value, labels);
   }
 
-  /** Under exactly this name: for what every process is expected to tell. */
+  /** Writes a metric without the prefix, for the standard metrics of a process. */
   raw(name: string, type: "counter" | "gauge", help: string, value: number): void {
     this.#sample(name, type, help, value, {});
   }
 
-  /** The name ends in `_seconds`. */
+  /** Writes a histogram of durations. Its name should end in `_seconds`. */
   histogram(name: string, help: string, values: HistogramValues, labels: Labels = {}): void {
     const family = this.#family(`${this.prefix}${name}`, "histogram", help);
     const full = `${this.prefix}${name}`;
@@ -73,7 +73,7 @@ function line(name: string, value: number | bigint, labels: Labels): string {
   return `${name}${braces} ${value}`;
 }
 
-/** Without the digits that dividing by 1,000 adds: 0.1 ms is 0.0001 s. */
+/** Removes the rounding error of the division: 0.1 ms becomes 0.0001 s. */
 function seconds(ms: number): string {
   return `${Number((ms / 1_000).toPrecision(12))}`;
 }

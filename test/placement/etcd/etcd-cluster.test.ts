@@ -86,7 +86,7 @@ test("what the node's own administration refuses is refused, with what to do", a
   const { nodes, cluster, url } = await start();
   const add = (peerURLs: string[], isLearner = true) => cluster.memberAdd({ peerURLs, isLearner });
   await expect(add([url(2n)], false)).rejects.toThrow("add it as a learner (--learner), and promote it");
-  await expect(add([url(2n)])).rejects.toThrow("nothing answers there");
+  await expect(add([url(2n)])).rejects.toThrow("nothing responds there");
   await expect(add([url(1n)])).rejects.toThrow("node 1 is a member already");
   for (const urls of [[], [url(2n), url(3n)], ["127.0.0.1:7001"], ["http://127.0.0.1"], ["https://a:1"]]) {
     await expect(add(urls)).rejects.toThrow("etcdserver: given member URLs are invalid");
@@ -96,10 +96,12 @@ test("what the node's own administration refuses is refused, with what to do", a
   await expect(cluster.memberPromote({ ID: 7n })).rejects.toMatchObject(unknown);
   await expect(cluster.memberRemove({ ID: 1n })).rejects.toThrow("a group needs at least one voter");
   await expect(cluster.memberUpdate({ ID: 1n, peerURLs: [url(3n)] })).rejects.toThrow(
-    "nothing answers there",
+    "nothing responds there",
   );
   await nodes.startNode(3n, { join: true });
-  await expect(cluster.memberUpdate({ ID: 1n, peerURLs: [url(3n)] })).rejects.toThrow("node 3 answers there");
+  await expect(cluster.memberUpdate({ ID: 1n, peerURLs: [url(3n)] })).rejects.toThrow(
+    "node 3 responds there",
+  );
 });
 
 test("clients are sent to the addresses that serve them, also of a node that is down", async () => {

@@ -1,5 +1,4 @@
-// Who may do what changes while streams are open. Whatever the change is, a stream goes on exactly if its caller would be let in now
-// as it was then: every rule before, every rule after, every caller, every stream.
+// Permissions change while streams are open. Tests every combination of old rules, new rules, caller and stream.
 
 import type { DescMethod } from "@bufbuild/protobuf";
 import { Code } from "@connectrpc/connect";
@@ -136,8 +135,8 @@ function pairsOf<T>([first, ...others]: readonly T[]): (readonly [T, T])[] {
   ];
 }
 
-describe.each([false, true])("where everybody is trusted: %s", (anonymous) => {
-  test("a stream goes on after a change exactly if its caller is still let in as before", () => {
+describe.each([false, true])("with anonymous access: %s", (anonymous) => {
+  test("a stream survives a change only if its caller keeps the same permissions", () => {
     const views = new Map<Rules, readonly (string | undefined)[]>();
     const viewsOf = (rules: Rules) => {
       const known = views.get(rules);
@@ -175,7 +174,7 @@ describe.each([false, true])("where everybody is trusted: %s", (anonymous) => {
   });
 });
 
-test("a stream that has ended by itself is not told of any change", () => {
+test("a stream that has ended is not notified of changes", () => {
   const { access, replace } = controlOf({ tokens: undefined, users: undefined }, true);
   const [caller] = CALLERS;
   if (caller === undefined) throw new Error("there are some");

@@ -1,4 +1,4 @@
-// Work that many ask for at once, and logins that anybody can make up, which ask for it.
+// Work that is shared among callers, and the invented logins that can trigger it.
 
 import { Code } from "@connectrpc/connect";
 import { expect, test } from "vitest";
@@ -22,7 +22,7 @@ function worksite() {
   return { ends, work };
 }
 
-test("whoever asks while it is under way gets what begins after that, once for all", async () => {
+test("callers that ask during a run share the next run", async () => {
   const { ends, work } = worksite();
   const shared = new SharedWork(work);
   const first = shared.done();
@@ -43,7 +43,7 @@ test("whoever asks while it is under way gets what begins after that, once for a
   await again;
 });
 
-test("whoever waits is told of a failure, and whoever asks then has it tried again", async () => {
+test("a failure reaches the waiting callers, and the next caller starts a new run", async () => {
   const { ends, work } = worksite();
   const shared = new SharedWork(work);
   const waiting = [shared.done(), shared.done()];
@@ -55,7 +55,7 @@ test("whoever waits is told of a failure, and whoever asks then has it tried aga
   await again;
 });
 
-test("made-up logins, however many, have a node catch up once at a time", async () => {
+test("many invented logins cause only one catch-up at a time", async () => {
   const { ends, work } = worksite();
   const users = { revision: 1n, find: () => undefined, mayBeNewUser: () => true, onChange: () => () => {} };
   const access = new AccessControl({
@@ -75,7 +75,7 @@ test("made-up logins, however many, have a node catch up once at a time", async 
   expect(new Set(codes)).toEqual(new Set([Code.Unauthenticated]));
 });
 
-test("calls that wait for that hold no more than there is room for, and give it back", async () => {
+test("calls that wait for a catch-up stay within a memory limit, and release their share", async () => {
   const { ends, work } = worksite();
   const users = { revision: 1n, find: () => undefined, mayBeNewUser: () => true, onChange: () => () => {} };
   const access = new AccessControl({

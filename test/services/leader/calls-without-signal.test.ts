@@ -1,5 +1,5 @@
-// Writes that came on a stream of their own go to the node without an AbortSignal, and end all the same when nobody waits for
-// them any more. Real HTTP/2 between client and handler; the node is an open call that nothing answers.
+// A write reaches the node without an AbortSignal, and still ends when its caller is gone. The client uses real HTTP/2; the node
+// never responds.
 
 import { createClient } from "@connectrpc/connect";
 import { createConnectTransport } from "@connectrpc/connect-node";
@@ -74,7 +74,7 @@ function codeOf(error: unknown): string {
   return error instanceof RaftNodeError ? error.code : String(error);
 }
 
-test("a write on a stream of its own has no signal, and ends when its client goes away", async () => {
+test("a write on its own stream has no signal, and ends when its client disconnects", async () => {
   const { client, begun } = await setUp();
   const gone = new AbortController();
   const answer = client.set({ key: "a" }, { signal: gone.signal }).catch(() => "gone");
@@ -85,7 +85,7 @@ test("a write on a stream of its own has no signal, and ends when its client goe
   expect(await answer).toBe("gone");
 });
 
-test("it ends when the node stops, and is told so where its client still listens", async () => {
+test("a write ends when the node stops, and its client is notified", async () => {
   const { server, client, begun } = await setUp();
   const answer = client
     .set({ key: "a" })
@@ -96,7 +96,7 @@ test("it ends when the node stops, and is told so where its client still listens
   expect(["outcomeUnknown", "nodeStopped", "broken off"]).toContain(await answer);
 });
 
-test("it ends at its client's deadline", async () => {
+test("a write ends at its client's deadline", async () => {
   const { client, begun } = await setUp();
   // As a header: a client with a timer of its own might give up before it has sent anything.
   const headers = { "connect-timeout-ms": "100" };

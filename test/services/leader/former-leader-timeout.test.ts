@@ -1,4 +1,4 @@
-// How long a call waits for a leader that has been replaced: as long as no other one leads, for as long as it takes.
+// How long a forwarded call waits for a leader that has been replaced.
 
 import { expect, test } from "vitest";
 import type { NodeEvents } from "../../../src/node/events.js";
@@ -32,7 +32,7 @@ function setUp() {
   return { clock, listeners, lead, waiting: () => [...waiting] };
 }
 
-test("half a second, or less where the call may be repeated, counted from the first other leader", async () => {
+test("a call waits half a second after a new leader is known, and less if it is repeatable", async () => {
   const { clock, listeners, lead, waiting } = setUp();
   const all = ["h2", "h2, repeatable", "h3", "h3, repeatable"];
   lead(undefined);

@@ -1,5 +1,4 @@
-// What a node that does not lead does with calls, by configuration: forwards them, or says who leads; and the interceptor
-// that embedders put before services of their own. Real nodes and sockets.
+// A follower forwards calls or names the leader, depending on its configuration. Uses real nodes and sockets.
 
 import { Code, type ConnectRouter, createClient } from "@connectrpc/connect";
 import { expect, test } from "vitest";
@@ -35,7 +34,7 @@ const ownService: EmbedOptions<TextStateMachine>["routes"] = ({ node, calls, sta
 
 const command = Buffer.from("word");
 
-test.each(PROTOCOLS)("with forwarding a follower does what it is asked, over %s", async (protocol) => {
+test.each(PROTOCOLS)("a follower forwards writes and serves reads, over %s", async (protocol) => {
   const { follower } = await group({ routes: ownService });
   const client = createClient(RaftClientService, transportTo(follower, protocol));
   expect(Buffer.from((await client.write({ command })).result).toString()).toBe("word");
@@ -43,7 +42,7 @@ test.each(PROTOCOLS)("with forwarding a follower does what it is asked, over %s"
 });
 
 test.each(PROTOCOLS)(
-  "without it a follower says who leads, and serves stale reads, over %s",
+  "without forwarding, a follower names the leader and serves only stale reads, over %s",
   async (protocol) => {
     const { leader, follower, leaderAddress } = await group({ routes: ownService, forwarding: "refuse" });
     const client = createClient(RaftClientService, transportTo(follower, protocol));
@@ -70,7 +69,7 @@ test.each(PROTOCOLS)(
 );
 
 test.each(PROTOCOLS)(
-  "the interceptor lets only the leader answer an embedder's service, over %s",
+  "leaderOnly refuses an application's service on followers, over %s",
   async (protocol) => {
     const { leader, follower, leaderAddress } = await group({
       routes:

@@ -1,5 +1,5 @@
-// A write that was lost on its way to the leader may have been applied. Whatever keeps it from being repeated, its caller is never told
-// that nothing was done.
+// A forwarded write that got no response may have been applied. Whatever prevents its retry, its caller is never told that it was
+// not applied.
 
 import { Code, ConnectError, createHandlerContext, createRouterTransport } from "@connectrpc/connect";
 import { expect, test } from "vitest";
@@ -82,7 +82,7 @@ test.each<[string, number | undefined, (parts: Parts) => unknown]>([
       return clock.advance(DEADLINE_MS);
     },
   ],
-])("a write in doubt that is not sent again because %s stays in doubt", async (_, maxWaiting, prevent) => {
+])("a lost write that is not retried because %s keeps an unknown outcome", async (_, maxWaiting, prevent) => {
   const parts = setUp(refusalFor("noSpace"), { maxWaiting });
   await parts.clock.settle();
   await prevent(parts);
@@ -97,7 +97,7 @@ const REFUSALS = Object.entries(ERROR_TABLE)
   )
   .map(([reason]) => reason);
 
-test.each(REFUSALS)("a write in doubt whose repetition is refused as %s stays in doubt", async (reason) => {
+test.each(REFUSALS)("a lost write whose retry is refused as %s keeps an unknown outcome", async (reason) => {
   const { clock, outcome, attempts } = setUp(refusalFor(reason));
   await clock.advance(DEADLINE_MS);
   expect(await outcome).toMatchObject({ reason: "outcomeUnknown", outcome: ErrorDetail_Outcome.UNKNOWN });
@@ -109,13 +109,13 @@ test.each([
   ["sessionExpired", "outcomeUnknown"],
   ...["answerLost", "txnAnswerLost", "leaseNotFound", "deadlineExceeded"].map((reason) => [reason, reason]),
   ["words of a newer state machine", "words of a newer state machine"],
-])("a write in doubt whose repetition is answered with %s is answered with %s", async (reason, told = "") => {
+])("a lost write whose retry fails with %s fails with %s", async (reason, told = "") => {
   const { clock, outcome } = setUp(refusalFor(reason));
   await clock.advance(DEADLINE_MS);
   expect(await outcome).toMatchObject({ reason: told });
 });
 
-test("a write that the leader had not begun when it stopped is done by the next one", async () => {
+test("a write that a stopping leader had not started runs on the next leader", async () => {
   const { NOT_APPLIED, UNKNOWN } = ErrorDetail_Outcome;
   const stopped = (outcome: ErrorDetail_Outcome) =>
     setUp(undefined, { repeatable: false, first: refusalFor("nodeStopped", outcome) });
@@ -127,7 +127,7 @@ test("a write that the leader had not begun when it stopped is done by the next 
   expect([await begun.outcome, begun.attempts()]).toEqual([expect.objectContaining({ outcome: UNKNOWN }), 1]);
 });
 
-test("a write in doubt stays in doubt when the leader stops before it repeats it", async () => {
+test("a lost write keeps an unknown outcome when the leader stops before its retry", async () => {
   const { clock, outcome } = setUp(refusalFor("nodeStopped", ErrorDetail_Outcome.NOT_APPLIED));
   await clock.advance(DEADLINE_MS);
   expect(await outcome).toMatchObject({ reason: "outcomeUnknown", outcome: ErrorDetail_Outcome.UNKNOWN });

@@ -1,6 +1,5 @@
-// Where calls are done and how often: at the leader, through one hop, again while an attempt is certain not to have been
-// applied, and never again otherwise. The node is a stand-in whose leadership the test decides; the other nodes are real
-// servers on HTTP/2.
+// Where calls run and when they are retried. The node is a fake whose leadership the test controls; the other nodes are real
+// HTTP/2 servers.
 
 import {
   Code,
@@ -118,7 +117,7 @@ async function otherNode(steps: readonly (() => unknown)[] = []) {
 describe.each([
   ["others", 1n],
   ["none", undefined],
-])("what was let in by rules that are old, when there were %s", (_, before) => {
+])("a call that was authorized by outdated permissions (before: %s)", (_, before) => {
   /** They change while the node catches up. */
   function changing() {
     let revision: bigint | undefined = before;
@@ -144,14 +143,14 @@ describe.each([
     expect(await read()).toBe("read");
   });
 
-  test("is not written by a leader that has just begun", async () => {
+  test("is not written by a new leader", async () => {
     const { calls } = changing();
     const write = () => calls.write(contextOf(), written);
     await expect(write()).rejects.toMatchObject(refusal);
     expect(await write()).toBe("written");
   });
 
-  test("is not written by a leader that had caught up, and leads once more", async () => {
+  test("is not written by a leader that had caught up in an earlier term", async () => {
     const { node, calls, change } = changing();
     node.reads = [];
     expect(await calls.write(contextOf(), written)).toBe("written");
@@ -168,7 +167,7 @@ describe.each([
     expect(attempts).toBe(1);
   });
 
-  test("is not written by a leader that was deposed while it caught up, and leads again", async () => {
+  test("is not written by a leader that was deposed and re-elected while it caught up", async () => {
     const { node, calls, change } = changing();
     const loseOffice = () => {
       node.lead(2n);
@@ -180,7 +179,7 @@ describe.each([
   });
 });
 
-test("a leader that cannot catch up in time has written nothing, and can be told to transfer leadership", async () => {
+test("a leader that cannot catch up in time writes nothing, but can still transfer leadership", async () => {
   const { node, calls } = setUp({ rulesRevision: () => undefined });
   node.lead(1n);
   const late = () => {
@@ -212,7 +211,7 @@ async function reasonOf(call: Promise<unknown>): Promise<string | undefined> {
 }
 
 describe("a write", () => {
-  test("is done here when this node leads", async () => {
+  test("runs locally on the leader", async () => {
     const { node, calls } = setUp();
     node.lead(1n);
     expect(
@@ -223,7 +222,7 @@ describe("a write", () => {
     ).toBe("here");
   });
 
-  test("is done at the leader, in one hop that carries its mark and what is left of the deadline", async () => {
+  test("is forwarded once, marked as forwarded and with the remaining deadline", async () => {
     const { node, calls } = setUp();
     const leader = await otherNode();
     node.lead(2n, leader.address);
@@ -237,7 +236,7 @@ describe("a write", () => {
     expect(Number(leader.seen[0]?.get("connect-timeout-ms"))).toBeLessThanOrEqual(2_900);
   });
 
-  test("takes with it what its client showed, and nothing when its client showed nothing", async () => {
+  test("carries its client's credentials, and none if the client sent none", async () => {
     const { node, calls } = setUp();
     const leader = await otherNode();
     node.lead(2n, leader.address);
@@ -252,7 +251,7 @@ describe("a write", () => {
     ]);
   });
 
-  test("to a node without a cluster is refused at once, and so is a linearizable read; it waits for nobody", async () => {
+  test("is refused at once by a node without a cluster, as is a linearizable read", async () => {
     const { node, calls } = setUp();
     node.isMember = false;
     const asked = () => [
@@ -277,7 +276,7 @@ describe("a write", () => {
     ).toBe("there, revision 5");
   });
 
-  test("that was forwarded is refused by a node that does not lead", async () => {
+  test("is refused by a follower if it was already forwarded", async () => {
     const { node, calls } = setUp();
     node.lead(2n, "127.0.0.1:1");
     expect(
@@ -290,7 +289,7 @@ describe("a write", () => {
     ).toBe("notLeader");
   });
 
-  test("waits for a leader, and goes on as soon as one is known", async () => {
+  test("waits for a leader, and continues as soon as one is known", async () => {
     const { node, calls } = setUp({ random: () => 0.999 });
     const written = calls.write(
       contextOf(),
@@ -302,7 +301,7 @@ describe("a write", () => {
     expect(node.listeners).toBe(0);
   });
 
-  test("that finds no leader in time says so, shortly before its client stops listening", async () => {
+  test("fails shortly before its client's deadline if there is no leader", async () => {
     const { calls } = setUp();
     const error = await calls
       .write(
@@ -318,7 +317,7 @@ describe("a write", () => {
     expect(errorDetail(error)?.reason).toBe("noLeader");
   });
 
-  test("follows the hint of a node that no longer leads", async () => {
+  test("follows the leader hint of a former leader", async () => {
     const { node, calls } = setUp();
     const leader = await otherNode();
     const former = await otherNode([answers("notLeader", leader.address)]);
@@ -332,7 +331,7 @@ describe("a write", () => {
     expect([former.seen.length, leader.seen.length]).toEqual([1, 1]);
   });
 
-  test("is tried again when the leader's connection was refused: nothing was sent", async () => {
+  test("is retried when the connection to the leader was refused", async () => {
     const { node, calls } = setUp();
     const gone = await otherNode();
     await gone.listener.close();
@@ -346,7 +345,7 @@ describe("a write", () => {
     expect(await written).toBe("here");
   });
 
-  test("that was cut off on its way is unknown, and not tried again", async () => {
+  test("has an unknown outcome and is not retried when its connection breaks", async () => {
     const { node, calls } = setUp();
     let cut = () => {};
     const leader = await otherNode([() => new Promise<void>(() => cut())]);
@@ -363,7 +362,7 @@ describe("a write", () => {
     expect(leader.seen.length).toBe(1);
   });
 
-  describe("to a leader that froze, when another node leads", () => {
+  describe("to a frozen leader, after another node was elected", () => {
     /** A leader that takes a call and says nothing, and the write that was forwarded to it. */
     async function frozen(repeatable: boolean) {
       const { node, calls } = setUp();
@@ -376,7 +375,7 @@ describe("a write", () => {
       return { node, written, leader };
     }
 
-    test("goes on there, if it may be repeated", async () => {
+    test("continues on the new leader if it is repeatable", async () => {
       const { node, written } = await frozen(true);
       const next = await otherNode();
       node.lead(undefined);
@@ -385,7 +384,7 @@ describe("a write", () => {
       expect(node.listeners).toBe(0);
     });
 
-    test("ends in doubt, if it may not", async () => {
+    test("has an unknown outcome if it is not repeatable", async () => {
       const { node, written, leader } = await frozen(false);
       const next = await otherNode();
       node.lead(3n, next.address);
@@ -393,7 +392,7 @@ describe("a write", () => {
       expect([leader.seen.length, next.seen.length]).toEqual([1, 0]);
     });
 
-    test("stays in doubt when the repetition is refused: that says nothing about the first attempt", async () => {
+    test("keeps an unknown outcome when its retry is refused", async () => {
       const { node, written } = await frozen(true);
       const next = await otherNode([answers("noSpace")]);
       node.lead(3n, next.address);
@@ -417,7 +416,7 @@ describe("a write", () => {
     expect(await written).toBe("there, revision 5");
   });
 
-  test("that may be repeated is, after it was cut off on its way", async () => {
+  test("is retried after a broken connection if it is repeatable", async () => {
     const { node, calls } = setUp();
     let cut = () => {};
     const leader = await otherNode([() => new Promise<void>(() => cut())]);
@@ -430,7 +429,7 @@ describe("a write", () => {
     expect(await calls.write(contextOf(), write)).toBe("here");
   });
 
-  test("is refused as not supported by a leader that does not serve the call", async () => {
+  test("fails as unsupported if the leader does not serve the method", async () => {
     const { node, calls } = setUp();
     const leader = await otherNode([
       () => {
@@ -445,7 +444,7 @@ describe("a write", () => {
     expect(await reasonOf(written)).toBe("unsupported");
   });
 
-  test("is tried again after every error that passes, and after no other, here and there alike", async () => {
+  test("is retried after transient errors only, locally and when forwarded", async () => {
     for (const [reason, { passes }] of Object.entries(ERROR_TABLE)) {
       if (reason === "internal" || SERVICE_REASONS.some((known) => known === reason)) continue;
       const code = codeOf(reason);
@@ -474,7 +473,7 @@ describe("a write", () => {
     }
   });
 
-  test("is refused at once when too many wait for a leader already", async () => {
+  test("is refused at once when too many calls are waiting for a leader", async () => {
     const { node, calls } = setUp({ maxWaiting: 1, random: () => 0.999 });
     const first = calls.write(
       contextOf(),
@@ -494,7 +493,7 @@ describe("a write", () => {
   });
 });
 
-describe("who gave a call up", () => {
+describe("the cause of a cancellation", () => {
   const hanging = operation(() => Promise.reject(new RaftNodeError("aborted", "the signal fired")));
 
   test.each([
@@ -511,7 +510,7 @@ describe("who gave a call up", () => {
 });
 
 describe("a read", () => {
-  test("asks for an index again when leadership was lost meanwhile", async () => {
+  test("asks for an index again after leadership was lost", async () => {
     const { node, calls } = setUp();
     const fails = (code: RaftNodeErrorCode) => () => {
       throw new RaftNodeError(code, "not now");
@@ -522,8 +521,8 @@ describe("a read", () => {
   });
 });
 
-describe("an orderly stop", () => {
-  test("refuses new calls as not applied, and waits for those under way", async () => {
+describe("a graceful shutdown", () => {
+  test("refuses new calls as not applied, and waits for calls in flight", async () => {
     const { node, calls } = setUp();
     node.lead(1n);
     let finish = () => {};
@@ -573,7 +572,7 @@ function codeOf(reason: string): RaftNodeErrorCode {
   return code;
 }
 
-test("calls that are passed on are counted by node and RPC, those that fail by class as well", async () => {
+test("forwarded calls are counted by node and RPC, and their failures by class", async () => {
   const other = await otherNode([answers("noSpace")]);
   const { node, calls, dialer } = setUp();
   node.leaderAddress = other.address;

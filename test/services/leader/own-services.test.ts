@@ -181,12 +181,14 @@ test("errors of a typed state machine get matching codes", async () => {
   expect((await errorOf(client.touch({}))).code).toBe(Code.OutOfRange);
 });
 
-test("an error of the leader's interceptor arrives unchanged", async () => {
-  const limitAtLeader: Interceptor = (next) => (request) =>
-    request.header.has("raft-forwarded") ? Promise.reject(ownError(Code.ResourceExhausted)) : next(request);
+test("the leader's interceptors see a handler's own error, and their replacement reaches the client", async () => {
+  const translate: Interceptor = (next) => (request) =>
+    next(request).catch((error: unknown) => {
+      throw error instanceof RangeError ? ownError(Code.ResourceExhausted) : error;
+    });
   const { client } = await cluster(
-    forwarded(() => ({ touch: () => ({}) })),
-    [limitAtLeader],
+    forwarded(() => ({ touch: () => Promise.reject(new RangeError("over quota")) })),
+    [translate],
   );
   expectOwnError(await errorOf(client.touch({})), Code.ResourceExhausted);
 });

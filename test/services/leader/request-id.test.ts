@@ -1,4 +1,4 @@
-// A call is found again under one id: in its answer, in its error, and in the logs of the nodes that it passed.
+// A call has one id in its response, in its error, and in the logs of the nodes that handled it.
 
 import { type ConnectRouter, createClient } from "@connectrpc/connect";
 import { createConnectTransport } from "@connectrpc/connect-node";
@@ -52,7 +52,7 @@ async function setUp() {
   return { leader, follower, client, failureOf };
 }
 
-test("the client's id is in the answer, and goes along to the leader", async () => {
+test("the client's id is returned in the response and forwarded to the leader", async () => {
   const { leader, follower, client, failureOf } = await setUp();
   let answered: string | null = null;
   await client.set(
@@ -74,7 +74,7 @@ test("the client's id is in the answer, and goes along to the leader", async () 
 });
 
 test.each([undefined, "two words", "x".repeat(129)])(
-  "without a fit one (%s) the node makes one",
+  "the node generates an id if the client sent no valid one (%s)",
   async (given) => {
     const { leader, follower, failureOf } = await setUp();
     const requestId = (await failureOf(given))?.requestId;

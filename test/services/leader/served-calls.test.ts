@@ -1,5 +1,5 @@
-// What calls ask of their node, and for how long: by how much a read must see, by who leads, by what its client and the configuration
-// allow, and while the node stops. The node is a stand-in that notes what it is asked; time moves when the test moves it.
+// What calls request from their node, and with which deadlines. The node is a fake that records requests, and the clock is
+// manual.
 
 import { Code, ConnectError, createHandlerContext, createRouterTransport } from "@connectrpc/connect";
 import { expect, test } from "vitest";
@@ -67,7 +67,7 @@ test.each([
   ],
   ["a read of any age", { consistency: ReadConsistency.SERIALIZABLE }, undefined, "done"],
 ] as const)(
-  "%s asks for no more than it needs, and nobody who is no member",
+  "%s requests only the confirmation that it needs, and fails on a non-member",
   async (_, level, kind, refused) => {
     const expected = kind === undefined ? [] : [kind];
     for (const node of [LEADER, FOLLOWER]) {
@@ -97,7 +97,7 @@ test.each([
   ["the client waits for some seconds", 3_000, { defaultDeadlineMs: 1_000 }, 2_900],
   ["the client waits for ever", 10 ** 9, {}, 60_000],
   ["the configuration allows less", 9_000, { maxDeadlineMs: 8_000 }, 8_000],
-])("a call has its time, and no more: %s", async (_, timeoutMs, budget, expected) => {
+])("a call's deadline follows the client and the limits: %s", async (_, timeoutMs, budget, expected) => {
   const here: (number | undefined)[] = [];
   const there: number[] = [];
   const note = async ({ deadlineMs }: CallOptions) => void here.push(deadlineMs);
@@ -113,7 +113,7 @@ test.each([
   expect([here, there]).toEqual([[expected, expected, expected], [expected]]);
 });
 
-test("what a call has waited for a leader is gone when it finds one", async () => {
+test("the wait for a leader counts against a call's deadline", async () => {
   let lead = () => {};
   const node = {
     isLeader: false,
@@ -146,7 +146,7 @@ test.each([
   ["both", { authorization: "Bearer own", token: "etcds" }, { authorization: "Bearer own" }],
   ["a name for the call", { "x-request-id": "order-7" }, { "x-request-id": "order-7" }],
   ["something else", { cookie: "a=b", host: "shop" }, {}],
-])("the leader is shown what the client has shown: %s", async (_, shown, expected) => {
+])("the client's credentials are forwarded to the leader: %s", async (_, shown, expected) => {
   const { calls } = setUp(FOLLOWER);
   const seen = await calls.write(contextOf(undefined, shown), {
     here: () => expect.unreachable("another node leads"),
@@ -155,7 +155,7 @@ test.each([
   expect(seen).toEqual({ ...expected, "raft-forwarded": "1" });
 });
 
-test("a node that stops takes nothing new, ends its streams, and waits for the others no longer than it was told", async () => {
+test("a draining node refuses new calls, ends streams, and waits no longer than its grace period", async () => {
   const { calls, clock } = setUp();
   const streamed: string[] = [];
   const begin = (name: string) =>
@@ -188,7 +188,7 @@ test("a node that stops takes nothing new, ends its streams, and waits for the o
   await draining;
 });
 
-test("a stream that fails by itself tells its client why", async () => {
+test("a stream that fails reports the reason to its client", async () => {
   const { calls } = setUp();
   const failing = calls.stream(contextOf(), async function* () {
     yield 1;
@@ -198,7 +198,7 @@ test("a stream that fails by itself tells its client why", async () => {
   await expect(failing.next()).rejects.toMatchObject({ code: Code.DataLoss, rawMessage: "of another node" });
 });
 
-test("whoever has read or written here is expected back for a second, and a follower keeps up for that", async () => {
+test("a node counts as in use for a second after a read or write", async () => {
   const { calls, clock } = setUp();
   const operation = { here: async () => "here", there: async () => "there" };
   const uses = [
@@ -216,7 +216,7 @@ test("whoever has read or written here is expected back for a second, and a foll
   }
 });
 
-test("a hint that leads nowhere is followed once: then the node goes by what it knows itself", async () => {
+test("a wrong leader hint is followed only once", async () => {
   const node = { ...FOLLOWER, id: 1n, readIndex: async () => 1n, on: () => () => {} };
   const dialed: string[] = [];
   const dial = (address: string) => {
@@ -244,7 +244,7 @@ test("a hint that leads nowhere is followed once: then the node goes by what it 
   expect([await written, dialed]).toEqual(["there", ["h2:1", "h3:1", "h4:1"]]);
 });
 
-test("only what nobody foresaw is an error in the log, with all that there is to know of it", async () => {
+test("only unexpected errors are logged as errors, with their details", async () => {
   const logger = new RecordingLogger();
   const { calls } = setUp(LEADER, { logger });
   const bug = new TypeError("undefined is not a function");

@@ -1,5 +1,5 @@
-// Membership by RaftAdminService, asked of real nodes over real sockets in both protocols: what is wanted comes about in
-// one change, what would be dangerous or a typing error is refused with the reason, and `force` overrides.
+// Membership changes through RaftAdminService, on real nodes and in both protocols. Unsafe changes are refused with a reason,
+// unless they are forced.
 
 import { createClient } from "@connectrpc/connect";
 import { describe, expect, test } from "vitest";
@@ -18,7 +18,7 @@ import {
 } from "../nodes.js";
 
 describe.each(PROTOCOLS)("membership over %s", (protocol) => {
-  test("goes from one member to three and back to one, asked of any node", async () => {
+  test("grows from one member to three and shrinks again, through any node", async () => {
     const { addresses, leader } = await startGroup(1, 2);
     const [one, two, three] = addresses;
     if (one === undefined || two === undefined || three === undefined) throw new Error("three were made");
@@ -59,7 +59,7 @@ describe.each(PROTOCOLS)("membership over %s", (protocol) => {
   });
 });
 
-test("a leader that is removed, or demoted, transfers leadership first, whoever is asked", async () => {
+test("a leader that is removed or demoted transfers leadership first", async () => {
   const { members, nodes, leader } = await startGroup(3);
   const follower = nodes.find((each) => each !== leader);
   if (follower === undefined) throw new Error("three were started");
@@ -79,8 +79,8 @@ test("a leader that is removed, or demoted, transfers leadership first, whoever 
   expect(next.node.isLeader).toBe(false);
 });
 
-describe("what is refused, and what force overrides", () => {
-  test("an address where nobody answers, where another node does, or one of another cluster", async () => {
+describe("an unsafe change is refused unless it is forced", () => {
+  test("an address with no node, another node, or a node of another cluster", async () => {
     const { addresses, leader } = await startGroup(1, 3);
     const [one, two, stranger, nobody] = addresses;
     if (one === undefined || two === undefined || stranger === undefined || nobody === undefined) {
@@ -101,12 +101,12 @@ describe("what is refused, and what force overrides", () => {
     ];
     expect(refusals.map(({ reason }) => reason)).toEqual(Array(6).fill("membershipRefused"));
     const messages = refusals.map(({ message }) => message);
-    expect(messages[0]).toContain(`node 4 cannot be reached at ${nobody.address}: nothing answers there`);
-    expect(messages[1]).toContain(`node 4 cannot be reached at ${two.address}: node 2 answers there`);
+    expect(messages[0]).toContain(`node 4 cannot be reached at ${nobody.address}: nothing responds there`);
+    expect(messages[1]).toContain(`node 4 cannot be reached at ${two.address}: node 2 responds there`);
     expect(messages[2]).toContain(
-      `node 3 cannot be reached at ${stranger.address}: a node of cluster "strangers" answers there`,
+      `node 3 cannot be reached at ${stranger.address}: a node of cluster "strangers" responds there`,
     );
-    expect(messages[3]).toContain("nothing answers there");
+    expect(messages[3]).toContain("nothing responds there");
     expect(messages[4]).toContain("force it");
     expect(messages[5]).toContain(`node 1 cannot be reached at ${nobody.address}`);
     expect(leader.node.membership.learners).toEqual([]);
@@ -117,7 +117,7 @@ describe("what is refused, and what force overrides", () => {
     expect(moved.membership?.members.map(({ address }) => address)).toEqual([one.address, "127.0.0.1:1"]);
   });
 
-  test("a voter that has nothing of the log, and a majority that does not answer", async () => {
+  test("a voter with an empty log, or a majority that does not respond", async () => {
     const { addresses, members, nodes, leader } = await startGroup(3, 1);
     const spare = addresses[3];
     if (spare === undefined) throw new Error("four were made");
@@ -152,7 +152,7 @@ describe("what is refused, and what force overrides", () => {
     );
   });
 
-  test("what makes no sense", async () => {
+  test("an invalid request is refused", async () => {
     const { members, leader } = await startGroup(1);
     const admin = createClient(RaftAdminService, transportTo(leader));
     const [one] = members;
@@ -181,7 +181,7 @@ describe("what is refused, and what force overrides", () => {
   });
 });
 
-test("a node that has moved is reached where it is from then on", async () => {
+test("a node that has moved is reached at its new address", async () => {
   const [one, two, three, elsewhere] = await addressesFor(4);
   if (one === undefined || two === undefined || three === undefined || elsewhere === undefined) {
     throw new Error("four were made");

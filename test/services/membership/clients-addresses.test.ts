@@ -1,4 +1,4 @@
-// Where clients are sent to reach each member: by what the members say, for a while, and by what was known before when they are silent.
+// The client addresses of members come from their reports, are cached, and survive a member that does not respond.
 
 import { createRouterTransport } from "@connectrpc/connect";
 import { expect, test } from "vitest";
@@ -43,7 +43,7 @@ function setUp(answering: Record<string, Member | Promise<Member> | undefined>) 
   return { clock, node, asked, timeouts, list };
 }
 
-test("who has an address for clients alone says so, and who says nothing is reached where it always was", async () => {
+test("a member's client address is the one it reports, or else its address in the membership", async () => {
   const { clock, asked, timeouts, list } = setUp({
     "h2:1": { id: 2n, clientsAddress: "h2:2379" },
     "h3:1": { id: 3n, clientsAddress: "" },
@@ -57,7 +57,7 @@ test("who has an address for clients alone says so, and who says nothing is reac
   for (const timeoutMs of timeouts) expect(timeoutMs).toBeLessThanOrEqual(500);
 });
 
-test("who is silent, or has another node at its address, is still reached where it said last", async () => {
+test("a member that does not respond, or whose address another node has, keeps its last client address", async () => {
   const answering: Record<string, Member | undefined> = {
     "h2:1": { id: 2n, clientsAddress: "h2:2379" },
     "h3:1": { id: 4n, clientsAddress: "h4:2379" },
@@ -75,14 +75,14 @@ test("who is silent, or has another node at its address, is still reached where 
   expect(await list()).toMatchObject({ "h2:1": "h2:1" });
 });
 
-test("other members are asked at once", async () => {
+test("a new membership is queried at once", async () => {
   const { node, list } = setUp({ "h4:1": { id: 4n, clientsAddress: "h4:2379" } });
   await list();
   node.membership = members(1n, 4n);
   expect(await list()).toEqual({ "h1:1": "h1:2379", "h4:1": "h4:2379" });
 });
 
-test("a late answer about earlier members does not replace what the present ones have said", async () => {
+test("a late response about an earlier membership does not replace a newer one", async () => {
   let answer = (): void => {};
   const answering: Record<string, Member | Promise<Member> | undefined> = {
     "h3:1": new Promise<Member>((resolve) => {

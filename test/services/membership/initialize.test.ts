@@ -1,5 +1,4 @@
-// A group that begins while its nodes run, by RaftAdminService over real sockets in both protocols: asked of one node, or
-// of each, in any order and again; refused by whoever belongs to another; complete after a crash at any moment.
+// RaftAdminService.Initialize bootstraps a group of running nodes. Uses real sockets and both protocols.
 
 import { join } from "node:path";
 import { createClient } from "@connectrpc/connect";
@@ -22,8 +21,8 @@ import {
   transportTo,
 } from "../nodes.js";
 
-describe.each(PROTOCOLS)("a group begins over %s", (protocol) => {
-  test("asked of one node, which brings the others in", async () => {
+describe.each(PROTOCOLS)("initializing a group over %s", (protocol) => {
+  test("a request to one node brings in the others", async () => {
     const members = await addressesFor(3);
     const nodes = await Promise.all(members.map((at) => startWords(at)));
     const [first] = nodes;
@@ -37,7 +36,7 @@ describe.each(PROTOCOLS)("a group begins over %s", (protocol) => {
     for (const { node } of nodes) expect(node.membership.voters).toEqual([1n, 2n, 3n]);
   });
 
-  test("asked of all at once and again: it is one group", async () => {
+  test("concurrent and repeated requests to all nodes create one group", async () => {
     const members = await addressesFor(3);
     const nodes = await Promise.all(members.map((at) => startWords(at)));
     const admins = nodes.map((embedded) => createClient(RaftAdminService, transportTo(embedded, protocol)));
@@ -52,7 +51,7 @@ describe.each(PROTOCOLS)("a group begins over %s", (protocol) => {
   });
 });
 
-test("a node alone begins, answers, and finds what it said after a restart", async () => {
+test("a single node serves writes, and keeps them across a restart", async () => {
   const [at] = await addressesFor(1);
   if (at === undefined) throw new Error("one was made");
   const dataDir = temporaryFolder();
@@ -68,7 +67,7 @@ test("a node alone begins, answers, and finds what it said after a restart", asy
   expect(second.stateMachine.text).toBe("kept too");
 });
 
-test("a placement center begins so too, with an empty store", async () => {
+test("a placement center starts with an empty store", async () => {
   const [at] = await addressesFor(1);
   if (at === undefined) throw new Error("one was made");
   const center = await startPlacementCenter({
@@ -102,7 +101,7 @@ test("a learner may be among the first members", async () => {
   await allSay(nodes, "word");
 });
 
-test("a node that belongs to a group, and a request that makes no sense, are told so", async () => {
+test("a node that is already a member refuses, as does any node for an invalid request", async () => {
   const [one, two, three] = await addressesFor(3);
   if (one === undefined || two === undefined || three === undefined) throw new Error("three were made");
   const waiting = await startWords(three);
@@ -138,7 +137,7 @@ test("a node that belongs to a group, and a request that makes no sense, are tol
   expect(waiting.node.status()).toMatchObject({ term: 0n, lastIndex: 0n, member: false });
 });
 
-test("a crash right after the write leaves what a start with these members leaves", async () => {
+test("a crash right after initializing leaves the same state as a start with these members", async () => {
   const members = await addressesFor(1);
   const [at] = members;
   if (at === undefined) throw new Error("one was made");

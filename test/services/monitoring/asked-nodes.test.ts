@@ -1,4 +1,4 @@
-// How a node asks others for somebody: with what the caller has shown, for a part of the caller's time, and what it makes of their answers.
+// A node queries the other members on behalf of a client, with its credentials and a share of its deadline.
 
 import { create } from "@bufbuild/protobuf";
 import { createHandlerContext, createRouterTransport } from "@connectrpc/connect";
@@ -51,7 +51,7 @@ function stopTime(): void {
   });
 }
 
-test("a report names every member, what it says of itself, or what is wrong with it", async () => {
+test("a report lists every member with its metrics or its problem", async () => {
   stopTime();
   const { asked, dialer } = others((address) => (address === "h2:1" ? 2n : 9n));
   const metrics = create(MetricsResponseSchema, { id: 1n, clusterId: "own" });
@@ -64,7 +64,7 @@ test("a report names every member, what it says of itself, or what is wrong with
     [
       { id: 1n, address: "h1:1", metrics: { clusterId: "own" }, problem: "", clockAheadMs: 0n },
       { id: 2n, address: "h2:1", metrics: { id: 2n }, problem: "", clockAheadMs: 5_000n },
-      { id: 3n, address: "h3:1", problem: "node 9 answers at h3:1" },
+      { id: 3n, address: "h3:1", problem: "node 9 responds at h3:1" },
     ],
   ]);
   expect(nodes[2]?.metrics).toBeUndefined();
@@ -81,7 +81,7 @@ test.each([
   [1_000, 800, 500],
   [60_000, 2_000, 2_000],
   [0.5, 1, 1],
-])("of %s ms that a caller has, others get no more than a part", async (deadlineMs, toTell, toBeThere) => {
+])("queries use only a share of the caller's %s ms", async (deadlineMs, toTell, toBeThere) => {
   stopTime();
   expect(queryOptions(context, deadlineMs)).toEqual({
     ...{ timeoutMs: toTell, headers: { authorization: "Bearer x" } },

@@ -1,4 +1,4 @@
-// What a node tells of itself, by calls and on its pages: every figure in its place. No two of them are alike.
+// A node reports each of its figures in the right field. All values differ, so that a mix-up fails.
 
 import { createClient, createRouterTransport } from "@connectrpc/connect";
 import { expect, test } from "vitest";
@@ -48,7 +48,7 @@ const MEMBERS = [
   { id: 3n, address: "h3:1", learner: true },
 ];
 
-test("in its answers", async () => {
+test("a node reports its figures in its responses", async () => {
   const client = clientOf();
   const metrics = await client.metrics({ withLoad: true });
   expect(metrics).toMatchObject({
@@ -90,7 +90,7 @@ test("in its answers", async () => {
   }
 });
 
-test("on its page, and whether it is to be left alone", async () => {
+test("a node reports its figures and its health on its pages", async () => {
   const { peers, membership, ...others } = JSON.parse(
     JSON.stringify(statusPage(STATUS), (_, value: unknown) =>
       typeof value === "bigint" ? Number(value) : value,

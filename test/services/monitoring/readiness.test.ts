@@ -1,11 +1,11 @@
-// Whether a node has caught up since its start is found out once, by asking its leader. The node is a stand-in.
+// A node asks its leader whether it has caught up since its start. The node is a fake.
 
 import { expect, test } from "vitest";
 import type { NodeStatus } from "../../../src/node/status.js";
 import { Readiness } from "../../../src/services/monitoring/readiness.js";
 import { nodeStatus } from "../../support/node-status.js";
 
-test("a node looks until it has caught up, all who ask at once by one look, and then never again", async () => {
+test("concurrent probes share one check, and checks stop once the node has caught up", async () => {
   let change: Partial<NodeStatus> = { leaderId: undefined };
   const looks: ((error?: Error) => void)[] = [];
   const node = {

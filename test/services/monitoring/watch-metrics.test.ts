@@ -7,7 +7,7 @@ import { errorDetail } from "../../../src/services/connect-errors.js";
 import { errorOf, PROTOCOLS, refusalOf, startGroup, transportTo } from "../nodes.js";
 
 test.each(PROTOCOLS)(
-  "metrics are told at once, when they change, and until the node stops, over %s",
+  "metrics are sent at once and on every change, until the node stops, over %s",
   async (protocol) => {
     const { leader } = await startGroup(1);
     // Nothing is under way any more.
@@ -31,7 +31,7 @@ test.each(PROTOCOLS)(
   },
 );
 
-test("an interval that nobody wants is refused", async () => {
+test("an invalid interval is refused", async () => {
   const { leader } = await startGroup(1);
   const client = createClient(RaftMetricsService, transportTo(leader));
   const ask = (intervalMs: number) => client.watchMetrics({ intervalMs })[Symbol.asyncIterator]().next();
