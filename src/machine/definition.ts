@@ -96,6 +96,7 @@ type ReturnOf<Command> = Command extends { readonly apply: (...args: never) => i
   : never;
 type SchemaOf<Command> = Command extends { readonly input: infer Schema } ? Schema : undefined;
 
+/** The types that are inferred from a definition. It is exported because declaration files name it. */
 export type InferredTypes<State, Commands, Queries> = {
   readonly state: State;
   readonly commands: {

@@ -1,11 +1,12 @@
 // The public API of typed state machines.
 
 export { defineDurableMachine, defineMachine } from "./define-machine.js";
-export type { CommandContext } from "./definition.js";
+export type { CommandContext, InferredTypes } from "./definition.js";
 export {
   type ReadonlyTable,
   type ReadTransaction,
   type Table,
+  type TableDefinition,
   type TableRangeOptions,
   type Transaction,
   table,
@@ -15,7 +16,7 @@ export type { InputSchema } from "./input.js";
 export type { Machine } from "./machine.js";
 export type { Change, ChangesOptions } from "./replica/change-feed.js";
 export type { CommandOptions } from "./replica/command-sender.js";
-export { createReplica, type Replica } from "./replica/replica.js";
+export { type CommandFunction, createReplica, type Replica } from "./replica/replica.js";
 export type { ReplicaPort } from "./replica/replica-port.js";
 export type { LeaderContext, LeaderTask } from "./replica/while-leader.js";
 export { openMachine, type TypedStateMachine } from "./typed-state-machine.js";

@@ -64,7 +64,15 @@ export class Machine<Types extends MachineTypes = MachineTypes> {
 
 function compile(name: string, definition: unknown): CompiledCommand {
   const path = `commands.${name}`;
-  const { input, since = 1, apply } = Object.fromEntries(entriesOf(definition, path, "{ input, apply }"));
+  const {
+    input,
+    since = 1,
+    apply,
+    ...others
+  } = Object.fromEntries(entriesOf(definition, path, "{ input, apply }"));
+  const [unknown] = Object.keys(others);
+  if (unknown !== undefined)
+    throw new TypeError(`${path}.${unknown} is not an option: a command has input, since and apply`);
   if (!name.isWellFormed() || Buffer.byteLength(name) > MAX_NAME_BYTES) {
     throw new TypeError(`the name of ${path} must be valid Unicode of at most ${MAX_NAME_BYTES} bytes`);
   }

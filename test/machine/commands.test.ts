@@ -289,6 +289,7 @@ test.each<[object, string]>([
   [{ commands: {} }, "needs an initial state"],
   [{ initial: {} }, "commands must be an object"],
   [{ initial: {}, commands: { a: () => {} } }, "commands.a must be { input, apply }"],
+  [{ initial: {}, commands: { a: { schema: {}, apply() {} } } }, "commands.a.schema is not an option"],
   [{ initial: {}, commands: { a: {} } }, "commands.a.apply must be a function"],
   [{ initial: {}, commands: { a: { apply: async () => {} } } }, "commands.a.apply must not be async"],
   [{ initial: {}, commands: { a: { input: String, apply() {} } } }, "commands.a.input must be"],

@@ -56,6 +56,16 @@ export function resolveMachine<Options extends object>(
   return { ...options, ...resolved };
 }
 
+/** Moves the `machine` option of a host into the options of each of its groups. */
+export function withGroupMachine(options: { readonly group?: unknown }): object {
+  const { group = () => ({}) } = options;
+  if (!hasMachine(options) || typeof group !== "function") return options;
+  return {
+    ...options,
+    group: (...args: unknown[]): object => ({ machine: options.machine, ...group(...args) }),
+  };
+}
+
 function hasMachine(options: object): options is MachineGroupOptions {
   return (
     typeof options === "object" && options !== null && "machine" in options && options.machine !== undefined

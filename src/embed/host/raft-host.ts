@@ -39,8 +39,12 @@ export interface RaftHostOptions<M extends StateMachine> extends HostOptions {
 
 /** The options of `startRaftHost` for groups that run a typed machine. */
 export interface MachineHostOptions<M extends Machine> extends Omit<RaftHostOptions<StateMachine>, "group"> {
-  /** Returns the options of a group, as in `() => ({ machine })`. It is called each time a group is opened. */
-  readonly group: (groupId: GroupId, host: RaftHost<StateMachine>) => MachineGroupOptions<M>;
+  /** The machine that groups run. Each group has its own state. */
+  readonly machine: M;
+  /** Returns further options of a group, such as `onOpen` and `routes`. It is called each time the group is opened. */
+  readonly group?:
+    | NoInfer<(groupId: GroupId, host: MachineHost<M>) => Partial<MachineGroupOptions<M>>>
+    | undefined;
 }
 
 /** A process whose groups run a typed machine. */

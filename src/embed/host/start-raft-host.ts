@@ -10,7 +10,7 @@ import type { Routes } from "../../rpc/calls/routing.js";
 import { isSameAddress } from "../../util/same-address.js";
 import type { GroupSettings } from "../group/group-options.js";
 import type { GroupBootstrap } from "../group/group-startup.js";
-import { resolveMachine } from "../group/machine-group.js";
+import { resolveMachine, withGroupMachine } from "../group/machine-group.js";
 import { CONSOLE_MODES, type ConsoleMode, consoleFiles } from "../http/console-files.js";
 import { operatorHandler } from "../http/operator-http.js";
 import {
@@ -52,11 +52,13 @@ export function startRaftHost<M extends Machine>(options: MachineHostOptions<M>)
  * `groups()` says why.
  * @throws as `embedRaftNode`, for what concerns all groups. Nothing is left open.
  */
-export function startRaftHost<M extends StateMachine>(options: RaftHostOptions<M>): Promise<RaftHost<M>>;
+export function startRaftHost<M extends StateMachine>(
+  options: RaftHostOptions<M> & { readonly machine?: undefined },
+): Promise<RaftHost<M>>;
 export async function startRaftHost<M extends StateMachine>(
   given: RaftHostOptions<M> | MachineHostOptions<Machine>,
 ): Promise<RaftHost<M>> {
-  const options = checkHostOptions(given as RaftHostOptions<M>);
+  const options = checkHostOptions(withGroupMachine(given) as RaftHostOptions<M>);
   checkOwnOptions(options);
   return prepareProcess(options, true, async (host) => {
     const settingsOf = (id: GroupId): GroupSettings<M> => {

@@ -4,24 +4,24 @@ import type { LogIndex } from "../../core/types.js";
 import { RaftNodeError } from "../../node/errors.js";
 import type { Cancel } from "../../node/ports.js";
 import { onAbortOf } from "../../util/shared-signal.js";
-import type { MachineTypes } from "../definition.js";
 import type { AppliedCommand } from "../entry-format.js";
+import type { Machine } from "../machine.js";
 import { decodeValue } from "../plain-data.js";
 import type { TypedStateMachine } from "../typed-state-machine.js";
 
-/** A command that was applied. Rejected and repeated commands change nothing, and do not appear. */
-export type Change<Types extends MachineTypes = MachineTypes> = {
-  [Name in keyof Types["commands"]]: {
+/** A command that was applied, as `Change<typeof machine>`. Rejected and repeated commands change nothing, and do not appear. */
+export type Change<M extends Machine = Machine> = {
+  [Name in keyof M["types"]["commands"]]: {
     /** The log index, which is the same on every node. Pass it as `after` to resume. */
     readonly index: LogIndex;
     /** The value of `context.now` in the handler. */
     readonly now: number;
     /** The name of the command. Comparing it narrows the types of `input` and `result`. */
     readonly command: Name;
-    readonly input: Types["commands"][Name]["parsedInput"];
-    readonly result: Types["commands"][Name]["result"];
+    readonly input: M["types"]["commands"][Name]["parsedInput"];
+    readonly result: M["types"]["commands"][Name]["result"];
   };
-}[keyof Types["commands"]];
+}[keyof M["types"]["commands"]];
 
 export interface ChangesOptions {
   /** Starts with the first change after this index. Default: this node's applied index at the time of the call. */

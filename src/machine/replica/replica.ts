@@ -17,6 +17,7 @@ type Arguments<Input, Options> = undefined extends Input
 
 type ErrorOf<R> = R extends Rejection<infer Code, infer Details> ? CommandRejected<Code, Details> : never;
 
+/** A member of `replica.commands`. */
 export interface CommandFunction<Types extends CommandTypes> {
   /**
    * Runs the command exactly once, from any node, and retries it across leader changes until its deadline. Resolves with the
@@ -52,7 +53,7 @@ export interface Replica<M extends Machine = Machine> {
    * @throws ChangesCompacted during iteration, if the next changes are no longer retained (see `changeHistory`)
    * @throws RaftNodeError `nodeStopped` during iteration, when this node stops
    */
-  changes(options?: ChangesOptions): AsyncIterableIterator<Change<M["types"]>>;
+  changes(options?: ChangesOptions): AsyncIterableIterator<Change<M>>;
   /**
    * Runs `work` each time this node becomes the leader, once it has applied all earlier entries, and aborts its signal when the
    * node steps down. If `work` throws, the error is logged and it is restarted with backoff.

@@ -91,7 +91,14 @@ test("each group of a host has its own typed state, also after a restart", async
   const start = () =>
     startRaftHost({
       ...options,
-      group: () => ({ machine, tickIntervalMs: 10, onOpen: ({ groupId }) => void opened.push(groupId) }),
+      machine,
+      group: () => ({
+        tickIntervalMs: 10,
+        onOpen: ({ groupId, queries }) => {
+          expectTypeOf(queries.total).returns.toEqualTypeOf<Promise<number>>();
+          opened.push(groupId);
+        },
+      }),
     });
   {
     await using host = await start();
