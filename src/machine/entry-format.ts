@@ -1,6 +1,5 @@
 // The log entries of a typed machine, and the outcomes that callers receive. docs/file-formats.md describes the bytes.
 
-import type { LogIndex } from "../core/types.js";
 import type { Payload } from "./input.js";
 import type { WriteId } from "./ledger/sessions.js";
 
@@ -101,12 +100,6 @@ export const Outcome = {
   expired: "E",
 } as const;
 
-/** A command that changed the state, as the change feed retains it. */
-export interface AppliedCommand {
-  readonly index: LogIndex;
-  readonly now: number;
-  readonly name: string;
-  /** One character for each byte. A string does not keep the log's buffers in memory. */
-  readonly payload: string;
-  readonly outcome: string;
+export function outcomeText(bytes: Uint8Array): string {
+  return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString();
 }

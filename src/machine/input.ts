@@ -58,6 +58,8 @@ export interface InputCodec {
 }
 
 const MAX_REPORTED_ISSUES = 5;
+/** Deeper input could overflow the stack while it is applied, which would stop every node. */
+const MAX_DEPTH = 100;
 
 export function isInputSchema(value: unknown): value is InputSchema {
   if ((typeof value !== "object" && typeof value !== "function") || value === null) return false;
@@ -102,7 +104,7 @@ function standardCodec(command: string, schema: StandardSchema): InputCodec {
       throw invalidInput(command, describeIssues(validation.issues), validation.issues);
     }
     try {
-      return encodeValue(validation.value);
+      return encodeValue(validation.value, MAX_DEPTH);
     } catch (error) {
       throw invalidInput(command, messageOf(error), error);
     }

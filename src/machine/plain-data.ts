@@ -14,29 +14,27 @@ export function kindOf(value: object): ObjectKind {
   if (prototype === Object.prototype || prototype === null) return "object";
   if (Array.isArray(value)) return "array";
   if (value instanceof Uint8Array) return "bytes";
-  // Names are compared because test runners such as Jest load code in another realm.
-  switch (value.constructor?.name) {
-    case "Map":
-      return "map";
-    case "Set":
-      return "set";
-    case "Date":
-      return "date";
-    case "Object":
-      return "object";
-    default:
-      throw notPlainData(`an instance of ${value.constructor?.name || "a class"}`);
-  }
+  // Names are compared instead of prototypes, because test runners such as Jest load code in another realm.
+  const name = (prototype as object).constructor?.name;
+  if (name === "Map") return "map";
+  if (name === "Set") return "set";
+  if (name === "Date") return "date";
+  if (Object.getPrototypeOf(prototype) === null) return "object";
+  throw notPlainData(
+    "next" in value && Symbol.iterator in value ? "an iterator" : `an instance of ${name || "a class"}`,
+  );
 }
 
 export function notPlainData(what: string): TypeError {
-  return new TypeError(`${what} cannot be replicated: use only ${SUPPORTED}`);
+  return new TypeError(`${what} is not plain data: use only ${SUPPORTED}`);
 }
 
-/** @throws TypeError if the value is not plain data */
-export function encodeValue(value: unknown): string {
+/** @throws TypeError if the value is not plain data, or has more than `maxDepth` levels */
+export function encodeValue(value: unknown, maxDepth: number = Number.POSITIVE_INFINITY): string {
   if (value === undefined) return "";
-  return JSON.stringify(toJson(value, typeof value === "object" ? new Map() : NO_OBJECTS));
+  return JSON.stringify(
+    toJson(value, { positions: typeof value === "object" ? new Map() : NO_OBJECTS, depth: 0, maxDepth }),
+  );
 }
 
 /** @throws SyntaxError or TypeError if `encodeValue` did not produce the text */
@@ -51,16 +49,20 @@ export function copyValue<T>(value: T): T {
   return typeof value === "object" && value !== null ? (decodeValue(encodeValue(value)) as T) : value;
 }
 
-/** The objects that have been visited, each with its position in the order of visits. */
-type Visited = Map<object, number>;
+interface Walk {
+  /** The objects that have been visited, each with its position in the order of visits. */
+  readonly positions: Map<object, number>;
+  readonly maxDepth: number;
+  depth: number;
+}
 
-const NO_OBJECTS: Visited = new Map();
+const NO_OBJECTS = new Map<object, number>();
 
 function tagged(kind: string, content?: unknown): Fields {
   return { $: kind, v: content };
 }
 
-function toJson(value: unknown, visited: Visited): unknown {
+function toJson(value: unknown, walk: Walk): unknown {
   switch (typeof value) {
     case "string":
     case "boolean":
@@ -73,25 +75,34 @@ function toJson(value: unknown, visited: Visited): unknown {
     case "undefined":
       return tagged("undefined");
     case "object":
-      return value === null ? null : objectToJson(value, visited);
+      return value === null ? null : objectToJson(value, walk);
     default:
       throw notPlainData(`a ${typeof value}`);
   }
 }
 
-function objectToJson(value: object, visited: Visited): unknown {
-  const position = visited.get(value);
+function objectToJson(value: object, walk: Walk): unknown {
+  const position = walk.positions.get(value);
   if (position !== undefined) return tagged("ref", position);
-  visited.set(value, visited.size);
+  walk.positions.set(value, walk.positions.size);
+  walk.depth += 1;
+  if (walk.depth > walk.maxDepth)
+    throw new TypeError(`the value is nested more than ${walk.maxDepth} levels deep`);
+  const json = contentsToJson(value, walk);
+  walk.depth -= 1;
+  return json;
+}
+
+function contentsToJson(value: object, walk: Walk): unknown {
   switch (kindOf(value)) {
     case "object":
-      return fieldsToJson(value as Fields, visited);
+      return fieldsToJson(value as Fields, walk);
     case "array":
-      return itemsToJson(value as unknown[], visited);
+      return itemsToJson(value as unknown[], walk);
     case "set":
-      return tagged("set", itemsToJson(value as Set<unknown>, visited));
+      return tagged("set", itemsToJson(value as Set<unknown>, walk));
     case "map":
-      return tagged("map", pairsToJson(value as Map<unknown, unknown>, visited));
+      return tagged("map", pairsToJson(value as Map<unknown, unknown>, walk));
     case "bytes":
       return tagged(
         Buffer.isBuffer(value) ? "buffer" : "bytes",
@@ -102,26 +113,26 @@ function objectToJson(value: object, visited: Visited): unknown {
   }
 }
 
-function fieldsToJson(fields: Fields, visited: Visited): unknown {
+function fieldsToJson(fields: Fields, walk: Walk): unknown {
   const isBare = Object.getPrototypeOf(fields) === null;
   if (isBare || Object.hasOwn(fields, "$") || Object.hasOwn(fields, "__proto__")) {
-    return tagged(isBare ? "bare" : "object", pairsToJson(Object.entries(fields), visited));
+    return tagged(isBare ? "bare" : "object", pairsToJson(Object.entries(fields), walk));
   }
   const json: Fields = {};
-  for (const key of Object.keys(fields)) json[key] = toJson(fields[key], visited);
+  for (const key of Object.keys(fields)) json[key] = toJson(fields[key], walk);
   return json;
 }
 
-function itemsToJson(items: Iterable<unknown>, visited: Visited): unknown[] {
+function itemsToJson(items: Iterable<unknown>, walk: Walk): unknown[] {
   const json: unknown[] = [];
-  for (const item of items) json.push(toJson(item, visited));
+  for (const item of items) json.push(toJson(item, walk));
   return json;
 }
 
 /** Keys and values alternate in one list. */
-function pairsToJson(pairs: Iterable<readonly [unknown, unknown]>, visited: Visited): unknown[] {
+function pairsToJson(pairs: Iterable<readonly [unknown, unknown]>, walk: Walk): unknown[] {
   const json: unknown[] = [];
-  for (const [key, value] of pairs) json.push(toJson(key, visited), toJson(value, visited));
+  for (const [key, value] of pairs) json.push(toJson(key, walk), toJson(value, walk));
   return json;
 }
 

@@ -110,7 +110,7 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
     const writable = this.#backend.whenWritable();
     if (writable !== undefined) return writable.then(() => this.apply(commands, appliedIndex));
     try {
-      const outcomes = commands.map((command) => Buffer.from(this.#applyEntry(command)));
+      const outcomes = commands.map((command) => this.#applyEntry(command));
       this.#backend.advance(appliedIndex);
       this.history.notify();
       return outcomes;
@@ -141,14 +141,14 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
     return this.#backend.close();
   }
 
-  #applyEntry({ data, index }: Command): string {
+  #applyEntry({ data, index }: Command): Uint8Array {
     const { ledger } = this.#backend;
     const entry = decodeEntry(data);
-    if (entry === undefined) return NOT_A_COMMAND;
+    if (entry === undefined) return Buffer.from(NOT_A_COMMAND);
     if (entry.kind === "enableVersion") {
       this.#requireVersion(entry.version);
       ledger.version = Math.max(ledger.version, entry.version);
-      return Outcome.applied;
+      return Buffer.from(Outcome.applied);
     }
     const command = this.machine.commands.get(entry.name);
     // Skipping the entry would leave this node with a different state from the nodes that know the command.
@@ -158,7 +158,15 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
           "Start this node with a program that does. To add a command during a rolling upgrade, give it a `since` version",
       );
     }
-    return ledger.once(entry, index, () => this.#execute(command, entry.payload, index));
+    let isChange = false;
+    const text = ledger.once(entry, index, () => {
+      const first = this.#execute(command, entry.payload, index);
+      isChange = first[0] === Outcome.applied;
+      return first;
+    });
+    const outcome = Buffer.from(text);
+    if (isChange) this.history.append({ index, now: ledger.nowMs, data, outcome });
+    return outcome;
   }
 
   #execute(command: CompiledCommand, payload: Buffer, index: LogIndex): string {
@@ -171,7 +179,6 @@ export class TypedStateMachine<Types extends MachineTypes = MachineTypes> implem
       if (result instanceof Rejection) return this.#abort(name, index, result);
       const outcome = Outcome.applied + encodeValue(result);
       this.#backend.commit();
-      this.history.append({ index, now, name, payload: payload.toString("latin1"), outcome });
       return outcome;
     } catch (error) {
       return this.#abort(name, index, error);

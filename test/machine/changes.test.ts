@@ -50,7 +50,7 @@ test("the feed resumes from a retained or future index, and reports an index tha
     after: 0n,
     compactedIndex: 2n,
   });
-  await commands.note("x".repeat(800));
+  await commands.note("x".repeat(880));
   await expect(changes({ after: 4n }).next()).rejects.toMatchObject({ compactedIndex: 5n });
 });
 
@@ -71,4 +71,19 @@ test("a waiting feed ends on abort or return, and stops watching", async () => {
   controller.abort();
   await returned.return?.();
   expect([await waiting, stateMachine.isWatched]).toEqual([[DONE, DONE], false]);
+});
+
+test("the feed yields every retained change, whatever their sizes", async () => {
+  const { commands, changes } = await standalone(
+    defineMachine({
+      initial: {},
+      changeHistory: { maxChanges: 50 },
+      commands: { echo: { input: z.string(), apply: (_, text) => text } },
+    }),
+  );
+  const texts = Array.from({ length: 80 }, (_, at) => "é".repeat(at === 60 ? 200_000 : at * 7));
+  for (const text of texts) await commands.echo(text);
+  const feed = changes({ after: 30n });
+  for (const text of texts.slice(30))
+    expect((await feed.next()).value).toMatchObject({ input: text, result: text });
 });

@@ -159,7 +159,8 @@ describe("a command", () => {
     ["member", { id: -1n }, {}, "invalid input for command member"],
     ["member", undefined, {}, "expected an object with the fields of"],
     ["checked", "taken", {}, "is taken"],
-    ["anything", new URL("http://127.0.0.1/"), {}, "an instance of URL cannot be replicated"],
+    ["anything", new URL("http://127.0.0.1/"), {}, "an instance of URL is not plain data"],
+    ["anything", JSON.parse("[".repeat(101) + "]".repeat(101)), {}, "nested more than 100 levels"],
     ["context", { deadlineMs: 1 }, {}, "Pass options as the second argument"],
     ["context", undefined, { idempotencyKey: "" }, "idempotencyKey must be"],
     ["context", undefined, { idempotencyKey: "ü".repeat(128) }, "idempotencyKey must be"],
@@ -300,7 +301,7 @@ test.each<[object, string]>([
   ],
   [{ initial: {}, commands: {}, queries: { a: {} } }, "queries.a must be a function"],
   [{ initial: 0, commands: {} }, "the state must be an object"],
-  [{ initial: new (class Seats {})(), commands: {} }, "an instance of Seats cannot be replicated"],
+  [{ initial: new (class Seats {})(), commands: {} }, "an instance of Seats is not plain data"],
 ])("the definition %o is refused", async (definition, message) => {
   const start = async () => standalone(Reflect.apply(defineMachine, undefined, [definition]));
   await expect(start()).rejects.toThrow(message);

@@ -152,6 +152,7 @@ test.each<[string, unknown]>([
   ["a function", () => {}],
   ["an instance of RegExp", { nested: [/a/] }],
   ["an instance of Promise", new Map([[1, Promise.resolve()]])],
+  ["an iterator", new Map().values()],
   ["a frozen object", Object.freeze({})],
 ])("a command that stores %s fails, so that snapshots keep working", async (what, value) => {
   const machine = defineMachine({

@@ -88,7 +88,7 @@ export class Ledger {
     const keyed = [...this.#keys.keys()].flatMap((key) => this.#keys.get(key) ?? []);
     return (function* (): Generator<StateRecord> {
       yield* encoded;
-      for (const entry of keyed) yield [RecordKind.idempotencyKey + keyBytes(entry.key), encodeValue(entry)];
+      for (const entry of keyed) yield [RecordKind.idempotencyKey + keyBytes(entry.key), encodeKeyed(entry)];
     })();
   }
 
@@ -107,7 +107,7 @@ export class Ledger {
     for (const [key, text] of records) {
       if (key[0] === RecordKind.header) header = decodeValue(text) as Header;
       else if (key[0] === RecordKind.session) sessions.push([key.slice(1), decodeSession(text)]);
-      else keyed.push(decodeValue(text) as KeyedOutcome);
+      else keyed.push(decodeKeyed(keyText(key.slice(1)), text));
     }
     this.nowMs = header.nowMs;
     this.version = header.version;
@@ -122,8 +122,8 @@ export class Ledger {
       return session && encodeSession(session);
     }
     if (key[0] === RecordKind.idempotencyKey) {
-      const entry = this.#keys.get(Buffer.from(key.slice(1), "latin1").toString());
-      return entry && encodeValue(entry);
+      const entry = this.#keys.get(keyText(key.slice(1)));
+      return entry && encodeKeyed(entry);
     }
     const { nowMs, version } = this;
     return encodeValue({ nowMs, version, forgottenIndex: this.#sessions.forgottenRevision } satisfies Header);
@@ -132,7 +132,22 @@ export class Ledger {
 
 /** Record keys have one character for each byte. */
 function keyBytes(key: string): string {
-  return Buffer.from(key).toString("latin1");
+  return Buffer.byteLength(key) === key.length ? key : Buffer.from(key).toString("latin1");
+}
+
+function keyText(bytes: string): string {
+  return Buffer.from(bytes, "latin1").toString();
+}
+
+/** A snapshot can have 100,000 of these, so they are joined with spaces instead of being encoded as values. */
+function encodeKeyed({ index, timeMs, fingerprint, outcome }: KeyedOutcome): string {
+  return `${index} ${timeMs} ${fingerprint} ${outcome}`;
+}
+
+function decodeKeyed(key: string, text: string): KeyedOutcome {
+  const [index = "", timeMs = "", fingerprint = ""] = text.split(" ", 3);
+  const outcome = text.slice(`${index} ${timeMs} ${fingerprint} `.length);
+  return { key, index: BigInt(index), timeMs: Number(timeMs), fingerprint, outcome };
 }
 
 /** A list of strings: the three numbers of the session, then the sequence number and the outcome of each result. */

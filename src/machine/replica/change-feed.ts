@@ -4,7 +4,8 @@ import type { LogIndex } from "../../core/types.js";
 import { RaftNodeError } from "../../node/errors.js";
 import type { Cancel } from "../../node/ports.js";
 import { onAbortOf } from "../../util/shared-signal.js";
-import type { AppliedCommand } from "../entry-format.js";
+import type { AppliedCommand } from "../change-history.js";
+import { outcomeText } from "../entry-format.js";
 import type { Machine } from "../machine.js";
 import { decodeValue } from "../plain-data.js";
 import type { TypedStateMachine } from "../typed-state-machine.js";
@@ -102,8 +103,8 @@ export class ChangeFeed implements AsyncIterableIterator<Change> {
     this.#wake();
   }
 
-  #decode({ index, now, name, payload, outcome }: AppliedCommand): Change {
-    const input = this.stateMachine.machine.commands.get(name)?.input.decode(Buffer.from(payload, "latin1"));
-    return { index, now, command: name, input, result: decodeValue(outcome.slice(1)) };
+  #decode({ index, now, data, outcome }: AppliedCommand): Change {
+    const { name = "", input } = this.stateMachine.machine.decodeCommand(data) ?? {};
+    return { index, now, command: name, input, result: decodeValue(outcomeText(outcome).slice(1)) };
   }
 }

@@ -4,7 +4,7 @@ import { maxOf } from "../../core/types.js";
 import { RaftNodeError, type RaftNodeErrorCode } from "../../node/errors.js";
 import { type Backoff, backoffMs } from "../../util/backoff.js";
 import { delay } from "../../util/delay.js";
-import { encodeCommand, MAX_NAME_BYTES, Outcome, SESSION_ID_BYTES } from "../entry-format.js";
+import { encodeCommand, MAX_NAME_BYTES, Outcome, outcomeText, SESSION_ID_BYTES } from "../entry-format.js";
 import { CommandFailed, CommandRejected } from "../errors.js";
 import type { Payload } from "../input.js";
 import { WriteSequence } from "../ledger/write-sequence.js";
@@ -82,7 +82,7 @@ export class CommandSender {
         try {
           const { result, index } = await port.write(entry, { deadlineMs, signal: call.signal });
           this.#knownIndex = maxOf(this.#knownIndex, index);
-          outcome = Buffer.from(result.buffer, result.byteOffset, result.length).toString();
+          outcome = outcomeText(result);
         } catch (error) {
           await this.#waitToRetry(call, error);
           continue;
