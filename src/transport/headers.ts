@@ -1,4 +1,4 @@
-// The headers under which nodes of one cluster know each other.
+// The headers by which the nodes of a cluster identify each other.
 
 import type { GroupId, NodeId } from "../core/types.js";
 import { GROUP_HEADER, parseGroupId } from "../rpc/calls/group-header.js";
@@ -7,11 +7,11 @@ export { GROUP_HEADER, parseGroupId };
 
 export const CLUSTER_HEADER = "raft-cluster-id";
 export const FROM_HEADER = "raft-from";
-/** Chosen anew at every start of a process: a new one means that its old sessions are dead. */
+/** Changes with every start of a process. A new value means that the old sessions with it are dead. */
 export const INCARNATION_HEADER = "raft-incarnation";
-/** Where the sender is reached. Used only while the membership does not name the sender. */
+/** The address of the sender. It is used only while the membership does not name the sender. */
 export const ADDRESS_HEADER = "raft-address";
-/** What the sender knows of the members' data folders. Means nothing to the transport. */
+/** Identifies the members' data folders as the sender knows them. The transport does not interpret it. */
 export const IDENTITY_HEADER = "raft-stores";
 
 export interface PeerIdentity {
@@ -21,7 +21,7 @@ export interface PeerIdentity {
   readonly advertisedAddress: string;
 }
 
-/** White space at the ends, control characters and letters beyond Latin-1 would not arrive as they are. */
+/** HTTP does not preserve leading or trailing white space, control characters, or characters beyond Latin-1. */
 const HEADER_SAFE = /^(?!\s)[^\p{Cc}\u0100-\u{10ffff}]+(?<!\s)$/u;
 
 export function clusterHeader(clusterId: string): string {
@@ -37,19 +37,19 @@ export function identityHeaders(identity: PeerIdentity): Record<string, string> 
   };
 }
 
-/** A node id in decimal, above 0 and below 2^64; undefined for anything else. */
+/** Parses a decimal node id between 1 and 2^64 - 1. Returns undefined for anything else. */
 export function parseNodeId(text: string): NodeId | undefined {
   return text === "0" ? undefined : parseGroupId(text);
 }
 
-/** By which log lines name a group, where there are several. */
+/** Returns the log field that names a group. Group 0 has none. */
 export function groupField(id: GroupId): { readonly group?: string } {
   return id === 0n ? {} : { group: id.toString() };
 }
 
 const ADDRESS = /^(?:\[[0-9A-Fa-f:.]{2,64}\]|[A-Za-z0-9]([A-Za-z0-9._-]{0,251}[A-Za-z0-9])?):([0-9]{1,5})$/;
 
-/** Whether a text is `host:port` (IPv6 in brackets). Guards URLs that are made from it. */
+/** Returns whether the text is `host:port`, with IPv6 in brackets, and therefore safe to put into a URL. */
 export function isAddress(text: string): boolean {
   const match = ADDRESS.exec(text);
   if (match === null) return false;

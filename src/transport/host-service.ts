@@ -1,5 +1,5 @@
-// The receiving half of the network, one for a process: PlacementCenterService. Every request is validated in full before a group
-// hears of it; what an envelope holds for a group is taken in whole or not at all.
+// The receiving side of the network for a process: PlacementCenterService. Each request is fully validated before a group sees it,
+// and a group accepts either all or none of its messages in an envelope.
 
 import { create } from "@bufbuild/protobuf";
 import type { ConnectRouter, HandlerContext } from "@connectrpc/connect";
@@ -30,15 +30,15 @@ export interface HostServiceOptions extends SenderChecksOptions {
   readonly logger: Logger;
   readonly clock: Clock;
   readonly limits?: Partial<TransportLimits> | undefined;
-  /** Where to count what arrives; given to the sending half too, its `metrics()` tells. */
+  /** Counts received calls. Pass the same object to the sending side, whose `metrics()` reports it. */
   readonly received?: ReceivedMetrics | undefined;
-  /** Those of the sending half. */
+  /** The open groups of the sending side. */
   readonly groups: OpenGroups;
-  /** A peer has messages for a member of a group that is not open here. Absent: they are lost. */
+  /** Is called when a peer sends messages to a group that is not open here. Default: they are dropped. */
   readonly onUnknownGroup?: OpenUnknownGroup | undefined;
 }
 
-/** What a process serves to others for all its groups. Routes for `listenHttp2`, which also serves the exchanges by which peers send. */
+/** Returns the routes that serve peers for all groups. Pass them to `listenHttp2`, which also serves the exchanges that peers use. */
 export function hostRoutes(options: HostServiceOptions): (router: ConnectRouter) => void {
   const service = new HostService(options, transportLimits(options.limits));
   return (router) => service.mount(router);
@@ -92,7 +92,7 @@ class HostService {
     for (const { message } of groups) for (const bytes of message) counted.arrived(bytes.length);
     try {
       this.#requireFewMessages(request);
-      // Older senders read nothing but whether the call has failed.
+      // Older senders check only whether the call has failed.
       if (isOwnAlone) {
         counted.took(this.#take(0n, own, sender));
         counted.end();
@@ -118,7 +118,7 @@ class HostService {
     return create(SendRaftMessageResponseSchema, { rejected });
   }
 
-  /** Returns how many messages the group took in. @throws what its sender is to be told */
+  /** Returns how many messages the group accepted. @throws the error for the sender */
   #take(groupId: bigint, encoded: readonly Uint8Array[], sender: Sender): number {
     const group = this.#options.groups.find(groupId);
     if (group !== undefined) requireMember(sender.id, group.inbox, this.#options.clusterId);
@@ -129,7 +129,7 @@ class HostService {
   }
 
   #requireFewMessages({ message: own, groups }: SendRaftMessageRequest): void {
-    // Twice the sender's default, so that differing settings do not part a cluster.
+    // Twice the local limit, so that different settings do not split a cluster.
     const maxMessages = 2 * this.#limits.maxEnvelopeMessages;
     const messages = groups.reduce((sum, { message }) => sum + message.length, own.length);
     if (Math.max(messages, groups.length) <= maxMessages) return;

@@ -1,4 +1,4 @@
-// The sending half of the network, one for a process: all its groups share a sender for each peer, found by the id in `to`.
+// The sending side of the network for a process. All its groups share one sender for each peer.
 
 import type { SecureClientSessionOptions } from "node:http2";
 import type { GroupId, NodeId } from "../core/types.js";
@@ -19,44 +19,44 @@ import { ReceivedMetrics, type TransportMetricsView } from "./transport-metrics.
 export interface HostTransportOptions {
   readonly id: NodeId;
   readonly clusterId: string;
-  /** Chosen anew at every start of the process. */
+  /** A value that changes with every start of the process. */
   readonly incarnation: string;
   readonly logger: Logger;
   readonly clock: Clock;
-  /** In [0, 1); for jitter. Default: `Math.random`. */
+  /** Returns a number in [0, 1) for jitter. Default: `Math.random`. */
   readonly random?: (() => number) | undefined;
   readonly limits?: Partial<TransportLimits> | undefined;
-  /** Present: peers are dialled over TLS. Asked anew for every dial, so renewed certificates need no restart. */
+  /** Enables TLS for connections to peers. It is called for each connection, so renewed certificates need no restart. */
   readonly tls?: (() => SecureClientSessionOptions) | undefined;
-  /** The header of this name, by which peers know this node; asked anew for every call. Default: none. */
+  /** Returns the `authorization` header for calls to peers. It is called for each call. Default: none. */
   readonly authorization?: (() => string | undefined) | undefined;
-  /** The header by which peers verify this node, see `verifyPeer` of `raftRoutes`; asked anew for every call. Default: none. */
+  /** Returns the header that peers pass to `verifyPeer` of `raftRoutes`. It is called for each call. Default: none. */
   readonly identityHeader?: (() => string) | undefined;
-  /** Where `raftRoutes` counts what arrives, for `metrics()` to tell. */
+  /** The counters that `raftRoutes` updates, which `metrics()` then reports. */
   readonly received?: ReceivedMetrics | undefined;
-  /** `host:port` under which peers reach this node. */
+  /** The `host:port` at which peers reach this node. */
   readonly advertisedAddress: string;
-  /** A process that is silent for so long counts as lost. Default 1,000. */
+  /** A process that is silent for this long counts as lost. Default 1,000. */
   readonly electionTimeoutMs?: number | undefined;
 }
 
 export interface HostTransport {
   /**
-   * What a group sends by; closing it leaves the others alone.
-   * @throws Error when the group is open already
+   * Opens the transport of one group. Closing it does not affect other groups.
+   * @throws Error if the group is already open
    */
   group(id: GroupId, inbox: PeerInbox, snapshots: SnapshotStore): PeerTransport;
-  /** Of the members' processes. While it has listeners, they are sent heartbeats. */
+  /** Tracks whether the members' processes are alive. It sends them heartbeats while it has listeners. */
   readonly liveness: PeerLiveness;
-  /** Those that are open, for the receiving half. */
+  /** The open groups, for the receiving side. */
   readonly groups: OpenGroups;
-  /** All members of these, and where each is reached. */
+  /** The members of all open groups, with their addresses. */
   readonly members: ReadonlyMap<NodeId, string>;
-  /** Everything that was sent, and that arrived, so far. */
+  /** Returns the metrics of everything sent and received so far. */
   metrics(): TransportMetricsView;
-  /** Where an admitted sender says it is reached. Used only while no membership names it. */
+  /** Records the address that an accepted sender has advertised. It is used only while no membership names the sender. */
   learnAddress(id: NodeId, address: string): void;
-  /** Which incarnation a sender showed. When it changed, the sessions with its predecessor are given up at once. */
+  /** Records the incarnation of a sender. If it has changed, the sessions with the previous process are closed at once. */
   observeIncarnation(id: NodeId, incarnation: string): void;
   /** An admitted request of a peer has arrived on this connection. Without these calls, no peer is ever reported as down. */
   observeConnection(id: NodeId, connection: InboundConnection): void;
@@ -65,8 +65,8 @@ export interface HostTransport {
 }
 
 /**
- * Connects to peers as messages to them come up.
- * @throws RangeError when a limit makes no sense, or the advertised address is no `host:port`.
+ * Creates a transport that connects to each peer when it first has a message for it.
+ * @throws RangeError if a limit is invalid, or the advertised address is not `host:port`
  */
 export function createHostTransport(options: HostTransportOptions): HostTransport {
   if (!isAddress(options.advertisedAddress)) {
@@ -78,7 +78,7 @@ export function createHostTransport(options: HostTransportOptions): HostTranspor
 }
 
 const DEFAULT_ELECTION_TIMEOUT_MS = 1_000;
-/** What a message has beside the command in it, at the most. */
+/** The maximum size of a message beside its command. */
 const MESSAGE_OVERHEAD_BYTES = 1024;
 
 class SharedTransport implements HostTransport, GroupServices {
@@ -91,14 +91,14 @@ class SharedTransport implements HostTransport, GroupServices {
   readonly #peers = new Map<NodeId, Peer>();
   readonly #addresses: AddressBook;
   readonly #incarnations = new Map<NodeId, string>();
-  /** Heartbeats to peers that have gone or moved. */
+  /** Lost heartbeats to peers that were removed or have moved. */
   #lostBefore = 0;
   readonly #closing = new Set<Promise<void>>();
   readonly #unreachable = new Map<GroupTransport, Set<NodeId>>();
   readonly #received: ReceivedMetrics;
   /**
-   * Peers that are in no membership any more, and the last group that named them: they are removed when its last messages are
-   * sent.
+   * Maps each peer that has left all memberships to the last group that named it. The peer is removed once that group's last messages
+   * are sent.
    */
   readonly #leaving = new Map<Peer, GroupTransport>();
   #closed = false;
@@ -165,9 +165,9 @@ class SharedTransport implements HostTransport, GroupServices {
     }
   }
 
-  /** What the group has said last still leaves. */
+  /** Closes a group. Its queued messages are still sent. */
   async closeGroup(group: GroupTransport): Promise<void> {
-    // With all others.
+    // The whole transport is closing, which closes this group too.
     if (group.isClosed) return this.#end;
     group.isClosed = true;
     this.#replaceMembers(group, new Map());
@@ -219,7 +219,7 @@ class SharedTransport implements HostTransport, GroupServices {
     this.#incarnations.set(id, incarnation);
     const peer = this.#peers.get(id);
     if (known === undefined || peer === undefined) {
-      // It just spoke to us, so a backoff from before it started serves no one.
+      // The peer has just called, so a backoff from before its start is obsolete.
       if (peer?.session.state === "backingOff") peer.session.reset(restarted(peer));
       return;
     }
@@ -319,7 +319,7 @@ class SharedTransport implements HostTransport, GroupServices {
     }
   }
 
-  /** Peers that have left all memberships, or whose address has changed. */
+  /** Returns the peers that have left all memberships, or whose address has changed. */
   #unnamedPeers(): readonly Peer[] {
     return [...this.#peers.values()].filter(({ id, address }) => this.#addresses.addressOf(id) !== address);
   }
@@ -367,7 +367,7 @@ class SharedTransport implements HostTransport, GroupServices {
     );
   }
 
-  /** Later, because `send` is called while the node is between two of its steps; and once, however many failed. */
+  /** Reports asynchronously, because `send` is called in the middle of a step of the node. Several failures are reported once. */
   reportUnreachable(group: GroupTransport, id: NodeId): void {
     if (this.#unreachable.size === 0) {
       this.#options.clock.soon(() => {

@@ -62,9 +62,12 @@ interface Flood {
   readonly isIncomplete?: boolean;
   readonly isCompressed?: boolean;
   readonly isCancelled?: boolean;
+  /** On HTTP/1.1, all requests share a connection. Otherwise the kernel would buffer their responses. */
+  readonly isPipelined?: boolean;
 }
 
 const LARGE = { compare: [{ key: Buffer.alloc(MESSAGE_BYTES, 1) }] };
+const PEER_MESSAGE = gzipSync(toBinary(TxnRequestSchema, create(TxnRequestSchema, LARGE)));
 const FLOODS: Readonly<Record<string, Flood>> = {
   "large headers": { calls: 800, request: {}, headers: { "x-padding": "x".repeat(15 * KiB) } },
   "incomplete bodies": { calls: LARGE_CALLS, request: LARGE, isIncomplete: true },
@@ -77,7 +80,12 @@ const FLOODS: Readonly<Record<string, Flood>> = {
     headers: { "x-ignore-cancel": "1" },
     isCancelled: true,
   },
-  "unread responses": { calls: LARGE_CALLS, request: {}, headers: { "x-large-response": "1" } },
+  "unread responses": {
+    calls: LARGE_CALLS,
+    request: {},
+    headers: { "x-large-response": "1" },
+    isPipelined: true,
+  },
 };
 
 interface Report {
@@ -115,11 +123,12 @@ afterAll(() => {
   server.kill();
 });
 
-/** Sends a large Raft message, and returns the HTTP status. */
+/** Sends a large Raft message, and returns the HTTP status. It is compressed, so it waits for all earlier compressed requests. */
 async function sendAsPeer(): Promise<unknown> {
   const path = "/raftnode.v1.PlacementCenterService/SendRaftMessage";
-  const call = peer.request({ ":method": "POST", ":path": path, "content-type": "application/proto" });
-  call.end(toBinary(TxnRequestSchema, create(TxnRequestSchema, LARGE)));
+  const type = { "content-type": "application/proto", "content-encoding": "gzip" };
+  const call = peer.request({ ":method": "POST", ":path": path, ...type });
+  call.end(PEER_MESSAGE);
   const [headers] = await once(call.resume(), "response");
   return headers[":status"];
 }
@@ -149,7 +158,8 @@ async function flood(way: Way, what: Flood): Promise<() => void> {
     maxSessionMemory: 1_000,
   }).on("error", () => undefined);
   await once(session, "remoteSettings");
-  for (let sent = 0; sent < what.calls; sent += 1) {
+  const repeats = way.http === "1.1" && what.isPipelined === true ? what.calls : 1;
+  for (let sent = 0; sent < what.calls; sent += repeats) {
     const call =
       way.http === "2"
         ? session.request({ ":method": "POST", ":path": way.path, ...headers })
@@ -158,8 +168,10 @@ async function flood(way: Way, what: Flood): Promise<() => void> {
     if ("remotePort" in call) {
       clients.push(call);
       const lines = Object.entries({ ...headers, host: "localhost", "content-length": whole.length });
+      const head = `POST ${way.path} HTTP/1.1\r\n${lines.map((line) => `${line.join(": ")}\r\n`).join("")}\r\n`;
       call.write(
-        `POST ${way.path} HTTP/1.1\r\n${lines.map((line) => `${line.join(": ")}\r\n`).join("")}\r\n`,
+        head + (repeats === 1 ? "" : `${body.toString("latin1")}${head}`.repeat(repeats - 1)),
+        "latin1",
       );
     }
     await new Promise((resolve) => {
