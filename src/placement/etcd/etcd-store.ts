@@ -15,6 +15,8 @@ import {
   type RangeRequest,
   RangeRequestSchema,
   type RangeResponse,
+  RangeResponseSchema,
+  TxnResponseSchema,
   type RequestOp,
   RequestOpSchema,
   type ResponseHeader,
@@ -52,7 +54,7 @@ import {
   readEtcdTxn,
   withEarlierRanges,
 } from "./etcd-reads.js";
-import { withEncodedRange, withEncodedTxn } from "./etcd-response-encoding.js";
+import { entriesOfTxn, preEncoded } from "../kv/commands/sliced-protobuf.js";
 
 /** A key that no client would choose. */
 const NO_KEY = "\0";
@@ -76,7 +78,8 @@ export class EtcdStore {
       const parts = this.parts;
       return this.#read(context, function* (view) {
         const response = yield* readEtcdRange(view, request);
-        return yield* withEncodedRange({ ...response, header: etcdHeader(parts, view.revision) });
+        response.header = etcdHeader(parts, view.revision);
+        return yield* preEncoded(RangeResponseSchema, response, response.kvs.length);
       });
     });
   }
@@ -120,7 +123,7 @@ export class EtcdStore {
         );
         if (etcdTxn === undefined) throw new Error("the store gave no answer to a transaction");
         if (earlier !== undefined) withEarlierRanges(request, etcdTxn, earlier.responses);
-        return withHeaders(etcdTxn, etcdHeader(this.parts, revision));
+        return runInTurns(completed(etcdTxn, etcdHeader(this.parts, revision)), this.parts.clock);
       },
       there: (transport, call) => callUnary(transport, KV.method.txn, request, call),
     });
@@ -138,7 +141,7 @@ export class EtcdStore {
     return parts.calls.read(context, { consistency }, () =>
       this.#read(context, function* (view) {
         const response = yield* readEtcdTxn(view, request);
-        return yield* withEncodedTxn(withHeaders(response, etcdHeader(parts, view.revision)));
+        return yield* completed(response, etcdHeader(parts, view.revision));
       }),
     );
   }
@@ -258,6 +261,10 @@ export class EtcdStore {
 
 function requestTooLarge(): ConnectError {
   return etcdError("etcdserver: request is too large", Code.InvalidArgument);
+}
+
+function completed(txn: TxnResponse, header: ResponseHeader): Work<TxnResponse> {
+  return preEncoded(TxnResponseSchema, withHeaders(txn, header), entriesOfTxn(txn));
 }
 
 /** In etcd's answers, each operation has the header of the whole. */

@@ -30,6 +30,7 @@ import {
   RANGE_DELETIONS,
 } from "./commands/kv-command.js";
 import { txnProblem } from "./commands/kv-service-txn.js";
+import { entriesOfOwnTxn, preEncoded } from "./commands/sliced-protobuf.js";
 import { detectIsolation, watchChanges } from "./history/kv-watch.js";
 import { withSharedEncoding } from "./history/watch-events.js";
 import { keyRangeProblem, keySpan } from "./kv-key-range.js";
@@ -149,7 +150,8 @@ export function kvRoutes(options: KvRoutesOptions): (router: ConnectRouter) => v
             const { txn } = await propose(encodeTxn(request), options, format).catch((error: unknown) => {
               throw txnError(request, error);
             });
-            return limitTxnResponse(txn ?? create(TxnResponseSchema));
+            const response = limitTxnResponse(txn ?? create(TxnResponseSchema));
+            return runInTurns(preEncoded(TxnResponseSchema, response, entriesOfOwnTxn(response)), clock);
           },
           there: (transport, call) => callUnary(transport, KvService.method.txn, request, call),
         });

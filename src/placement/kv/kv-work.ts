@@ -50,11 +50,11 @@ function runSlice<T>(work: Work<T>, { clock, mustPause }: SliceOptions): Iterato
 export function runInTurns<T>(
   work: Work<T>,
   clock: Pick<Clock, "nowMs" | "soon">,
-  call: { readonly signal: AbortSignal },
+  call?: { readonly signal: AbortSignal },
 ): T | Promise<T> {
   const pause = async (): Promise<void> => {
     await new Promise<void>((resolve) => clock.soon(resolve));
-    call.signal.throwIfAborted();
+    call?.signal.throwIfAborted();
   };
   return runInSlices(work, { clock, pause });
 }

@@ -2,7 +2,7 @@
 
 import type { HandlerContext } from "@connectrpc/connect";
 import type { LogIndex } from "../../core/types.js";
-import { type KvCaller, type KvResult, SessionProblem } from "../../gen/records_pb.js";
+import { type KvCaller, type KvResult, KvResultSchema, SessionProblem } from "../../gen/records_pb.js";
 import { RaftNodeError } from "../../node/errors.js";
 import type { NodeEvents } from "../../node/events.js";
 import { systemClock } from "../../node/loop/system-clock.js";
@@ -20,6 +20,8 @@ import {
   exceedsEarlierLimits,
   MULTI_VERSION,
 } from "./commands/kv-command.js";
+import { decodeInSlices, SLICE_BYTES } from "./commands/sliced-protobuf.js";
+import { runInTurns } from "./kv-work.js";
 import { Lessor, type LessorNode, type LessorOptions, leaseNotFound } from "./leases/kv-lessor.js";
 
 /** What is asked of the node here; a RaftNode fits. */
@@ -92,7 +94,13 @@ export class KvWriter {
     const caller = machine.commandFormats.allowed >= MULTI_VERSION ? this.#callerOf(call) : undefined;
     return node
       .propose(caller === undefined ? command : withCaller(command, caller), call)
-      .then(acceptedResult);
+      .then(({ result }) => this.#accept(result));
+  }
+
+  #accept(result: Uint8Array): KvResult | Promise<KvResult> {
+    if (result.length <= SLICE_BYTES) return acceptedResult(decodeResult(result));
+    const decoding = runInTurns(decodeInSlices(KvResultSchema, result), this.#options.clock ?? systemClock);
+    return Promise.resolve(decoding).then(acceptedResult);
   }
 
   #callerOf({ authorized }: AuthorizedCall): KvCaller | undefined {
@@ -118,8 +126,7 @@ export class KvWriter {
   }
 }
 
-function acceptedResult(answer: { readonly result: Uint8Array }): KvResult {
-  const result = decodeResult(answer.result);
+function acceptedResult(result: KvResult): KvResult {
   throwIfDenied(result.denial);
   if (result.rejected !== "") throw new RaftNodeError("invalidArgument", result.rejected);
   if (result.sessionProblem !== SessionProblem.NONE) throw sessionError(result.sessionProblem);

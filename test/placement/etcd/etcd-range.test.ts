@@ -121,30 +121,6 @@ test("a range of more than 64 MiB is cut if it has a limit, and refused if it ha
   expect([page.kvs.length, page.more]).toEqual([8, true]);
 });
 
-test("a response that is encoded in slices decodes as it was", () => {
-  const kvs = Array.from({ length: 1_100 }, (_, at) => ({
-    key: bytes(`k${at}`),
-    value: new Uint8Array(at % 3).fill(at),
-    createRevision: BigInt(at),
-    modRevision: BigInt(at) ** 5n,
-    version: 1n,
-    lease: BigInt((at % 3) - 1) * 2n ** 62n,
-  }));
-  const header = { revision: 7n };
-  const ranges = [{ header, kvs, more: true, count: 9n }, {}].map(
-    (value) => ({ response: { case: "responseRange", value } }) as const,
-  );
-  const nested = { response: { case: "responseTxn", value: { header, responses: ranges } } } as const;
-  const txn = create(TxnResponseSchema, { header, succeeded: true, responses: [nested, ...ranges] });
-  const encoded = BINARY.encode(TxnResponseSchema, finish(withEncodedTxn({ ...txn })), {});
-  expect(
-    Buffer.compare(
-      toBinary(TxnResponseSchema, fromBinary(TxnResponseSchema, encoded)),
-      toBinary(TxnResponseSchema, txn),
-    ),
-  ).toBe(0);
-});
-
 test("a checksum is of the revision that its answer names, whatever is written meanwhile", async () => {
   const { kv, maintenance, whileWriting } = await start();
   const { hash, hashRevision } = await whileWriting(maintenance.hashKV({}));

@@ -1,15 +1,15 @@
 // Reads of the store without pauses, for tests and the simulator.
 
 import type { TxnRequest, TxnResponse } from "../../../src/gen/etcd/rpc_pb.js";
-import type { RangeRequest } from "../../../src/gen/service_pb.js";
+import type { RangeRequest, RangeResponse } from "../../../src/gen/service_pb.js";
 import { readEtcdTxn } from "../../../src/placement/etcd/etcd-reads.js";
 import type { KvEvent, KvHistory } from "../../../src/placement/kv/history/kv-history.js";
 import { prefixSpan } from "../../../src/placement/kv/kv-key-range.js";
 import type { KvStateMachine } from "../../../src/placement/kv/kv-state-machine.js";
 import { finish } from "../../../src/placement/kv/kv-work.js";
-import { type RangePage, readRangePage } from "../../../src/placement/kv/ranges/kv-range-pages.js";
+import { readRangePage } from "../../../src/placement/kv/ranges/kv-range-pages.js";
 
-export function readRange(machine: Parameters<typeof readRangePage>[0], request: RangeRequest): RangePage {
+export function readRange(machine: Parameters<typeof readRangePage>[0], request: RangeRequest): RangeResponse {
   return finish(readRangePage(machine, request));
 }
 

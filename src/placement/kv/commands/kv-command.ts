@@ -50,6 +50,7 @@ import {
   readSetCommand,
   readWriteResult,
 } from "./kv-wire.js";
+import { encodeInSlices, entriesOfResult, MANY_ENTRIES } from "./sliced-protobuf.js";
 
 /**
  * Formats of commands. Another one begins with every command, or part of one, that earlier programs do not know: they would
@@ -208,7 +209,7 @@ export function* applyEncodedCommand(
   if (denial !== Denial.NONE)
     return encodeResult(create(KvResultSchema, { revision: view.revision, denial }));
   if (writeId === undefined || admission === undefined)
-    return encodeResult(yield* apply(view, command, index, term));
+    return yield* encodeAnyResult(yield* apply(view, command, index, term));
   switch (admission.kind) {
     case "known":
       return admission.result;
@@ -217,7 +218,7 @@ export function* applyEncodedCommand(
         create(KvResultSchema, { revision: view.revision, sessionProblem: SessionProblem.EXPIRED }),
       );
     case "new": {
-      const result = encodeResult(yield* apply(view, command, index, term));
+      const result = yield* encodeAnyResult(yield* apply(view, command, index, term));
       const keepsForgottenRevision = view.commandFormat >= LINKED_SESSIONS;
       sessions.record(writeId, index, view.revision, result, { keepsForgottenRevision });
       return result;
@@ -399,6 +400,10 @@ function encode(
 ): Uint8Array {
   const id = writeId === undefined ? {} : { writeId };
   return toBinary(KvCommandSchema, create(KvCommandSchema, { command, ...id }));
+}
+
+function* encodeAnyResult(result: KvResult): Work<Uint8Array> {
+  return entriesOfResult(result) < MANY_ENTRIES ? encodeResult(result) : yield* encodeInSlices(KvResultSchema, result);
 }
 
 function encodeResult(result: KvResult): Uint8Array {

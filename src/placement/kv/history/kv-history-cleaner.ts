@@ -9,9 +9,9 @@ export interface Retention {
   readonly floor: bigint;
   /** Records that were replaced up to and including this revision must be erased. */
   readonly compacted: bigint;
-  /** Further changes are removed while the log is larger than this, but not those of the newest revision. */
+  /** Further changes are removed while the log is larger than this, up to and including `lastRemovable`. */
   readonly maxBytes: number;
-  readonly head: bigint;
+  readonly lastRemovable: bigint;
 }
 
 export class KvHistoryCleaner {
@@ -56,9 +56,9 @@ export class KvHistoryCleaner {
   }
 
   /** Cleans one page. Returns false if there is nothing to do at present. */
-  step({ floor, compacted, maxBytes, head }: Retention): boolean {
+  step({ floor, compacted, maxBytes, lastRemovable }: Retention): boolean {
     const isTooLarge = this.#versions.log.bytes > maxBytes;
-    let upTo = isTooLarge && head - 1n > floor ? head - 1n : floor;
+    let upTo = isTooLarge && lastRemovable > floor ? lastRemovable : floor;
     let erasable = compacted;
     for (const held of this.#holds.keys()) [upTo, erasable] = [minOf(upTo, held), minOf(erasable, held)];
     return this.#removeFirstPage(upTo) || (erasable > this.#erasedUpTo && this.#eraseNextPage(erasable));

@@ -8,7 +8,7 @@ import { systemClock } from "../../../node/loop/system-clock.js";
 import type { Cancel, Clock } from "../../../node/ports.js";
 import { ServiceError } from "../../../services/connect-errors.js";
 import type { KeySpan } from "../kv-key-range.js";
-import { withoutPrevious } from "../tables/change-pages.js";
+import { type Change, positionAfter, withoutPrevious } from "../tables/change-pages.js";
 import { KvVersions } from "../tables/kv-versions.js";
 import { KvHistoryCleaner } from "./kv-history-cleaner.js";
 import { KvWatchers, type NotifyWatcher } from "./kv-watchers.js";
@@ -40,7 +40,7 @@ export interface KvEvents {
 export interface KvHistoryLimits {
   /** Default 1,000,000. */
   readonly maxRevisions: number;
-  /** Of the changed keys and the values that they replaced. Default 1 GiB. The newest revision is always kept. */
+  /** Of the changed keys and the values that they replaced. Default 1 GiB. The newest revision is kept even if it is larger. */
   readonly maxBytes: number;
 }
 
@@ -134,7 +134,7 @@ export class KvHistory {
   load(head: bigint, compacted = 0n): void {
     this.#cleaner.load(head);
     this.#head = head;
-    this.#floor = this.#cleaner.removedUpTo;
+    this.#floor = maxOf(this.#cleaner.removedUpTo, this.#incompleteUpTo(compacted));
     this.#evictAll();
     this.#progressAt = head;
     this.#bytesSinceProgress = 0;
@@ -183,7 +183,9 @@ export class KvHistory {
   /** Removes a little of what is not kept from the tables. Returns whether there may be more to remove. */
   clean(): boolean {
     const { maxBytes } = this.#limits;
-    const retention = { floor: this.#floor, compacted: this.#compacted, maxBytes, head: this.#head };
+    // On a full disk, the deletion that frees space may be the last write that is possible.
+    const lastRemovable = this.isSpaceShort ? this.#head : this.#head - 1n;
+    const retention = { floor: this.#floor, compacted: this.#compacted, maxBytes, lastRemovable };
     if (!this.#cleaner.step(retention)) return false;
     this.#raiseFloor();
     return true;
@@ -251,6 +253,17 @@ export class KvHistory {
       maxRevisions: Math.min(this.#given.maxRevisions, TIGHT_LIMITS.maxRevisions),
       maxBytes: Math.min(this.#given.maxBytes, TIGHT_LIMITS.maxBytes),
     };
+  }
+
+  /** Earlier versions stored a very large revision without the records that it replaced, and began their history with it. */
+  #incompleteUpTo(compacted: bigint): bigint {
+    const { log } = this.#versions;
+    const first = log.pageAfter("")?.changes ?? [];
+    const last = first.at(-1);
+    const second = (last && log.pageFrom(positionAfter(last))?.changes) ?? [];
+    const isIncomplete = (change: Change): boolean =>
+      change.key !== "" && change.revision > compacted && lacksPrevious({ ...change, record: this.#versions.recordAfter(change) });
+    return [...first, ...second].findLast(isIncomplete)?.revision ?? 0n;
   }
 
   #readCached(revision: bigint, span: Pick<KeySpan, "includes">, position: number): KvEvents | undefined {

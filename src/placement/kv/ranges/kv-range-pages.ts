@@ -1,6 +1,8 @@
 // The pages in which a range is answered: all of one revision, whichever nodes are asked for them.
 
-import type { RangeRequest, RangeResponse } from "../../../gen/service_pb.js";
+import { create } from "@bufbuild/protobuf";
+import { preEncoded } from "../commands/sliced-protobuf.js";
+import { type RangeRequest, type RangeResponse, RangeResponseSchema } from "../../../gen/service_pb.js";
 import { RaftNodeError } from "../../../node/errors.js";
 import { keyRangeProblem, keySpan } from "../kv-key-range.js";
 import { DEFAULT_RANGE_ENTRIES, MAX_RANGE_ENTRIES } from "../kv-limits.js";
@@ -29,13 +31,11 @@ export function checkRange(request: RangeRequest): PageStart {
   return { revision: request.revision === 0n ? undefined : request.revision, after: undefined };
 }
 
-export type RangePage = Pick<RangeResponse, "entries" | "revision" | "nextPageToken">;
-
 /** @throws as `checkRange` and `KvStateMachine.read`; RaftNodeError `invalidArgument` for a future revision */
 export function readRangePage(
   machine: Pick<KvStateMachine, "read"> & IdentifiedStore,
   request: RangeRequest,
-): Work<RangePage> {
+): Work<RangeResponse> {
   const { revision: asked, after, storeId } = checkRange(request);
   requireSameStore(machine, storeId);
   const whole = keySpan(request.range);
@@ -57,7 +57,8 @@ export function readRangePage(
       last === undefined
         ? new Uint8Array()
         : encodePageToken({ revision, after: last.key, storeId: machine.storeId });
-    return { entries: [...entries], revision, nextPageToken };
+    const response = create(RangeResponseSchema, { entries: [...entries], revision, nextPageToken });
+    return yield* preEncoded(RangeResponseSchema, response, entries.length);
   });
 }
 

@@ -10,10 +10,12 @@ import {
   decodeResult,
   encodeAllowFormat,
   encodeCompact,
+  encodeDelete,
   encodeEtcdTxn,
   encodeSet,
   MULTI_VERSION,
 } from "../../../../src/placement/kv/commands/kv-command.js";
+import { KvHistory } from "../../../../src/placement/kv/history/kv-history.js";
 import { keyBytes } from "../../../../src/placement/kv/kv-key.js";
 import { intervalSpan } from "../../../../src/placement/kv/kv-key-range.js";
 import { KvStateMachine, type KvStateMachineOptions } from "../../../../src/placement/kv/kv-state-machine.js";
@@ -25,7 +27,9 @@ import {
   allowCommand,
   applyAll,
   entriesAt,
+  appendEvents,
   inChunks,
+  memoryStore,
   setCommand,
   snapshotBytes,
   temporaryFolder,
@@ -286,4 +290,20 @@ test("the oldest revisions are removed when the history exceeds its size", async
       expect(entriesAt(machine, 7n)).toHaveLength(1);
     },
   );
+});
+
+test("while disk space is short, even the newest revision is removed if it is large", () => {
+  const { state, apply } = memoryStore({ maxBytes: 1_000 });
+  for (const bytes of [10_000, 10_000]) apply(encodeSet("a", Buffer.alloc(bytes)));
+  expect(state.history.floor).toBe(1n);
+  state.history.isSpaceShort = true;
+  apply(encodeDelete("a"));
+  expect([state.history.floor, state.history.bytes]).toEqual([3n, 0]);
+});
+
+test("a revision that an earlier version stored without its replaced records is not served", () => {
+  const history = new KvHistory();
+  appendEvents(history, [{ key: "a", record: undefined, previous: undefined }]);
+  history.load(1n);
+  expect(() => history.hold(0n)).toThrow("was compacted");
 });

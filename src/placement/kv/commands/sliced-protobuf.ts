@@ -1,0 +1,137 @@
+// Encodes and decodes messages with many entries in slices. At once, 100,000 entries would block the event loop for half a
+// second. It relies on protobuf's rule that concatenated encodings decode as one merged message.
+
+import { create, type DescField, type DescMessage, isMessage, type MessageShape, mergeFromBinary, toBinary } from "@bufbuild/protobuf";
+import { isReflectMessage, type ReflectMessage, reflect } from "@bufbuild/protobuf/reflect";
+import { BinaryReader, BinaryWriter, WireType } from "@bufbuild/protobuf/wire";
+import type { KeyValue } from "../../../gen/etcd/kv_pb.js";
+import { RangeResponseSchema, type TxnResponse } from "../../../gen/etcd/rpc_pb.js";
+import type { KvResult } from "../../../gen/records_pb.js";
+import type { TxnResponse as OwnTxnResponse } from "../../../gen/service_pb.js";
+import { withEncoder } from "../../../rpc/protocols/shared-encoding.js";
+import type { Work } from "../kv-work.js";
+import { encodeRangeEntries } from "./kv-wire.js";
+
+/** A message with fewer entries costs less when it is encoded at once. */
+export const MANY_ENTRIES = 32;
+export const SLICE_BYTES = 64 * 1024;
+const SLICE_ENTRIES = 256;
+
+/** The same bytes as `toBinary`. */
+export function* encodeInSlices<D extends DescMessage>(schema: D, message: MessageShape<D>): Work<Uint8Array> {
+  return Buffer.concat(yield* encodeMessage(reflect(schema, message)));
+}
+
+/** Encodes a response before the server would do so at once. The response must not be changed afterwards. */
+export function* preEncoded<D extends DescMessage>(schema: D, response: MessageShape<D>, entries: number): Work<MessageShape<D>> {
+  if (entries < MANY_ENTRIES) return response;
+  const pieces = yield* encodeMessage(reflect(schema, response));
+  return withEncoder(response, () => Buffer.concat(pieces));
+}
+
+/** The same message as `fromBinary`, for bytes that `toBinary` has written. */
+export function* decodeInSlices<D extends DescMessage>(schema: D, bytes: Uint8Array): Work<MessageShape<D>> {
+  const message = create(schema);
+  const reader = new BinaryReader(bytes);
+  let decoded = 0;
+  const decodeUpTo = (end: number): void => {
+    mergeFromBinary(schema, message, bytes.subarray(decoded, end));
+    decoded = end;
+  };
+  while (reader.pos < bytes.length) {
+    const start = reader.pos;
+    const [number, wireType] = reader.tag();
+    const body = reader.skip(wireType);
+    const field = body.length > SLICE_BYTES ? schema.fields.find((each) => each.number === number) : undefined;
+    if (field?.message !== undefined) {
+      decodeUpTo(start);
+      const child = reflect(field.message, yield* decodeInSlices(field.message, new BinaryReader(body).bytes()));
+      if (field.fieldKind === "list") reflect(schema, message).get(field).add(child);
+      else reflect(schema, message).set(field, child);
+      decoded = reader.pos;
+    } else if (reader.pos - decoded >= SLICE_BYTES) {
+      decodeUpTo(reader.pos);
+      yield;
+    }
+  }
+  decodeUpTo(bytes.length);
+  return message;
+}
+
+export function entriesOfResult({ entries, txn, etcdTxn }: KvResult): number {
+  return entries.length + (txn === undefined ? 0 : entriesOfOwnTxn(txn)) + (etcdTxn === undefined ? 0 : entriesOfTxn(etcdTxn));
+}
+
+export function entriesOfOwnTxn({ results }: OwnTxnResponse): number {
+  let count = 0;
+  for (const { result } of results) {
+    if (result.case === "range" || result.case === "deleteRange") count += result.value.entries.length;
+  }
+  return count;
+}
+
+export function entriesOfTxn({ responses }: TxnResponse): number {
+  let count = 0;
+  for (const { response } of responses) {
+    if (response.case === "responseRange") count += response.value.kvs.length;
+    else if (response.case === "responseDeleteRange") count += response.value.prevKvs.length;
+    else if (response.case === "responseTxn") count += entriesOfTxn(response.value);
+  }
+  return count;
+}
+
+function* encodeMessage(message: ReflectMessage): Work<Uint8Array[]> {
+  const parts: Uint8Array[][] = [];
+  for (const field of message.sortedFields) {
+    if (!message.isSet(field)) continue;
+    if (field.fieldKind === "message") parts.push(asField(field, yield* encodeMessage(message.get(field))));
+    else if (field.fieldKind === "list" && field.listKind === "message") parts.push(yield* encodeList(message, field));
+    else parts.push([encodeField(message, field)]);
+  }
+  return parts.flat();
+}
+
+function* encodeList(message: ReflectMessage, field: DescField & { readonly fieldKind: "list" }): Work<Uint8Array[]> {
+  if (isMessage(message.message, RangeResponseSchema)) return yield* encodeEntries(message.message.kvs);
+  const parts: Uint8Array[][] = [];
+  const isFlat = field.message?.fields.every((each) => each.message === undefined) === true;
+  let slice = reflect(message.desc);
+  for (const item of message.get(field)) {
+    if (isFlat) slice.get(field).add(item);
+    else if (isReflectMessage(item)) parts.push(asField(field, yield* encodeMessage(item)));
+    if (slice.get(field).size < SLICE_ENTRIES) continue;
+    parts.push([toBinary(slice.desc, slice.message)]);
+    slice = reflect(message.desc);
+    yield;
+  }
+  parts.push([toBinary(slice.desc, slice.message)]);
+  yield;
+  return parts.flat();
+}
+
+/** Lists of etcd's clients are the largest and the most frequent, so their entries have an encoder of their own. */
+function* encodeEntries(kvs: readonly KeyValue[]): Work<Uint8Array[]> {
+  const pieces: Uint8Array[] = [];
+  let from = 0;
+  let bytes = 0;
+  for (const [at, { key, value }] of kvs.entries()) {
+    bytes += key.length + value.length;
+    if (at + 1 < kvs.length && bytes < SLICE_BYTES && at + 1 - from < 4 * SLICE_ENTRIES) continue;
+    pieces.push(encodeRangeEntries(kvs.slice(from, at + 1)));
+    from = at + 1;
+    bytes = 0;
+    yield;
+  }
+  return pieces;
+}
+
+function encodeField(message: ReflectMessage, field: DescField): Uint8Array {
+  const only = reflect(message.desc);
+  only.set(field, message.get(field));
+  return toBinary(only.desc, only.message);
+}
+
+function asField({ number }: DescField, pieces: readonly Uint8Array[]): Uint8Array[] {
+  const length = pieces.reduce((sum, piece) => sum + piece.length, 0);
+  return [new BinaryWriter().tag(number, WireType.LengthDelimited).uint32(length).finish(), ...pieces];
+}
