@@ -1,5 +1,6 @@
 // Describes the client of a connection, for authorization that needs more than headers.
 
+import { EventEmitter } from "node:events";
 import { isIPv6, type Socket } from "node:net";
 import { type PeerCertificate, TLSSocket } from "node:tls";
 import { type ContextValues, createContextKey, createContextValues } from "@connectrpc/connect";
@@ -32,7 +33,7 @@ const known = new WeakMap<object, Connection>();
 export function connectionOf(owner: object, socketOf: () => Socket | undefined): Connection {
   let connection = known.get(owner);
   if (connection === undefined) {
-    connection = inspect(socketOf);
+    connection = inspect(owner, socketOf);
     known.set(owner, connection);
   }
   return connection;
@@ -49,15 +50,21 @@ export function isLoopback(address: string): boolean {
   return plain === "::1" || plain.startsWith("127.");
 }
 
-function inspect(socketOf: () => Socket | undefined): Connection {
+/** The owner is a socket or an HTTP/2 session. The socket of a `node:http2` request would report the end of its stream instead. */
+function closeObserver(owner: object): Connection["onClose"] {
+  if (!(owner instanceof EventEmitter && "destroyed" in owner)) return undefined;
+  return (listener) => {
+    if (owner.destroyed === true) queueMicrotask(listener);
+    else owner.once("close", listener);
+  };
+}
+
+function inspect(owner: object, socketOf: () => Socket | undefined): Connection {
   try {
     const socket = socketOf();
     if (socket === undefined) return UNKNOWN;
     const remoteAddress = socket.remoteAddress ?? "";
-    const onClose = (listener: () => void): void => {
-      if (socket.destroyed) queueMicrotask(listener);
-      else socket.once("close", listener);
-    };
+    const onClose = closeObserver(owner);
     if (!(socket instanceof TLSSocket)) {
       return { remoteAddress, onClose, isEncrypted: false, isCertified: false, certificateNames: [] };
     }

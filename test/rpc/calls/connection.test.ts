@@ -1,8 +1,9 @@
 // What is known of the other end of a connection, and who counts as a caller of this machine: peers and clients may do without TLS there.
 
+import { once } from "node:events";
 import { Socket } from "node:net";
 import { TLSSocket } from "node:tls";
-import { expect, onTestFinished, test } from "vitest";
+import { expect, onTestFinished, test, vi } from "vitest";
 import { connectionOf, isLoopback } from "../../../src/rpc/calls/connection.js";
 
 test.each([
@@ -62,4 +63,16 @@ test("a connection that is gone is trusted with nothing, unless it was known bef
   const socket = Object.defineProperty(new Socket(), "remoteAddress", { value: "192.0.2.1" });
   const known = connectionOf(socket, () => socket);
   expect(connectionOf(socket, gone)).toBe(known);
+});
+
+test("a connection closes with its session, not with the stream of its first request", async () => {
+  const [session, streamSocket] = [new Socket(), new Socket()];
+  const closed = vi.fn();
+  const connection = connectionOf(session, () => streamSocket);
+  connection.onClose?.(closed);
+  await once(streamSocket.destroy(), "close");
+  expect(closed).not.toHaveBeenCalled();
+  await once(session.destroy(), "close");
+  connection.onClose?.(closed);
+  await vi.waitFor(() => expect(closed).toHaveBeenCalledTimes(2));
 });
