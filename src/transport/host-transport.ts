@@ -285,10 +285,7 @@ class SharedTransport implements HostTransport, GroupServices {
     const { liveness } = this;
     return {
       sent: (id) => liveness.sent(id),
-      answered: (id) => {
-        this.#crashes.reached(id);
-        liveness.answered(id);
-      },
+      answered: (id) => liveness.answered(id),
       failed: (id, failure) => {
         if (failure === "refused") this.#crashes.refused(id);
         // While the peer is still connected, a refusal comes from a proxy or a firewall.

@@ -2,7 +2,7 @@
 
 import { expect, test } from "vitest";
 import type { NodeId } from "../../src/core/types.js";
-import { MessageType } from "../../src/gen/eraftpb_pb.js";
+import { type Message, MessageType } from "../../src/gen/eraftpb_pb.js";
 import type { RaftNodeOptions } from "../../src/node/options.js";
 import {
   bootstrapMembership,
@@ -72,6 +72,24 @@ test("the preferred voter campaigns first", async () => {
   group.crash(1n);
   await notice(1n, 2n, 3n);
   expect(group.leader()?.id).toBe(3n);
+  await group.stop();
+});
+
+test("votes do not split when the network is so slow that two turns overlap", async () => {
+  const { group, notice } = await scene(3);
+  const { term } = group.crash(1n).node;
+  const delayed: Message[] = [];
+  group.network.filter = (message) => {
+    if (message.to !== 1n) delayed.push(message);
+    return false;
+  };
+  await notice(1n, 2n, 3n);
+  await group.clock.advance(2 * TICK_MS);
+  expect(delayed.map(({ from }) => from)).toEqual([2n, 3n]);
+  group.network.heal();
+  for (const message of delayed) group.network.inboxOf(message.to).step([message]);
+  await group.clock.settle();
+  expect([group.leader()?.id, group.node(2n).term]).toEqual([2n, term + 1n]);
   await group.stop();
 });
 

@@ -6,7 +6,7 @@
 import { type Message, MessageType } from "../../../gen/eraftpb_pb.js";
 import { ACCEPTED, NO_NODE, type NodeId, type StepOutcome } from "../../types.js";
 import type { RaftState } from "../state.js";
-import { respondToVoteRequest, startElection } from "./election.js";
+import { isEqualCandidate, respondToVoteRequest, startElection } from "./election.js";
 
 /** The first tick may follow at once, so a turn of two ticks lasts at least one whole tick. */
 const TURN_TICKS = 2;
@@ -42,6 +42,7 @@ export function tickEarlyElection(raft: RaftState): boolean {
 
 /** Any role: a node asks for a vote, or whether it would get one. */
 export function handleVoteRequest(raft: RaftState, message: Message): StepOutcome {
+  if (raft.earlyElection !== undefined && outranks(raft, message)) return ACCEPTED;
   const granted = respondToVoteRequest(raft, message);
   const { earlyElection } = raft;
   if (earlyElection === undefined) return ACCEPTED;
@@ -54,6 +55,12 @@ export function handleVoteRequest(raft: RaftState, message: Message): StepOutcom
     takeTurnIfDue(raft);
   }
   return ACCEPTED;
+}
+
+/** On a slow network two turns overlap. If each pre-candidate granted the other's request, the vote would split, so the lower id wins. */
+function outranks(raft: RaftState, message: Message): boolean {
+  const isRival = raft.role.kind === "preCandidate" && message.msgType === MessageType.MsgRequestPreVote;
+  return isRival && message.term > raft.term && raft.id < message.from && isEqualCandidate(raft, message);
 }
 
 function takeTurnIfDue(raft: RaftState): boolean {

@@ -168,6 +168,12 @@ function isElectable(raft: RaftState, message: Message): boolean {
   return isAhead || settings.priority <= priorityOf(message);
 }
 
+/** Whether the candidate has the same log and the same priority as this node. */
+export function isEqualCandidate({ log, settings }: RaftState, message: Message): boolean {
+  const isSameLog = message.logTerm === log.lastTerm() && message.index === log.lastIndex();
+  return isSameLog && settings.priority === priorityOf(message);
+}
+
 /** raft-rs: `get_priority`. Older nodes set only the unsigned field. */
 function priorityOf(message: Message): bigint {
   return message.priority !== 0n ? message.priority : message.deprecatedPriority;
