@@ -16,7 +16,6 @@ import {
   RangeRequestSchema,
   type RangeResponse,
   RangeResponseSchema,
-  TxnResponseSchema,
   type RequestOp,
   RequestOpSchema,
   type ResponseHeader,
@@ -24,6 +23,7 @@ import {
   type TxnRequest,
   TxnRequestSchema,
   type TxnResponse,
+  TxnResponseSchema,
 } from "../../gen/etcd/rpc_pb.js";
 import { ReadConsistency } from "../../gen/service_pb.js";
 import { RaftNodeError } from "../../node/errors.js";
@@ -39,6 +39,7 @@ import {
 } from "../kv/commands/kv-command.js";
 import { etcdNestingProblem, etcdRangeProblem, etcdTxnProblem } from "../kv/commands/kv-etcd-check.js";
 import { etcdKeyValue, isPlainGet } from "../kv/commands/kv-etcd-range.js";
+import { entriesOfTxn, preEncoded } from "../kv/commands/sliced-protobuf.js";
 import { keyText } from "../kv/kv-key.js";
 import { keyLengthProblem } from "../kv/kv-limits.js";
 import type { KvReadView } from "../kv/kv-state.js";
@@ -54,7 +55,6 @@ import {
   readEtcdTxn,
   withEarlierRanges,
 } from "./etcd-reads.js";
-import { entriesOfTxn, preEncoded } from "../kv/commands/sliced-protobuf.js";
 
 /** A key that no client would choose. */
 const NO_KEY = "\0";

@@ -330,7 +330,7 @@ export class KvStateMachine implements StateMachine {
   async #pause(): Promise<void> {
     this.#writes.schedule();
     await new Promise<void>((resolve) => systemClock.soon(resolve));
-    await this.#writes.waitForCapacity();
+    await this.#writes.waitForBacklog();
     this.#throwIfFailed();
   }
 

@@ -1,7 +1,7 @@
 // Ranges of many pages, and checksums of the whole store, while others write: all of an answer is of one revision. And ranges whose
 // bounds are longer than any key.
 
-import { create, fromBinary, type MessageInitShape, toBinary } from "@bufbuild/protobuf";
+import { create, type MessageInitShape, toBinary } from "@bufbuild/protobuf";
 import { Code, createClient } from "@connectrpc/connect";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { KeyValueSchema } from "../../../src/gen/etcd/kv_pb.js";
@@ -16,14 +16,11 @@ import {
   type RangeResponse,
   RequestOpSchema,
   TxnRequestSchema,
-  TxnResponseSchema,
 } from "../../../src/gen/etcd/rpc_pb.js";
 import { KvRecordSchema } from "../../../src/gen/records_pb.js";
 import { readEtcdRange } from "../../../src/placement/etcd/etcd-reads.js";
-import { withEncodedTxn } from "../../../src/placement/etcd/etcd-response-encoding.js";
 import { finish } from "../../../src/placement/kv/kv-work.js";
 import { KvReader } from "../../../src/placement/kv/tables/kv-reader.js";
-import { BINARY } from "../../../src/rpc/protocols/codecs.js";
 import { crc32 } from "../../../src/storage/checksum.js";
 import { startMemoryNode } from "../memory-node.js";
 

@@ -9,7 +9,10 @@ import type { KvStateMachine } from "../../../src/placement/kv/kv-state-machine.
 import { finish } from "../../../src/placement/kv/kv-work.js";
 import { readRangePage } from "../../../src/placement/kv/ranges/kv-range-pages.js";
 
-export function readRange(machine: Parameters<typeof readRangePage>[0], request: RangeRequest): RangeResponse {
+export function readRange(
+  machine: Parameters<typeof readRangePage>[0],
+  request: RangeRequest,
+): RangeResponse {
   return finish(readRangePage(machine, request));
 }
 

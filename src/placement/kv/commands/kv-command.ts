@@ -403,7 +403,9 @@ function encode(
 }
 
 function* encodeAnyResult(result: KvResult): Work<Uint8Array> {
-  return entriesOfResult(result) < MANY_ENTRIES ? encodeResult(result) : yield* encodeInSlices(KvResultSchema, result);
+  return entriesOfResult(result) < MANY_ENTRIES
+    ? encodeResult(result)
+    : yield* encodeInSlices(KvResultSchema, result);
 }
 
 function encodeResult(result: KvResult): Uint8Array {

@@ -1,7 +1,15 @@
 // Encodes and decodes messages with many entries in slices. At once, 100,000 entries would block the event loop for half a
 // second. It relies on protobuf's rule that concatenated encodings decode as one merged message.
 
-import { create, type DescField, type DescMessage, isMessage, type MessageShape, mergeFromBinary, toBinary } from "@bufbuild/protobuf";
+import {
+  create,
+  type DescField,
+  type DescMessage,
+  isMessage,
+  type MessageShape,
+  mergeFromBinary,
+  toBinary,
+} from "@bufbuild/protobuf";
 import { isReflectMessage, type ReflectMessage, reflect } from "@bufbuild/protobuf/reflect";
 import { BinaryReader, BinaryWriter, WireType } from "@bufbuild/protobuf/wire";
 import type { KeyValue } from "../../../gen/etcd/kv_pb.js";
@@ -18,12 +26,19 @@ export const SLICE_BYTES = 64 * 1024;
 const SLICE_ENTRIES = 256;
 
 /** The same bytes as `toBinary`. */
-export function* encodeInSlices<D extends DescMessage>(schema: D, message: MessageShape<D>): Work<Uint8Array> {
+export function* encodeInSlices<D extends DescMessage>(
+  schema: D,
+  message: MessageShape<D>,
+): Work<Uint8Array> {
   return Buffer.concat(yield* encodeMessage(reflect(schema, message)));
 }
 
 /** Encodes a response before the server would do so at once. The response must not be changed afterwards. */
-export function* preEncoded<D extends DescMessage>(schema: D, response: MessageShape<D>, entries: number): Work<MessageShape<D>> {
+export function* preEncoded<D extends DescMessage>(
+  schema: D,
+  response: MessageShape<D>,
+  entries: number,
+): Work<MessageShape<D>> {
   if (entries < MANY_ENTRIES) return response;
   const pieces = yield* encodeMessage(reflect(schema, response));
   return withEncoder(response, () => Buffer.concat(pieces));
@@ -42,10 +57,14 @@ export function* decodeInSlices<D extends DescMessage>(schema: D, bytes: Uint8Ar
     const start = reader.pos;
     const [number, wireType] = reader.tag();
     const body = reader.skip(wireType);
-    const field = body.length > SLICE_BYTES ? schema.fields.find((each) => each.number === number) : undefined;
+    const field =
+      body.length > SLICE_BYTES ? schema.fields.find((each) => each.number === number) : undefined;
     if (field?.message !== undefined) {
       decodeUpTo(start);
-      const child = reflect(field.message, yield* decodeInSlices(field.message, new BinaryReader(body).bytes()));
+      const child = reflect(
+        field.message,
+        yield* decodeInSlices(field.message, new BinaryReader(body).bytes()),
+      );
       if (field.fieldKind === "list") reflect(schema, message).get(field).add(child);
       else reflect(schema, message).set(field, child);
       decoded = reader.pos;
@@ -59,7 +78,11 @@ export function* decodeInSlices<D extends DescMessage>(schema: D, bytes: Uint8Ar
 }
 
 export function entriesOfResult({ entries, txn, etcdTxn }: KvResult): number {
-  return entries.length + (txn === undefined ? 0 : entriesOfOwnTxn(txn)) + (etcdTxn === undefined ? 0 : entriesOfTxn(etcdTxn));
+  return (
+    entries.length +
+    (txn === undefined ? 0 : entriesOfOwnTxn(txn)) +
+    (etcdTxn === undefined ? 0 : entriesOfTxn(etcdTxn))
+  );
 }
 
 export function entriesOfOwnTxn({ results }: OwnTxnResponse): number {
@@ -85,13 +108,17 @@ function* encodeMessage(message: ReflectMessage): Work<Uint8Array[]> {
   for (const field of message.sortedFields) {
     if (!message.isSet(field)) continue;
     if (field.fieldKind === "message") parts.push(asField(field, yield* encodeMessage(message.get(field))));
-    else if (field.fieldKind === "list" && field.listKind === "message") parts.push(yield* encodeList(message, field));
+    else if (field.fieldKind === "list" && field.listKind === "message")
+      parts.push(yield* encodeList(message, field));
     else parts.push([encodeField(message, field)]);
   }
   return parts.flat();
 }
 
-function* encodeList(message: ReflectMessage, field: DescField & { readonly fieldKind: "list" }): Work<Uint8Array[]> {
+function* encodeList(
+  message: ReflectMessage,
+  field: DescField & { readonly fieldKind: "list" },
+): Work<Uint8Array[]> {
   if (isMessage(message.message, RangeResponseSchema)) return yield* encodeEntries(message.message.kvs);
   const parts: Uint8Array[][] = [];
   const isFlat = field.message?.fields.every((each) => each.message === undefined) === true;

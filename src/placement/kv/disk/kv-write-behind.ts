@@ -81,6 +81,11 @@ export class KvWriteBehind {
     while (!this.hasCapacity) await this.#flushOnce();
   }
 
+  /** Keeps long work from filling the buffer, because the cost of closing and releasing a batch grows with it. */
+  async waitForBacklog(): Promise<void> {
+    while (this.#batches.length > 1 || !this.hasCapacity) await this.#flushOnce();
+  }
+
   /** The file has the present state, and nothing is waiting. */
   begin(): void {
     this.#durableIndex = this.#parts.state.appliedIndex;

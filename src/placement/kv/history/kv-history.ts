@@ -262,7 +262,9 @@ export class KvHistory {
     const last = first.at(-1);
     const second = (last && log.pageFrom(positionAfter(last))?.changes) ?? [];
     const isIncomplete = (change: Change): boolean =>
-      change.key !== "" && change.revision > compacted && lacksPrevious({ ...change, record: this.#versions.recordAfter(change) });
+      change.key !== "" &&
+      change.revision > compacted &&
+      lacksPrevious({ ...change, record: this.#versions.recordAfter(change) });
     return [...first, ...second].findLast(isIncomplete)?.revision ?? 0n;
   }
 

@@ -1,9 +1,9 @@
 // The pages in which a range is answered: all of one revision, whichever nodes are asked for them.
 
 import { create } from "@bufbuild/protobuf";
-import { preEncoded } from "../commands/sliced-protobuf.js";
 import { type RangeRequest, type RangeResponse, RangeResponseSchema } from "../../../gen/service_pb.js";
 import { RaftNodeError } from "../../../node/errors.js";
+import { preEncoded } from "../commands/sliced-protobuf.js";
 import { keyRangeProblem, keySpan } from "../kv-key-range.js";
 import { DEFAULT_RANGE_ENTRIES, MAX_RANGE_ENTRIES } from "../kv-limits.js";
 import { keyValues } from "../kv-record.js";

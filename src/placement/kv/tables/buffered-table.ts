@@ -154,10 +154,11 @@ export class BufferedTable<V> {
   }
 
   #retain(keep: (row: BufferedRow<V>) => boolean): void {
-    this.#sorted.retain(keep);
-    // Most rows go, so a new map costs less than deleting them.
-    this.#byKey = new Map();
-    for (const row of this.#sorted.first(EVERY_KEY, Number.POSITIVE_INFINITY)) this.#byKey.set(row.key, row);
+    this.#sorted.retain((row) => {
+      const isKept = keep(row);
+      if (!isKept) this.#byKey.delete(row.key);
+      return isKept;
+    });
   }
 }
 

@@ -1,4 +1,4 @@
-import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
+import { create, toBinary } from "@bufbuild/protobuf";
 import { expect, test } from "vitest";
 import { TxnResponseSchema } from "../../../../src/gen/etcd/rpc_pb.js";
 import { KvResultSchema } from "../../../../src/gen/records_pb.js";
@@ -22,10 +22,18 @@ test("a large result is encoded and decoded in slices exactly as at once", () =>
   const txn = create(TxnResponseSchema, { header, succeeded: true, responses: [nested, ...ranges] });
   const entries = kvs.map(({ value, modRevision }, at) => ({ key: `k${at}`, value, modRevision }));
   const results = [{ result: { case: "range", value: { entries, more: true } } } as const, {}];
-  const result = create(KvResultSchema, { revision: 1n, entries, more: true, txn: { results }, etcdTxn: txn });
+  const result = create(KvResultSchema, {
+    revision: 1n,
+    entries,
+    more: true,
+    txn: { results },
+    etcdTxn: txn,
+  });
   const encoded = toBinary(KvResultSchema, result);
   expect(Buffer.compare(finish(encodeInSlices(KvResultSchema, result)), encoded)).toBe(0);
-  expect(Buffer.compare(toBinary(KvResultSchema, finish(decodeInSlices(KvResultSchema, encoded))), encoded)).toBe(0);
+  expect(
+    Buffer.compare(toBinary(KvResultSchema, finish(decodeInSlices(KvResultSchema, encoded))), encoded),
+  ).toBe(0);
   expect([...encodeInSlices(KvResultSchema, result)].length).toBeGreaterThan(8);
   expect([...decodeInSlices(KvResultSchema, encoded)].length).toBeGreaterThan(4);
 });

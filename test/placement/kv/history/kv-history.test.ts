@@ -25,9 +25,9 @@ import { propertyRuns } from "../../../support/property.js";
 import { eventsAt } from "../read-at-once.js";
 import {
   allowCommand,
+  appendEvents,
   applyAll,
   entriesAt,
-  appendEvents,
   inChunks,
   memoryStore,
   setCommand,
