@@ -56,7 +56,7 @@ export class SortedRows<R extends { readonly key: string }> {
 }
 
 /** The index of the first item whose key is not below `key`, in items that are sorted by key. */
-export function lowerBound(items: readonly { readonly key: string }[], key: string): number {
+function lowerBound(items: readonly { readonly key: string }[], key: string): number {
   let low = 0;
   for (let high = items.length; low < high; ) {
     const middle = (low + high) >>> 1;

@@ -3,15 +3,12 @@
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { type Database, open, type RangeOptions, type RootDatabase } from "lmdb";
 import { type KvStoreState, KvStoreStateSchema } from "../../../gen/records_pb.js";
-import { commitCause } from "../../../storage/lmdb/commit-cause.js";
+import { commitBatch } from "../../../storage/lmdb/commit-batch.js";
 import { environmentOptions } from "../../../storage/lmdb/environment-options.js";
 import { type FileUsage, fileUsage } from "../../../storage/lmdb/file-usage.js";
 import { findDatabase, readTreeLeniently } from "../../../storage/lmdb/lenient-tree.js";
 import { LmdbFile } from "../../../storage/lmdb/lmdb-file.js";
-import { WriteWatchdog } from "../../../storage/log/write-watchdog.js";
-import { StorageFault } from "../../../storage/storage-fault.js";
 import { requireSpaceFor } from "../../../storage/storage-files.js";
-import { messageOf } from "../../../util/thrown.js";
 import {
   type Bounds,
   binaryString,
@@ -32,15 +29,6 @@ const INITIAL_MAP_BYTES = 256 * 1024 * 1024;
 const WATCHDOG_MS = 30_000;
 /** A scan ends after reading this much. */
 const SCAN_BYTES = 256 * 1024;
-
-/** The watchdog's timers do not keep the process alive. */
-const clock = {
-  nowMs: () => performance.now(),
-  after: (delayMs: number, run: () => void) => {
-    const timer = setTimeout(run, delayMs).unref();
-    return () => clearTimeout(timer);
-  },
-};
 
 /** A row as it is stored. Copies keep its checksum. */
 export interface PinnedRow extends StoredRow {
@@ -158,15 +146,18 @@ export class KvStore implements TableFile {
     // Creating a table is a transaction of its own.
     for (const table of tablesOfFormat(fileFormat)) this.#table(table);
     for (const { table } of rows) this.#table(table);
-    const committing = this.#root.batch(() => {
+    const change = (): void => {
       for (const { table, key, encoded } of all) {
         if (encoded === undefined) void this.#table(table).remove(key);
         else void this.#table(table).put(key, Buffer.isBuffer(encoded) ? encoded : Buffer.from(encoded));
       }
-    });
-    await this.#durable(committing);
-    // A read earlier in this turn of the event loop may have opened a transaction on the previous state.
-    this.#root.resetReadTxn();
+    };
+    try {
+      await commitBatch(this.#root, this.path, change, this.#watchdogMs);
+    } catch (error) {
+      this.#hasFailed = true;
+      throw error;
+    }
   }
 
   /** Not while a write is in flight, because the file may then show either state. */
@@ -221,43 +212,6 @@ export class KvStore implements TableFile {
     // LMDB may never finish then.
     if (this.#hasFailed) closing.catch(() => undefined);
     else await closing;
-  }
-
-  async #durable(committing: Promise<boolean>): Promise<void> {
-    let stall: () => void = () => {};
-    const watchdog = new WriteWatchdog(clock, this.#watchdogMs, () => stall());
-    const stalled = new Promise<never>((_resolve, reject) => {
-      stall = () =>
-        reject(this.#writeFault("writeStalled", `a write has not finished within ${this.#watchdogMs} ms`));
-    });
-    watchdog.begin();
-    try {
-      await Promise.race([this.#committed(committing), stalled]);
-    } finally {
-      watchdog.stop();
-    }
-  }
-
-  async #committed(committing: Promise<boolean>): Promise<void> {
-    let took: boolean;
-    try {
-      took = await committing;
-    } catch (error) {
-      const cause = await commitCause(error);
-      throw this.#writeFault("writeFailed", `a write failed (${messageOf(cause)})`, cause);
-    }
-    if (!took) throw this.#writeFault("writeFailed", "LMDB refused a transaction");
-  }
-
-  #writeFault(code: "writeFailed" | "writeStalled", problem: string, cause?: unknown): StorageFault {
-    this.#hasFailed = true;
-    return new StorageFault(code, {
-      file: this.path,
-      problem,
-      remedy:
-        "free space or repair the disk, then start the node again: the log still holds what is missing here",
-      cause,
-    });
   }
 
   #table(name: TableName): Database<Buffer, Uint8Array> {

@@ -1,5 +1,6 @@
 // An ordered table whose changes are visible at once and reach the file later, in sorted batches.
 
+import { SortedRows } from "../../../util/sorted-rows.js";
 import { encodeRecordWith, type RecordArena } from "../disk/kv-record-codec.js";
 import {
   type Bounds,
@@ -12,7 +13,6 @@ import {
   type TableFile,
   type TableName,
 } from "./rows.js";
-import { SortedRows } from "./sorted-rows.js";
 
 export interface RowCodec<V> {
   readonly table: TableName;

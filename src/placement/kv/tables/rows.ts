@@ -1,6 +1,8 @@
 // Rows of the store's ordered tables. Their keys are binary strings, with one character for each byte, so that
 // JavaScript orders them as LMDB does.
 
+import type { Bounds } from "../../../util/sorted-rows.js";
+
 /**
  * - `records`: the newest record of each key.
  * - `past`: the change log, in pages. A change holds the record that it replaced.
@@ -11,13 +13,7 @@
 export const TABLE_NAMES = ["about", "records", "past", "versions", "deletions"] as const;
 export type TableName = (typeof TABLE_NAMES)[number];
 
-export interface Bounds {
-  /** Inclusive. */
-  readonly start: string;
-  /** Exclusive; undefined: no end. */
-  readonly end: string | undefined;
-  readonly reverse?: boolean | undefined;
-}
+export type { Bounds };
 
 export interface Row<V> {
   readonly key: string;
@@ -82,21 +78,4 @@ export function mergeChunks<V>(upper: Chunk<V>, lower: Chunk<V>, { reverse }: Bo
     if (isUpperNext) up += 1;
     if (below?.key === next.key) low += 1;
   }
-}
-
-/** The index of the first item whose key is not below `key`, in items that are sorted by key. */
-export function lowerBound(items: readonly { readonly key: string }[], key: string): number {
-  let low = 0;
-  for (let high = items.length; low < high; ) {
-    const middle = (low + high) >>> 1;
-    if ((items[middle]?.key ?? key) < key) low = middle + 1;
-    else high = middle;
-  }
-  return low;
-}
-
-/** Of items that each begin an interval of keys, the index of the one whose interval contains `key`. */
-export function intervalOf(items: readonly { readonly key: string }[], key: string): number {
-  const at = lowerBound(items, key);
-  return items[at]?.key === key ? at : Math.max(at - 1, 0);
 }
