@@ -211,6 +211,11 @@ export class RaftNode implements AsyncDisposable {
     return this.#runtime.requests.reads.submit(options);
   }
 
+  /** Wakes the group if it sleeps. Call it when the leader cannot be reached, so that the group replaces a dead leader at once. */
+  wake(): void {
+    this.#runtime.interruptSleep();
+  }
+
   /** Resolves with the leader's id as soon as this node knows one. @throws RaftNodeError `noLeader`. */
   async leaderKnown(options?: CallOptions): Promise<NodeId> {
     this.#runtime.requireRunning();

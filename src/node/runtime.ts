@@ -240,7 +240,7 @@ export class Runtime implements NodeContext {
 
   /** Of every call. @throws RaftNodeError `nodeStopped` or `notMember`, unless the node takes calls. */
   requireRunning(): void {
-    this.#sleep?.interrupt();
+    this.interruptSleep();
     switch (this.state) {
       case "running":
         if (this.isRemoved) throw notMember();
@@ -280,6 +280,10 @@ export class Runtime implements NodeContext {
     if (hardState.term > 0n || lastIndex > 0n || !this.#node.restore(snapshot)) return false;
     this.wake();
     return true;
+  }
+
+  interruptSleep(): void {
+    this.#sleep?.interrupt();
   }
 
   wake(): void {

@@ -1,9 +1,12 @@
 // Elections that start on evidence of the leader's death. Real nodes on in-memory ports; the test decides who sees whom as down.
 
+import { createHandlerContext, createRouterTransport } from "@connectrpc/connect";
 import { expect, test } from "vitest";
 import type { NodeId } from "../../src/core/types.js";
 import { type Message, MessageType } from "../../src/gen/eraftpb_pb.js";
+import { KvService } from "../../src/gen/service_pb.js";
 import type { RaftNodeOptions } from "../../src/node/options.js";
+import { LeaderCalls } from "../../src/services/leader/leader-calls.js";
 import {
   bootstrapMembership,
   ELECTION_MS,
@@ -11,6 +14,7 @@ import {
   type TestOptions,
   TICK_MS,
 } from "../support/node-harness.js";
+import { TestLiveness } from "../support/node-liveness.js";
 import { MemorySnapshots } from "../support/node-log.js";
 
 type Options = TestOptions & Pick<RaftNodeOptions, "fastFailover" | "preferredLeader">;
@@ -90,6 +94,34 @@ test("votes do not split when the network is so slow that two turns overlap", as
   for (const message of delayed) group.network.inboxOf(message.to).step([message]);
   await group.clock.settle();
   expect([group.leader()?.id, group.node(2n).term]).toEqual([2n, term + 1n]);
+  await group.stop();
+});
+
+test("a write that cannot be forwarded wakes its sleeping group, which then replaces the leader", async () => {
+  const { group, notice } = await scene(3, { liveness: new TestLiveness() });
+  await group.clock.advance(3 * ELECTION_MS);
+  group.crash(1n);
+  await notice(1n, 2n, 3n);
+  const node = group.node(2n);
+  expect(node.isAsleep).toBe(true);
+  const dialer = { dial: () => createRouterTransport(() => {}), neverSent: () => true };
+  const context = createHandlerContext({
+    service: KvService,
+    method: KvService.method.set,
+    protocolName: "connect",
+    requestMethod: "POST",
+    url: "http://localhost/",
+  });
+  const written = new LeaderCalls({ node, dialer, clock: group.clock }).write(context, {
+    here: async () => node.id,
+    there: async () => {
+      if (node.leaderId === 1n) throw new Error("connection refused");
+      return node.leaderId;
+    },
+  });
+  await group.clock.settle();
+  expect(group.leader()).toBeDefined();
+  expect(await written).toBe(group.leader()?.id);
   await group.stop();
 });
 

@@ -51,6 +51,8 @@ export interface RoutedNode {
   readonly isStateLost?: boolean | undefined;
   /** The error that has stopped the node, if any. */
   readonly failure?: Error | undefined;
+  /** Wakes a sleeping group, so that it notices whether its leader is gone. */
+  wake?(): void;
   readIndex(options?: ReadIndexOptions): Promise<LogIndex>;
   on(event: "leader", listener: (event: NodeEvents["leader"]) => void): Cancel;
 }
@@ -381,6 +383,7 @@ export class LeaderCalls {
 
   /** Waits for the delay, or until a leader becomes known or the client cancels. */
   async #waitForLeaderChange(delayMs: number, signal: AbortSignal): Promise<void> {
+    this.#node.wake?.();
     const undo: Cancel[] = [];
     await new Promise<void>((resolve) => {
       const wake = () => resolve();
