@@ -54,7 +54,8 @@ export function jsonCodec(defaults: Partial<JsonWriteOptions>): Codec {
     decodedBytes: (_, bytes) => decodedJsonBytes(bytes),
     decode: (schema, bytes, { jsonOptions }) => {
       try {
-        return fromJsonString(schema, withExactNumbers(bytes), { ignoreUnknownFields: true, ...jsonOptions });
+        const text = holdsAnyJson(schema) ? new TextDecoder().decode(bytes) : withExactNumbers(bytes);
+        return fromJsonString(schema, text, { ignoreUnknownFields: true, ...jsonOptions });
       } catch (error) {
         throw new ConnectError(messageOf(error).slice(0, MAX_PROBLEM_LENGTH), Code.InvalidArgument);
       }
@@ -65,3 +66,17 @@ export function jsonCodec(defaults: Partial<JsonWriteOptions>): Codec {
 }
 
 export const JSON_CODEC = jsonCodec({});
+
+const holdsAnyJsonBySchema = new WeakMap<DescMessage, boolean>();
+
+/** Returns whether the message can contain a `google.protobuf.Value`, in which a quoted number would become a string. */
+function holdsAnyJson(schema: DescMessage): boolean {
+  let result = holdsAnyJsonBySchema.get(schema);
+  if (result === undefined) {
+    const reachable = new Set([schema]);
+    for (const { fields } of reachable) for (const { message } of fields) if (message) reachable.add(message);
+    result = [...reachable].some(({ typeName }) => typeName === "google.protobuf.Value");
+    holdsAnyJsonBySchema.set(schema, result);
+  }
+  return result;
+}

@@ -2,6 +2,7 @@
 
 import { connect } from "node:http2";
 import { text } from "node:stream/consumers";
+import { StructSchema } from "@bufbuild/protobuf/wkt";
 import { Code, ConnectError, type ConnectRouter, type ServiceImpl } from "@connectrpc/connect";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { Lease } from "../../../src/gen/etcd/rpc_pb.js";
@@ -125,6 +126,12 @@ describe("a single call", () => {
       expect(body).toBe(`{"ID":"${id}"}`);
     },
   );
+
+  test("leaves a large number in a google.protobuf.Struct a number", async () => {
+    const method = { ...KvService.method.get, input: StructSchema, output: StructSchema };
+    const { open } = nearNode({ routes: (router) => router.rpc(method, (request) => request) });
+    expect((await open(GET).finish('{"a":9007199254740994}')).body).toBe('{"a":9007199254740994}');
+  });
 
   test("may be as large as any other, either way", async () => {
     const key = "k".repeat(99_000);

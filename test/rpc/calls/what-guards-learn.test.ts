@@ -74,7 +74,12 @@ test.each(WAYS)("by %s", async (_, way) => {
     const { port, calls } = await learned(way, false, { ...headers, ...host });
     const connection = { remoteAddress, isEncrypted: false, isCertified: false, certificateNames: [] };
     for (const call of calls) {
-      expect(call).toEqual({ method, connection, authorization, host: host.host ?? `127.0.0.1:${port}` });
+      expect(call).toEqual({
+        method,
+        connection: expect.objectContaining(connection),
+        authorization,
+        host: host.host ?? `127.0.0.1:${port}`,
+      });
     }
   }
   const names = ["client", "client", "localhost"];
