@@ -66,6 +66,8 @@ const KEY_LENGTH_BYTES = 2;
 /** More than any record: a length beyond it is damage, not something to wait for. */
 const MAX_FRAME_BYTES = 256 * 1024 * 1024;
 const PAGE_BYTES = 512 * 1024;
+/** Changes are decoded and encoded again, and may take only a few bytes each. */
+const HISTORY_PAGE_BYTES = 64 * 1024;
 
 /** A snapshot's body that cannot be restored: damaged, cut off, or of another version. */
 export class KvSnapshotInvalid extends Error {
@@ -107,11 +109,11 @@ export async function writeSnapshot(pin: KvPin, historyFloor: bigint, sink: Snap
   await sink(frame(TRAILER, toBinary(KvSnapshotTrailerSchema, trailer)));
 }
 
-function* pagesOf(pin: KvPin, table: TableName): Iterable<readonly PinnedRow[]> {
-  let page = pin.page(table, undefined, PAGE_BYTES);
+function* pagesOf(pin: KvPin, table: TableName, maxBytes = PAGE_BYTES): Iterable<readonly PinnedRow[]> {
+  let page = pin.page(table, undefined, maxBytes);
   for (let last = page.at(-1); last !== undefined; last = page.at(-1)) {
     yield page;
-    page = pin.page(table, last.key, PAGE_BYTES);
+    page = pin.page(table, last.key, maxBytes);
   }
 }
 
@@ -119,7 +121,7 @@ function* pagesOf(pin: KvPin, table: TableName): Iterable<readonly PinnedRow[]> 
 async function writeHistory(pin: KvPin, floor: bigint, sink: SnapshotSink): Promise<void> {
   const { compactedRevision } = pin.state;
   let page: ChangePage = { changes: [], bytes: 0 };
-  for (const rows of pagesOf(pin, "past")) {
+  for (const rows of pagesOf(pin, "past", HISTORY_PAGE_BYTES)) {
     const frames: Buffer[] = [];
     for (const stored of rows.flatMap(changesOf)) {
       if (stored.revision <= floor) continue;
