@@ -157,11 +157,11 @@ test.each<[string, MachineFactory, Options, string, RegExp]>([
     "snapshot",
     /keeps part of the previous state/,
   ],
-  ["a result that depends on batching", batchDependent, {}, "nondeterminism", /replay vs node \d/],
+  ["a result that depends on batching", batchDependent, { seeds: 10 }, "nondeterminism", /replay vs node \d/],
   [
     "state that a restart loses",
     (context) => new StoredCounter(context, () => 0),
-    {},
+    { seeds: 10 },
     "recovery",
     /after a restart/,
   ],
