@@ -16,6 +16,7 @@ import { KvWriter } from "../../src/placement/kv/kv-writer.js";
 import { LmdbStorage } from "../../src/storage/lmdb-storage.js";
 import { StorageFault } from "../../src/storage/storage-fault.js";
 import { ProcessClock } from "./clock.js";
+import { DeletedReplica } from "./deleted-replica.js";
 import { Disk, mount } from "./disk/disk.js";
 import { SimulatedSnapshots } from "./disk/snapshots.js";
 import type { Machine, Tenant } from "./machine.js";
@@ -89,6 +90,7 @@ export class Host implements Tenant {
   #copied: { readonly image: ReturnType<Disk["copy"]>; term: Term | undefined } | undefined;
   /** What its disk held before that was replaced. Since then it counts as lost, and must stop when it is spoken to. */
   #forgotten: Pick<Disk, "log" | "snapshots"> | undefined;
+  #deleted: DeletedReplica | undefined;
   /** How fast the clock of its processes runs. */
   clockRate = 1;
   /** Uses of disk and network until the process ends in the middle of one. */
@@ -112,7 +114,7 @@ export class Host implements Tenant {
     readonly id: NodeId,
     readonly machine: Machine,
     private readonly world: HostWorld,
-    private readonly bootstrap: MembershipRecord | undefined,
+    private bootstrap: MembershipRecord | undefined,
   ) {
     const { scheduler, random, trace, swarm, group } = world;
     this.#name = group === undefined ? `node-${id}` : `node-${id}.${group}`;
@@ -237,6 +239,14 @@ export class Host implements Tenant {
     this.disk.replaceBy(what === "last run" ? this.#copied?.image : undefined);
   }
 
+  deleteReplica({ log }: Up, keepsLogEnd: boolean): void {
+    const folder = { disk: this.disk, dir: this.#dir, wiring: this.world.wiring };
+    this.#deleted = new DeletedReplica(folder, log, keepsLogEnd);
+    this.bootstrap = undefined;
+    this.crash("its replica is deleted");
+    this.start();
+  }
+
   /** Its disk only said that it had kept what was written since the last start. */
   losePower(): void {
     this.crash("its power is cut, and its disk has lied");
@@ -338,6 +348,8 @@ export class Host implements Tenant {
     const { swarm, observe, wiring } = this.world;
     const snapshots = new SimulatedSnapshots(this.disk);
     const logger = this.#logger();
+    if (this.#deleted) await this.#deleted.returnByInvitation({ process, snapshots, clock, logger });
+    this.#deleted = undefined;
     const log = await LmdbStorage.open({
       dir: this.#dir,
       clusterId: CLUSTER_ID,

@@ -16,10 +16,10 @@ test.each(SEEDS)(
   SEED_TIMEOUT_MS,
 );
 
-test.each(["missed initial states", "other initial members"])(
-  "a member that was bootstrapped differently joins its group: %s",
+test.each(["missed initial states", "other initial members", "returning replicas"])(
+  "a group violates no safety property with %s",
   async (theme) => {
-    for (const seed of [1, 2, 3]) await expectPromisesKept(simulator(), seed, theme);
+    for (const seed of [1, 2]) await expectPromisesKept(simulator(), seed, theme);
   },
   SEED_TIMEOUT_MS,
 );

@@ -250,6 +250,10 @@ const DIRECTED_THEMES = {
     faults: ["lostStateAndSnapshot", "crash", "isolatedLeader", "transfer"],
     needs: { voters: 3, thinkMs: 100, calmMs: 600, compaction: SHORT_LOG, safetyMs: 8_000, restores: 0 },
   },
+  "returning replicas": {
+    faults: ["returnedReplica", "crash", "partition", "isolatedLeader"],
+    needs: { voters: 5, thinkMs: 100, calmMs: 400, safetyMs: 15_000, restores: 0 },
+  },
   "late logs": { faults: ["lateLog"], needs: LATE_DISKS },
   "late states": { faults: ["lateState"], needs: LATE_DISKS },
 } satisfies Readonly<Record<string, Theme>>;
