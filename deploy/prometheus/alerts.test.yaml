@@ -83,6 +83,7 @@ tests:
         }
       - { series: 'raftnode_server_out_of_space{job="placement-center",instance="c"}', values: "1x10" }
       - { series: 'raftnode_groups_led{job="placement-center",instance="c"}', values: "7x10" }
+      - { series: 'raftnode_groups_impaired{job="placement-center",instance="c"}', values: "2x10" }
     promql_expr_test:
       - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
         eval_time: 10m
@@ -91,6 +92,7 @@ tests:
           - { labels: '{alertname="PlacementCenterSpaceLow",instance="b"}', value: 1 }
           - { labels: '{alertname="PlacementCenterSpaceLow",instance="c"}', value: 1 }
           - { labels: '{alertname="PlacementCenterOutOfSpace",instance="c"}', value: 1 }
+          - { labels: '{alertname="PlacementCenterImpaired",instance="c"}', value: 1 }
 
   - name: a node has trouble of every other kind
     interval: 1m

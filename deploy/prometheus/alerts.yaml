@@ -128,6 +128,15 @@ groups:
           summary: "{{ $labels.instance }} is {{ $value | humanize }} entries behind the others"
           description: "Its disk, its CPU or the network to it is slower than what is written."
 
+      - alert: PlacementCenterImpaired
+        expr: raftnode_server_impaired{job="placement-center"} == 1 or raftnode_groups_impaired{job="placement-center"} > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} runs but cannot serve"
+          description: "Its state machine or disk hangs, or its state is lost: docs/operations.md, A node that cannot serve."
+
       - alert: PlacementCenterOutOfSpace
         expr: raftnode_server_out_of_space{job="placement-center"} == 1 and on (job, instance) (raftnode_server_is_leader{job="placement-center"} == 1 or raftnode_groups_led{job="placement-center"} > 0)
         for: 1m
