@@ -115,7 +115,10 @@ export async function startLogService(
   httpPort: number,
 ) {
   const host = await startRaftHost<Machine>({
-    ...{ id, clusterId: "log-service", dataDir, listen: members.get(id) ?? "127.0.0.1:0" },
+    id,
+    clusterId: "log-service",
+    dataDir,
+    listen: members.get(id) ?? "127.0.0.1:0",
     group: (group, self) => {
       const createAll = (groups: readonly number[]) => {
         for (const each of groups) {

@@ -14,7 +14,10 @@ const POLL_MS = 10;
 export async function runGroupHost(): Promise<void> {
   const { dataDir, id, port, members } = ownSettings<HostSettings>();
   const host = await startRaftHost({
-    ...{ dataDir, id, clusterId: "bench", listen: `127.0.0.1:${port}` },
+    dataDir,
+    id,
+    clusterId: "bench",
+    listen: `127.0.0.1:${port}`,
     group: () => ({ stateMachine: () => new BenchMachine(0, true) }),
   });
   void host.fatal.then((error) => {

@@ -55,7 +55,9 @@ function openClient(options: ClientOptions): PlacementClient {
   try {
     const tls = readAgain(() => readClientTls(options));
     return new PlacementClient({
-      ...{ endpoints, deadlineMs, group },
+      endpoints,
+      deadlineMs,
+      group,
       tls: tls() && (() => tls() ?? {}),
       token: readAgain(() => readToken(options)),
     });

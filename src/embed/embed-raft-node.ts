@@ -52,7 +52,9 @@ export async function embedRaftNode<M extends StateMachine>(
       },
       clientRoutes,
       pages: operatorHandler({
-        ...{ readiness, version, logger },
+        readiness,
+        version,
+        logger,
         status: () => statusPage(group.node.status()),
         metrics: metricsPage(host, options, group),
         authorize: (path, request) => access.authorizePage(path, request),

@@ -102,7 +102,9 @@ export class Runtime implements NodeContext {
       capacityBytes: limits.inboxCapacityBytes,
     });
     this.peers = new Peers({
-      ...{ id: options.id, clock, membership },
+      id: options.id,
+      clock,
+      membership,
       activeMs: electionTimeoutMs,
       notifyRemovedMs: electionTimeoutMs,
       liveness: options.liveness,

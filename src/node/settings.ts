@@ -41,7 +41,11 @@ export function nodeSettings(options: RaftNodeOptions): NodeSettings {
   const config = raftConfig(options, applied, randomInt);
   return {
     logger: safeLogger(options.logger ?? SILENT),
-    ...{ limits, clock, randomInt, config, tickIntervalMs },
+    limits,
+    clock,
+    randomInt,
+    config,
+    tickIntervalMs,
     electionTimeoutMs: config.electionTick * tickIntervalMs,
     leaseMs: leaseMs(config, tickIntervalMs, options.leaseReads),
     traceProposal: options.traceProposal,

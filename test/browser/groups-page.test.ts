@@ -19,7 +19,10 @@ class Fragile extends TextStateMachine {
 test.runIf(hasBrowser)("shows the unhealthy groups, page by page, and finds others", async () => {
   const members = await addressesFor(1);
   const host = await startRaftHost({
-    ...{ dataDir: temporaryFolder(), id: 1, clusterId: "broker", listen: members[0]?.address ?? "" },
+    dataDir: temporaryFolder(),
+    id: 1,
+    clusterId: "broker",
+    listen: members[0]?.address ?? "",
     http: "127.0.0.1:0",
     group: (id) => ({ stateMachine: () => (id > 21n ? new TextStateMachine() : new Fragile()) }),
   });

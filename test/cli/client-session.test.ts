@@ -46,7 +46,8 @@ describe("the advice", () => {
     const tlsCert = join(temporaryFolder(onTestFinished), "crt");
     writeFileSync(tlsCert, expired);
     const told = (message: RegExp) => ({
-      ...{ exitStatus, reason: error.reason },
+      exitStatus,
+      reason: error.reason,
       message: expect.stringMatching(message),
     });
     expect(describeFailure(error, REACH)).toMatchObject(told(usually));
@@ -62,7 +63,8 @@ describe("a task that is partly done", () => {
     ["connectionLost", "unknown", ExitStatus.outcomeUnknown],
   ])("does not end as if nothing was changed: %s", (reason, outcome, exitStatus) => {
     expect(partlyDone(failed(reason, outcome), "half is done")).toMatchObject({
-      ...{ exitStatus, reason },
+      exitStatus,
+      reason,
       message: expect.stringMatching(/^it failed; (.*; )?half is done$/),
     });
   });

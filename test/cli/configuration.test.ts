@@ -408,10 +408,16 @@ describe("a mistake is named with the place where it stands:", () => {
 
   test("but not the variables of other commands, nor those of Kubernetes for services of that name", () => {
     const variables = {
-      ...{ PLACEMENT_ENDPOINTS: "a:1", PLACEMENT_DEADLINE_MS: "1", PLACEMENTS: "many" },
-      ...{ PLACEMENT_CENTER_TOKEN: "t", PLACEMENT_TOKEN_FILE: "f", PLACEMENT_CENTER_SERVICE_PORT: "7001" },
-      ...{ PLACEMENT_PORT_1_TCP: "tcp://10.0.0.1:1", PLACEMENT_PORT_1_UDP_PROTO: "udp" },
-      ...{ PLACEMENT_PORT_1_SCTP_PORT: "1", PLACEMENT_SERVICE_PORT_HTTP_METRICS: "8001" },
+      PLACEMENT_ENDPOINTS: "a:1",
+      PLACEMENT_DEADLINE_MS: "1",
+      PLACEMENTS: "many",
+      PLACEMENT_CENTER_TOKEN: "t",
+      PLACEMENT_TOKEN_FILE: "f",
+      PLACEMENT_CENTER_SERVICE_PORT: "7001",
+      PLACEMENT_PORT_1_TCP: "tcp://10.0.0.1:1",
+      PLACEMENT_PORT_1_UDP_PROTO: "udp",
+      PLACEMENT_PORT_1_SCTP_PORT: "1",
+      PLACEMENT_SERVICE_PORT_HTTP_METRICS: "8001",
       PLACEMENT_CENTER_SERVICE_HOST: "10.0.0.1",
       PLACEMENT_CENTER_SERVICE_PORT_GRPC: "7001",
       PLACEMENT_CENTER_PORT: "tcp://10.0.0.1:7001",

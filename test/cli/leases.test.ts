@@ -49,7 +49,9 @@ test("a lease that is not there is told by status 3, and one that is lost by 7",
   const { command } = await newStore();
   expect((await command("lease keep 5")).status).toBe(ExitStatus.notFound);
   expect(await command("lease revoke 5")).toMatchObject({
-    ...{ status: ExitStatus.notFound, lines: [], notes: "lease 5: no such lease" },
+    status: ExitStatus.notFound,
+    lines: [],
+    notes: "lease 5: no such lease",
   });
   expect((await command("put k v --lease 5")).status).toBe(ExitStatus.notFound);
   await command("lease grant --id 5 --ttl-ms 2000");
@@ -114,7 +116,8 @@ test("who waits for a lock says for whom, queues up again when its place is lost
   let next: Promise<number> | undefined;
   const wait = () =>
     runProgram(lock("--wait-ms 60000", ...TO_NODE, "--", "true"), {
-      ...{ line: () => {}, bytes: () => {} },
+      line: () => {},
+      bytes: () => {},
       note: (text) => {
         notes.push(text);
         // First its own place is lost, then that of whoever holds the lock.
@@ -123,12 +126,15 @@ test("who waits for a lock says for whom, queues up again when its place is lost
       },
     });
   const holder = runProgram(lock("--json", ...TO_NODE, "--", "sleep", "60"), {
-    ...{ line: () => {}, bytes: () => {} },
+    line: () => {},
+    bytes: () => {},
     note: (text) => {
       if (next !== undefined) return;
       const said: { key: string } = JSON.parse(text);
       expect(said).toEqual({
-        ...{ name: "jobs", key: expect.stringMatching(/^jobs\//), revision: expect.stringMatching(/^\d+$/) },
+        name: "jobs",
+        key: expect.stringMatching(/^jobs\//),
+        revision: expect.stringMatching(/^\d+$/),
       });
       holding = `${BigInt(`0x${/^jobs\/(\w+)-/.exec(said.key)?.[1]}`)}`;
       next = wait();

@@ -135,7 +135,9 @@ describe("a load", () => {
     let begun = 0;
     const answered: number[] = [];
     const { result } = await start(client, {
-      ...{ inFlight: 3, durationMs: 12, next: () => (begun++ % 3 === 0 ? "get" : "set") },
+      inFlight: 3,
+      durationMs: 12,
+      next: () => (begun++ % 3 === 0 ? "get" : "set"),
       onAnswer: (count) => answered.push(count),
     });
     const counts = [...result.kinds].map(([kind, { latencies }]) => `${latencies.count} ${kind}`);

@@ -14,7 +14,11 @@ import { runInProcess } from "./recorded-output.js";
 
 async function listen(service: Partial<ServiceImpl<typeof KvService>>): Promise<string> {
   const listener = await listenHttp2({
-    ...{ host: "127.0.0.1", port: 0, limits: transportLimits(), logger: SILENT, shutdownGraceMs: 20 },
+    host: "127.0.0.1",
+    port: 0,
+    limits: transportLimits(),
+    logger: SILENT,
+    shutdownGraceMs: 20,
     routes: (router) => router.service(KvService, service),
   });
   onTestFinished(() => listener.close());
@@ -107,7 +111,10 @@ test.each([100, 60_000])("bench goes on for as long as it was told, with answers
   const { lines } = await runInProcess(...bench, "--seconds", `${seconds}`, "-e", endpoint);
   const about = expect.toSatisfy((measured: number) => Math.abs(measured / ms - 1) < 0.001);
   expect(JSON.parse(lines[0] ?? "")).toMatchObject({
-    ...{ seconds, inFlight: 1, keys: 1, valueBytes: 256 },
+    seconds,
+    inFlight: 1,
+    keys: 1,
+    valueBytes: 256,
     operations: [{ count: 20, perSecond: expect.closeTo(1_000 / ms, 1), p50Ms: about, maxMs: about }],
   });
 });
@@ -127,7 +134,8 @@ test("bench has each figure in its column, mixes reads in by their share, and fa
   // The first 100 are written, in 1 to 100 ms; the last one is read.
   vi.spyOn(Math, "random").mockImplementation(() => (operations < 100 ? 0.3 : 0.29));
   const endpoint = await listen({
-    ...{ range: () => ({ revision: 1n }), txn: () => ({ revision: 1n, succeeded: true }) },
+    range: () => ({ revision: 1n }),
+    txn: () => ({ revision: 1n, succeeded: true }),
     set: () => {
       writes += 1;
       answerAfter(writes);
@@ -158,7 +166,10 @@ test.each([1, 3, 20])("%i at once", async (inFlight) => {
   const target = { client, prefix: "k", keys: 5, value: Buffer.alloc(1), random: () => 0 };
   const { kinds } = await runLoad({
     ...target,
-    ...{ inFlight, next: () => "set", durationMs: 20_000, maxOperations: 10 },
+    inFlight,
+    next: () => "set",
+    durationMs: 20_000,
+    maxOperations: 10,
   });
   expect([writes, kinds.get("set")?.latencies.count]).toEqual([10n, 10]);
 });

@@ -58,7 +58,10 @@ class Group implements MembershipClient {
       return create(MetricsResponseSchema, { id, leaderId: id, role: Role.LEADER, membership });
     }
     return create(MetricsResponseSchema, {
-      ...{ id, leaderId: this.leaderId, term: 1n, role: id === this.leaderId ? Role.LEADER : Role.FOLLOWER },
+      id,
+      leaderId: this.leaderId,
+      term: 1n,
+      role: id === this.leaderId ? Role.LEADER : Role.FOLLOWER,
       // A follower has not heard of the newest change yet.
       membership: { members: [...(id === this.leaderId ? this.members : this.#before)], index: 1n },
     });
@@ -235,7 +238,8 @@ test("one that goes on lagging is asked four times a second, for as long as was 
   group.lag = 100;
   const promote = vi.spyOn(group, "promote");
   await expect(replace(group, addressOf(4n), { waitMs: 1_000 })).rejects.toMatchObject({
-    ...{ exitStatus: ExitStatus.failed, reason: "learnerLags" },
+    exitStatus: ExitStatus.failed,
+    reason: "learnerLags",
     message: expect.stringContaining("node 4 did not catch up within 1000 ms"),
   });
   expect([promote.mock.calls.length, performance.now()]).toEqual([5, 1_000]);

@@ -118,7 +118,8 @@ describe("into a file", () => {
     disk.room = 100;
     output.line("second line");
     await expect(output.drained()).rejects.toMatchObject({
-      ...{ exitStatus: ExitStatus.failed, reason: "ENOSPC" },
+      exitStatus: ExitStatus.failed,
+      reason: "ENOSPC",
       message: expect.stringMatching(/^standard output cannot be written: ENOSPC/),
     });
     expect(disk.text).toBe("first ");

@@ -24,8 +24,14 @@ afterEach(() => {
 test("exit statuses are the numbers that scripts rely on, and their names are the reasons of errors", () => {
   const reasons = Object.values(ExitStatus).map((status) => [status, new CommandError(status, "so").reason]);
   expect(Object.fromEntries(reasons)).toEqual({
-    ...{ 0: "ok", 1: "failed", 2: "usage", 3: "notFound" },
-    ...{ 4: "unavailable", 5: "outcomeUnknown", 6: "refused", 7: "lost" },
+    0: "ok",
+    1: "failed",
+    2: "usage",
+    3: "notFound",
+    4: "unavailable",
+    5: "outcomeUnknown",
+    6: "refused",
+    7: "lost",
   });
 });
 
@@ -59,7 +65,8 @@ describe("help", () => {
 
 test("a mistake is told once, with what may have been meant", async () => {
   expect(await runInProcess("recovr")).toEqual({
-    ...{ status: ExitStatus.usage, lines: [] },
+    status: ExitStatus.usage,
+    lines: [],
     notes: "error: unknown command 'recovr'\n(Did you mean recover?)",
   });
 });
@@ -77,7 +84,8 @@ describe("the version", () => {
     "is not told in place of a write: %s",
     async (line) => {
       expect(await runInProcess(...line.split(" "), ...TO_NODE)).toMatchObject({
-        ...{ status: ExitStatus.usage, lines: [] },
+        status: ExitStatus.usage,
+        lines: [],
         notes: expect.stringMatching(/unknown option '-/),
       });
     },
@@ -127,7 +135,8 @@ describe("a command whose result is 3", () => {
 test("a node refuses a misspelt variable, and does not warn of it as well", async () => {
   vi.stubEnv("PLACEMENT_LISTN", "h:1");
   expect(await runInProcess("start", "--check-config")).toEqual({
-    ...{ status: ExitStatus.usage, lines: [] },
+    status: ExitStatus.usage,
+    lines: [],
     notes: "error: unknown variable PLACEMENT_LISTN in the environment: did you mean PLACEMENT_LISTEN?",
   });
 });

@@ -63,7 +63,12 @@ const aloneIn = (folder: string) => ({
 });
 
 const BEFORE = {
-  ...{ clusterId: CLUSTER, term: 3n, vote: 0n, commit: 6n, lastIndex: 9n, voters: [1n, 2n, 3n] },
+  clusterId: CLUSTER,
+  term: 3n,
+  vote: 0n,
+  commit: 6n,
+  lastIndex: 9n,
+  voters: [1n, 2n, 3n],
   members: ["1 at node-1:4001", "2 at node-2:4001", "3 at node-3:4001"],
 };
 const ALONE = { ...BEFORE, term: 4n, voters: [1n], members: ["1 at node-1:4001"] };
@@ -105,8 +110,13 @@ test.each<[string, readonly string[], typeof BEFORE]>([
   const auditFile = join(folder, name);
   expect(said).toEqual({ nodeId: "1", clusterId: after.clusterId, term: "4", members, auditFile });
   expect(JSON.parse(readFileSync(auditFile, "utf8"))).toMatchObject({
-    ...{ format: 1, host: os.hostname(), startedAt: expect.stringMatching(/^\d{4}-.*Z$/) },
-    ...{ state: "done", confirmation: "flag", nodeId: "1", group: "0" },
+    format: 1,
+    host: os.hostname(),
+    startedAt: expect.stringMatching(/^\d{4}-.*Z$/),
+    state: "done",
+    confirmation: "flag",
+    nodeId: "1",
+    group: "0",
     before: {
       clusterId: CLUSTER,
       hardState: { term: "3", vote: "0", commit: "6" },
@@ -198,7 +208,10 @@ test("a change that has failed is not written down as done, and leaves the folde
   const fault = new StorageFault("writeFailed", { file: "raft.mdb", problem: "torn", remedy: "try again" });
   replace(MembershipRewrite.prototype, "apply", () => Promise.reject(fault));
   await expect(recoverNode(aloneIn(folder), async () => "flag")).rejects.toMatchObject({
-    ...{ name: "CommandError", exitStatus: 1, reason: "writeFailed", message: fault.message },
+    name: "CommandError",
+    exitStatus: 1,
+    reason: "writeFailed",
+    message: fault.message,
   });
   expect(auditsIn(folder)).toMatchObject([{ state: "begun" }]);
   await (await FolderLock.acquire(folder)).release();

@@ -208,15 +208,17 @@ function willingNode(): Transport {
   const member = () => MEMBERSHIP;
   return createRouterTransport((router) => {
     router.service(KvService, {
-      ...{
-        set: () => ({ revision }),
-        get: () => ({ found: true }),
-        exists: () => ({ exists: true, revision }),
-      },
-      ...{ delete: () => ({ deleted: true, revision }), deleteRange: () => ({ deleted: 3n, revision }) },
-      ...{ range: () => ({ revision }), txn: () => ({ succeeded: true, revision }) },
-      ...{ grantLease: () => ({ leaseId: 5n, revision }), keepLease: () => ({ ttlMs: 5_000 }) },
-      ...{ revokeLease: () => ({ revoked: true, revision }), leases: () => ({}) },
+      set: () => ({ revision }),
+      get: () => ({ found: true }),
+      exists: () => ({ exists: true, revision }),
+      delete: () => ({ deleted: true, revision }),
+      deleteRange: () => ({ deleted: 3n, revision }),
+      range: () => ({ revision }),
+      txn: () => ({ succeeded: true, revision }),
+      grantLease: () => ({ leaseId: 5n, revision }),
+      keepLease: () => ({ ttlMs: 5_000 }),
+      revokeLease: () => ({ revoked: true, revision }),
+      leases: () => ({}),
       watch: async function* () {
         yield { revision, events: [{ kind: WatchEvent_Kind.SET, entry: { key: "k" } }] };
       },
@@ -226,9 +228,15 @@ function willingNode(): Transport {
       members: member,
     });
     router.service(RaftAdminService, {
-      ...{ initialize: member, addLearner: member, promoteLearner: member, removeNode: member },
-      ...{ changeMembership: member, updateAddress: member, transferLeader: () => ({ leaderId: 3n }) },
-      ...{ takeSnapshot: () => ({}), compact: () => ({}) },
+      initialize: member,
+      addLearner: member,
+      promoteLearner: member,
+      removeNode: member,
+      changeMembership: member,
+      updateAddress: member,
+      transferLeader: () => ({ leaderId: 3n }),
+      takeSnapshot: () => ({}),
+      compact: () => ({}),
     });
   });
 }
@@ -338,7 +346,9 @@ function emptyNode(): Transport {
   return {
     ...refusingNode(),
     unary: async (method) => ({
-      ...{ service: method.parent, header: new Headers(), trailer: new Headers() },
+      service: method.parent,
+      header: new Headers(),
+      trailer: new Headers(),
       stream: false,
       method,
       message: create(method.output),
@@ -508,7 +518,8 @@ test("doctor that cannot ask leaves nothing of its question on the screen", asyn
 test("who finds no leader ends with 4, and is told what says why", async () => {
   const leaderless = refusingNode(new RaftNodeError("noLeader", "there is no leader"));
   expect(await run("get k", leaderless, "--deadline-ms", "300")).toMatchObject({
-    ...{ status: ExitStatus.unavailable, lines: [] },
+    status: ExitStatus.unavailable,
+    lines: [],
     notes: expect.stringContaining("`placement-center doctor`"),
   });
 });

@@ -278,7 +278,9 @@ test("one that cannot start says why, and leaves nothing", async () => {
   startFailure = Object.assign(new Error("EACCES: permission denied"), { code: "EACCES" });
   const { ended, leaves } = await start();
   expect(await ended).toMatchObject({
-    ...{ name: "CommandError", exitStatus: ExitStatus.failed, reason: "EACCES" },
+    name: "CommandError",
+    exitStatus: ExitStatus.failed,
+    reason: "EACCES",
     message: "the data folder cannot be used: EACCES: permission denied",
   });
   expect([said, leaves()]).toEqual([[], NOTHING]);

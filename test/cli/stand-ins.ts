@@ -40,7 +40,10 @@ export function standInForNodes({
     const node: StandIn = {
       id: Number(after("--id")),
       listen: after("--listen"),
-      ...{ args, options, child, after },
+      args,
+      options,
+      child,
+      after,
       get ending() {
         return ending;
       },

@@ -126,7 +126,9 @@ describe("token new", () => {
     expect(await runInProcess(...withRoles("client"), ...files)).toMatchObject({ status: 1, lines: [] });
     expect(existsSync(at("shop.token"))).toBe(false);
     expect(await runInProcess(...withRoles("client"), ...files.slice(2))).toMatchObject({
-      ...{ status: 1, lines: [], notes: expect.stringMatching(/tokens.toml cannot be used: ENOENT/) },
+      status: 1,
+      lines: [],
+      notes: expect.stringMatching(/tokens.toml cannot be used: ENOENT/),
     });
   });
 
@@ -274,7 +276,9 @@ test("token login shows no token that it has written to a file, also as JSON", a
   expect(
     await runInProcess("token", "login", "root", ...files, "-e", "h:1", "--deadline-ms", "600000", "--json"),
   ).toEqual({
-    ...{ status: 0, lines: [JSON.stringify({ user: "root", out: at("token") })], notes: "" },
+    status: 0,
+    lines: [JSON.stringify({ user: "root", out: at("token") })],
+    notes: "",
   });
   expect(readFileSync(at("token"), "utf8")).toBe("secret-token\n");
 });
@@ -450,7 +454,8 @@ describe("a command for a cluster with tokens and certificates", () => {
 
   test("says that it was refused, and not that nobody is there", async () => {
     expect(await runInProcess("status", ...reach)).toMatchObject({
-      ...{ status: 1, notes: expect.stringMatching(/--token-file/) },
+      status: 1,
+      notes: expect.stringMatching(/--token-file/),
     });
     for (const command of [["status"], ["member", "replace", "1", "--with", "2=127.0.0.1:1"]]) {
       expect(await runInProcess(...command, ...reach, "--token-file", fileOf(client))).toMatchObject({

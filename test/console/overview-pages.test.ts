@@ -49,7 +49,8 @@ function clusterWith(certificatesEndMs: bigint): MessageInitShape<typeof Cluster
     id: 1n,
     nodes: [
       {
-        ...{ id: 1n, address: "h:1" },
+        id: 1n,
+        address: "h:1",
         metrics: {
           ...common,
           id: 1n,
@@ -61,9 +62,14 @@ function clusterWith(certificatesEndMs: bigint): MessageInitShape<typeof Cluster
         },
       },
       {
-        ...{ id: 2n, address: "h:2" },
+        id: 2n,
+        address: "h:2",
         metrics: {
-          ...{ ...common, id: 2n, role: Role.LEADER, applied: 1_000n, commit: 1_000n },
+          ...common,
+          id: 2n,
+          role: Role.LEADER,
+          applied: 1_000n,
+          commit: 1_000n,
           load: [{ ageMs: 1_000, lengthMs: 5_000, writes: 50n, writesMs: 100, lagEntries: 7n }],
         },
       },
@@ -80,8 +86,14 @@ test("a cluster is shown node by node, with what is wrong, and as of when the no
   });
   await page.says("shop");
   const first = {
-    ...{ name: "Node 1 this pageh:1", Role: "follower", Term: "1,234", Lag: "100", Log: "3 MiB (full)" },
-    ...{ "Disk free": "5 MiB", Version: "1.2.3", Certificates: "none" },
+    name: "Node 1 this pageh:1",
+    Role: "follower",
+    Term: "1,234",
+    Lag: "100",
+    Log: "3 MiB (full)",
+    "Disk free": "5 MiB",
+    Version: "1.2.3",
+    Certificates: "none",
   };
   expect(rowsOf()).toEqual([
     first,
@@ -228,8 +240,15 @@ test("unhealthy groups are shown a page at a time, and each by its members", asy
   const page = await openPage(routes);
   const { GroupsConsole } = await import("../../src/console/groups/groups-console.js");
   const rights = {
-    ...{ tokenName: "", canLogIn: false, seesCluster: true, seesKeys: false, seesLeases: false },
-    ...{ writesKeys: false, operates: false, isReadOnlyConsole: false, prefixes: [] },
+    tokenName: "",
+    canLogIn: false,
+    seesCluster: true,
+    seesKeys: false,
+    seesLeases: false,
+    writesKeys: false,
+    operates: false,
+    isReadOnlyConsole: false,
+    prefixes: [],
   };
   page.show(h(GroupsConsole, { rights, onLogIn: vi.fn(), onLeave: vi.fn() }));
   for (const [button, group] of [
@@ -254,8 +273,15 @@ test("unhealthy groups are shown a page at a time, and each by its members", asy
   await page.says("Group 1Node 1 failed torn");
   expect(rowsOf().slice(-2)).toEqual([
     {
-      ...{ name: "Node 1 this pageh:1", Running: "11 and 12 opening", "Led here": "14", Asleep: "16" },
-      ...{ "Without leader": "15", Failed: "13", Log: "–", "Disk free": "–", Version: "1.2.3" },
+      name: "Node 1 this pageh:1",
+      Running: "11 and 12 opening",
+      "Led here": "14",
+      Asleep: "16",
+      "Without leader": "15",
+      Failed: "13",
+      Log: "–",
+      "Disk free": "–",
+      Version: "1.2.3",
     },
     { name: "Node 2h:2", "": "no answer away" },
   ]);

@@ -93,18 +93,19 @@ function answersOf(cluster: Cluster): NodeResult[] {
         state: isLeader && peer.fed ? "Snapshot" : "Replicate",
       }));
     const metrics = create(MetricsResponseSchema, {
-      ...{
-        id,
-        clusterId: "c",
-        version: node.version,
-        commandFormat: node.format,
-        stateOrigin: node.origin,
-        outOfSpace: node.full,
-        pendingProposals: node.pending,
-      },
-      ...{ role: leads ? Role.LEADER : Role.FOLLOWER, term: deposed ? 4n : 5n },
-      ...{ leaderId: leads ? id : known, peers: leads ? peers : [] },
-      ...{ applied, commit: node === informed ? COMMIT : applied },
+      id,
+      clusterId: "c",
+      version: node.version,
+      commandFormat: node.format,
+      stateOrigin: node.origin,
+      outOfSpace: node.full,
+      pendingProposals: node.pending,
+      role: leads ? Role.LEADER : Role.FOLLOWER,
+      term: deposed ? 4n : 5n,
+      leaderId: leads ? id : known,
+      peers: leads ? peers : [],
+      applied,
+      commit: node === informed ? COMMIT : applied,
       membership:
         node.stale && node !== informed
           ? { index: 1n, members: [{ id: 77n, address: "h:77" }] }

@@ -54,7 +54,8 @@ export function runScript(
     stdio: ["ignore", "pipe", "pipe"],
     // Pages show what is usual, and a machine that does other work, too, may take longer.
     env: {
-      ...{ ...process.env, PLACEMENT_DEADLINE_MS: "60000" },
+      ...process.env,
+      PLACEMENT_DEADLINE_MS: "60000",
       PATH: `${options.path}:${process.env["PATH"] ?? ""}`,
     },
   });

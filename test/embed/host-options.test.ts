@@ -55,7 +55,10 @@ test.each([
 
 test("answers of other processes are as large as the program says, and no larger", async () => {
   const listener = await listenHttp2({
-    ...{ host: "127.0.0.1", port: 0, logger: SILENT, shutdownGraceMs: 100 },
+    host: "127.0.0.1",
+    port: 0,
+    logger: SILENT,
+    shutdownGraceMs: 100,
     routes: (router) =>
       router.service(KvService, { get: ({ key }) => ({ value: Buffer.alloc(key.length * 1_000) }) }),
   });

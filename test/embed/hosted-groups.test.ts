@@ -89,8 +89,12 @@ test("the snapshots of all groups share the space on the disk", async () => {
 
 test("a group begins with a state however that is handed over, and with what it is made of", async () => {
   const settings: Partial<GroupSettings<TextStateMachine>> = {
-    ...{ tickIntervalMs: 700, leaseReads: true, stateDir: "words", raft: { electionTick: 20 } },
-    ...{ nodeLimits: { maxProposalBytes: 7 }, compaction: { keepEntries: 9 } },
+    tickIntervalMs: 700,
+    leaseReads: true,
+    stateDir: "words",
+    raft: { electionTick: 20 },
+    nodeLimits: { maxProposalBytes: 7 },
+    compaction: { keepEntries: 9 },
   };
   const folders: string[] = [];
   const started = vi.spyOn(RaftNode, "start");
@@ -371,7 +375,10 @@ const lives = fc.array(
 
 test("nothing that a process counts of its groups ever goes back, whatever becomes of them", async () => {
   const host = await startRaftHost({
-    ...{ dataDir: temporaryFolder(), id: 1, clusterId: "hosted", listen: "127.0.0.1:0" },
+    dataDir: temporaryFolder(),
+    id: 1,
+    clusterId: "hosted",
+    listen: "127.0.0.1:0",
     group: () => ({ stateMachine: () => new TextStateMachine(), tickIntervalMs: 5 }),
   });
   onTestFinished(() => host.close());

@@ -60,7 +60,11 @@ test("a repeated request is verified as the first one was", async () => {
   let term = 1n;
   const open = () =>
     MemberIdentities.open({
-      ...{ dir, self: SELF, membership: members(1n, IDS), durableTerm: () => term, logger: SILENT },
+      dir,
+      self: SELF,
+      membership: members(1n, IDS),
+      durableTerm: () => term,
+      logger: SILENT,
     });
   const first = await open();
   const [, ownFolder = ""] = /1=([0-9a-f]{16})/.exec(first.identityHeader()) ?? [];
@@ -263,7 +267,10 @@ test("whoever has kept its folder is welcome, and who has lost it, or has an old
   };
   const open = (member: TestMember, dir = blank) =>
     MemberIdentities.open({
-      ...{ dir, self: member.id, membership: member.membership, logger: SILENT },
+      dir,
+      self: member.id,
+      membership: member.membership,
+      logger: SILENT,
       durableTerm: () => member.term,
     });
   const begin = (id: bigint, membership = members(0n, [])) =>

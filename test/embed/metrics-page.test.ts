@@ -27,18 +27,37 @@ function metrics(): PrometheusInput["metrics"] {
     transport: {
       peers: [
         {
-          ...{ id: 2n, address: "peer", connected: true, sendingSnapshot: false, lastError: undefined },
-          ...{ queued: 0, queuedBytes: 0, inFlight: 0, droppedMessages: 0, lostHeartbeats: 0 },
-          ...{ sendRaftMessage: rpc(), installSnapshot: rpc(), failures: { killed: 0 } },
+          id: 2n,
+          address: "peer",
+          connected: true,
+          sendingSnapshot: false,
+          lastError: undefined,
+          queued: 0,
+          queuedBytes: 0,
+          inFlight: 0,
+          droppedMessages: 0,
+          lostHeartbeats: 0,
+          sendRaftMessage: rpc(),
+          installSnapshot: rpc(),
+          failures: { killed: 0 },
         },
       ],
       ...received.view(),
-      ...{ lostHeartbeats: 0, rejectedRequests: { unavailable: 0 } },
+      lostHeartbeats: 0,
+      rejectedRequests: { unavailable: 0 },
     },
     forwarded: [{ address: "leader", rpc: "Write", ...rpc() }],
     log: {
-      ...{ fileBytes: 0, usedBytes: 0, freeBytes: 0, batches: 0, changes: 0, garbageKeys: 0 },
-      ...{ fileCompactions: 0, space: "ok", diskFreeBytes: 0, entries: 0 },
+      fileBytes: 0,
+      usedBytes: 0,
+      freeBytes: 0,
+      batches: 0,
+      changes: 0,
+      garbageKeys: 0,
+      fileCompactions: 0,
+      space: "ok",
+      diskFreeBytes: 0,
+      entries: 0,
       limits: { quotaBytes: 0, minFreeBytes: 0, reserveBytes: 0 },
     },
     eventLoopDelay: durations(),
@@ -204,9 +223,19 @@ function placesIn(view: object, places: ReadonlyMap<string, string>, path = ""):
 function numberedStatus() {
   const places = new Map<string, string>();
   const progress = [1n, 2n].map((id) => ({
-    ...{ id, learner: false, matched: 0n, nextIdx: 0n, state: "Replicate" as const, paused: false },
-    ...{ recentActive: true, pendingSnapshot: 0n, pendingRequestSnapshot: 0n, inflightCount: 0 },
-    ...{ inflightBytes: 0, committedIndex: 0n, commitGroupId: 0n },
+    id,
+    learner: false,
+    matched: 0n,
+    nextIdx: 0n,
+    state: "Replicate" as const,
+    paused: false,
+    recentActive: true,
+    pendingSnapshot: 0n,
+    pendingRequestSnapshot: 0n,
+    inflightCount: 0,
+    inflightBytes: 0,
+    committedIndex: 0n,
+    commitGroupId: 0n,
   }));
   const status = structuredClone(nodeStatus({ progress }));
   number(status, "", places);
@@ -219,15 +248,14 @@ function metricsOf(status: NodeStatus, usage?: Parameters<typeof usageOf>[0]) {
   const routed = { ...nodeStatus(), isLeader: true, readIndex: async () => 1n, on: () => () => {} };
   const calls = new LeaderCalls({ node: routed, dialer, clock });
   const routes = metricsRoutes({
-    ...{
-      node: { status: () => status },
-      calls,
-      clock,
-      version: "1.2.3",
-      incarnation: "run",
-      commandFormat: 5,
-    },
-    ...{ duplicateNodes: () => [3n], clientsAddressAt: (address) => `clients of ${address}` },
+    node: { status: () => status },
+    calls,
+    clock,
+    version: "1.2.3",
+    incarnation: "run",
+    commandFormat: 5,
+    duplicateNodes: () => [3n],
+    clientsAddressAt: (address) => `clients of ${address}`,
     usage: usage && (() => usageOf(usage)),
     load: () => [{ writes: 9n }],
   });
@@ -284,8 +312,14 @@ test("RaftMetricsService.Metrics tells every role, who leads, whether there is r
   const troubled = metricsOf(nodeStatus({ leaderId: undefined, leaderAddress: undefined, space: "full" }));
   const told = await troubled.metrics({ withLoad: true });
   expect(told).toMatchObject({
-    ...{ leaderId: 0n, outOfSpace: true, version: "1.2.3", incarnation: "run", commandFormat: 5 },
-    ...{ duplicateNodes: [3n], clientsAddress: "clients of h1:1", load: [{ writes: 9n }] },
+    leaderId: 0n,
+    outOfSpace: true,
+    version: "1.2.3",
+    incarnation: "run",
+    commandFormat: 5,
+    duplicateNodes: [3n],
+    clientsAddress: "clients of h1:1",
+    load: [{ writes: 9n }],
     membership: {
       members: [{ id: 1n }, { id: 2n, address: "h2:1", learner: false }, { id: 3n, learner: true }],
     },

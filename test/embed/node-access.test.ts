@@ -46,7 +46,9 @@ interface Visitor {
 function opens({ guard }: NodeAccess, { remoteAddress, host, certificateNames }: Visitor): string {
   const isCertified = certificateNames !== undefined;
   const connection = {
-    ...{ remoteAddress, isCertified, isEncrypted: isCertified },
+    remoteAddress,
+    isCertified,
+    isEncrypted: isCertified,
     certificateNames: certificateNames ?? [],
   };
   const isOpen = (method: Parameters<typeof guard>[0]["method"]) => {
@@ -172,11 +174,13 @@ test("a node starts only where it can tell its friends, and then strangers get i
     for (const isReachable of BOTH) {
       const options: Partial<NodeAccessOptions> = {
         access: {
-          ...{ anonymous, tokensFile: hasTokens ? tokensFile : undefined },
+          anonymous,
+          tokensFile: hasTokens ? tokensFile : undefined,
           peerTokenFile: hasPeerToken ? peerTokenFile : undefined,
         },
         tls: hasTls ? { ...TLS, caFile: hasAuthority ? "ca.crt" : undefined } : undefined,
-        ...{ insecurePeers, hasPeers: hasPeers === true },
+        insecurePeers,
+        hasPeers: hasPeers === true,
         addresses: { listen: HERE, http: undefined, clients: isReachable ? ANYWHERE : undefined },
       };
       const isMutual = hasTls && hasAuthority;

@@ -94,11 +94,13 @@ test.each([
   [{ listen: "[::]:7001" }, `${hostname()}:7001`],
   [{ listen: "0.0.0.0:7001", advertise: "node-1.example:443" }, "node-1.example:443"],
 ])("with %o others come to %s", (change, address) => {
-  const options = checkHostOptions({ ...HOST, ...{ http: "[::1]:80", clients: "10.0.0.1:2379" }, ...change });
+  const options = checkHostOptions({ ...HOST, http: "[::1]:80", clients: "10.0.0.1:2379", ...change });
   expect(advertisedAddress(options)).toBe(address);
   const [, host = "", port] = /^(.*):(\d+)$/.exec(address) ?? [];
   expect(addressesOf(options)).toEqual({
-    ...{ listen: options.listen, http: { host: "::1", port: 80 }, clients: { host: "10.0.0.1", port: 2379 } },
+    listen: options.listen,
+    http: { host: "::1", port: 80 },
+    clients: { host: "10.0.0.1", port: 2379 },
     advertise: { host: host.replace(/^\[(.*)\]$/, "$1"), port: Number(port) },
   });
 });

@@ -38,8 +38,16 @@ test("a dialler keeps the nodes that were dialled last, however they were", asyn
 test("only a call that was seen to fail here, before anybody took it, was never sent", () => {
   const dialer = new ConnectDialer();
   const expected: Readonly<Record<FailureClass, boolean>> = {
-    ...{ refused: true, closing: true, killed: false, reset: false, frozen: false, deadline: false },
-    ...{ tooLarge: false, busy: false, rejected: false, stopped: false },
+    refused: true,
+    closing: true,
+    killed: false,
+    reset: false,
+    frozen: false,
+    deadline: false,
+    tooLarge: false,
+    busy: false,
+    rejected: false,
+    stopped: false,
   };
   for (const [failure, isCertain] of Object.entries(expected)) {
     const seen = new TransportError(failure as FailureClass, "as it was seen");

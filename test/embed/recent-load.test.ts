@@ -8,9 +8,19 @@ import { ManualClock } from "../../src/testing/manual-clock.js";
 
 function progressOf(matched: bigint, at: number): ProgressStatus {
   return {
-    ...{ id: BigInt(at + 1), learner: false, matched, nextIdx: 11n, state: "Replicate", paused: false },
-    ...{ recentActive: true, pendingSnapshot: 0n, pendingRequestSnapshot: 0n, inflightCount: 0 },
-    ...{ inflightBytes: 0, committedIndex: 0n, commitGroupId: 0n },
+    id: BigInt(at + 1),
+    learner: false,
+    matched,
+    nextIdx: 11n,
+    state: "Replicate",
+    paused: false,
+    recentActive: true,
+    pendingSnapshot: 0n,
+    pendingRequestSnapshot: 0n,
+    inflightCount: 0,
+    inflightBytes: 0,
+    committedIndex: 0n,
+    commitGroupId: 0n,
   };
 }
 

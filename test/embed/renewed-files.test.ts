@@ -66,13 +66,19 @@ async function load(folder: Folder, looks: { readonly reloadIntervalMs?: number 
   const clock = new ManualClock();
   const logger = new RecordingLogger();
   const tls = {
-    ...{ certFile: folder.path("cert"), keyFile: folder.path("key"), caFile: folder.path("ca") },
+    certFile: folder.path("cert"),
+    keyFile: folder.path("key"),
+    caFile: folder.path("ca"),
     ...looks,
   };
   const dateMs = () => Date.UTC(2030, 0, 1);
   const certificates = await Certificates.load(tls, { clock, logger, dateMs });
   const access = await NodeAccess.load({
-    ...{ tls, addresses: {}, hasPeers: true, clock, logger },
+    tls,
+    addresses: {},
+    hasPeers: true,
+    clock,
+    logger,
     access: {
       tokensFile: folder.path("tokens"),
       peerTokenFile: folder.path("peerToken"),
@@ -111,8 +117,10 @@ function isWelcome({ guard }: NodeAccess, token: string): boolean {
   };
   try {
     guard({
-      ...{ method: RaftMetricsService.method.metrics, connection },
-      ...{ authorization: `Bearer ${token}`, host: undefined },
+      method: RaftMetricsService.method.metrics,
+      connection,
+      authorization: `Bearer ${token}`,
+      host: undefined,
     });
     return true;
   } catch {

@@ -17,7 +17,9 @@ test("groups that begin at any time tick together, never early, and share a time
   const stalls: number[] = [];
   const start = (name: string): Ticker => {
     const ticker = new Ticker({
-      ...{ clock, tickIntervalMs: TICK_MS, maxTicksAtOnce: 2 },
+      clock,
+      tickIntervalMs: TICK_MS,
+      maxTicksAtOnce: 2,
       wake: () => ticks.push(`${name} ${manual.nowMs() - startedMs}`),
       stalled: (stalledMs) => stalls.push(stalledMs),
     });

@@ -82,7 +82,9 @@ test("probes are open to all, pages to whom they are meant for, and a page that 
   const ready = { ready: true, checks: [{ name: "running" as const, ok: true, detail: "fine" }] };
   const ask = await serve(
     operatorHandler({
-      ...{ logger, version: "1", authorize: () => refusal },
+      logger,
+      version: "1",
+      authorize: () => refusal,
       readiness: {
         get alive() {
           return alive;

@@ -65,7 +65,8 @@ export class Requests {
       value: ignoreValue && this.random.chance(0.9) ? NOTHING : Buffer.from(String(this.random.int(0, 5))),
       lease: this.random.chance(0.15) ? this.random.pick(LEASES) : 0n,
       prevKv: this.random.chance(0.4),
-      ...{ ignoreValue, ignoreLease },
+      ignoreValue,
+      ignoreLease,
     };
   }
 
@@ -92,12 +93,15 @@ export class Requests {
       limit: isPlain && this.random.chance(0.3) ? BigInt(this.random.int(0, 4)) : 0n,
       revision:
         withPast && this.random.chance(0.25) ? this.revision - BigInt(this.random.int(0, 12)) + 1n : 0n,
-      ...{ sortOrder, sortTarget },
+      sortOrder,
+      sortTarget,
       serializable: this.random.chance(0.3),
       keysOnly: this.random.chance(0.15),
       countOnly: this.random.chance(0.1),
-      ...{ minModRevision: bound(), maxModRevision: bound() },
-      ...{ minCreateRevision: bound(), maxCreateRevision: bound() },
+      minModRevision: bound(),
+      maxModRevision: bound(),
+      minCreateRevision: bound(),
+      maxCreateRevision: bound(),
     };
   }
 
@@ -105,7 +109,8 @@ export class Requests {
     const operations = () => Array.from({ length: this.random.int(0, 4) }, () => this.#operation(depth));
     return {
       compare: Array.from({ length: this.random.int(0, 3) }, () => this.#compare()),
-      ...{ success: operations(), failure: operations() },
+      success: operations(),
+      failure: operations(),
     };
   }
 

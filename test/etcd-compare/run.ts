@@ -63,7 +63,8 @@ export async function compareRandomRequests(
     if (expected === actual || (MISSING.test(expected) && MISSING.test(actual))) continue;
     differences.push({
       request: `${method} ${shown(METHODS[method].input, request)}`,
-      ...{ etcd: expected, ours: actual },
+      etcd: expected,
+      ours: actual,
     });
   }
   const { header } = await theirs.range({ key: Buffer.from("a") });

@@ -46,7 +46,9 @@ async function exchange(
     let isAccepted = false;
     const reader = new FrameReader(MAX_ANSWER_BYTES);
     const stream = sessionTo(target.listenPort).request({
-      ...{ ":method": "POST", ":path": EXCHANGE_PATH, "content-type": "application/connect+proto" },
+      ":method": "POST",
+      ":path": EXCHANGE_PATH,
+      "content-type": "application/connect+proto",
       authorization: authorization(),
     });
     const late = setTimeout(() => stream.close(), CALL_MS);

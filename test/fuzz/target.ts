@@ -148,8 +148,12 @@ export class Target {
     return new Promise((resolve, reject) => {
       const get = this.#operator === undefined ? httpGet : httpsGet;
       const options = {
-        ...{ host: "127.0.0.1", port: this.httpPort, path: "/livez" },
-        ...{ ...this.#operator, agent: false, signal: AbortSignal.timeout(HEALTH_MS) },
+        host: "127.0.0.1",
+        port: this.httpPort,
+        path: "/livez",
+        ...this.#operator,
+        agent: false,
+        signal: AbortSignal.timeout(HEALTH_MS),
       };
       get(options, (response) => {
         response.resume();

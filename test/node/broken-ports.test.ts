@@ -96,7 +96,10 @@ test("a node whose transport cannot be made leaves the log to its caller", async
   const clock = new ManualClock();
   const log = MemoryLog.bootstrap(clock, bootstrapMembership([1n]));
   const starting = RaftNode.start({
-    ...{ id: 1n, clusterId: "test", clock, log },
+    id: 1n,
+    clusterId: "test",
+    clock,
+    log,
     snapshots: new MemorySnapshots("s"),
     stateMachine: new NotebookMachine(),
     transport: () => {

@@ -36,10 +36,19 @@ test("what is undefined stands for its default", () => {
 test("programs that name no limits have these", () => {
   const MIB = 1024 * 1024;
   expect(completeLimits()).toEqual({
-    ...{ inboxCapacityMessages: 8_192, inboxCapacityBytes: 64 * MIB, maxPendingReads: 16_384 },
-    ...{ maxPendingProposals: 16_384, maxPendingProposalBytes: 64 * MIB, maxProposalBytes: 1.5 * MIB },
-    ...{ proposalBatchBytes: MIB, maxApplyBatchEntries: 1_024, maxReadysInFlight: 128 },
-    ...{ maxPromoteLagEntries: 1_000, defaultDeadlineMs: 5_000, slowAppendMs: 500, slowApplyMs: 200 },
+    inboxCapacityMessages: 8_192,
+    inboxCapacityBytes: 64 * MIB,
+    maxPendingReads: 16_384,
+    maxPendingProposals: 16_384,
+    maxPendingProposalBytes: 64 * MIB,
+    maxProposalBytes: 1.5 * MIB,
+    proposalBatchBytes: MIB,
+    maxApplyBatchEntries: 1_024,
+    maxReadysInFlight: 128,
+    maxPromoteLagEntries: 1_000,
+    defaultDeadlineMs: 5_000,
+    slowAppendMs: 500,
+    slowApplyMs: 200,
     hangTimeoutMs: 5_000,
   });
   expect(completeCompaction()).toEqual({ afterEntries: 10_000, keepEntries: 5_000, snapshots: "onDemand" });
@@ -78,11 +87,16 @@ test("there are no leases unless they are wanted, and followers keep to their le
 test("times follow from the length and the number of ticks", () => {
   const clock = new ManualClock();
   const settings = nodeSettings({
-    ...{ id: 1n, clusterId: "test", clock, stateMachine: new NotebookMachine() },
+    id: 1n,
+    clusterId: "test",
+    clock,
+    stateMachine: new NotebookMachine(),
     log: MemoryLog.bootstrap(clock, bootstrapMembership([1n])),
     snapshots: new MemorySnapshots("s"),
     transport: () => ({ send: () => {}, setMembers: () => {}, close: async () => {} }),
-    ...{ tickIntervalMs: 30, leaseReads: true, raft: { electionTick: 20 } },
+    tickIntervalMs: 30,
+    leaseReads: true,
+    raft: { electionTick: 20 },
   });
   expect(settings).toMatchObject({ tickIntervalMs: 30, electionTimeoutMs: 600, leaseMs: 270 });
 });
@@ -90,11 +104,18 @@ test("times follow from the length and the number of ticks", () => {
 test("what of the core is the node's own business stays so, whatever a program says", () => {
   const own = { id: 1n, applied: 5n, randomInt: () => 0 };
   const safe = {
-    ...{ disableProposalForwarding: true, readOnlyOption: "safe", maxApplyUnpersistedLogLimit: 0 },
+    disableProposalForwarding: true,
+    readOnlyOption: "safe",
+    maxApplyUnpersistedLogLimit: 0,
   };
   const wishes: object = {
-    ...{ id: 9n, applied: 9n, randomInt: () => 9, readOnlyOption: "leaseBased" },
-    ...{ disableProposalForwarding: false, maxApplyUnpersistedLogLimit: 9, priority: 7n },
+    id: 9n,
+    applied: 9n,
+    randomInt: () => 9,
+    readOnlyOption: "leaseBased",
+    disableProposalForwarding: false,
+    maxApplyUnpersistedLogLimit: 9,
+    priority: 7n,
   };
   const config = raftConfig({ id: own.id, raft: { ...wishes } }, own.applied, own.randomInt);
   expect(config).toMatchObject({ ...own, ...safe, priority: 7n });

@@ -156,7 +156,10 @@ describe("the ticker", () => {
     };
     const made = new Ticker({
       clock: Object.assign(clock, { every }),
-      ...{ tickIntervalMs: 100, maxTicksAtOnce: 2, wake: () => {}, stalled: () => {} },
+      tickIntervalMs: 100,
+      maxTicksAtOnce: 2,
+      wake: () => {},
+      stalled: () => {},
     });
     const ticksAfter = (waitsMs: readonly number[]) =>
       waitsMs.map((waitedMs) => {

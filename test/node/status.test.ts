@@ -16,8 +16,15 @@ test("a node that waits for a group knows nothing", async () => {
   const { node } = await group.add(7n);
   expect(node.status()).toEqual(
     nodeStatus({
-      ...{ id: 7n, clusterId: "test", role: "follower", leaderId: undefined, leaderAddress: undefined },
-      ...{ firstIndex: 1n, membership: NO_MEMBERSHIP, member: false, promotable: false },
+      id: 7n,
+      clusterId: "test",
+      role: "follower",
+      leaderId: undefined,
+      leaderAddress: undefined,
+      firstIndex: 1n,
+      membership: NO_MEMBERSHIP,
+      member: false,
+      promotable: false,
     }),
   );
   expect(node).toMatchObject({ id: 7n, clusterId: "test", isMember: false, failure: undefined });
@@ -54,17 +61,20 @@ test("a leader under load tells how far each of its parts has got", async () => 
   };
   expect(node.status()).toEqual(
     nodeStatus({
-      ...{
-        id,
-        clusterId: "test",
-        term: 2n,
-        vote: id,
-        leaderId: id,
-        leaderAddress: addressOf(id),
-        ...indexes,
-      },
-      ...{ pendingProposals: 5, pendingReads: 4, readysInFlight: 3, space: "full" },
-      ...{ transferringTo: follower.id, membership: follower.node.membership, progress: expect.any(Array) },
+      id,
+      clusterId: "test",
+      term: 2n,
+      vote: id,
+      leaderId: id,
+      leaderAddress: addressOf(id),
+      ...indexes,
+      pendingProposals: 5,
+      pendingReads: 4,
+      readysInFlight: 3,
+      space: "full",
+      transferringTo: follower.id,
+      membership: follower.node.membership,
+      progress: expect.any(Array),
     }),
   );
   expect(node).toMatchObject({ applied: 5n, commit: 6n, term: 2n });

@@ -306,7 +306,8 @@ describe("nodes that are not there", () => {
     const client = clientOf([first.address]);
     await client.close();
     expect(await failureOf(client.set("k", "v"))).toMatchObject({
-      ...{ reason: "aborted", outcome: "notApplied" },
+      reason: "aborted",
+      outcome: "notApplied",
       message: expect.stringContaining("the client was closed"),
     });
     expect(first.calls).toEqual([]);
@@ -321,7 +322,8 @@ describe("nodes that are not there", () => {
     };
     const client = clientOf([first.address], { token });
     expect(await failureOf(inSimulatedTime(() => client.set("k", "v", { deadlineMs: 200 })))).toMatchObject({
-      ...{ reason: "unreachable", outcome: "notApplied" },
+      reason: "unreachable",
+      outcome: "notApplied",
       message: expect.stringContaining("the vault is sealed"),
     });
     expect(first.calls).toEqual([]);
@@ -412,8 +414,11 @@ describe("a cluster that loses nodes", () => {
 test("a client that asks nothing for minutes makes room for others, unless it watches, and is served again", async () => {
   let isWatched = false;
   const listener = await listenHttp2({
-    ...{ host: "127.0.0.1", port: 0, limits: transportLimits({ maxConnections: 1 }) },
-    ...{ logger: SILENT, shutdownGraceMs: 100 },
+    host: "127.0.0.1",
+    port: 0,
+    limits: transportLimits({ maxConnections: 1 }),
+    logger: SILENT,
+    shutdownGraceMs: 100,
     routes: (router) =>
       router.service(KvService, {
         get: () => ({ found: true }),

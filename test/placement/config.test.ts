@@ -325,16 +325,23 @@ test("every option reaches the part of the node that it is for", async () => {
   const port = Number(at.address.split(":")[1]);
   const logger = new RecordingLogger();
   const config: Complete = {
-    ...{ id: 1, clusterId: "options", dataDir: join(folder, "data"), listen: at.address },
-    ...{ advertise: `localhost:${port}`, http: "127.0.0.1:0", etcd: "127.0.0.1:0", members: [at, away] },
-    ...{ console: "off", tls: undefined, insecurePeers: true, access: { tokensFile, anonymous: true } },
-    ...{
-      tickIntervalMs: 77,
-      leaseReads: true,
-      fastFailover: false,
-      forwarding: "refuse",
-      autoCompaction: { retentionRevisions: 9 },
-    },
+    id: 1,
+    clusterId: "options",
+    dataDir: join(folder, "data"),
+    listen: at.address,
+    advertise: `localhost:${port}`,
+    http: "127.0.0.1:0",
+    etcd: "127.0.0.1:0",
+    members: [at, away],
+    console: "off",
+    tls: undefined,
+    insecurePeers: true,
+    access: { tokensFile, anonymous: true },
+    tickIntervalMs: 77,
+    leaseReads: true,
+    fastFailover: false,
+    forwarding: "refuse",
+    autoCompaction: { retentionRevisions: 9 },
     limits: { maxValueBytes: 3_000_000, defaultDeadlineMs: 700, historyRevisions: 14, historyBytes: 15_000 },
     compaction: { afterEntries: 20, keepEntries: 19 },
     space: { quotaBytes: 17_000_000, minFreeBytes: 180_000_000 },
@@ -355,7 +362,11 @@ test("every option reaches the part of the node that it is for", async () => {
   onTestFinished(() => center.stop());
   const { tickIntervalMs, leaseReads, compaction, space, clusterId, access, insecurePeers } = config;
   expect(parts.node.mock.lastCall?.[0]).toMatchObject({
-    ...{ id: 1n, clusterId, tickIntervalMs, leaseReads, compaction },
+    id: 1n,
+    clusterId,
+    tickIntervalMs,
+    leaseReads,
+    compaction,
     fastFailover: false,
     // Members of earlier versions know nothing of sleep.
     liveness: undefined,
@@ -363,7 +374,9 @@ test("every option reaches the part of the node that it is for", async () => {
   });
   expect(parts.log.mock.lastCall?.[0]).toMatchObject({ space, clusterId, nodeId: 1n });
   expect(parts.access.mock.lastCall?.[0]).toMatchObject({
-    ...{ access, insecurePeers, hasPeers: true },
+    access,
+    insecurePeers,
+    hasPeers: true,
     addresses: { advertise: { host: "localhost", port } },
   });
   expect(parts.store.mock.lastCall?.[0]).toMatchObject({

@@ -142,7 +142,11 @@ export async function startMemoryNode(
   const calls = new LeaderCalls({ node, dialer, clock: callTimers });
   const writer = new KvWriter({ node, machine, clock, formats: { require: async () => {} } });
   const parts: EtcdParts = {
-    ...{ node, calls, machine, writer, clock: callTimers },
+    node,
+    calls,
+    machine,
+    writer,
+    clock: callTimers,
     maxValueBytes: 1024 * 1024,
     maxCommandBytes: 1.5 * 1024 * 1024,
     tokens: () => undefined,

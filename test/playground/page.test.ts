@@ -56,7 +56,8 @@ async function openPlayground(story = LED): Promise<PlaygroundPage> {
   page.show(h(App, { playground }));
   await page.wait(20);
   return {
-    ...{ page, playground },
+    page,
+    playground,
     last: () => playground.steps.at(-1)?.command,
     key: (key) => void document.dispatchEvent(new window.KeyboardEvent("keydown", { cancelable: true, key })),
   };

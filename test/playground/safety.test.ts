@@ -7,8 +7,13 @@ import { Safety, type SeenNode } from "../../src/playground/session/safety.js";
 function node(id: number, term: number, terms: readonly number[], committed: number, role = ""): SeenNode {
   const entries = terms.map((own, at) => ({ index: BigInt(at + 1), term: BigInt(own) }));
   return {
-    ...{ id: BigInt(id), term: BigInt(term), isLeader: role === "leads", committed: BigInt(committed) },
-    ...{ last: entries.at(-1) ?? { index: 0n, term: 0n }, firstIndex: 1n, entries: () => entries },
+    id: BigInt(id),
+    term: BigInt(term),
+    isLeader: role === "leads",
+    committed: BigInt(committed),
+    last: entries.at(-1) ?? { index: 0n, term: 0n },
+    firstIndex: 1n,
+    entries: () => entries,
   };
 }
 

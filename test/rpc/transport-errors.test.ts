@@ -67,8 +67,11 @@ test("streams that the peer refuses or cancels", () => {
 
 test("a peer's answer says why it did not take something in", () => {
   const meanings: Readonly<Partial<Record<keyof typeof Code, FailureClass>>> = {
-    ...{ ResourceExhausted: "tooLarge", DeadlineExceeded: "deadline", Canceled: "killed" },
-    ...{ Unavailable: "closing", Aborted: "reset" },
+    ResourceExhausted: "tooLarge",
+    DeadlineExceeded: "deadline",
+    Canceled: "killed",
+    Unavailable: "closing",
+    Aborted: "reset",
   };
   for (const code of Object.values(Code).filter((each) => typeof each === "number")) {
     const name = Code[code] as keyof typeof Code;
@@ -89,7 +92,9 @@ test("a peer's answer says why it did not take something in", () => {
 
 test("callers of Connect are told whether to try again", () => {
   const codes: Readonly<Partial<Record<FailureClass, Code>>> = {
-    ...{ deadline: Code.DeadlineExceeded, tooLarge: Code.ResourceExhausted, rejected: Code.Internal },
+    deadline: Code.DeadlineExceeded,
+    tooLarge: Code.ResourceExhausted,
+    rejected: Code.Internal,
   };
   const passing = ["refused", "closing", "killed", "reset", "frozen", "busy", "stopped"] as const;
   for (const failure of [...passing, "deadline", "tooLarge", "rejected"] as const)

@@ -62,8 +62,14 @@ function nodeStandIn(id: bigint) {
     return answer;
   };
   const node: AdministeredNode & WritableNode & RoutedNode = {
-    ...{ id, isLeader: id === 1n, leaderId: 1n, leaderAddress: addressOf(1n) },
-    ...{ clusterId: "c", membership: MEMBERSHIP, on: () => () => {}, readIndex: async () => 9n },
+    id,
+    isLeader: id === 1n,
+    leaderId: 1n,
+    leaderAddress: addressOf(1n),
+    clusterId: "c",
+    membership: MEMBERSHIP,
+    on: () => () => {},
+    readIndex: async () => 9n,
     initialize: (...given) => did(MEMBERSHIP, "initialize", ...given),
     addLearner: (...given) => did(MEMBERSHIP, "addLearner", ...given),
     promote: (...given) => did(MEMBERSHIP, "promote", ...given),
@@ -139,8 +145,11 @@ function groupOf(answering: (address: string) => Answering | undefined = () => u
 
 const newContext = () =>
   createHandlerContext({
-    ...{ service: RaftAdminService, method: RaftAdminService.method.addLearner, protocolName: "connect" },
-    ...{ requestMethod: "POST", url: "http://localhost/" },
+    service: RaftAdminService,
+    method: RaftAdminService.method.addLearner,
+    protocolName: "connect",
+    requestMethod: "POST",
+    url: "http://localhost/",
   });
 
 const everybody = (address: string): Answering => ({ id: BigInt(address.slice(1, -2)), commandFormat: 3 });

@@ -129,7 +129,9 @@ test("converts back to a RaftNodeError that says whether the write may be applie
       const given = new ConnectError("in words", code, undefined, [{ desc: ErrorDetailSchema, value }]);
       const told = fromConnectError(given);
       expect(told, reason).toMatchObject({
-        ...{ name: "RaftNodeError", message: "in words", leaderHint: leaderId || undefined },
+        name: "RaftNodeError",
+        message: "in words",
+        leaderHint: leaderId || undefined,
         mayBeApplied: outcome === UNKNOWN || outcome === APPLIED,
         ...(codes.has(reason) && { code: codes.get(reason) }),
       });

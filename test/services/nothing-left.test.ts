@@ -62,8 +62,12 @@ function setUp() {
   const controller = new AbortController();
   const newContext = (requestSignal?: AbortSignal) =>
     createHandlerContext({
-      ...{ service: KvService, method: KvService.method.set, protocolName: "connect", requestMethod: "POST" },
-      ...{ url: "http://localhost/", ...(requestSignal && { requestSignal }) },
+      service: KvService,
+      method: KvService.method.set,
+      protocolName: "connect",
+      requestMethod: "POST",
+      url: "http://localhost/",
+      ...(requestSignal && { requestSignal }),
     });
   let answer: (text: string) => void = () => {};
   const write = (context: HandlerContext) =>
@@ -80,7 +84,12 @@ function setUp() {
       })
       .catch((error: unknown) => errorDetail(error)?.reason);
   return {
-    ...{ clock, calls, lead, listeners, newContext, write },
+    clock,
+    calls,
+    lead,
+    listeners,
+    newContext,
+    write,
     context: newContext(controller.signal),
     giveUp: () => controller.abort(new ConnectError("gone", Code.Canceled)),
     answer: (text: string) => answer(text),

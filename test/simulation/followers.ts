@@ -68,8 +68,13 @@ export class Follower {
     if (signal.aborted) return;
     this.copy.requireNothingLost(machine.revision, `node ${node.id}`);
     const changes = watchChanges({
-      ...{ history: machine.history, span: keySpan(ALL.range), fromRevision, previousValues: true },
-      ...{ progressIntervalMs: PROGRESS_MS, clock, signal },
+      history: machine.history,
+      span: keySpan(ALL.range),
+      fromRevision,
+      previousValues: true,
+      progressIntervalMs: PROGRESS_MS,
+      clock,
+      signal,
       requireServing: () => {
         if (!node.isMember) throw new ServiceError("notMember", `node ${node.id} is no member`);
       },

@@ -284,7 +284,10 @@ export class Group {
       id,
       machine(id),
       {
-        ...{ scheduler, trace, swarm, violated },
+        scheduler,
+        trace,
+        swarm,
+        violated,
         group: this.number,
         random: this.random,
         wiring: this.#wiring,

@@ -381,7 +381,8 @@ export class Host implements Tenant {
     };
     const machine = await KvStateMachine.open({
       dir: `${this.#dir}/kv`,
-      ...{ flushDelayMs: 0, flushBytes: 1_000 },
+      flushDelayMs: 0,
+      flushBytes: 1_000,
       history: { maxRevisions: swarm.keptRevisions },
     });
     const node = await RaftNode.start({

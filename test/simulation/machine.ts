@@ -99,7 +99,12 @@ export class Machine {
     this.#clock = new ProcessClock(scheduler, this.#process, random.between(0, 10_000));
     this.#clock.setRate(this.#clockRate);
     this.#liveness = new MachineLiveness({
-      ...{ id: this.id, run: this.#runs, process: this.#process, clock: this.#clock, network, lostAfterMs },
+      id: this.id,
+      run: this.#runs,
+      process: this.#process,
+      clock: this.#clock,
+      network,
+      lostAfterMs,
       others: () =>
         [...this.machines.values()].flatMap((machine) => (machine === this ? [] : (machine.#liveness ?? []))),
     });

@@ -226,7 +226,11 @@ const DIRECTED_THEMES = {
   "leaders with bad disks": {
     faults: ["hangingDisk", "fullDisk"],
     needs: {
-      ...{ voters: 3, priorities: false, limits: {}, calmMs: 1_000, safetyMs: 10_000 },
+      voters: 3,
+      priorities: false,
+      limits: {},
+      calmMs: 1_000,
+      safetyMs: 10_000,
       failsLeadersDisk: true,
     },
   },

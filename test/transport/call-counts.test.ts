@@ -35,10 +35,15 @@ test("every call to a peer is counted once, and its time only where its answer c
   const between = (above: number, most: number) => measured.filter((ms) => ms > above && ms <= most).length;
   const bounds = [-1, ...ROUND_TRIP_BOUNDS_MS, Number.POSITIVE_INFINITY];
   expect(metrics.view()).toEqual({
-    ...{ calls: calls.length, inFlight: 0, messages: 0, bytes: 0 },
+    calls: calls.length,
+    inFlight: 0,
+    messages: 0,
+    bytes: 0,
     failures: { busy: times.length, deadline: times.length },
     duration: {
-      ...{ boundsMs: ROUND_TRIP_BOUNDS_MS, count: measured.length, maxMs: Math.max(...measured) },
+      boundsMs: ROUND_TRIP_BOUNDS_MS,
+      count: measured.length,
+      maxMs: Math.max(...measured),
       counts: bounds.slice(1).map((most, nth) => between(bounds[nth] ?? 0, most)),
       sumMs: measured.reduce((sum, ms) => sum + ms, 0),
     },
@@ -79,7 +84,8 @@ test("calls of each peer are counted by themselves, and of 256 at most", () => {
     const ids = [1n, 2n, 3n, 4n].filter((id) => steps.some(({ from }) => from === id));
     expect(metrics.view().received).toEqual(
       ids.map((id) => ({
-        ...{ from: id, sendRaftMessage: viewOf(id, "sendRaftMessage") },
+        from: id,
+        sendRaftMessage: viewOf(id, "sendRaftMessage"),
         installSnapshot: viewOf(id, "installSnapshot"),
       })),
     );

@@ -89,7 +89,10 @@ it("every group hears its own messages, whoever else closes meanwhile, and leave
       if (does === "pause") await turn();
       if (closing.has(id)) continue;
       const group = open.get(id) ?? {
-        ...{ from: one.group(id, addresses), to: two.group(id), said: [], snapshots: 0 },
+        from: one.group(id, addresses),
+        to: two.group(id),
+        said: [],
+        snapshots: 0,
       };
       open.set(id, group);
       // Slower than messages, so that others come and go meanwhile.

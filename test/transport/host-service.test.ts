@@ -54,7 +54,10 @@ function open(options: Partial<HostServiceOptions> = {}) {
   const [received, logger, opened] = [new ReceivedMetrics(), new RecordingLogger(), [] as string[]];
   const client = clientOf(
     hostRoutes({
-      ...{ ...NODE, clock: new ManualClock(), logger, received },
+      ...NODE,
+      clock: new ManualClock(),
+      logger,
+      received,
       groups: { find: (id) => groups[Number(id)] },
       onUnknownGroup: (id, from) => void opened.push(`${id} for ${from}`),
       ...options,
@@ -102,7 +105,9 @@ describe("an envelope", () => {
     expect(groups.map(({ inbox }) => inbox.batches)).toEqual([[], [], [], [], [2]]);
     expect(opened).toEqual(["8 for 1"]);
     expect(counted()?.sendRaftMessage).toEqual({
-      ...{ calls: 1, inFlight: 0, messages: 2 },
+      calls: 1,
+      inFlight: 0,
+      messages: 2,
       bytes: Buffer.concat([...message, ...others.flatMap((part) => part.message)]).length,
       refusals: { PermissionDenied: 2, ResourceExhausted: 1, InvalidArgument: 2, NotFound: 1 },
     });
@@ -130,13 +135,11 @@ describe("an envelope", () => {
     const message = encodeMessages(messages);
     expect(await answerOf(client.sendRaftMessage({ message }, { headers }))).toBe(code);
     expect(counted()?.sendRaftMessage).toEqual({
-      ...{
-        calls: 1,
-        inFlight: 0,
-        messages: 0,
-        bytes: Buffer.concat(message).length,
-        refusals: { [code]: 1 },
-      },
+      calls: 1,
+      inFlight: 0,
+      messages: 0,
+      bytes: Buffer.concat(message).length,
+      refusals: { [code]: 1 },
     });
   });
 
@@ -230,7 +233,8 @@ describe("a snapshot", () => {
     const fields = { peer: "1", snapshot: "s-1", sizeBytes: 10 };
     expect(logger.lines).toEqual([
       {
-        ...{ level: "warn", message: expect.stringContaining("interrupted") },
+        level: "warn",
+        message: expect.stringContaining("interrupted"),
         fields: { ...fields, group: "1", receivedBytes: 4, error: "the stream ended at 4 of 10 bytes" },
       },
       { level: "info", message: "received a snapshot", fields: { ...fields, group: "2" } },

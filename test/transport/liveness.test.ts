@@ -442,9 +442,16 @@ describe("a thousand groups", () => {
 
 describe("whatever happens between two processes and this one", () => {
   const outcomes: Readonly<Record<FailureClass, "answered" | "refused" | undefined>> = {
-    ...{ busy: "answered", tooLarge: "answered", rejected: "answered", refused: "refused" },
-    ...{ closing: undefined, killed: undefined, reset: undefined, frozen: undefined },
-    ...{ deadline: undefined, stopped: undefined },
+    busy: "answered",
+    tooLarge: "answered",
+    rejected: "answered",
+    refused: "refused",
+    closing: undefined,
+    killed: undefined,
+    reset: undefined,
+    frozen: undefined,
+    deadline: undefined,
+    stopped: undefined,
   };
   const failures = Object.keys(outcomes).filter((name): name is FailureClass => name in outcomes);
   const id = fc.constantFrom(2n, 3n);
@@ -484,7 +491,9 @@ describe("whatever happens between two processes and this one", () => {
       const sent = new Set<NodeId>();
       let members: readonly NodeId[] = [2n, 3n];
       const liveness = new ProcessLiveness({
-        ...{ clock, electionTimeoutMs: 1_000, peers: () => members },
+        clock,
+        electionTimeoutMs: 1_000,
+        peers: () => members,
         sendHeartbeat: (to) => {
           expect(underWay.has(to), "one has no answer yet").toBe(false);
           underWay.add(to);

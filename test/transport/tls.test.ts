@@ -83,8 +83,12 @@ describe("mutual TLS", () => {
   it("ends a connection whose client asks for new keys, which costs a server more than a client", async () => {
     const two = await start({ id: 2n, identity: () => authority.issue("node-2") });
     const client = connectTls({
-      ...{ host: "127.0.0.1", port: two.listener.address.port, ALPNProtocols: ["h2"] },
-      ...{ ...authority.issue("node-1"), checkServerIdentity: () => undefined, maxVersion: "TLSv1.2" },
+      host: "127.0.0.1",
+      port: two.listener.address.port,
+      ALPNProtocols: ["h2"],
+      ...authority.issue("node-1"),
+      checkServerIdentity: () => undefined,
+      maxVersion: "TLSv1.2",
     });
     await once(client, "secureConnect");
     const closed = new Promise((resolve) => client.once("close", resolve));

@@ -27,7 +27,12 @@ export function groupContext<M extends StateMachine>(
   const ownAt = (address: string) => clientsAddressAt(address, host.options);
   const clientsAddresses = new ClientsAddresses({ node, ownAt, dialer, clock });
   return {
-    ...{ node, stateMachine, calls, formats, logger, tokens: () => access.tokens },
+    node,
+    stateMachine,
+    calls,
+    formats,
+    logger,
+    tokens: () => access.tokens,
     clientsAddresses: () => clientsAddresses.list(),
     reauthorize: (context, request) => access.reauthorize(context, request),
     identify: (context) => access.identify(context),

@@ -40,7 +40,12 @@ export function mountServices<M extends StateMachine>(
   const mounts: ((router: ConnectRouter) => void)[] = [
     adminRoutes({ ...membershipOptions(id, host, context), node, logLevel: host.options.logLevel }),
     metricsRoutes({
-      ...{ node, calls, version, clock, incarnation, dialer },
+      node,
+      calls,
+      version,
+      clock,
+      incarnation,
+      dialer,
       commandFormat: commandFormats?.newest,
       stateOrigin: () => stateMachine.origin,
       clientsAddressAt: (address) => clientsAddressAt(address, host.options),

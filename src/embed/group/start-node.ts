@@ -36,7 +36,13 @@ export async function startNode<M extends StateMachine>(
   let inbox: PeerInbox | undefined;
   let calls: LeaderCalls | undefined;
   const node: RaftNode = await RaftNode.start({
-    ...{ id: nodeId, clusterId, log, snapshots, stateMachine, clock: host.groupClock, logger },
+    id: nodeId,
+    clusterId,
+    log,
+    snapshots,
+    stateMachine,
+    clock: host.groupClock,
+    logger,
     transport: (given) => {
       inbox = given;
       return network.transport.group(id, given, snapshots);

@@ -44,7 +44,12 @@ export async function openNetwork({
   cleanup.add(() => identities.close());
   const received = new ReceivedMetrics();
   const transport = createHostTransport({
-    ...{ ...common, id, clusterId, limits, electionTimeoutMs, received },
+    ...common,
+    id,
+    clusterId,
+    limits,
+    electionTimeoutMs,
+    received,
     identityHeader: () => identities.identityHeader(),
     advertisedAddress: advertisedAddress(options),
   });

@@ -117,7 +117,11 @@ export async function prepareProcess<T>(
     const hasGroup0 = folder.logs.groupIds.includes(0n);
     const connections = await openConnections(common, { certificates, access: callers.access, hasGroup0 });
     return await start({
-      ...{ ...common, certificates, ...callers, ...folder, ...connections },
+      ...common,
+      certificates,
+      ...callers,
+      ...folder,
+      ...connections,
       ...watchProcess(common),
       groupClock: withSharedIntervals(common.clock),
       groupLoggers: new GroupLoggers(logger, common.clock),
@@ -152,7 +156,11 @@ async function loadAccess(
   let rules: StoreRules | undefined;
   let catchUp: () => Promise<unknown> = async () => {};
   const access = await NodeAccess.load({
-    ...{ ...options, addresses: addressesOf(options), hasPeers, clock, logger },
+    ...options,
+    addresses: addressesOf(options),
+    hasPeers,
+    clock,
+    logger,
     rules: () => rules,
     catchUp: () => catchUp(),
   });
@@ -187,7 +195,11 @@ async function openFolder({
   });
   const logs = await GroupLogs.open({
     ...log,
-    ...{ dir: logFolder(dataDir), clusterId, nodeId: id, logger, onFatal: fail },
+    dir: logFolder(dataDir),
+    clusterId,
+    nodeId: id,
+    logger,
+    onFatal: fail,
   });
   cleanup.add(() => logs.close());
   const { reserveBytes, minFreeBytes = DEFAULT_SPACE_LIMITS.minFreeBytes } = log?.space ?? {};

@@ -79,13 +79,23 @@ export function routesWithoutGroup(host: HostProcess): Routes {
   return (router) => {
     router.service(RaftMetricsService, {
       metrics: () => processMetrics(host),
-      ...{ cluster: refuse, leader: refuse, members: refuse, watchMetrics: refuse },
+      cluster: refuse,
+      leader: refuse,
+      members: refuse,
+      watchMetrics: refuse,
     });
     router.service(RaftAdminService, {
       logLevel: ({ level }) => answered(() => changeLogLevel(host.options.logLevel, level)),
-      ...{ addLearner: refuse, promoteLearner: refuse, removeNode: refuse, updateAddress: refuse },
-      ...{ changeMembership: refuse, initialize: refuse, transferLeader: refuse },
-      ...{ takeSnapshot: refuse, downloadSnapshot: refuse, compact: refuse },
+      addLearner: refuse,
+      promoteLearner: refuse,
+      removeNode: refuse,
+      updateAddress: refuse,
+      changeMembership: refuse,
+      initialize: refuse,
+      transferLeader: refuse,
+      takeSnapshot: refuse,
+      downloadSnapshot: refuse,
+      compact: refuse,
     });
     router.rpc(AccessService.method.whoAmI, (_, context) =>
       answered(() => callerView(host.access.identify(context))),

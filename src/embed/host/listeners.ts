@@ -62,7 +62,9 @@ export async function openListeners(
     options.listen && (await listenHttp2({ ...options.listen, ...common, tls, routes, routesOfGroup }));
   if (main !== undefined) listeners.push(main);
   const forClients = {
-    ...{ ...common, routes: clientRoutes, routesOfGroup: clientRoutesOfGroup },
+    ...common,
+    routes: clientRoutes,
+    routesOfGroup: clientRoutesOfGroup,
     gateway,
   };
   const forBrowsers =

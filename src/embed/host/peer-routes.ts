@@ -18,7 +18,11 @@ export function peerRoutes(host: HostProcess, onUnknownGroup?: OpenUnknownGroup)
   const { received, transport } = network;
   return hostRoutes({
     ...senderChecks(host),
-    ...{ clock, logger, received, groups: transport.groups, onUnknownGroup },
+    clock,
+    logger,
+    received,
+    groups: transport.groups,
+    onUnknownGroup,
     limits: host.options.transportLimits,
   });
 }
@@ -30,7 +34,9 @@ export function memberRoutes<M extends StateMachine>(
 ): Routes {
   return groupRoutes({
     ...senderChecks(host),
-    ...{ inbox, received: host.network.received, limits: host.options.transportLimits },
+    inbox,
+    received: host.network.received,
+    limits: host.options.transportLimits,
     takeCommand: (request, context) => stateCalls.take(request, context),
     proposeConfChange: async (change, signal) => {
       try {

@@ -39,7 +39,9 @@ export class Requests {
     });
     this.confChanges = new ConfChanges(context);
     this.reads = new Reads(context, {
-      ...{ ...state, leaseMs, randomInt },
+      ...state,
+      leaseMs,
+      randomInt,
       maxPending: limits.maxPendingReads,
       retryMs: electionTimeoutMs,
     });

@@ -28,8 +28,11 @@ export function etcdCluster(parts: EtcdParts): ServiceImpl<typeof Cluster> {
       // etcd names no revision here.
       header: etcdHeader(parts, 0n),
       members: membership.members.map(({ id, address, learner }) => ({
-        ...{ ID: id, name: `node-${id}`, isLearner: learner },
-        ...{ peerURLs: urls(address), clientURLs: urls(clientsAt.get(address) ?? address) },
+        ID: id,
+        name: `node-${id}`,
+        isLearner: learner,
+        peerURLs: urls(address),
+        clientURLs: urls(clientsAt.get(address) ?? address),
       })),
     };
   };

@@ -43,7 +43,10 @@ export function nodesOf(stage: Stage): readonly SeenNode[] {
     .map(({ node: { raft } }) => {
       const { id, term, role, log } = raft;
       return {
-        ...{ id, term, isLeader: role.kind === "leader", committed: log.committed },
+        id,
+        term,
+        isLeader: role.kind === "leader",
+        committed: log.committed,
         last: { index: log.lastIndex(), term: log.lastTerm() },
         firstIndex: log.firstIndex(),
         entries: () => entriesOf(raft),

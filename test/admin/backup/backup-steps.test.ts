@@ -393,7 +393,10 @@ describe("a node that is restored", () => {
     expect(Buffer.from(await reader.read(0, reader.sizeBytes))).toEqual(await snapshotBytes(store));
     await reader.close();
     const state = {
-      ...{ raft: storage.initialState(), membership, first: storage.firstIndex(), last: storage.lastIndex() },
+      raft: storage.initialState(),
+      membership,
+      first: storage.firstIndex(),
+      last: storage.lastIndex(),
       snapshot: latest?.metadata,
       store: [store.appliedIndex, store.recordCount],
       revision: store.revision,
@@ -429,11 +432,9 @@ describe("a node that is restored", () => {
         confState: { voters: [1n, 2n] },
         addresses: [...members].map(([id, address]) => ({ id, address })),
       },
-      ...{
-        first: INDEX + 1n,
-        last: INDEX,
-        snapshot: { index: INDEX, term: TERM, confState: { voters: [1n, 2n] } },
-      },
+      first: INDEX + 1n,
+      last: INDEX,
+      snapshot: { index: INDEX, term: TERM, confState: { voters: [1n, 2n] } },
       store: [INDEX, BigInt(KEYS)],
     });
     // Clients of the old cluster may know revisions that came after the backup.

@@ -78,7 +78,12 @@ test("snapshot status tells what a file is said to be, and only verify reads all
   ]);
   const contents = { file, revision: "5", keys: "5", sessions: "0" };
   expect(JSON.parse((await told("status", "--json")).join())).toEqual({
-    ...{ ...contents, clusterId: "old", index: "10", term: "3", sizeBytes: `${sizeBytes}`, checksum: hex },
+    ...contents,
+    clusterId: "old",
+    index: "10",
+    term: "3",
+    sizeBytes: `${sizeBytes}`,
+    checksum: hex,
     members: members.map((member) => ({ ...member, id: `${member.id}` })),
   });
   expect(JSON.parse((await told("verify", "--json")).join())).toEqual({ ...contents, sound: true });
@@ -86,7 +91,9 @@ test("snapshot status tells what a file is said to be, and only verify reads all
   const { file: damaged } = await newBackup({ index: INDEX + 1n });
   expect((await runInProcess("snapshot", "status", damaged)).status).toBe(0);
   expect(await runInProcess("snapshot", "verify", damaged)).toMatchObject({
-    ...{ status: 1, lines: [], notes: expect.stringMatching(/^error: .*damaged/) },
+    status: 1,
+    lines: [],
+    notes: expect.stringMatching(/^error: .*damaged/),
   });
 });
 

@@ -53,7 +53,9 @@ const stopWhenReady = (event: string) => {
 
 test("all nodes stop when it is told to", async () => {
   expect(await run({}, stopWhenReady)).toEqual({
-    ...{ status: ExitStatus.ok, events: ["nodes", "ready", "stopping", "stopped"], notes: "" },
+    status: ExitStatus.ok,
+    events: ["nodes", "ready", "stopping", "stopped"],
+    notes: "",
     endings: [0, 0, 0],
   });
 });

@@ -46,7 +46,8 @@ test("where none can be had, that is said at once, and not put down to another p
   standInForPorts(() => "EACCES");
   await expect(findFreePorts("h", 1)).rejects.toThrow(/^cannot listen on h:\d+: EACCES/);
   await expect(refuseUsedPorts([{ id: 1, listen: "h:80", http: "h:81" }])).rejects.toMatchObject({
-    ...{ exitStatus: 1, reason: "portInUse" },
+    exitStatus: 1,
+    reason: "portInUse",
     message: expect.stringContaining("Cannot listen on h:80 (EACCES)"),
   });
 });

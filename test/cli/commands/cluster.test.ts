@@ -125,7 +125,8 @@ test("a signal while the nodes start stops them in order", async () => {
   });
   callInMemory(() => undefined);
   expect(await runInProcess(...clusterIn(newFolder()), "--json")).toEqual({
-    ...{ status: ExitStatus.ok, notes: "" },
+    status: ExitStatus.ok,
+    notes: "",
     lines: ['{"event":"stopping"}', '{"event":"stopped"}'],
   });
 });

@@ -121,7 +121,8 @@ test.each([
 test("--wait-ms is how long a lock is waited for, and the place in its queue is given up then", async () => {
   const { steps } = surround([{ key: "jobs/a-note", leaseId: 0n }, HOLDER]);
   expect(await lock("--wait-ms", "600")).toEqual({
-    ...{ status: ExitStatus.refused, lines: [] },
+    status: ExitStatus.refused,
+    lines: [],
     notes: `${WAITING}\njobs: not locked: another client holds it`,
   });
   expect(performance.now()).toSatisfy((ms: number) => ms >= 600 && ms < 900);
@@ -141,7 +142,8 @@ test("the holder of a lock whose name begins alike is not blamed for a slow clus
 test.each([[[]], [["--wait-ms", "60000"]]])("a signal ends the waiting, and is told: %j", async (options) => {
   const { steps } = surround([HOLDER], () => void process.emit("SIGHUP", "SIGHUP"));
   expect(await lock(...options)).toEqual({
-    ...{ status: 128 + 1, lines: [] },
+    status: 128 + 1,
+    lines: [],
     notes: `${WAITING}\njobs: not locked: given up`,
   });
   expect(steps).toEqual(["released"]);
@@ -202,7 +204,8 @@ test("--wait-ms does not end a command that runs: a first signal asks it to end,
     return child;
   });
   expect(await lock("--wait-ms", "500")).toEqual({
-    ...{ status: 128 + 9, lines: [] },
+    status: 128 + 9,
+    lines: [],
     notes: expect.stringMatching(/^jobs: locked .*\nwork cannot be signalled to end: EPERM/),
   });
   expect(sent).toEqual(["SIGTERM after 1 s", "SIGKILL after 2 s"]);

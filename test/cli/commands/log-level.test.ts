@@ -25,7 +25,9 @@ test("the level is shown without being changed, and changed until it is taken ba
   ] as const) {
     const ran = await runInProcess("log-level", folder, ...words);
     expect({ ...ran, requested: await requestedLogLevel(folder) }, words.join(" ")).toMatchObject({
-      ...{ status, lines, requested },
+      status,
+      lines,
+      requested,
     });
   }
 });
@@ -37,7 +39,8 @@ test.each([
   const folder = temporaryFolder(onTestFinished);
   for (const words of [[], ["debug"]]) {
     expect(await runInProcess("log-level", join(folder, name), ...words)).toEqual({
-      ...{ status: ExitStatus.failed, lines: [] },
+      status: ExitStatus.failed,
+      lines: [],
       notes: expect.stringMatching(message),
     });
   }

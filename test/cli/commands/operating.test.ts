@@ -39,7 +39,8 @@ test("leader balance has each figure of a node in its column, and behind them wh
     ),
   );
   expect(await run("leader balance")).toEqual({
-    ...{ status: ExitStatus.failed, notes: "" },
+    status: ExitStatus.failed,
+    notes: "",
     lines: [
       "endpoint  id  transferred  not ready",
       "h:1        7           21          3",

@@ -124,6 +124,8 @@ test.each([
   const output = { line: () => {}, bytes: () => {}, note: () => {}, drained };
   const ended = await inTime(runProgram(["status", "--watch", "-e", "h:1"], output));
   expect({ ended, watches: watchedAtMs.length, listeners: process.listenerCount("SIGHUP") }).toEqual({
-    ...{ ended: expected, watches: 1, listeners },
+    ended: expected,
+    watches: 1,
+    listeners,
   });
 });

@@ -78,7 +78,8 @@ test("nothing is written where there are two values, or the file cannot be read"
     [["--file", `${file}.missing`], "the file of --file cannot be read: ENOENT"],
   ] as const) {
     expect(await put(...args)).toEqual({
-      ...{ status: ExitStatus.usage, lines: [] },
+      status: ExitStatus.usage,
+      lines: [],
       notes: expect.stringContaining(message),
     });
   }

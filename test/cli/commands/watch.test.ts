@@ -70,7 +70,8 @@ test.each([
     throw toConnectError(refusal, "read", nobody);
   });
   expect(await watch()).toEqual({
-    ...{ status, lines: [] },
+    status,
+    lines: [],
     notes: expect.stringMatching(/^error: .*you may not$/),
   });
 });

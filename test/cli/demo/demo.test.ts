@@ -42,7 +42,9 @@ async function run({ firstLeader = 2, count = RECORDS, signal, ...troubles }: Ci
     (dialer) => !close.mock.contexts.includes(dialer),
   );
   expect({ running, clients: open.length, hasFolder: existsSync(folderOf(nodes)) }).toEqual({
-    ...{ running: [], clients: 0, hasFolder: false },
+    running: [],
+    clients: 0,
+    hasFolder: false,
   });
   return { outcome, story, nodes };
 }
@@ -79,12 +81,10 @@ test("each step is taken when the one before has come about", async () => {
     ),
   ]);
   expect(outcome).toEqual({
-    ...{
-      records: RECORDS,
-      acknowledged: RECORDS,
-      lost: 0,
-      failoverMs: expect.toSatisfy((ms) => ms >= STEP_MS && ms < 2 * STEP_MS),
-    },
+    records: RECORDS,
+    acknowledged: RECORDS,
+    lost: 0,
+    failoverMs: expect.toSatisfy((ms) => ms >= STEP_MS && ms < 2 * STEP_MS),
     seconds: expect.closeTo(performance.now() / 1_000, 0),
   });
 

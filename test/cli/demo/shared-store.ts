@@ -149,13 +149,12 @@ export class SharedStore {
           // Node 3 led long ago, and believes that it still does as soon as another one does.
           const isDeposed = node.id === 3 && !leads && this.#leader() !== undefined;
           return {
-            ...{
-              id: BigInt(node.id),
-              applied,
-              commit: BigInt(this.#log.length),
-              membership: this.#membership(),
-            },
-            ...{ term: isDeposed ? 1n : this.#term, role: leads || isDeposed ? Role.LEADER : Role.FOLLOWER },
+            id: BigInt(node.id),
+            applied,
+            commit: BigInt(this.#log.length),
+            membership: this.#membership(),
+            term: isDeposed ? 1n : this.#term,
+            role: leads || isDeposed ? Role.LEADER : Role.FOLLOWER,
           };
         },
       });

@@ -325,7 +325,9 @@ test("a log that cannot be opened hides nothing else, and what is wrong is told 
       advice: expect.stringMatching(/^name the data folder/),
     },
     {
-      ...{ severity: "problem", check: "snapshot", says: `${snapshot}: the body's checksum does not match` },
+      severity: "problem",
+      check: "snapshot",
+      says: `${snapshot}: the body's checksum does not match`,
       advice: "delete this file: a snapshot that is needed is made or received anew",
     },
     { severity: "ok", check: "state", says: expect.stringMatching(/^5 keys/) },

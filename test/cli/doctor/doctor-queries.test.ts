@@ -123,7 +123,9 @@ test("nodes that all refuse have answered, and each refusal is told once; if one
   const refused = { endpoint: "h:1", why: "who are you?", reason: "unauthenticated" };
   const denied = { endpoint: "h:2", why: "not you", reason: "permissionDenied" };
   expect(noAnswer([refused, refused, denied], TWO_NODES)).toMatchObject({
-    ...{ exitStatus: 1, reason: "unauthenticated", message: "who are you?\nnot you" },
+    exitStatus: 1,
+    reason: "unauthenticated",
+    message: "who are you?\nnot you",
   });
   expect(noAnswer([refused, { endpoint: "h:2", why: "it is away" }], TWO_NODES)).toMatchObject({
     exitStatus: 4,

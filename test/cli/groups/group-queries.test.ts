@@ -22,7 +22,9 @@ afterEach(() => {
 type Host = Partial<ServiceImpl<typeof RaftHostService>>;
 
 const processOf = (id: bigint, led = 1) => ({
-  ...{ id, address: `h:${id}`, metrics: { id, clusterId: "broker", version: "1.0.0" } },
+  id,
+  address: `h:${id}`,
+  metrics: { id, clusterId: "broker", version: "1.0.0" },
   groups: { running: 3, led },
 });
 const ALL = [1n, 2n, 3n].map((id) => processOf(id));
@@ -311,7 +313,9 @@ describe("what is put together of several processes", () => {
     };
     hosts({ "h:1": { groups } });
     await expect(queryHost(optionsFor("h:1"), "all")).rejects.toMatchObject({
-      ...{ exitStatus: 4, reason: "unreachable", message: expect.stringContaining("shutting down") },
+      exitStatus: 4,
+      reason: "unreachable",
+      message: expect.stringContaining("shutting down"),
     });
   });
 });
@@ -355,7 +359,8 @@ test("who has a single group is told how its leader is chosen, in place of sprea
   callInMemory((endpoint) => (endpoint === "h:1" ? node : undefined));
   expect(await jsonOf("leader", "balance", "-e", "h:2")).toMatchObject({ status: 4 });
   expect(await jsonOf("leader", "balance", "-e", "h:1,h:2")).toMatchObject({
-    ...{ status: 1, said: [] },
+    status: 1,
+    said: [],
     notes: expect.stringContaining("`placement-center leader transfer` chooses the leader"),
   });
 });

@@ -55,7 +55,10 @@ function facts({
     const counts = { running: own.length, led: own.filter(({ leaderId }) => leaderId === id).length };
     const { version = "1.0.0", clockAheadMs = 0n } = process(id);
     const metrics = create(MetricsResponseSchema, {
-      ...{ id, clusterId: "broker", version, outOfSpace: outOfSpace.includes(id) },
+      id,
+      clusterId: "broker",
+      version,
+      outOfSpace: outOfSpace.includes(id),
     });
     return create(ProcessReportSchema, { ...common, metrics, groups: counts, clockAheadMs });
   });
@@ -172,7 +175,9 @@ describe("of many groups, doctor says", () => {
       "which voters have not applied what is committed, a learner aside",
       {
         member: (id, node) => ({
-          ...{ term: 4n, commit: node === 3n ? 100n : 5_000n, applied: 4_000n },
+          term: 4n,
+          commit: node === 3n ? 100n : 5_000n,
+          applied: 4_000n,
           ...(id < 3n && node === 3n && { applied: 10n * id }),
           ...(id === 3n && { voters: [1n, 2n], learners: [3n], applied: node === 3n ? 10n : 5_000n }),
         }),
@@ -270,7 +275,9 @@ describe("of many groups, doctor says", () => {
       "nothing of a voter that is a moment behind",
       {
         member: (_, node) => ({
-          ...{ term: 4n, commit: 5_000n, applied: node === 3n ? 4_000n : 5_000n },
+          term: 4n,
+          commit: 5_000n,
+          applied: node === 3n ? 4_000n : 5_000n,
         }),
       },
       [],
@@ -345,7 +352,10 @@ test("endpoints of two clusters are told as such, and nothing else, also where t
 test("two processes that run as one node are told, whoever has noticed it", () => {
   const { processes, groups } = facts({});
   const metrics = create(MetricsResponseSchema, {
-    ...{ id: 1n, clusterId: "broker", version: "1.0.0", duplicateNodes: [2n] },
+    id: 1n,
+    clusterId: "broker",
+    version: "1.0.0",
+    duplicateNodes: [2n],
   });
   const heard = create(ProcessReportSchema, { id: 1n, address: "h:1", metrics });
   expect(complaints({ processes: [heard, ...processes.slice(1)], groups })).toEqual([
@@ -382,8 +392,16 @@ describe("of many groups, status shows", () => {
     const given = { processes: [process], groups: [] };
     const [names = [], cells = []] = hostTable(given).map((line) => line.trim().split(/ {2,}/));
     expect(Object.fromEntries(names.map((name, at) => [name, cells[at]]))).toEqual({
-      ...{ endpoint: "h:1", id: "1", running: "11", led: "12", asleep: "13", "without leader": "14" },
-      ...{ opening: "15", failed: "16", removed: "17", version: "1.0.0" },
+      endpoint: "h:1",
+      id: "1",
+      running: "11",
+      led: "12",
+      asleep: "13",
+      "without leader": "14",
+      opening: "15",
+      failed: "16",
+      removed: "17",
+      version: "1.0.0",
     });
     expect(hostJson(given).map((line): unknown => JSON.parse(line))).toEqual([
       { endpoint: "h:1", id: "1", ...metrics, groups: sums },
@@ -399,9 +417,13 @@ describe("of many groups, status shows", () => {
 
   test("groups as alike only where the same has happened on the same nodes, and each is counted once", () => {
     const troubles: Readonly<Record<string, Said>> = {
-      ...{ "1 on 1": failed("groups/1/state: torn"), "1 on 2": opening },
-      ...{ "2 on 1": failed("groups/2/state: torn"), "2 on 2": opening },
-      ...{ "3 on 2": opening, "4 on 3": opening, "5 on 3": { state: GroupState.REMOVED } },
+      "1 on 1": failed("groups/1/state: torn"),
+      "1 on 2": opening,
+      "2 on 1": failed("groups/2/state: torn"),
+      "2 on 2": opening,
+      "3 on 2": opening,
+      "4 on 3": opening,
+      "5 on 3": { state: GroupState.REMOVED },
     };
     const given = unhealthy(facts({ groups: 6, member: (id, node) => troubles[`${id} on ${node}`] ?? {} }));
     expect(hostTable(given).slice(4)).toEqual([

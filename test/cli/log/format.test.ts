@@ -21,21 +21,28 @@ import { openLog, temporaryFolder } from "../../storage/support.js";
 
 /** No two figures are alike. */
 const SOUND: LogRecords = {
-  ...{ formatVersion: 1n, identity: { nodeId: 2n, clusterId: "c" } },
-  ...{
-    boundary: { index: 30n, term: 6n },
-    firstIndex: 31n,
-    lastIndex: 40n,
-    hardState: newHardState(7n, 3n, 35n),
-  },
+  formatVersion: 1n,
+  identity: { nodeId: 2n, clusterId: "c" },
+  boundary: { index: 30n, term: 6n },
+  firstIndex: 31n,
+  lastIndex: 40n,
+  hardState: newHardState(7n, 3n, 35n),
   membership: create(MembershipRecordSchema, {
-    ...{ index: 25n, confState: { voters: [2n], learners: [4n] }, addresses: [{ id: 2n, address: "h:2" }] },
+    index: 25n,
+    confState: { voters: [2n], learners: [4n] },
+    addresses: [{ id: 2n, address: "h:2" }],
   }),
   snapshot: create(SnapshotSchema, { metadata: { index: 20n, term: 5n } }),
 };
 const DAMAGED: LogRecords = {
-  ...{ formatVersion: undefined, identity: undefined, boundary: undefined, firstIndex: undefined },
-  ...{ lastIndex: undefined, hardState: undefined, membership: undefined, snapshot: undefined },
+  formatVersion: undefined,
+  identity: undefined,
+  boundary: undefined,
+  firstIndex: undefined,
+  lastIndex: undefined,
+  hardState: undefined,
+  membership: undefined,
+  snapshot: undefined,
 };
 const TORN: LogProblem = { place: "page 9", problem: "it is torn" };
 
@@ -68,16 +75,22 @@ describe("the head of a log", () => {
       { id: "4", address: null, role: "learner" },
     ];
     expect(JSON.parse(headerToJson(inspector))).toEqual({
-      ...{ kind: "log", file, fileBytes, inUseBy: null, clusterId: "c", nodeId: "2", formatVersion: "1" },
-      ...{
-        group: "0",
-        otherGroups: [],
-        boundary: { index: "30", term: "6" },
-        firstIndex: "31",
-        lastIndex: "40",
-      },
-      ...{ hardState: { term: "7", vote: "3", commit: "35" }, snapshot: { index: "20", term: "5" } },
-      ...{ membership: { index: "25", members }, problems: [] },
+      kind: "log",
+      file,
+      fileBytes,
+      inUseBy: null,
+      clusterId: "c",
+      nodeId: "2",
+      formatVersion: "1",
+      group: "0",
+      otherGroups: [],
+      boundary: { index: "30", term: "6" },
+      firstIndex: "31",
+      lastIndex: "40",
+      hardState: { term: "7", vote: "3", commit: "35" },
+      snapshot: { index: "20", term: "5" },
+      membership: { index: "25", members },
+      problems: [],
     });
     Object.assign(inspector, { holderPid: 77 });
     expect(JSON.parse(headerToJson(inspector))).toMatchObject({ inUseBy: 77 });
@@ -96,8 +109,16 @@ describe("the head of a log", () => {
       "",
     ]);
     expect(JSON.parse(headerToJson(inspector))).toMatchObject({
-      ...{ clusterId: null, nodeId: null, formatVersion: null, boundary: null, firstIndex: null },
-      ...{ lastIndex: null, hardState: null, snapshot: null, membership: null, problems: [TORN] },
+      clusterId: null,
+      nodeId: null,
+      formatVersion: null,
+      boundary: null,
+      firstIndex: null,
+      lastIndex: null,
+      hardState: null,
+      snapshot: null,
+      membership: null,
+      problems: [TORN],
     });
   });
 
@@ -123,8 +144,14 @@ test.each([
   const item: LogItem = { kind: "entry", entry: newNormalEntry(3n, 9n), recordBytes: 21, standing };
   expect(itemToRow(item)).toBe(`         9  term 3      normal        21 B  empty${mark}`);
   expect(JSON.parse(itemToJson(item))).toEqual({
-    ...{ kind: "entry", index: "9", term: "3", type: "normal", recordBytes: 21, dataBytes: 0 },
-    ...{ standing, summary: "empty" },
+    kind: "entry",
+    index: "9",
+    term: "3",
+    type: "normal",
+    recordBytes: 21,
+    dataBytes: 0,
+    standing,
+    summary: "empty",
   });
 });
 
@@ -134,14 +161,15 @@ test("what is damaged in the place of an entry is told in JSON, too", () => {
 
 describe("a report", () => {
   const REPORT: LogReport = {
-    ...{ pages: undefined, problems: [], problemCount: 0, otherGroups: 0 },
-    ...{
-      entries: 10,
-      committed: 6,
-      uncommitted: 4,
-      leftovers: 3,
-      byType: { normal: 7, empty: 2, membership: 1 },
-    },
+    pages: undefined,
+    problems: [],
+    problemCount: 0,
+    otherGroups: 0,
+    entries: 10,
+    committed: 6,
+    uncommitted: 4,
+    leftovers: 3,
+    byType: { normal: 7, empty: 2, membership: 1 },
     recordBytes: { total: 506, smallest: 20, largest: 90 },
     terms: [{ term: 8n, from: 31n, to: 40n }],
   };
@@ -173,7 +201,12 @@ describe("a report", () => {
     ]);
     expect(reportToText(inspector, report, "stats").slice(-3)).toEqual(problems);
     expect(JSON.parse(reportToJson(inspector, report))).toMatchObject({
-      ...{ sound: false, problemCount: 2, problems: [TORN], pages: null, nodeId: "2", entries: 10 },
+      sound: false,
+      problemCount: 2,
+      problems: [TORN],
+      pages: null,
+      nodeId: "2",
+      entries: 10,
     });
   });
 });

@@ -82,7 +82,9 @@ describe("log dump", () => {
       line: () => {
         lines += 1;
       },
-      ...{ bytes: () => {}, note: () => {}, drained: () => Promise.reject(new OutputClosed()) },
+      bytes: () => {},
+      note: () => {},
+      drained: () => Promise.reject(new OutputClosed()),
     });
     expect(status).toBe(0);
     expect(lines).toBeLessThan(1_000);

@@ -41,7 +41,13 @@ function start({ ownSession = true, hasTable = true } = {}) {
     status = ended;
   });
   return {
-    ...{ spawn, system, sent, notes, lost, first, second },
+    spawn,
+    system,
+    sent,
+    notes,
+    lost,
+    first,
+    second,
     exit: (how: number | NodeJS.Signals, ...leftBehind: readonly string[]) => {
       const [exitCode, signalCode] = typeof how === "number" ? [how, null] : [null, how];
       system.processes = [STRANGER, ...leftBehind];

@@ -119,7 +119,8 @@ describe("with a stand-in for the process", () => {
     expect(args).toEqual(["start", "--id", "1"]);
     // Without this process's own options, such as the port of its debugger.
     expect(options).toEqual({
-      ...{ stdio: ["ignore", log, log, "ipc"], execArgv: [] },
+      stdio: ["ignore", log, log, "ipc"],
+      execArgv: [],
       env: expect.objectContaining(env),
     });
   });

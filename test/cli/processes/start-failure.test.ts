@@ -49,7 +49,9 @@ test.each(["EACCES", "EPERM", "ENOTDIR", "EEXIST", "EROFS", "ENOSPC", "EMFILE"])
   "%s is put down to the data folder",
   (reason) => {
     expect(describeStartFailure(systemError(reason))).toMatchObject({
-      ...{ name: "CommandError", exitStatus: ExitStatus.failed, reason },
+      name: "CommandError",
+      exitStatus: ExitStatus.failed,
+      reason,
       message: expect.stringContaining(`the data folder cannot be used: ${reason}`),
     });
   },

@@ -27,7 +27,8 @@ export async function startStore(entries: Readonly<Record<string, string>> = {})
   const write = (key: string, text: string) => others.set({ key, value: Buffer.from(text) });
   for (const [key, text] of Object.entries(entries)) await write(key, text);
   return {
-    ...{ others, write },
+    others,
+    write,
     routes: (router) => {
       kvRoutes(parts)(router);
       router.service(AccessService, { whoAmI: () => ({ roles: ["client"] }) });

@@ -80,7 +80,10 @@ test("who has to know what is there now need not wait until it is time to try ag
   const address = `127.0.0.1:${port}`;
   await expect(exists(dialer.dial(address))).rejects.toThrow("ECONNREFUSED");
   const listener = await listenHttp2({
-    ...{ host: "127.0.0.1", port, logger: SILENT, shutdownGraceMs: 100 },
+    host: "127.0.0.1",
+    port,
+    logger: SILENT,
+    shutdownGraceMs: 100,
     routes: (router) => router.service(KvService, { exists: () => ({ exists: true }) }),
   });
   onTestFinished(() => listener.close());
@@ -92,7 +95,10 @@ test("every call shows what its node shows now, unless it brings its client's ow
   const seen: (string | null)[] = [];
   const note = ({ requestHeader }: HandlerContext) => void seen.push(requestHeader.get("authorization"));
   const listener = await listenHttp2({
-    ...{ host: "127.0.0.1", port: 0, logger: SILENT, shutdownGraceMs: 100 },
+    host: "127.0.0.1",
+    port: 0,
+    logger: SILENT,
+    shutdownGraceMs: 100,
     routes: (router) =>
       router.service(KvService, {
         exists: (_, context) => {
@@ -156,7 +162,10 @@ describe("no connection stays open", () => {
 
   async function serve() {
     const listener = await listenHttp2({
-      ...{ host: "127.0.0.1", port: 0, logger: SILENT, shutdownGraceMs: 100 },
+      host: "127.0.0.1",
+      port: 0,
+      logger: SILENT,
+      shutdownGraceMs: 100,
       routes: (router) =>
         router.service(KvService, {
           exists: () => ({ exists: true }),

@@ -137,7 +137,9 @@ test("a logger that writes JSON is told what went wrong", async () => {
   node.fail(Object.assign(new Error("the reason"), { id: 2n ** 63n }));
   const told = lines.find((line) => line.includes("the node has failed"));
   expect(JSON.parse(told ?? "{}").error).toMatchObject({
-    ...{ name: "Error", message: "the reason", id: String(2n ** 63n) },
+    name: "Error",
+    message: "the reason",
+    id: String(2n ** 63n),
     stack: expect.stringContaining(basename(import.meta.url)),
   });
   const opened = lines.find((line) => line.includes("the log is open"));
@@ -148,12 +150,19 @@ test.each(["cjs", "esm"] as const)("the package can be bundled (%s), with lmdb l
   const contents = 'import { embedRaftNode } from "raft-node"; console.log(typeof embedRaftNode);';
   const { outputFiles } = await build({
     stdin: { contents, resolveDir: PROJECT_ROOT },
-    ...{ bundle: true, platform: "node", format, external: ["lmdb"], write: false, logLevel: "silent" },
+    bundle: true,
+    platform: "node",
+    format,
+    external: ["lmdb"],
+    write: false,
+    logLevel: "silent",
   });
   const type = format === "cjs" ? "commonjs" : "module";
   const program = outputFiles[0]?.contents;
   const { stdout, stderr } = spawnSync(process.execPath, [`--input-type=${type}`], {
-    ...{ cwd: PROJECT_ROOT, input: program, encoding: "utf8" },
+    cwd: PROJECT_ROOT,
+    input: program,
+    encoding: "utf8",
   });
   expect([stdout, stderr]).toEqual(["function\n", ""]);
 });

@@ -40,7 +40,10 @@ class TestProcess {
   ): Promise<TestProcess & { host: RaftHost<TextStateMachine> }> {
     const started = new TestProcess(dataDir);
     const host = await startRaftHost({
-      ...{ dataDir, id: at.id, clusterId: "history", listen: at.address },
+      dataDir,
+      id: at.id,
+      clusterId: "history",
+      listen: at.address,
       group: () => ({
         stateMachine: () => started.#newMachine(),
         tickIntervalMs: 5,

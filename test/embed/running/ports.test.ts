@@ -42,8 +42,13 @@ test("every port lets in whom it is for, to all that is for them", async () => {
   writeFileSync(access.peerTokenFile, token.token, { mode: 0o600 });
   const anyPort = "127.0.0.1:0";
   const host = await startRaftHost({
-    ...{ id: 1, clusterId: "ports", dataDir: join(dataDir, "data"), access },
-    ...{ listen: anyPort, http: anyPort, clients: anyPort },
+    id: 1,
+    clusterId: "ports",
+    dataDir: join(dataDir, "data"),
+    access,
+    listen: anyPort,
+    http: anyPort,
+    clients: anyPort,
     transportLimits: { maxMessageBytes: 20_000, maxEnvelopeBytes: 20_000 },
     group: () => ({ stateMachine: () => new TextStateMachine() }),
   });

@@ -110,8 +110,13 @@ test("a process tells of itself the same, whichever group is asked for, and whoe
   ];
   for (const told of [own, ofGroup]) {
     expect(told).toMatchObject({
-      ...{ id: 1n, clusterId: "broker", version, incarnation: own.incarnation, duplicateNodes: [9n] },
-      ...{ outOfSpace: false, usage: { logQuotaBytes: 5_000_000_000n } },
+      id: 1n,
+      clusterId: "broker",
+      version,
+      incarnation: own.incarnation,
+      duplicateNodes: [9n],
+      outOfSpace: false,
+      usage: { logQuotaBytes: 5_000_000_000n },
     });
   }
   // Peers show by the same word which run of theirs it is.
@@ -158,7 +163,8 @@ test("who names no group is told to, whatever is asked, where there is no group 
   if (at === undefined) throw new Error("one was made");
   await start(at);
   const answers: Record<string, string> = {
-    ...{ metrics: "answered", whoAmI: "answered" },
+    metrics: "answered",
+    whoAmI: "answered",
     // It is one for all groups, and this program has not said how it is changed.
     logLevel: "unsupported",
   };

@@ -56,7 +56,10 @@ function applierOf(held?: string, given: Partial<ApplierParts> = {}) {
   const applier = new Applier(
     { clock, metrics, fail: (error) => steps.push(`fail: ${error}`) },
     {
-      ...{ node, log, stateMachine: machine, maxBatchEntries: 2 },
+      node,
+      log,
+      stateMachine: machine,
+      maxBatchEntries: 2,
       membership: () => membership,
       openBody: ({ metadata }) => step(`open body ${metadata?.index}`).then(() => body),
       restore: ({ metadata }) => step(`restore ${metadata?.index}`).then(() => membership),

@@ -40,8 +40,13 @@ test("a membership has its lists in order and the addresses of its members only,
   const membership = membershipOf(newConfState({ ...lists, autoLeave: true }), 7n, addresses);
   addresses.delete(99n);
   expect(membership).toEqual({
-    ...{ voters: [9n, 10n], votersOutgoing: [3n, 4n, 9n], learners: [5n, 20n], learnersNext: [3n, 4n] },
-    ...{ index: 7n, autoLeave: true, addresses },
+    voters: [9n, 10n],
+    votersOutgoing: [3n, 4n, 9n],
+    learners: [5n, 20n],
+    learnersNext: [3n, 4n],
+    index: 7n,
+    autoLeave: true,
+    addresses,
   });
   expect(memberIds(membership)).toEqual([3n, 4n, 5n, 9n, 10n, 20n]);
   expect(fromRecord(toRecord(membership))).toEqual(membership);

@@ -15,12 +15,24 @@ function readsOf(id = 1n) {
   const clock = new ManualClock();
   const metrics = new NodeMetrics();
   const context = {
-    ...{ clock, metrics, logger: SILENT, calls: new Calls(clock, 60_000, metrics) },
-    ...{ term: 2n, isLeader: true, leaderId: id, space: "ok" as const, wake: vi.fn(), fail: () => {} },
+    clock,
+    metrics,
+    logger: SILENT,
+    calls: new Calls(clock, 60_000, metrics),
+    term: 2n,
+    isLeader: true,
+    leaderId: id,
+    space: "ok" as const,
+    wake: vi.fn(),
+    fail: () => {},
   };
   const state = { applied: 5n };
   const reads = new Reads(context, {
-    ...{ id, maxPending: 2, retryMs: RETRY_MS, leaseMs: 500, randomInt: (min) => min },
+    id,
+    maxPending: 2,
+    retryMs: RETRY_MS,
+    leaseMs: 500,
+    randomInt: (min) => min,
     appliedIndex: () => state.applied,
     committedIndex: () => 5n,
   });
@@ -29,7 +41,13 @@ function readsOf(id = 1n) {
   const rounds = () => readIndex.mock.calls.map(([requestCtx]) => requestCtx);
   const outcomes: unknown[] = [];
   return {
-    ...{ clock, context, state, reads, readIndex, rounds, outcomes },
+    clock,
+    context,
+    state,
+    reads,
+    readIndex,
+    rounds,
+    outcomes,
     turn: () => reads.flush(node),
     read: (options?: ReadIndexOptions) =>
       void reads.submit(options).then(

@@ -6,9 +6,19 @@ import { RaftNodeError, type RaftNodeErrorCode } from "../../../src/node/errors.
 import { noSpace, proposalDropped } from "../../../src/node/requests/request-errors.js";
 
 const MAY_BE_APPLIED: Readonly<Record<RaftNodeErrorCode, boolean>> = {
-  ...{ outcomeUnknown: true, deadlineExceeded: true, aborted: true, nodeStopped: true },
-  ...{ notLeader: false, proposalDropped: false, inboxFull: false, noSpace: false, tooLarge: false },
-  ...{ invalidArgument: false, membershipRefused: false, notMember: false, noLeader: false },
+  outcomeUnknown: true,
+  deadlineExceeded: true,
+  aborted: true,
+  nodeStopped: true,
+  notLeader: false,
+  proposalDropped: false,
+  inboxFull: false,
+  noSpace: false,
+  tooLarge: false,
+  invalidArgument: false,
+  membershipRefused: false,
+  notMember: false,
+  noLeader: false,
   readDropped: false,
 };
 

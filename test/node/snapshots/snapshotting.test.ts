@@ -35,7 +35,10 @@ function sceneOf(compaction: Partial<CompactionOptions> = {}, snapshots = new Me
   const snapshotting = new Snapshotting(
     { clock, metrics, fail, logger: loggerInto(lines) },
     {
-      ...{ log, snapshots, stateMachine: machine, applied: 1n },
+      log,
+      snapshots,
+      stateMachine: machine,
+      applied: 1n,
       applier: { between: (run) => void run() },
       membership: () => group.membership,
       progress: () => group.peers,

@@ -83,8 +83,12 @@ function node() {
       },
     });
     router.service(RaftAdminService, {
-      ...{ initialize: membership, addLearner: membership, promoteLearner: membership },
-      ...{ removeNode: membership, changeMembership: membership, updateAddress: membership },
+      initialize: membership,
+      addLearner: membership,
+      promoteLearner: membership,
+      removeNode: membership,
+      changeMembership: membership,
+      updateAddress: membership,
       transferLeader: () => ({ leaderId: 22n }),
       takeSnapshot: () => ({ snapshot: { index: 23n, term: 24n } }),
       compact: () => ({ firstIndex: 25n, fileBytes: 26n, freeBytes: 27n, fileKept: true }),

@@ -219,8 +219,14 @@ test.each(Object.entries(CHANGES))(
     const done = () => ({});
     const { client, network } = start((router) =>
       router.service(RaftAdminService, {
-        ...{ initialize: done, addLearner: done, updateAddress: done, changeMembership: done },
-        ...{ promoteLearner: done, removeNode: done, transferLeader: done, takeSnapshot: done },
+        initialize: done,
+        addLearner: done,
+        updateAddress: done,
+        changeMembership: done,
+        promoteLearner: done,
+        removeNode: done,
+        transferLeader: done,
+        takeSnapshot: done,
         compact: done,
       }),
     );

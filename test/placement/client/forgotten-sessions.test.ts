@@ -120,7 +120,10 @@ function forgetfulLeader() {
 /** A node that passes every write on to the leader. */
 function follower(dialer: FaultyNetwork) {
   const node = {
-    ...{ id: 2n, isLeader: false, leaderId: 1n, leaderAddress: "leader:1" },
+    id: 2n,
+    isLeader: false,
+    leaderId: 1n,
+    leaderAddress: "leader:1",
     readIndex: async () => 1n,
     on: () => () => {},
   };

@@ -31,7 +31,9 @@ const STALE = [
   { consistency: "READ_CONSISTENCY_SERIALIZABLE", maxStalenessMs: 7 },
 ] as const;
 const RANGE: Pick<Call, "method" | "kind" | "request" | "full"> = {
-  ...{ method: "Range", kind: "read", request: { range: { prefix: "n/p" } } },
+  method: "Range",
+  kind: "read",
+  request: { range: { prefix: "n/p" } },
   full: [
     { ...STALE[0], limit: 3, keysOnly: true, pageToken: Buffer.from("t"), revision: 4n },
     { ...STALE[1], limit: 3, keysOnly: true, pageToken: base64("t"), revision: "4" },
@@ -40,7 +42,9 @@ const RANGE: Pick<Call, "method" | "kind" | "request" | "full"> = {
 
 const CALLS: Readonly<Record<string, Call>> = {
   set: {
-    ...{ method: "Set", kind: "write", request: { key: "n/k", value: base64("v") } },
+    method: "Set",
+    kind: "write",
+    request: { key: "n/k", value: base64("v") },
     ask: (client, options) => client.set("k", "v", options),
     full: [
       { leaseId: 3n, ifModRevision: 0n },
@@ -48,12 +52,16 @@ const CALLS: Readonly<Record<string, Call>> = {
     ],
   },
   delete: {
-    ...{ method: "Delete", kind: "write", request: { key: "n/k" } },
+    method: "Delete",
+    kind: "write",
+    request: { key: "n/k" },
     ask: (client, options) => client.delete("k", options),
     full: [{ ifModRevision: 0n }, { ifModRevision: "0" }],
   },
   deleteRange: {
-    ...{ method: "DeleteRange", kind: "write", request: { range: { prefix: "n/p" } } },
+    method: "DeleteRange",
+    kind: "write",
+    request: { range: { prefix: "n/p" } },
     ask: (client, options) => client.deleteRange({ prefix: "p" }, options),
     full: [
       { ifUnchangedSince: 0n, previousEntries: true, limit: 1 },
@@ -62,26 +70,38 @@ const CALLS: Readonly<Record<string, Call>> = {
   },
   txn: { method: "Txn", kind: "write", request: {}, ask: (client, options) => client.txn({}, options) },
   get: {
-    ...{ method: "Get", kind: "read", request: { key: "n/k" }, full: STALE },
+    method: "Get",
+    kind: "read",
+    request: { key: "n/k" },
+    full: STALE,
     ask: (client, options) => client.get("k", options),
   },
   exists: {
-    ...{ method: "Exists", kind: "read", request: { key: "n/k" }, full: STALE },
+    method: "Exists",
+    kind: "read",
+    request: { key: "n/k" },
+    full: STALE,
     ask: (client, options) => client.exists("k", options),
   },
   range: { ...RANGE, ask: (client, options) => client.range({ prefix: "p" }, options) },
   entries: { ...RANGE, ask: (client, options) => client.entries({ prefix: "p" }, options).next() },
   grantLease: {
-    ...{ method: "GrantLease", kind: "write", request: { ttlMs: 60_000 } },
+    method: "GrantLease",
+    kind: "write",
+    request: { ttlMs: 60_000 },
     ask: (client, options) => client.grantLease({ ttlMs: 60_000, ...options }),
     full: [{ id: 3n }, { leaseId: "3" }],
   },
   keepLease: {
-    ...{ method: "KeepLease", kind: "read", request: { leaseId: "3" } },
+    method: "KeepLease",
+    kind: "read",
+    request: { leaseId: "3" },
     ask: (client, options) => client.keepLease(3n, options),
   },
   revokeLease: {
-    ...{ method: "RevokeLease", kind: "write", request: { leaseId: "3" } },
+    method: "RevokeLease",
+    kind: "write",
+    request: { leaseId: "3" },
     ask: (client, options) => client.revokeLease(3n, options),
   },
   leases: {
@@ -91,7 +111,9 @@ const CALLS: Readonly<Record<string, Call>> = {
     ask: (client, options) => client.leases(options),
   },
   login: {
-    ...{ method: "Authenticate", kind: "read", request: { name: "ann", password: "secret" } },
+    method: "Authenticate",
+    kind: "read",
+    request: { name: "ann", password: "secret" },
     ask: (client, options) => client.login("ann", "secret", options),
   },
   members: {
@@ -102,43 +124,72 @@ const CALLS: Readonly<Record<string, Call>> = {
   },
   leader: { method: "Leader", kind: "read", request: {}, ask: (client, options) => client.leader(options) },
   metrics: {
-    ...{ method: "Metrics", kind: "read", at: NODE, request: {} },
+    method: "Metrics",
+    kind: "read",
+    at: NODE,
+    request: {},
     ask: (client, options) => client.metrics(NODE, options),
   },
   initialize: {
-    ...{ method: "Initialize", kind: "change", at: NODE, request: { members: SENT_MEMBERS } },
+    method: "Initialize",
+    kind: "change",
+    at: NODE,
+    request: { members: SENT_MEMBERS },
     ask: (client, options) => client.initialize(NODE, MEMBERS, options),
   },
   addLearner: {
-    ...{ method: "AddLearner", kind: "change", request: { nodeId: "2", address: "h:2" }, full: FORCED },
+    method: "AddLearner",
+    kind: "change",
+    request: { nodeId: "2", address: "h:2" },
+    full: FORCED,
     ask: (client, options) => client.addLearner(2n, "h:2", options),
   },
   updateAddress: {
-    ...{ method: "UpdateAddress", kind: "change", request: { nodeId: "2", address: "h:2" }, full: FORCED },
+    method: "UpdateAddress",
+    kind: "change",
+    request: { nodeId: "2", address: "h:2" },
+    full: FORCED,
     ask: (client, options) => client.updateAddress(2n, "h:2", options),
   },
   changeMembership: {
-    ...{ method: "ChangeMembership", kind: "change", request: { members: SENT_MEMBERS }, full: FORCED },
+    method: "ChangeMembership",
+    kind: "change",
+    request: { members: SENT_MEMBERS },
+    full: FORCED,
     ask: (client, options) => client.changeMembership(MEMBERS, options),
   },
   promote: {
-    ...{ method: "PromoteLearner", kind: "change", request: { nodeId: "2" }, full: FORCED },
+    method: "PromoteLearner",
+    kind: "change",
+    request: { nodeId: "2" },
+    full: FORCED,
     ask: (client, options) => client.promote(2n, options),
   },
   remove: {
-    ...{ method: "RemoveNode", kind: "change", request: { nodeId: "2" }, full: FORCED },
+    method: "RemoveNode",
+    kind: "change",
+    request: { nodeId: "2" },
+    full: FORCED,
     ask: (client, options) => client.remove(2n, options),
   },
   transfer: {
-    ...{ method: "TransferLeader", kind: "change", request: { nodeId: "2" } },
+    method: "TransferLeader",
+    kind: "change",
+    request: { nodeId: "2" },
     ask: (client, options) => client.transfer(2n, options),
   },
   takeSnapshot: {
-    ...{ method: "TakeSnapshot", kind: "change", at: NODE, request: {} },
+    method: "TakeSnapshot",
+    kind: "change",
+    at: NODE,
+    request: {},
     ask: (client, options) => client.takeSnapshot(NODE, options),
   },
   compact: {
-    ...{ method: "Compact", kind: "change", at: NODE, request: {} },
+    method: "Compact",
+    kind: "change",
+    at: NODE,
+    request: {},
     ask: (client, options) => client.compact(NODE, options),
     full: [
       { upToIndex: 3n, file: true },
@@ -157,7 +208,9 @@ interface Stream {
 
 const STREAMS: Readonly<Record<string, Stream>> = {
   watch: {
-    ...{ method: "Watch", at: "a:1", request: { range: { key: "n/k" } } },
+    method: "Watch",
+    at: "a:1",
+    request: { range: { key: "n/k" } },
     open: (client, options) => client.watch({ key: "k" }, options),
     full: [
       { fromRevision: 3n, previousValues: true, progressIntervalMs: 400 },
@@ -165,11 +218,17 @@ const STREAMS: Readonly<Record<string, Stream>> = {
     ],
   },
   watchMetrics: {
-    ...{ method: "WatchMetrics", at: NODE, request: {}, full: [{ intervalMs: 3 }, { intervalMs: 3 }] },
+    method: "WatchMetrics",
+    at: NODE,
+    request: {},
+    full: [{ intervalMs: 3 }, { intervalMs: 3 }],
     open: (client, options) => client.watchMetrics(NODE, options),
   },
   downloadSnapshot: {
-    ...{ method: "DownloadSnapshot", at: NODE, request: {}, full: [{ take: true }, { take: true }] },
+    method: "DownloadSnapshot",
+    at: NODE,
+    request: {},
+    full: [{ take: true }, { take: true }],
     open: (client, options) => client.downloadSnapshot(NODE, options),
   },
 };
@@ -326,7 +385,8 @@ test.each([
 ])("the comparison %s is refused, and nothing is sent", async (comparison, problem) => {
   const { client, sent } = scriptedClient(succeed);
   await expect(client.txn({ compare: [JSON.parse(comparison)] })).rejects.toMatchObject({
-    ...{ reason: "invalidArgument", outcome: "notApplied" },
+    reason: "invalidArgument",
+    outcome: "notApplied",
     message: expect.stringContaining(problem),
   });
   expect(sent).toEqual([]);

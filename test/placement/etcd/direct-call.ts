@@ -7,7 +7,11 @@ import { connectionKey } from "../../../src/rpc/calls/connection.js";
 /** @param remoteAddress from where it is said to come */
 export function directContext(method: DescMethod, remoteAddress = ""): HandlerContext {
   return createHandlerContext({
-    ...{ service: method.parent, method, protocolName: "grpc", requestMethod: "POST", url: "http://node/" },
+    service: method.parent,
+    method,
+    protocolName: "grpc",
+    requestMethod: "POST",
+    url: "http://node/",
     contextValues: createContextValues().set(connectionKey, { ...connectionKey.defaultValue, remoteAddress }),
   });
 }

@@ -213,8 +213,13 @@ test("each answers what was asked, and says which node speaks, in which term, an
 
 /** From which format of commands on members know one: those that do not would do nothing where others do something. */
 const KNOWN_SINCE: Readonly<Record<string, number>> = {
-  ...{ set: 1, delete: 1, grantLease: 1, revokeLease: 1 },
-  ...{ etcdTxn: 3, compact: 3, auth: 3 },
+  set: 1,
+  delete: 1,
+  grantLease: 1,
+  revokeLease: 1,
+  etcdTxn: 3,
+  compact: 3,
+  auth: 3,
 };
 
 test("nothing is written before all members can read it, whichever call does", async () => {

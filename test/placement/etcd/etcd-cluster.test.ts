@@ -148,8 +148,12 @@ describe("a node with TLS that has not applied a change yet", () => {
       scheme: "https",
       clientsAddresses: async () => new Map([["h:2", "h:22"]]),
       membershipCalls: {
-        ...{ addLearner: change, promoteLearner: change, removeNode: change, updateAddress: change },
-        ...{ changeMembership: change, idAt: async () => 2n },
+        addLearner: change,
+        promoteLearner: change,
+        removeNode: change,
+        updateAddress: change,
+        changeMembership: change,
+        idAt: async () => 2n,
       },
     });
     return { node: parts.node, change, cluster: createClient(Cluster, createRouterTransport(routes)) };

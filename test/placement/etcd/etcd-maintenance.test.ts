@@ -36,7 +36,11 @@ test("the status of a node is its own", async () => {
   const status = Object.assign(parts.node.status(), numbers);
   vi.spyOn(parts.node, "status").mockReturnValue(status);
   expect(await createClient(Maintenance, transport).status({})).toMatchObject({
-    ...{ leader: 9n, raftIndex: 8n, raftTerm: 7n, raftAppliedIndex: 6n, isLearner: true },
+    leader: 9n,
+    raftIndex: 8n,
+    raftTerm: 7n,
+    raftAppliedIndex: 6n,
+    isLearner: true,
     dbSize: BigInt(parts.machine.fileBytes),
     dbSizeInUse: BigInt(parts.machine.fileBytes),
     version: "3.5.21",
@@ -44,7 +48,8 @@ test("the status of a node is its own", async () => {
   });
   Object.assign(status, { leaderId: undefined, promotable: true });
   expect(await createClient(Maintenance, transport).status({})).toMatchObject({
-    ...{ leader: 0n, isLearner: false },
+    leader: 0n,
+    isLearner: false,
   });
 });
 

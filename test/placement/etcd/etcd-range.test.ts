@@ -190,7 +190,9 @@ test("keys and bounds of any length and any bytes may be asked for: what no key 
       const { kvs, count } = await kv.range(range);
       expect([hex(kvs.map(({ key }) => key)), count]).toEqual([hex(expected), BigInt(expected.length)]);
       const isThere = {
-        ...{ ...range, result: Compare_CompareResult.GREATER, target: Compare_CompareTarget.VERSION },
+        ...range,
+        result: Compare_CompareResult.GREATER,
+        target: Compare_CompareTarget.VERSION,
         targetUnion: { case: "version", value: 0n },
       } as const;
       const { succeeded, responses } = await kv.txn({

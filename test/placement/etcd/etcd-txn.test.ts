@@ -190,7 +190,8 @@ test("a log is applied alike, at once or step by step, whatever earlier versions
     { success: [put("a", "6")] },
   ];
   const commands = requests.map((request, at) => ({
-    ...{ index: BigInt(at + 1), term: 1n },
+    index: BigInt(at + 1),
+    term: 1n,
     data: encodeEtcdTxn(create(TxnRequestSchema, request)),
   }));
   const [atOnce, byStep] = [(await openStore()).machine, (await openStore()).machine];

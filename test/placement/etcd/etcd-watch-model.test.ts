@@ -383,7 +383,9 @@ test("thousands of watches share a stream: each hears of its own key, and one th
     if (answer?.watchId !== BigInt(at)) expect(answer).toMatchObject({ watchId: BigInt(at) });
   }
   expect(await begin("k10000")).toMatchObject({
-    ...{ watchId: -1n, created: true, canceled: true },
+    watchId: -1n,
+    created: true,
+    canceled: true,
     cancelReason: expect.stringContaining("10000 watches are open on this stream"),
   });
   await ask({ case: "cancelRequest", value: { watchId: 5n } });

@@ -96,7 +96,9 @@ describe("at the service itself", () => {
     }
     const responses = responsesTo(node, requests());
     expect((await responses.next()).value).toMatchObject({
-      ...{ watchId: -1n, created: true, canceled: true },
+      watchId: -1n,
+      created: true,
+      canceled: true,
       cancelReason: "rpc error: code = PermissionDenied desc = etcdserver: permission denied",
     });
     expect((await responses.next()).value).toMatchObject({ watchId: 0n, created: true, canceled: false });

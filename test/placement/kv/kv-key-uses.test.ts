@@ -267,7 +267,10 @@ test("whoever may make a call may have each of its steps done by the leader", as
     );
   const leader = serve(parts, [recordUses]);
   const follower: RoutedNode = {
-    ...{ id: 2n, isLeader: false, leaderId: 1n, leaderAddress: "leader" },
+    id: 2n,
+    isLeader: false,
+    leaderId: 1n,
+    leaderAddress: "leader",
     readIndex: (options) => node.readIndex(options),
     on: () => () => {},
   };

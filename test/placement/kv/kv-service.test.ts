@@ -266,7 +266,10 @@ test("every answer tells all that the store knows of it", async () => {
   });
   expect(await client.deleteRange({ range: ALL, ifUnchangedSince: 6n })).toMatchObject({ refused: true });
   expect(await client.deleteRange({ range: ALL, limit: 1, previousEntries: true })).toMatchObject({
-    ...{ deleted: 1n, revision: 8n, refused: false, more: true },
+    deleted: 1n,
+    revision: 8n,
+    refused: false,
+    more: true,
     entries: [{ key: "a" }],
   });
   expect(await client.revokeLease({ leaseId: 9n })).toMatchObject({ revoked: true, revision: 9n });
@@ -343,7 +346,8 @@ test("a transaction that is sent again has its first answer, whatever the other 
   const failure = keys.map((key) => ({ operation: { case: "get" as const, value: { key } } }));
   const txn = (sequence: bigint) => ({
     compare: [{ key: "k", target: { case: "exists" as const, value: false } }],
-    ...{ success: [setOf(1)], failure },
+    success: [setOf(1)],
+    failure,
     ...id(16, sequence),
   });
   seen.losesAnswers = 1;

@@ -32,7 +32,11 @@ export function startService(options: Partial<KvRoutesOptions> = {}, leader?: Tr
     seen.stop = resolve;
   });
   const node = {
-    ...{ id: 1n, isLeader: leader === undefined, leaderAddress: "memory:1", term: 1n, stopped },
+    id: 1n,
+    isLeader: leader === undefined,
+    leaderAddress: "memory:1",
+    term: 1n,
+    stopped,
     leaderId: 1n as bigint | undefined,
     isMember: true,
     on: <Event>(name: string, listener: (event: Event) => void) => {

@@ -18,8 +18,13 @@ function open(init: Partial<CallContextInit> = {}) {
   const { stream } = nearStream();
   const shutdown = new AbortController();
   const context = new CallContext({
-    ...{ method: KvService.method.get, protocolName: "grpc", headers: {}, deadlineMs: undefined },
-    ...{ caller: stream, connection: connectionOf({}, () => undefined), shutdownSignal: shutdown.signal },
+    method: KvService.method.get,
+    protocolName: "grpc",
+    headers: {},
+    deadlineMs: undefined,
+    caller: stream,
+    connection: connectionOf({}, () => undefined),
+    shutdownSignal: shutdown.signal,
     ...init,
   });
   return { context, stream, shutdown };

@@ -12,9 +12,15 @@ const MESSAGES = 3;
 
 function requestOf(message: AsyncIterable<ExchangeRequest>): StreamRequest {
   return {
-    ...{ stream: true, method: CallService.method.exchange, service: CallService, message },
-    ...{ requestMethod: "POST", url: "http://node/", signal: new AbortController().signal },
-    ...{ header: new Headers(), contextValues: createContextValues() },
+    stream: true,
+    method: CallService.method.exchange,
+    service: CallService,
+    message,
+    requestMethod: "POST",
+    url: "http://node/",
+    signal: new AbortController().signal,
+    header: new Headers(),
+    contextValues: createContextValues(),
   };
 }
 
@@ -53,8 +59,12 @@ async function open() {
     },
   }))((request) =>
     Promise.resolve({
-      ...{ stream: true, service: request.service, method: CallService.method.exchange, message: messages },
-      ...{ header: new Headers(), trailer: new Headers() },
+      stream: true,
+      service: request.service,
+      method: CallService.method.exchange,
+      message: messages,
+      header: new Headers(),
+      trailer: new Headers(),
     }),
   );
   const answer = await call(requestOf(nothing()));

@@ -49,8 +49,10 @@ test.each([
   });
   onTestFinished(() => void socket.destroy());
   expect(connectionOf({}, () => socket)).toMatchObject({
-    ...{ ...UNKNOWN, isEncrypted: true },
-    ...{ isCertified: names !== undefined, certificateNames: names ?? [] },
+    ...UNKNOWN,
+    isEncrypted: true,
+    isCertified: names !== undefined,
+    certificateNames: names ?? [],
   });
 });
 

@@ -48,7 +48,11 @@ beforeAll(async () => {
     throw refusal(Number(code));
   };
   const listener = await listenHttp2({
-    ...{ host: "127.0.0.1", port: 0, logger: new RecordingLogger(), shutdownGraceMs: 50, gateway: GATEWAY },
+    host: "127.0.0.1",
+    port: 0,
+    logger: new RecordingLogger(),
+    shutdownGraceMs: 50,
+    gateway: GATEWAY,
     routes: (router) =>
       router.service(KvService, {
         get: ({ key }) => serve(key),
@@ -64,7 +68,10 @@ beforeAll(async () => {
   const exchange = new ExchangeClient({ source: session, clock: systemClock, maxResponseBytes: 10_000 });
   forward = (key) =>
     callByExchange(exchange, KvService.method.get, {
-      ...{ input: { key }, headers: {}, timeoutMs: 20_000, signal: undefined },
+      input: { key },
+      headers: {},
+      timeoutMs: 20_000,
+      signal: undefined,
     });
   close = async () => {
     exchange.close();
@@ -122,11 +129,22 @@ test.each([
 
 /** As grpc-gateway has them. */
 const HTTP_STATUS: Readonly<Record<Code, number>> = {
-  ...{ [Code.Canceled]: 408, [Code.Unknown]: 500, [Code.InvalidArgument]: 400 },
-  ...{ [Code.DeadlineExceeded]: 504, [Code.NotFound]: 404, [Code.AlreadyExists]: 409 },
-  ...{ [Code.PermissionDenied]: 403, [Code.ResourceExhausted]: 429, [Code.FailedPrecondition]: 400 },
-  ...{ [Code.Aborted]: 409, [Code.OutOfRange]: 400, [Code.Unimplemented]: 501, [Code.Internal]: 500 },
-  ...{ [Code.Unavailable]: 503, [Code.DataLoss]: 500, [Code.Unauthenticated]: 401 },
+  [Code.Canceled]: 408,
+  [Code.Unknown]: 500,
+  [Code.InvalidArgument]: 400,
+  [Code.DeadlineExceeded]: 504,
+  [Code.NotFound]: 404,
+  [Code.AlreadyExists]: 409,
+  [Code.PermissionDenied]: 403,
+  [Code.ResourceExhausted]: 429,
+  [Code.FailedPrecondition]: 400,
+  [Code.Aborted]: 409,
+  [Code.OutOfRange]: 400,
+  [Code.Unimplemented]: 501,
+  [Code.Internal]: 500,
+  [Code.Unavailable]: 503,
+  [Code.DataLoss]: 500,
+  [Code.Unauthenticated]: 401,
 };
 
 test("an error is whole for programs that know HTTP and JSON alone, also within a stream", async () => {

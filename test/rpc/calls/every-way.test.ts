@@ -53,7 +53,8 @@ describe.each(WAYS)("by %s", (_, way) => {
     const given = begun.map(({ requestHeader, values, timeoutMs, requestMethod }) => ({
       headers: [requestHeader.get("x-own"), requestHeader.get("set-cookie")],
       from: values.get(connectionKey).remoteAddress,
-      ...{ timeoutMs: timeoutMs(), requestMethod },
+      timeoutMs: timeoutMs(),
+      requestMethod,
     }));
     expect(given).toEqual([
       { headers: ["mine", "a, b"], from: CALLER.remoteAddress, timeoutMs: undefined, requestMethod: "POST" },

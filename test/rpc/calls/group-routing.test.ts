@@ -39,7 +39,9 @@ async function setUp(own: Routes = storeOf("0")) {
   const served = {
     routes: own,
     routesOfGroup: (id: GroupId) => groups.get(id),
-    ...{ logger: new RecordingLogger(), shutdownGraceMs: 50, gateway: GATEWAY },
+    logger: new RecordingLogger(),
+    shutdownGraceMs: 50,
+    gateway: GATEWAY,
   };
   const http1 = http1OnSharedPort(served);
   const listener = await listenHttp2({ host: "127.0.0.1", port: 0, ...served, http1 });
@@ -131,7 +133,10 @@ describe("a unary call", () => {
 it("a group's routes have the guard and the limits of the process, whose own routes come first for group 0", async () => {
   const ofGroup = storeOf("the group's");
   const { open } = nearNode({
-    ...{ routes: storeOf("own"), routesOfGroup: () => ofGroup, maxBytes: 20, maxResponseBytes: 100 },
+    routes: storeOf("own"),
+    routesOfGroup: () => ofGroup,
+    maxBytes: 20,
+    maxResponseBytes: 100,
     guard: ({ authorization }) => {
       if (authorization === undefined) throw new ConnectError("who are you?", Code.Unauthenticated);
       return undefined;
@@ -202,8 +207,11 @@ describe("whichever groups are opened and closed between calls", () => {
       const open = new Map<GroupId, Routes>();
       const made: Routes[] = [];
       const routing = buildRouting({
-        ...{ routes: () => undefined, routesOfGroup: (id) => open.get(id), maxBytes: 1_000 },
-        ...{ logger: new RecordingLogger(), shutdownSignal: new AbortController().signal },
+        routes: () => undefined,
+        routesOfGroup: (id) => open.get(id),
+        maxBytes: 1_000,
+        logger: new RecordingLogger(),
+        shutdownSignal: new AbortController().signal,
       });
       for (const { id, does } of steps) {
         if (does === "close") open.delete(id);

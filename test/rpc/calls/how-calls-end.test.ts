@@ -34,7 +34,10 @@ async function waitingNode() {
     });
   };
   const options = {
-    ...{ host: "127.0.0.1", port: 0, logger: new RecordingLogger(), gateway: GATEWAY },
+    host: "127.0.0.1",
+    port: 0,
+    logger: new RecordingLogger(),
+    gateway: GATEWAY,
     shutdownGraceMs: 20_000,
     routes: (router: ConnectRouter) =>
       router.service(KvService, {
@@ -94,8 +97,12 @@ test("who asks for the signal of a call only when that is over finds out at once
   const shutdown = new AbortController();
   const signalOf = (hasEnded: boolean): AbortSignal => {
     const context = new CallContext({
-      ...{ method: KvService.method.get, protocolName: "connect", headers: {}, deadlineMs: undefined },
-      ...{ connection: connectionOf({}, () => undefined), shutdownSignal: shutdown.signal },
+      method: KvService.method.get,
+      protocolName: "connect",
+      headers: {},
+      deadlineMs: undefined,
+      connection: connectionOf({}, () => undefined),
+      shutdownSignal: shutdown.signal,
       caller: { hasEnded, onEnd: () => () => undefined },
     });
     expect(context.hasEnded).toBe(hasEnded || shutdown.signal.aborted);
@@ -110,8 +117,12 @@ test("who asks for the signal of a call only when that is over finds out at once
 test("a signal that is first asked for after the answer has fired, and does not wait for the node to close", () => {
   const shutdownSignal = new AbortController().signal;
   const context = new CallContext({
-    ...{ method: KvService.method.get, protocolName: "connect", headers: {}, deadlineMs: undefined },
-    ...{ connection: connectionOf({}, () => undefined), shutdownSignal },
+    method: KvService.method.get,
+    protocolName: "connect",
+    headers: {},
+    deadlineMs: undefined,
+    connection: connectionOf({}, () => undefined),
+    shutdownSignal,
     // As on an exchange, which goes on.
     caller: { hasEnded: false, onEnd: () => () => undefined },
   });
@@ -125,8 +136,12 @@ test.each([0, 600, 999])(
     vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout", "performance"] });
     onTestFinished(() => void vi.useRealTimers());
     const context = new CallContext({
-      ...{ method: KvService.method.get, protocolName: "connect", headers: {}, deadlineMs: 1_000 },
-      ...{ connection: connectionOf({}, () => undefined), shutdownSignal: new AbortController().signal },
+      method: KvService.method.get,
+      protocolName: "connect",
+      headers: {},
+      deadlineMs: 1_000,
+      connection: connectionOf({}, () => undefined),
+      shutdownSignal: new AbortController().signal,
       caller: { hasEnded: false, onEnd: () => () => undefined },
     });
     vi.advanceTimersByTime(askedMs);

@@ -17,7 +17,8 @@ import { type NearNodeOptions, nearNode, settle } from "./near-node.js";
 const VALUE = Buffer.alloc(4_096, "v");
 const SERVED = { status: 200, answer: { value: VALUE.toString("base64") }, keys: ["k"] };
 const refused = (status: number, words: string) => ({
-  ...{ status, keys: [] },
+  status,
+  keys: [],
   answer: expect.objectContaining({ message: expect.stringContaining(words) }),
 });
 
@@ -31,23 +32,30 @@ interface Case {
 const CASES: readonly Case[] = [
   {
     what: "accepts compressed answers, as most HTTP libraries do",
-    ...{ headers: { "accept-encoding": "gzip, deflate, br" }, expected: SERVED },
+    headers: { "accept-encoding": "gzip, deflate, br" },
+    expected: SERVED,
   },
   { what: "has a field of a later version", body: { key: "k", later: 1 }, expected: SERVED },
   {
     what: "has a deadline that is none",
-    ...{ headers: { "grpc-timeout": "1week" }, expected: refused(400, "1week") },
+    headers: { "grpc-timeout": "1week" },
+    expected: refused(400, "1week"),
   },
   {
     what: "is too large",
-    ...{ body: { key: "k".repeat(30_000) }, expected: refused(429, "larger than configured readMaxBytes") },
+    body: { key: "k".repeat(30_000) },
+    expected: refused(429, "larger than configured readMaxBytes"),
   },
 ];
 
 async function ask(http: "1.1" | "2", { headers, body = { key: "k" } }: Pick<Case, "headers" | "body">) {
   const keys: string[] = [];
   const options = {
-    ...{ host: "127.0.0.1", port: 0, logger: new RecordingLogger(), shutdownGraceMs: 20, gateway: GATEWAY },
+    host: "127.0.0.1",
+    port: 0,
+    logger: new RecordingLogger(),
+    shutdownGraceMs: 20,
+    gateway: GATEWAY,
     limits: { maxMessageBytes: 1_000, maxEnvelopeBytes: 1_000 },
     routes: (router: ConnectRouter) =>
       router.rpc(KvService.method.get, ({ key }) => {

@@ -29,7 +29,8 @@ test("every object comes as it was written, however the request is cut", async (
   // Braces, quotes and backslashes within texts are no ends.
   const text = fc.string({ unit: fc.constantFrom("{", "}", '"', "\\", "a", "ü", "\n"), maxLength: 8 });
   const object = fc.dictionary(text, fc.oneof(text, fc.dictionary(text, text, { maxKeys: 2 })), {
-    ...{ maxKeys: 3, noNullPrototype: true },
+    maxKeys: 3,
+    noNullPrototype: true,
   });
   const property = fc.asyncProperty(
     fc.array(object, { maxLength: 5 }),

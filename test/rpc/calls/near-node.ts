@@ -29,7 +29,10 @@ export type NearNodeOptions = Partial<RoutingOptions & Pick<Pipeline, "gateway" 
 export function nearNode(options: NearNodeOptions = {}) {
   const logger = new RecordingLogger();
   const routing = buildRouting({
-    ...{ routes: () => undefined, maxBytes: 100_000, shutdownSignal: new AbortController().signal, logger },
+    routes: () => undefined,
+    maxBytes: 100_000,
+    shutdownSignal: new AbortController().signal,
+    logger,
     ...options,
   });
   const budget = budgetOf(24_000_000);

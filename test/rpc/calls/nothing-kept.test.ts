@@ -56,7 +56,9 @@ test("a node keeps no exchange that is over, however it ended, and nothing of it
           return {};
         },
       }),
-    ...{ maxBytes: 1_000_000, shutdownSignal: shutdown.signal, logger: new RecordingLogger() },
+    maxBytes: 1_000_000,
+    shutdownSignal: shutdown.signal,
+    logger: new RecordingLogger(),
   });
   const callOf = (key: string): Buffer => {
     const body = toBinary(GetRequestSchema, create(GetRequestSchema, { key }));
@@ -101,7 +103,9 @@ test("signals, watches and routes keep nothing of what came and went", async () 
   const clock = new ManualClock();
   const outer = new AbortController();
   const liveness = new ProcessLiveness({
-    ...{ clock, electionTimeoutMs: 1_000, peers: () => [2n] },
+    clock,
+    electionTimeoutMs: 1_000,
+    peers: () => [2n],
     sendHeartbeat: (to) => liveness.answered(to),
   });
   const stopWatching = liveness.watch(() => undefined);
@@ -118,8 +122,11 @@ test("signals, watches and routes keep nothing of what came and went", async () 
     },
   };
   const routing = buildRouting({
-    ...{ routes: () => undefined, routesOfGroup: (id) => groups.get(id), maxBytes: 1_000 },
-    ...{ logger: new RecordingLogger(), shutdownSignal: outer.signal },
+    routes: () => undefined,
+    routesOfGroup: (id) => groups.get(id),
+    maxBytes: 1_000,
+    logger: new RecordingLogger(),
+    shutdownSignal: outer.signal,
   });
   const ways: Readonly<Record<string, () => object>> = {
     "a stall watch": () => {
@@ -129,8 +136,13 @@ test("signals, watches and routes keep nothing of what came and went", async () 
     },
     "a call": () => {
       const context = new CallContext({
-        ...{ method: KvService.method.get, protocolName: "connect", headers: HEADERS, deadlineMs: 60_000 },
-        ...{ caller, connection: connectionOf({}, () => undefined), shutdownSignal: outer.signal },
+        method: KvService.method.get,
+        protocolName: "connect",
+        headers: HEADERS,
+        deadlineMs: 60_000,
+        caller,
+        connection: connectionOf({}, () => undefined),
+        shutdownSignal: outer.signal,
       });
       expect(context.signal.aborted).toBe(false);
       context.onEnd(() => context.finish())();
@@ -175,7 +187,11 @@ test("a stream in JSON keeps nothing of the times at which its client was slower
           for (let nth = 0; nth < PIECES; nth += 1) yield { events: [{ entry: { value } }] };
         },
       }),
-    ...{ host: "127.0.0.1", port: 0, logger: new RecordingLogger(), shutdownGraceMs: 20, gateway: GATEWAY },
+    host: "127.0.0.1",
+    port: 0,
+    logger: new RecordingLogger(),
+    shutdownGraceMs: 20,
+    gateway: GATEWAY,
   });
   onTestFinished(() => listener.close());
   const headers = { "content-type": "application/json" };

@@ -26,7 +26,11 @@ test.each([
         request;
       const { remoteAddress, remotePort } = socket;
       asked.push({
-        ...{ method, url, headers, body: await text(request), socket: { remoteAddress, remotePort } },
+        method,
+        url,
+        headers,
+        body: await text(request),
+        socket: { remoteAddress, remotePort },
         isEncrypted: "encrypted" in socket && socket.encrypted,
         connection: connectionOfRequest(request),
       });
@@ -37,8 +41,13 @@ test.each([
   const heard = await open(PAGE, { ":method": "PUT", "x-asked": "1", ...shown }).finish("coffee");
   expect(asked).toMatchObject([
     {
-      ...{ method: "PUT", url: PAGE.path, headers: { host, "x-asked": "1" }, body: "coffee" },
-      ...{ socket: CALLER, isEncrypted: false, connection: { remoteAddress: CALLER.remoteAddress } },
+      method: "PUT",
+      url: PAGE.path,
+      headers: { host, "x-asked": "1" },
+      body: "coffee",
+      socket: CALLER,
+      isEncrypted: false,
+      connection: { remoteAddress: CALLER.remoteAddress },
     },
   ]);
   expect(heard).toMatchObject({

@@ -31,7 +31,10 @@ class Queue<T> implements AsyncIterable<T> {
 
 test("requests are still heard after an answer had to wait for its reader", async () => {
   const server = await listenHttp2({
-    ...{ host: "127.0.0.1", port: 0, logger: new RecordingLogger(), shutdownGraceMs: 50 },
+    host: "127.0.0.1",
+    port: 0,
+    logger: new RecordingLogger(),
+    shutdownGraceMs: 50,
     routes: (router) =>
       router.service(Watch, {
         watch: async function* (requests) {

@@ -20,7 +20,11 @@ let secure: Http2Listener;
 
 beforeAll(async () => {
   const options = {
-    ...{ host: "127.0.0.1", port: 0, logger: new RecordingLogger(), shutdownGraceMs: 20, gateway: GATEWAY },
+    host: "127.0.0.1",
+    port: 0,
+    logger: new RecordingLogger(),
+    shutdownGraceMs: 20,
+    gateway: GATEWAY,
     routes: (router: ConnectRouter) =>
       router.service(KvService, {
         get: () => ({}),

@@ -130,7 +130,8 @@ test.each(MOMENTS)("a %s call whose permission is withdrawn before %s", async (k
   const before = Math.min(answers, moment - FIRST_ANSWER);
   const expected = !isServed ? 0 : answers === 1 ? 1 : before;
   expect(seen).toMatchObject({
-    ...{ hasBegun: isServed, answers: expected },
+    hasBegun: isServed,
+    answers: expected,
     code: expected === answers ? "" : "unauthenticated",
   });
   expect(seen.listeners.size).toBe(0);

@@ -34,7 +34,8 @@ function open(headers: RequestHeaders = {}, room?: number) {
   const begun: HandlerContext[] = [];
   const shutdown = new AbortController();
   const node = nearNode({
-    ...{ maxBytes: MAX_BYTES, shutdownSignal: shutdown.signal },
+    maxBytes: MAX_BYTES,
+    shutdownSignal: shutdown.signal,
     routes: (router) =>
       router.rpc(KvService.method.get, async ({ key }, context) => {
         begun.push(context);
@@ -46,7 +47,10 @@ function open(headers: RequestHeaders = {}, room?: number) {
   const call = node.open({ path: EXCHANGE_PATH, type: TYPE }, headers, room);
   const frames = () => [...new FrameReader(MAX_BYTES).push(Buffer.from(call.heard.body, "latin1"))];
   return {
-    ...{ ...call, begun, shutdown, held: node.held },
+    ...call,
+    begun,
+    shutdown,
+    held: node.held,
     send: (calls: readonly OutgoingCall[], cancelled: readonly number[] = []): Promise<void> => {
       call.stream.take(Buffer.concat(encodeRequest(calls, cancelled)));
       return settle();

@@ -30,7 +30,10 @@ async function open(options: Partial<ExchangeClientOptions> = {}) {
     answerLate = resolve;
   });
   const listener = await listenHttp2({
-    ...{ host: "127.0.0.1", port: 0, logger: new RecordingLogger(), shutdownGraceMs: 50 },
+    host: "127.0.0.1",
+    port: 0,
+    logger: new RecordingLogger(),
+    shutdownGraceMs: 50,
     routes: (router) =>
       router.service(KvService, {
         get: async ({ key }, { timeoutMs }) => {
@@ -43,11 +46,15 @@ async function open(options: Partial<ExchangeClientOptions> = {}) {
       }),
   });
   const session = new Http2Session({
-    ...{ authority: `http://127.0.0.1:${listener.address.port}`, clock: systemClock, random: () => 0 },
+    authority: `http://127.0.0.1:${listener.address.port}`,
+    clock: systemClock,
+    random: () => 0,
     limits: { ...DEFAULT_TRANSPORT_LIMITS, closeGraceMs: 50 },
   });
   const exchange = new ExchangeClient({
-    ...{ source: session, clock: systemClock, maxResponseBytes: 1_000 },
+    source: session,
+    clock: systemClock,
+    maxResponseBytes: 1_000,
     ...options,
   });
   onTestFinished(async () => {
@@ -58,7 +65,10 @@ async function open(options: Partial<ExchangeClientOptions> = {}) {
   const get = async (key: string, call: Partial<UnaryCall> = {}): Promise<string> => {
     const body = toBinary(GetRequestSchema, create(GetRequestSchema, { key }));
     const answer = await exchange.call({
-      ...{ path: "/raftnode.v1.KvService/Get", headers: {}, body, deadlineMs: 60_000 },
+      path: "/raftnode.v1.KvService/Get",
+      headers: {},
+      body,
+      deadlineMs: 60_000,
       ...call,
     });
     return Buffer.from(fromBinary(GetResponseSchema, answer).value).toString();
@@ -178,7 +188,10 @@ test("who keeps a part of an answer keeps nothing of those that came with it", a
   const answers = await Promise.all(
     Array.from({ length: 100 }, (_, nth) =>
       callByExchange(exchange, KvService.method.get, {
-        ...{ input: { key: `key ${nth}` }, headers: {}, timeoutMs: 60_000, signal: undefined },
+        input: { key: `key ${nth}` },
+        headers: {},
+        timeoutMs: 60_000,
+        signal: undefined,
       }),
     ),
   );

@@ -38,7 +38,11 @@ function open(options: Partial<ExchangeClientOptions> = {}) {
       .then((outcome) => Object.assign(outcomes, { [path]: outcome }));
   };
   return {
-    ...{ peer, clock, client, outcomes, call },
+    peer,
+    clock,
+    client,
+    outcomes,
+    call,
     /** In a turn of its own. */
     send: (path: string, more: Partial<UnaryCall> = {}): Promise<void> => {
       call(path, more);
@@ -274,8 +278,10 @@ describe("a stream", () => {
     peer.stream.push(endOf('{"error":{"code":"resource_exhausted"}}'));
     await clock.settle();
     expect(outcomes).toMatchObject({
-      ...{ before: { failure: "killed" }, first: { code: Code.ResourceExhausted } },
-      ...{ "beside it": { failure: "closing" }, behind: { failure: "closing" } },
+      before: { failure: "killed" },
+      first: { code: Code.ResourceExhausted },
+      "beside it": { failure: "closing" },
+      behind: { failure: "closing" },
     });
   });
 });

@@ -130,12 +130,14 @@ const ENDINGS: readonly Ending[] = [
   {
     how: "the peer resets it",
     end: ({ stream }) => stream.close(11),
-    ...{ begun: "unknown", beingWritten: "unknown" },
+    begun: "unknown",
+    beingWritten: "unknown",
   },
   {
     how: "the connection dies",
     end: ({ stream }) => stream.session?.destroy(),
-    ...{ begun: "unknown", beingWritten: "unknown" },
+    begun: "unknown",
+    beingWritten: "unknown",
     // As the kernel tells it: after a reset, nothing is dialled for a moment.
     waiting: expect.stringMatching(/answered|notApplied/),
   },
@@ -146,7 +148,8 @@ const ENDINGS: readonly Ending[] = [
       answer();
       stream.end(lastFrame("{}"));
     },
-    ...{ begun: "answered", beingWritten: "notApplied" },
+    begun: "answered",
+    beingWritten: "notApplied",
   },
   {
     how: "the peer finds a message too large, and does not wait for what has begun",
@@ -154,7 +157,8 @@ const ENDINGS: readonly Ending[] = [
       stream.respond(CONNECT);
       stream.end(lastFrame(TOO_LARGE));
     },
-    ...{ begun: "unknown", beingWritten: "refused" },
+    begun: "unknown",
+    beingWritten: "refused",
   },
   {
     how: "the answers end in the middle",
@@ -162,7 +166,8 @@ const ENDINGS: readonly Ending[] = [
       stream.respond(CONNECT);
       stream.end();
     },
-    ...{ begun: "unknown", beingWritten: "unknown" },
+    begun: "unknown",
+    beingWritten: "unknown",
   },
   {
     how: "the answers cannot be read",
@@ -170,7 +175,8 @@ const ENDINGS: readonly Ending[] = [
       stream.respond(CONNECT);
       stream.write(Buffer.alloc(FRAME_PREFIX_BYTES, 0xff));
     },
-    ...{ begun: "unknown", beingWritten: "unknown" },
+    begun: "unknown",
+    beingWritten: "unknown",
   },
   {
     how: "the error in an answer cannot be read",
@@ -178,7 +184,8 @@ const ENDINGS: readonly Ending[] = [
       stream.respond(CONNECT);
       stream.write(encodeResponse([{ id: 1, failed: true, body: Uint8Array.of(0xff) }]));
     },
-    ...{ begun: "unknown", beingWritten: "unknown" },
+    begun: "unknown",
+    beingWritten: "unknown",
   },
   {
     how: "a proxy has lost the peer",
@@ -186,7 +193,8 @@ const ENDINGS: readonly Ending[] = [
       stream.respond({ ":status": 503 });
       stream.end();
     },
-    ...{ begun: "unknown", beingWritten: "unknown" },
+    begun: "unknown",
+    beingWritten: "unknown",
   },
   {
     how: "nothing is heard until a deadline passes",
@@ -195,7 +203,8 @@ const ENDINGS: readonly Ending[] = [
       stream.respond(CONNECT);
       answer();
     },
-    ...{ begun: "answered", beingWritten: "unknown" },
+    begun: "answered",
+    beingWritten: "unknown",
   },
   {
     how: "this side closes it",
@@ -205,7 +214,9 @@ const ENDINGS: readonly Ending[] = [
       answer();
       stream.resume();
     },
-    ...{ begun: "answered", beingWritten: "answered", waiting: "notApplied" },
+    begun: "answered",
+    beingWritten: "answered",
+    waiting: "notApplied",
   },
 ];
 
@@ -361,7 +372,10 @@ test("when a stream is to take no more calls, those that found no room on it go 
   const address = await peer((stream) => void opened.emit("stream", stream.pause()));
   const limits = { ...DEFAULT_TRANSPORT_LIMITS, closeGraceMs: 50 };
   const session = new Http2Session({
-    ...{ authority: `http://${address}`, clock: systemClock, random: () => 0, limits },
+    authority: `http://${address}`,
+    clock: systemClock,
+    random: () => 0,
+    limits,
   });
   onTestFinished(() => session.close());
   const exchange = new ExchangeClient({ source: session, clock: systemClock, maxResponseBytes: 1_000 });

@@ -54,8 +54,10 @@ function open() {
     enqueue: (stream) => {
       while (!stream.hasEnded && stream.sendFrame(16_384));
     },
-    ...{ sendHeaders: () => undefined, sendReset: () => undefined },
-    ...{ release: () => undefined, forget: () => undefined },
+    sendHeaders: () => undefined,
+    sendReset: () => undefined,
+    release: () => undefined,
+    forget: () => undefined,
   };
   const headers = { ":method": "POST", ":path": EXCHANGE_PATH, ":scheme": "http", ":authority": "h" };
   const openStream = (): ServerStream => {
@@ -69,7 +71,9 @@ function open() {
             return {};
           },
         }),
-      ...{ maxBytes: 100_000, shutdownSignal: shutdown.signal, logger: new RecordingLogger() },
+      maxBytes: 100_000,
+      shutdownSignal: shutdown.signal,
+      logger: new RecordingLogger(),
     });
     stream.receive(
       new ExchangeStream(

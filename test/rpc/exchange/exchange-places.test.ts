@@ -44,15 +44,19 @@ function open() {
             return {};
           },
         }),
-      ...{ maxBytes: 1_000_000, shutdownSignal: new AbortController().signal, logger: new RecordingLogger() },
+      maxBytes: 1_000_000,
+      shutdownSignal: new AbortController().signal,
+      logger: new RecordingLogger(),
     }),
-    ...{ headers: {}, connection: connectionOf({}, () => undefined) },
+    headers: {},
+    connection: connectionOf({}, () => undefined),
     send: (response) => {
       for (const { body } of new FrameReader(10_000_000).push(Buffer.from(response)))
         for (const { id } of readResponse(body)) answered.add(id);
       return client.reads;
     },
-    ...{ onCapacity: () => undefined, onIdle: () => undefined },
+    onCapacity: () => undefined,
+    onIdle: () => undefined,
     onMalformed: (error) => expect(error).toBeUndefined(),
   });
   let lastId = 0;
@@ -74,7 +78,11 @@ function open() {
     return lastId;
   };
   return {
-    ...{ exchange, begun, answered, client, ask },
+    exchange,
+    begun,
+    answered,
+    client,
+    ask,
     cancel: (id: number) =>
       exchange.take(Buffer.concat(encodeRequest([], [id])).subarray(FRAME_PREFIX_BYTES)),
     /** Returns how to let those go on that begin until it is called again. */

@@ -49,7 +49,8 @@ test("a request that its fields cannot hold is not sent, and is known not to be 
   const error = ConnectError.from(await sent.catch((thrown: unknown) => thrown));
   expect(call).not.toHaveBeenCalled();
   expect(error).toMatchObject({
-    ...{ code: Code.InvalidArgument, cause: expect.any(Error) },
+    code: Code.InvalidArgument,
+    cause: expect.any(Error),
     details: [{ type: ErrorDetailSchema.typeName }],
   });
   expect(error.findDetails(ErrorDetailSchema)).toMatchObject([

@@ -20,8 +20,13 @@ function open() {
   /** Resolves when the call has left. */
   const send = async () => {
     const call = calls.call({
-      ...{ id: 1, path: "/a.Service/Call", headers: { authorization: "Bearer a" }, body: Buffer.from("ab") },
-      ...{ timeoutMs: 0, isOver: false, onAbandoned: () => undefined },
+      id: 1,
+      path: "/a.Service/Call",
+      headers: { authorization: "Bearer a" },
+      body: Buffer.from("ab"),
+      timeoutMs: 0,
+      isOver: false,
+      onAbandoned: () => undefined,
     });
     const outcome = call.then(String, (error: unknown) => error);
     await clock.settle();

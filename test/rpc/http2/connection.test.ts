@@ -63,12 +63,11 @@ class Conversation {
       budget: budgetOf(),
       socket: this.client.socket,
       limits: {
-        ...{
-          maxConcurrentStreams: MAX_STREAMS,
-          streamWindowBytes: STREAM_WINDOW,
-          sessionWindowBytes: WINDOW,
-        },
-        ...{ streamResetBurst: 1_000_000, streamResetsPerSecond: 1 },
+        maxConcurrentStreams: MAX_STREAMS,
+        streamWindowBytes: STREAM_WINDOW,
+        sessionWindowBytes: WINDOW,
+        streamResetBurst: 1_000_000,
+        streamResetsPerSecond: 1,
       },
       ready: () => undefined,
       serve: (stream) => this.#serve(stream),
@@ -89,18 +88,20 @@ class Conversation {
       must(stream.headers[name] === value, `the header ${name} is what was sent`);
     must(Object.keys(stream.headers).length === 3 + request.fields.length, "no other headers come");
     const served: Served = {
-      ...{
-        stream,
-        request,
-        arrived: 0,
-        taken: 0,
-        isPaused: false,
-        pausesItself: false,
-        ends: 0,
-        closes: 0,
-        ended: 0,
-      },
-      ...{ written: 0, waitsForRoom: false, hasHeaders: false, hasAnswered: false, hasTrailers: false },
+      stream,
+      request,
+      arrived: 0,
+      taken: 0,
+      isPaused: false,
+      pausesItself: false,
+      ends: 0,
+      closes: 0,
+      ended: 0,
+      written: 0,
+      waitsForRoom: false,
+      hasHeaders: false,
+      hasAnswered: false,
+      hasTrailers: false,
     };
     this.served.set(stream.id, served);
     stream.receive({
@@ -372,8 +373,10 @@ const ENDS: Record<string, (conversation: Conversation) => Promise<void>> = {
 };
 
 const step = fc.record({
-  ...{ act: fc.constantFrom(...OFTEN, ...NAMES), which: fc.nat(11) },
-  ...{ size: fc.nat(20_000), flag: fc.boolean() },
+  act: fc.constantFrom(...OFTEN, ...NAMES),
+  which: fc.nat(11),
+  size: fc.nat(20_000),
+  flag: fc.boolean(),
 });
 
 test.each(Object.entries(ENDS))("nothing is left over after %s", async (_, end) => {

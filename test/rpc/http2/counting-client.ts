@@ -119,16 +119,17 @@ export class CountingClient {
 
   open(fields: readonly Field[], isAll: boolean, cut = 0): ClientStream {
     const stream: ClientStream = {
-      ...{
-        id: this.#nextId,
-        fields,
-        sentBytes: 0,
-        hasSentAll: isAll,
-        isCancelled: false,
-        resetCode: undefined,
-      },
-      ...{ room: this.streamWindow, answerRoom: this.initialAnswerRoom },
-      ...{ answeredFields: [], answeredBytes: 0, hasAnswer: false },
+      id: this.#nextId,
+      fields,
+      sentBytes: 0,
+      hasSentAll: isAll,
+      isCancelled: false,
+      resetCode: undefined,
+      room: this.streamWindow,
+      answerRoom: this.initialAnswerRoom,
+      answeredFields: [],
+      answeredBytes: 0,
+      hasAnswer: false,
     };
     this.#nextId += 2;
     this.streams.set(stream.id, stream);

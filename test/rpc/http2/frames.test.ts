@@ -88,7 +88,8 @@ describe("what comes", () => {
     const decoder = new HeaderDecoder(1_000);
     const input = new FrameInput({
       headers: (_id, _isLast, block) => decoder.decode(block),
-      ...{ data: () => undefined, control: () => undefined },
+      data: () => undefined,
+      control: () => undefined,
     });
     const push = (): WeakRef<object> => {
       const frames = [frame(headers, END_HEADERS, 1, REQUEST), frame(data, 0, 1, Buffer.alloc(16_000))];

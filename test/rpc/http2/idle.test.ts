@@ -16,11 +16,15 @@ test("a connection gives its place up when it has shown what it speaks, and noth
     budget: budgetOf(),
     socket: client.socket,
     limits: {
-      ...{ maxConcurrentStreams: 10, streamWindowBytes: 100_000, sessionWindowBytes: 200_000 },
-      ...{ streamResetBurst: 10, streamResetsPerSecond: 1 },
+      maxConcurrentStreams: 10,
+      streamWindowBytes: 100_000,
+      sessionWindowBytes: 200_000,
+      streamResetBurst: 10,
+      streamResetsPerSecond: 1,
     },
     serve: (stream) => served.push(stream),
-    ...{ ready: () => undefined, failed: () => expect.unreachable("the client keeps to the rules") },
+    ready: () => undefined,
+    failed: () => expect.unreachable("the client keeps to the rules"),
   });
   const steps: Readonly<Record<string, () => void>> = {
     "it is new": () => undefined,

@@ -86,7 +86,10 @@ export function newConnection(limits: Partial<ServerConnectionLimits> = {}) {
     failed: (error) => events.push(String(error)),
   });
   return {
-    ...{ connection, socket, served, events },
+    connection,
+    socket,
+    served,
+    events,
     stream: (id: number): ServerStream => {
       const stream = served.get(id);
       if (stream === undefined) throw new Error(`stream ${id} is not served`);

@@ -9,8 +9,16 @@ import { budgetOf } from "../support/memory.js";
 
 export const PREFACE = Buffer.from("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n");
 export const Type = {
-  ...{ data: 0, headers: 1, priority: 2, rstStream: 3, settings: 4, pushPromise: 5 },
-  ...{ ping: 6, goaway: 7, windowUpdate: 8, continuation: 9 },
+  data: 0,
+  headers: 1,
+  priority: 2,
+  rstStream: 3,
+  settings: 4,
+  pushPromise: 5,
+  ping: 6,
+  goaway: 7,
+  windowUpdate: 8,
+  continuation: 9,
 };
 export const END_STREAM = 1;
 export const END_HEADERS = 4;
@@ -85,8 +93,11 @@ export interface RawClient {
 }
 
 export const LIMITS: ServerConnectionLimits = {
-  ...{ maxConcurrentStreams: 10, streamWindowBytes: 100_000, sessionWindowBytes: 200_000 },
-  ...{ streamResetBurst: 20, streamResetsPerSecond: 1 },
+  maxConcurrentStreams: 10,
+  streamWindowBytes: 100_000,
+  sessionWindowBytes: 200_000,
+  streamResetBurst: 20,
+  streamResetsPerSecond: 1,
 };
 
 export interface RawServer {
@@ -105,7 +116,9 @@ export async function serverOf(
     socket.on("error", () => undefined);
     new ServerConnection({
       budget: budgetOf(),
-      ...{ socket, serve, limits: { ...LIMITS, ...limits } },
+      socket,
+      serve,
+      limits: { ...LIMITS, ...limits },
       ready: () => undefined,
       failed: () => undefined,
     });

@@ -15,15 +15,22 @@ function open() {
   const failures: unknown[] = [];
   new ServerConnection({
     budget: budgetOf(),
-    ...{ socket, serve: () => undefined, ready: () => undefined, failed: (error) => failures.push(error) },
+    socket,
+    serve: () => undefined,
+    ready: () => undefined,
+    failed: (error) => failures.push(error),
     limits: {
-      ...{ maxConcurrentStreams: 10, streamWindowBytes: 100_000, sessionWindowBytes: 200_000 },
-      ...{ streamResetBurst: 1, streamResetsPerSecond: 1 },
+      maxConcurrentStreams: 10,
+      streamWindowBytes: 100_000,
+      sessionWindowBytes: 200_000,
+      streamResetBurst: 1,
+      streamResetsPerSecond: 1,
     },
   });
   socket.emit("data", Buffer.concat([PREFACE, SETTINGS]));
   return {
-    ...{ socket, failures },
+    socket,
+    failures,
     /** Nothing has moved for a while. Returns the PINGs that come of it. */
     beSilent: async () => {
       socket.emit("timeout");

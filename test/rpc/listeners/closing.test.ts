@@ -42,7 +42,10 @@ test.each(LISTENERS)(
     const timersBefore = held("Timeout");
     const page = new EventEmitter();
     const options = {
-      ...{ host: "127.0.0.1", port: 0, routes: () => undefined, logger: new RecordingLogger() },
+      host: "127.0.0.1",
+      port: 0,
+      routes: () => undefined,
+      logger: new RecordingLogger(),
       shutdownGraceMs: PATIENCE_MS,
       limits: { idleConnectionMs: PATIENCE_MS },
       fallback: (_: unknown, response: Writable) => void page.emit("asked", response),

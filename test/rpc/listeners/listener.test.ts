@@ -17,8 +17,11 @@ import { listenForPages } from "../support/listeners.js";
 import { openOnHttp1, openOnHttp2 } from "../support/ways.js";
 
 const OPTIONS = {
-  ...{ host: "127.0.0.1", port: 0, routes: () => undefined },
-  ...{ logger: new RecordingLogger(), shutdownGraceMs: 20 },
+  host: "127.0.0.1",
+  port: 0,
+  routes: () => undefined,
+  logger: new RecordingLogger(),
+  shutdownGraceMs: 20,
 };
 
 test("calls may be as large as a message with its envelope, and any number of them may wait for the end", () => {
@@ -134,7 +137,8 @@ test("a client that breaks the rules of HTTP/2 is in the log only for who debugs
   const socket = connect(listener.address.port, "127.0.0.1").on("error", () => undefined);
   await new Promise((resolve) => socket.end("hello").resume().once("close", resolve));
   expect(listener.logger.lines[0]).toEqual({
-    ...{ level: "debug", message: "an HTTP/2 connection failed" },
+    level: "debug",
+    message: "an HTTP/2 connection failed",
     fields: { error: "the client sent no HTTP/2 connection preface" },
   });
 });
@@ -149,7 +153,8 @@ describe("over TLS", () => {
     [{ requestCert: true, rejectUnauthorized: true }, 403],
   ])("with %j, a call on HTTP/1.1 without a certificate is answered with %i", async (asked, status) => {
     const listener = await listenHttp1({
-      ...{ ...OPTIONS, tls: { ...identity, ...asked } },
+      ...OPTIONS,
+      tls: { ...identity, ...asked },
       routes: (router) => router.rpc(KvService.method.get, () => ({})),
     });
     onTestFinished(() => listener.close());

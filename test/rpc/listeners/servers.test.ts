@@ -103,7 +103,11 @@ describe.each([
   it.each(["before", "within"])("learns that its client has left %s the answer", async (when) => {
     const page = new EventEmitter();
     const listener = await listen({
-      ...{ host: "127.0.0.1", port: 0, routes, logger: new RecordingLogger(), shutdownGraceMs: 50 },
+      host: "127.0.0.1",
+      port: 0,
+      routes,
+      logger: new RecordingLogger(),
+      shutdownGraceMs: 50,
       fallback: (_, response: Writable) => {
         response.once("close", () => page.emit("left", response.writableFinished));
         if (when === "within") response.write("the beginning");
@@ -126,7 +130,11 @@ describe.each([
 
   it("may say of a connection what it likes, and lives on", async () => {
     const listener = await listen({
-      ...{ host: "127.0.0.1", port: 0, routes, logger: new RecordingLogger(), shutdownGraceMs: 50 },
+      host: "127.0.0.1",
+      port: 0,
+      routes,
+      logger: new RecordingLogger(),
+      shutdownGraceMs: 50,
       fallback: (_, response: Writable & WithHeaders) => {
         for (const name of ["upgrade", "proxy-connection", "keep-alive", "te"])
           response.setHeader(name, ["x"]);
@@ -147,7 +155,11 @@ describe.each([
   it.each(["before", "within"])("may give up %s its answer, which its client hears", async (when) => {
     const page = new EventEmitter();
     const listener = await listen({
-      ...{ host: "127.0.0.1", port: 0, routes, logger: new RecordingLogger(), shutdownGraceMs: 50 },
+      host: "127.0.0.1",
+      port: 0,
+      routes,
+      logger: new RecordingLogger(),
+      shutdownGraceMs: 50,
       fallback: (_, response: Writable) => {
         if (when === "before") response.destroy();
         else response.write("the beginning");
@@ -177,7 +189,11 @@ describe.each([
 
   it("gets all of each request, whose client gets all of each answer", async () => {
     const listener = await listen({
-      ...{ host: "127.0.0.1", port: 0, routes, logger: new RecordingLogger(), shutdownGraceMs: 50 },
+      host: "127.0.0.1",
+      port: 0,
+      routes,
+      logger: new RecordingLogger(),
+      shutdownGraceMs: 50,
       fallback: (request: Readable, response: Writable & WithHeaders) => {
         response.setHeader("set-cookie", ["a=1", "b=2"]);
         request.pipe(response);
@@ -277,7 +293,11 @@ describe("the HTTP/2 listener", () => {
     const piece = Buffer.alloc(64 * 1_024);
     let written = 0;
     const listener = await listenHttp2({
-      ...{ host: "127.0.0.1", port: 0, routes, logger: new RecordingLogger(), shutdownGraceMs: 50 },
+      host: "127.0.0.1",
+      port: 0,
+      routes,
+      logger: new RecordingLogger(),
+      shutdownGraceMs: 50,
       fallback: async (_, response: Writable) => {
         for (; written < PIECES && !response.destroyed; written += 1)
           if (!response.write(piece)) await Promise.race([once(response, "drain"), once(response, "close")]);

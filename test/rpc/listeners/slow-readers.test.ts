@@ -23,7 +23,10 @@ afterEach(async () => {
 });
 
 const options = () => ({
-  ...{ host: "127.0.0.1", port: 0, logger: new RecordingLogger(), shutdownGraceMs: 20 },
+  host: "127.0.0.1",
+  port: 0,
+  logger: new RecordingLogger(),
+  shutdownGraceMs: 20,
   routes: (router: ConnectRouter) =>
     router.service(
       KvService,
@@ -110,7 +113,9 @@ describe("answers without an end", () => {
     let made = 0;
     let isOver = false;
     const own = {
-      ...{ ...options(), gateway: GATEWAY, limits: {} },
+      ...options(),
+      gateway: GATEWAY,
+      limits: {},
       routes: (router: ConnectRouter) =>
         router.service(KvService, {
           async *watch() {

@@ -27,7 +27,11 @@ let caller: Connection | undefined;
 
 beforeAll(async () => {
   const options = {
-    ...{ host: "127.0.0.1", port: 0, tls: node, logger: new RecordingLogger(), shutdownGraceMs: 20 },
+    host: "127.0.0.1",
+    port: 0,
+    tls: node,
+    logger: new RecordingLogger(),
+    shutdownGraceMs: 20,
     gateway: GATEWAY,
     fallback: (_: unknown, response: Writable) => void response.end(),
     routes: (router: Parameters<Parameters<typeof listenHttp1>[0]["routes"]>[0]) =>
@@ -50,7 +54,8 @@ type Shown = Partial<Identity> & { readonly session?: Buffer };
 async function overHttp2(shown: Shown): Promise<boolean> {
   caller = undefined;
   const transport = createConnectTransport({
-    ...{ baseUrl: `https://127.0.0.1:${http2.address.port}`, httpVersion: "2" },
+    baseUrl: `https://127.0.0.1:${http2.address.port}`,
+    httpVersion: "2",
     nodeOptions: { ...shown, ca: authority.certificate },
   });
   const found = await createClient(KvService, transport)
@@ -79,8 +84,11 @@ function statusOf(path: string, shown: Shown): Promise<number | undefined> {
     const call = httpsRequest(
       `https://127.0.0.1:${http1.address.port}${path}`,
       {
-        ...{ method: "POST", headers: { "content-type": "application/json" }, agent: false },
-        ...{ ...shown, ca: authority.certificate },
+        method: "POST",
+        headers: { "content-type": "application/json" },
+        agent: false,
+        ...shown,
+        ca: authority.certificate,
       },
       (response) => {
         response.resume();
@@ -96,8 +104,11 @@ function statusOf(path: string, shown: Shown): Promise<number | undefined> {
 function ticketFrom({ address }: Listener, shown: Shown): Promise<Buffer> {
   return new Promise((resolve, reject) => {
     const socket = connectTls({
-      ...{ host: "127.0.0.1", port: address.port, ALPNProtocols: ["h2", "http/1.1"] },
-      ...{ ...shown, ca: authority.certificate },
+      host: "127.0.0.1",
+      port: address.port,
+      ALPNProtocols: ["h2", "http/1.1"],
+      ...shown,
+      ca: authority.certificate,
     });
     socket.once("error", reject);
     socket.once("session", (session: Buffer) => {

@@ -505,7 +505,10 @@ describe("a session", () => {
     const clock = new ManualClock();
     let losses = 0;
     const session = new Http2Session({
-      ...{ authority: `http://127.0.0.1:${server.port}`, clock, random: () => 0, limits: LIMITS },
+      authority: `http://127.0.0.1:${server.port}`,
+      clock,
+      random: () => 0,
+      limits: LIMITS,
       onDisconnect: () => {
         losses += 1;
       },

@@ -36,7 +36,12 @@ test("requests that fail take no room on the session that comes after", async ()
   for (let failed = 0; failed < 30; failed += 1) expect(await isServed()).toBe(false);
   const logger = new RecordingLogger();
   const listener = await listenHttp2({
-    ...{ host: "127.0.0.1", port, routes: () => undefined, logger, limits, shutdownGraceMs: 20 },
+    host: "127.0.0.1",
+    port,
+    routes: () => undefined,
+    logger,
+    limits,
+    shutdownGraceMs: 20,
   });
   onTestFinished(() => listener.close());
   await expect.poll(isServed, { interval: 20 }).toBe(true);
@@ -49,7 +54,11 @@ test("streams take the first session that has room for them, whichever end meanw
   const room = 9;
   const limits = transportLimits({ maxConcurrentStreams: 10, closeGraceMs: 1 });
   const listener = await listenHttp2({
-    ...{ host: "127.0.0.1", port, routes: () => undefined, logger: new RecordingLogger(), limits },
+    host: "127.0.0.1",
+    port,
+    routes: () => undefined,
+    logger: new RecordingLogger(),
+    limits,
     shutdownGraceMs: 20,
   });
   onTestFinished(() => listener.close());

@@ -33,8 +33,11 @@ test("an answer has its headers, all its pieces and its trailers, and is a sign 
   expect(heard).toHaveBeenCalledOnce();
   there.end();
   expect(await response).toMatchObject({
-    ...{ status: 201, headers: { first: "a" }, trailers: { last: "z" } },
-    ...{ body: Buffer.from("abcdef"), isWhole: true },
+    status: 201,
+    headers: { first: "a" },
+    trailers: { last: "z" },
+    body: Buffer.from("abcdef"),
+    isWhole: true,
   });
 });
 

@@ -31,8 +31,13 @@ export async function listenForPages(
 ): Promise<PageListener> {
   const logger = new RecordingLogger();
   const options = {
-    ...{ host: "127.0.0.1", port: 0, routes: () => undefined, fallback },
-    ...{ logger, limits, shutdownGraceMs: 20 },
+    host: "127.0.0.1",
+    port: 0,
+    routes: () => undefined,
+    fallback,
+    logger,
+    limits,
+    shutdownGraceMs: 20,
   };
   const tls = identity && { ...identity, requestCert: true, rejectUnauthorized: true };
   const http1 = http === "1.1 beside 2" ? http1OnSharedPort(options) : undefined;

@@ -16,8 +16,12 @@ import { TransportError } from "../../../src/rpc/transport-errors.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
 
 export const SESSION_LIMITS = transportLimits({
-  ...{ connectTimeoutMs: 500, pingIntervalMs: 1_000, pingTimeoutMs: 2_500 },
-  ...{ backoffMinMs: 100, backoffMaxMs: 10_000, closeGraceMs: 700 },
+  connectTimeoutMs: 500,
+  pingIntervalMs: 1_000,
+  pingTimeoutMs: 2_500,
+  backoffMinMs: 100,
+  backoffMaxMs: 10_000,
+  closeGraceMs: 700,
 });
 
 export interface OpenStream {
@@ -30,7 +34,11 @@ export interface OpenStream {
 export function sessionInStillTime(port: number, options: Partial<Http2SessionOptions> = {}) {
   const clock = new ManualClock();
   const session = new Http2Session({
-    ...{ authority: `http://127.0.0.1:${port}`, clock, random: () => 0, limits: SESSION_LIMITS, ...options },
+    authority: `http://127.0.0.1:${port}`,
+    clock,
+    random: () => 0,
+    limits: SESSION_LIMITS,
+    ...options,
   });
   onTestFinished(async () => {
     session.reset(new TransportError("stopped", "the test has ended"));

@@ -64,7 +64,9 @@ export function nearStream(
   );
   onTestFinished(() => stream.close());
   return {
-    ...{ stream, heard, ended },
+    stream,
+    heard,
+    ended,
     /** All of the request, or the rest of it. */
     finish: (body: Uint8Array | string = ""): Promise<Heard> => {
       if (body.length > 0) stream.take(Buffer.from(body));

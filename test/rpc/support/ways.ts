@@ -41,7 +41,9 @@ function framed(message: Buffer): Buffer {
 }
 
 const plain = (path: string, type: string, body: Buffer) => ({
-  ...{ path, type, isStream: path.toLowerCase().endsWith("watch") },
+  path,
+  type,
+  isStream: path.toLowerCase().endsWith("watch"),
   body: () => body,
 });
 
@@ -60,7 +62,9 @@ const ON_HTTP2_ALONE: typeof ANYWHERE = {
   "gRPC in JSON": plain(GET, "application/grpc+json", framed(JSON_BODY)),
   "a stream of gRPC": plain(WATCH, "application/grpc+proto", framed(NOTHING)),
   "an exchange": {
-    ...{ path: EXCHANGE_PATH, type: "application/connect+proto", isStream: false },
+    path: EXCHANGE_PATH,
+    type: "application/connect+proto",
+    isStream: false,
     body: (timeoutMs) =>
       Buffer.concat(encodeRequest([{ id: 1, path: GET, headers: {}, body: NOTHING, timeoutMs }], [])),
   },
@@ -104,7 +108,10 @@ export function openOnHttp2(
   headers: Headers = {},
 ): OpenCall {
   const stream = session.request({
-    ...{ ":method": "POST", ":path": path, "content-type": type, te: "trailers" },
+    ":method": "POST",
+    ":path": path,
+    "content-type": type,
+    te: "trailers",
     ...headers,
   });
   stream.on("error", () => undefined);
@@ -127,7 +134,11 @@ export function openOnHttp1(
   tls?: Partial<Identity>,
 ): OpenCall {
   const options = {
-    ...{ host: "127.0.0.1", port, path, method: "POST", agent: false },
+    host: "127.0.0.1",
+    port,
+    path,
+    method: "POST",
+    agent: false,
     // Answered as soon as the request has begun.
     headers: { "content-type": type, expect: "100-continue", ...headers },
   };

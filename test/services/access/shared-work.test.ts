@@ -59,8 +59,11 @@ test("many invented logins cause only one catch-up at a time", async () => {
   const { ends, work } = worksite();
   const users = { revision: 1n, find: () => undefined, mayBeNewUser: () => true, onChange: () => () => {} };
   const access = new AccessControl({
-    ...{ users: () => users, catchUp: work, anonymous: false },
-    ...{ logger: SILENT, clock: new ManualClock() },
+    users: () => users,
+    catchUp: work,
+    anonymous: false,
+    logger: SILENT,
+    clock: new ManualClock(),
   });
   const stranger = { remoteAddress: "10.0.0.9", isLocal: false, isCertified: false, isPeer: false };
   const calls = Array.from({ length: 1_000 }, (_, at) =>
@@ -79,8 +82,11 @@ test("calls that wait for a catch-up stay within a memory limit, and release the
   const { ends, work } = worksite();
   const users = { revision: 1n, find: () => undefined, mayBeNewUser: () => true, onChange: () => () => {} };
   const access = new AccessControl({
-    ...{ users: () => users, catchUp: work, anonymous: false },
-    ...{ logger: SILENT, clock: new ManualClock() },
+    users: () => users,
+    catchUp: work,
+    anonymous: false,
+    logger: SILENT,
+    clock: new ManualClock(),
   });
   const caller = { remoteAddress: "10.0.0.9", isLocal: false, isCertified: false, isPeer: false };
   const call = async () => {

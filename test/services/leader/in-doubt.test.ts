@@ -26,7 +26,11 @@ function setUp(
   const clock = new ManualClock();
   const listeners = new Set<(event: NodeEvents["leader"]) => void>();
   const node = {
-    ...{ id: 1n, isLeader: false, isMember: true, leaderId: 2n, readIndex: async () => 1n },
+    id: 1n,
+    isLeader: false,
+    isMember: true,
+    leaderId: 2n,
+    readIndex: async () => 1n,
     leaderAddress: "h:2" as string | undefined,
     on: (_event: "leader", listener: (event: NodeEvents["leader"]) => void) => {
       listeners.add(listener);
@@ -37,8 +41,12 @@ function setUp(
   const calls = new LeaderCalls({ node, dialer, clock, maxWaiting, random: () => 0.5 });
   const client = new AbortController();
   const context = createHandlerContext({
-    ...{ service: KvService, method: KvService.method.set, protocolName: "connect", requestMethod: "POST" },
-    ...{ url: "http://localhost/", requestSignal: client.signal },
+    service: KvService,
+    method: KvService.method.set,
+    protocolName: "connect",
+    requestMethod: "POST",
+    url: "http://localhost/",
+    requestSignal: client.signal,
   });
   let attempts = 0;
   const outcome = calls

@@ -21,7 +21,12 @@ function setUp(change: Partial<RoutedNode> = {}, options: Partial<LeaderCallsOpt
   const clock = new ManualClock();
   const asked: object[] = [];
   const node: RoutedNode = {
-    ...{ id: 1n, isLeader: true, leaderId: 1n, leaderAddress: "h1:1", isMember: true, on: () => () => {} },
+    id: 1n,
+    isLeader: true,
+    leaderId: 1n,
+    leaderAddress: "h1:1",
+    isMember: true,
+    on: () => () => {},
     readIndex: async ({ signal: _, ending: __, deadlineMs: ___, ...kind } = {}) => {
       asked.push(kind);
       return 1n;
@@ -34,8 +39,12 @@ function setUp(change: Partial<RoutedNode> = {}, options: Partial<LeaderCallsOpt
 
 function contextOf(timeoutMs?: number, requestHeader: Record<string, string> = {}) {
   const context = createHandlerContext({
-    ...{ service: KvService, method: KvService.method.set, protocolName: "connect", requestMethod: "POST" },
-    ...{ url: "http://localhost/", requestHeader },
+    service: KvService,
+    method: KvService.method.set,
+    protocolName: "connect",
+    requestMethod: "POST",
+    url: "http://localhost/",
+    requestHeader,
   });
   return Object.assign(context, { timeoutMs: () => timeoutMs });
 }

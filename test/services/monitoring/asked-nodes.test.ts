@@ -27,7 +27,8 @@ function others(idAt: (address: string) => bigint | undefined) {
       service(RaftMetricsService, {
         metrics: (request, { timeoutMs, requestHeader }) => {
           asked.push({
-            ...{ request, timeoutMs: timeoutMs() },
+            request,
+            timeoutMs: timeoutMs(),
             authorization: requestHeader.get("authorization"),
           });
           const id = idAt(address);
@@ -40,8 +41,12 @@ function others(idAt: (address: string) => bigint | undefined) {
 }
 
 const context = createHandlerContext({
-  ...{ service: RaftMetricsService, method: RaftMetricsService.method.cluster, protocolName: "connect" },
-  ...{ requestMethod: "POST", url: "http://localhost/", requestHeader: { authorization: "Bearer x" } },
+  service: RaftMetricsService,
+  method: RaftMetricsService.method.cluster,
+  protocolName: "connect",
+  requestMethod: "POST",
+  url: "http://localhost/",
+  requestHeader: { authorization: "Bearer x" },
 });
 
 function stopTime(): void {
@@ -84,7 +89,8 @@ test.each([
 ])("queries use only a share of the caller's %s ms", async (deadlineMs, toTell, toBeThere) => {
   stopTime();
   expect(queryOptions(context, deadlineMs)).toEqual({
-    ...{ timeoutMs: toTell, headers: { authorization: "Bearer x" } },
+    timeoutMs: toTell,
+    headers: { authorization: "Bearer x" },
   });
   const { asked, dialer } = others(() => 4n);
   const options = { dialer, clusterId: "c" };

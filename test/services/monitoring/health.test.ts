@@ -157,7 +157,8 @@ test("a node is not ready before its state has had, since its start, what was ac
   if (at === undefined) throw new Error("no address");
   const words = new BlockedTextStateMachine();
   const { httpAddress } = await startWords(at, {
-    ...{ members: [at], http: "127.0.0.1:0" },
+    members: [at],
+    http: "127.0.0.1:0",
     stateMachine: async () => words,
   });
   const readyz = async () => (await fetch(`http://127.0.0.1:${httpAddress?.port}/readyz?verbose`)).text();

@@ -12,26 +12,51 @@ import { ManualClock } from "../../support/node-clock.js";
 import { nodeStatus } from "../../support/node-status.js";
 
 const progressOf = (id: bigint): ProgressStatus => ({
-  ...{ id, learner: id === 3n, matched: 100n + id, nextIdx: 200n + id, pendingSnapshot: 300n + id },
-  ...{ pendingRequestSnapshot: 400n + id, committedIndex: 500n + id, commitGroupId: 600n + id },
-  ...{ state: "Snapshot", paused: true, recentActive: id === 3n, inflightCount: 7, inflightBytes: 8 },
+  id,
+  learner: id === 3n,
+  matched: 100n + id,
+  nextIdx: 200n + id,
+  pendingSnapshot: 300n + id,
+  pendingRequestSnapshot: 400n + id,
+  committedIndex: 500n + id,
+  commitGroupId: 600n + id,
+  state: "Snapshot",
+  paused: true,
+  recentActive: id === 3n,
+  inflightCount: 7,
+  inflightBytes: 8,
 });
 
 const STATUS = nodeStatus({
-  ...{ role: "leader", term: 21n, leaderId: 2n, leaderAddress: "h2:1", pendingProposals: 5, space: "full" },
-  ...{ firstIndex: 31n, lastIndex: 37n, persisted: 36n, commit: 35n, applied: 34n, snapshotIndex: 32n },
+  role: "leader",
+  term: 21n,
+  leaderId: 2n,
+  leaderAddress: "h2:1",
+  pendingProposals: 5,
+  space: "full",
+  firstIndex: 31n,
+  lastIndex: 37n,
+  persisted: 36n,
+  commit: 35n,
+  applied: 34n,
+  snapshotIndex: 32n,
   progress: [1n, 2n, 3n].map(progressOf),
 });
 
 function clientOf(status = STATUS) {
   const clock = new ManualClock();
-  const node = { ...{ id: 1n, isLeader: true, leaderId: 1n, leaderAddress: "h1:1" }, status: () => status };
+  const node = { id: 1n, isLeader: true, leaderId: 1n, leaderAddress: "h1:1", status: () => status };
   const dialer = { dial: () => createRouterTransport(() => {}), neverSent: () => true };
   const routed = { ...node, readIndex: async () => 1n, on: () => () => {} };
   const calls = new LeaderCalls({ node: routed, dialer, clock });
   const transport = createRouterTransport(
     metricsRoutes({
-      ...{ node, calls, clock, version: "1.2.3", commandFormat: 4, incarnation: "i" },
+      node,
+      calls,
+      clock,
+      version: "1.2.3",
+      commandFormat: 4,
+      incarnation: "i",
       duplicateNodes: () => [3n],
       stateOrigin: () => 61n,
       clientsAddressAt: (address) => `clients of ${address}`,
@@ -52,11 +77,26 @@ test("a node reports its figures in its responses", async () => {
   const client = clientOf();
   const metrics = await client.metrics({ withLoad: true });
   expect(metrics).toMatchObject({
-    ...{ id: 1n, clusterId: "c", role: Role.LEADER, term: 21n, leaderId: 2n, pendingProposals: 5n },
-    ...{ firstIndex: 31n, lastIndex: 37n, commit: 35n, applied: 34n, snapshotIndex: 32n, outOfSpace: true },
-    ...{ version: "1.2.3", commandFormat: 4, incarnation: "i", duplicateNodes: [3n] },
+    id: 1n,
+    clusterId: "c",
+    role: Role.LEADER,
+    term: 21n,
+    leaderId: 2n,
+    pendingProposals: 5n,
+    firstIndex: 31n,
+    lastIndex: 37n,
+    commit: 35n,
+    applied: 34n,
+    snapshotIndex: 32n,
+    outOfSpace: true,
+    version: "1.2.3",
+    commandFormat: 4,
+    incarnation: "i",
+    duplicateNodes: [3n],
     stateOrigin: 61n,
-    ...{ clientsAddress: "clients of h1:1", usage: { logFileBytes: 41n }, load: [{ writes: 51n }] },
+    clientsAddress: "clients of h1:1",
+    usage: { logFileBytes: 41n },
+    load: [{ writes: 51n }],
     membership: { members: MEMBERS, index: 1n, joint: false },
     peers: [
       {
@@ -82,8 +122,11 @@ test("a node reports its figures in its responses", async () => {
   expect(await client.leader({})).toMatchObject({ leaderId: 2n, leaderAddress: "h2:1", term: 21n });
   expect(await client.members({})).toMatchObject({ clusterId: "c", membership: { members: MEMBERS } });
   const roles: Readonly<Record<NodeRole, Role>> = {
-    ...{ follower: Role.FOLLOWER, preCandidate: Role.PRE_CANDIDATE, candidate: Role.CANDIDATE },
-    ...{ leader: Role.LEADER, learner: Role.LEARNER },
+    follower: Role.FOLLOWER,
+    preCandidate: Role.PRE_CANDIDATE,
+    candidate: Role.CANDIDATE,
+    leader: Role.LEADER,
+    learner: Role.LEARNER,
   };
   for (const role of ["follower", "preCandidate", "candidate", "leader", "learner"] as const) {
     expect((await clientOf(nodeStatus({ role })).metrics({})).role).toBe(roles[role]);
@@ -97,16 +140,14 @@ test("a node reports its figures and its health on its pages", async () => {
     ),
   );
   expect(others).toMatchObject({
-    ...{
-      id: 1,
-      term: 21,
-      leaderId: 2,
-      firstIndex: 31,
-      lastIndex: 37,
-      persisted: 36,
-      commit: 35,
-      applied: 34,
-    },
+    id: 1,
+    term: 21,
+    leaderId: 2,
+    firstIndex: 31,
+    lastIndex: 37,
+    persisted: 36,
+    commit: 35,
+    applied: 34,
   });
   expect(membership.members).toEqual(MEMBERS.map((member) => ({ ...member, id: Number(member.id) })));
   expect(peers).toEqual([
@@ -125,7 +166,8 @@ test("a node reports its figures and its health on its pages", async () => {
     body: "[+] leader: in words\nready\n",
   });
   expect(await pageOf(true, false, "/readyz")).toMatchObject({
-    ...{ status: 503, body: "[-] leader: in words\nnot ready\n" },
+    status: 503,
+    body: "[-] leader: in words\nnot ready\n",
   });
   expect(await pageOf(true, true, "/readyzz")).toBeUndefined();
 });

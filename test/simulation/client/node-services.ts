@@ -81,8 +81,13 @@ export class NodeServices {
     const { clock } = this.up;
     const untilMs = timeoutMs === undefined ? undefined : clock.nowMs() + timeoutMs;
     const context = createHandlerContext({
-      ...{ method, service: method.parent, protocolName: "grpc", requestMethod: "POST", url: "" },
-      ...{ requestSignal: signal, ...(headers !== undefined && { requestHeader: headers }) },
+      method,
+      service: method.parent,
+      protocolName: "grpc",
+      requestMethod: "POST",
+      url: "",
+      requestSignal: signal,
+      ...(headers !== undefined && { requestHeader: headers }),
     });
     return { ...context, timeoutMs: () => (untilMs === undefined ? undefined : untilMs - clock.nowMs()) };
   }

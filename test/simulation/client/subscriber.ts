@@ -50,8 +50,10 @@ export class Subscriber {
     const { scheduler } = this.world;
     const leftAtMs = scheduler.nowMs + this.random.skewed(1_000, 60_000);
     const options = {
-      ...{ fromRevision: this.copy.revision + 1n, previousValues: true },
-      ...{ progressIntervalMs: PROGRESS_MS, signal: this.#ending.signal },
+      fromRevision: this.copy.revision + 1n,
+      previousValues: true,
+      progressIntervalMs: PROGRESS_MS,
+      signal: this.#ending.signal,
     };
     for await (const update of this.client.watch(EVERYTHING, options)) {
       this.copy.take(toldBy(update));

@@ -86,7 +86,8 @@ function asFound(machine: KvStateMachine): Partial<PlainStore> {
     states: Array.from({ length: Number(revision - leftOut) + 1 }, () => state),
     leases: new Map([...machine.leases].map(({ id, ttlMs }) => [id, ttlMs])),
     commandFormat: commandFormats.allowed,
-    ...{ leftOut, compactedRevision },
+    leftOut,
+    compactedRevision,
   };
 }
 

@@ -69,8 +69,13 @@ it("appends of a group arrive in order, or are told to be lost", async () => {
         return new Promise<void>((answer) => underWay.push({ stream, batches, answer }));
       };
       const queues = new AppendQueues({
-        ...{ clock, maxQueuedBytes: 500, maxQueuedMessages: Number.POSITIVE_INFINITY, envelopeSpacingMs: 2 },
-        ...{ maxEnvelopeBytes: MAX_ENVELOPE_BYTES, maxEnvelopeMessages: 1_000, maxEnvelopesInFlight: 3 },
+        clock,
+        maxQueuedBytes: 500,
+        maxQueuedMessages: Number.POSITIVE_INFINITY,
+        envelopeSpacingMs: 2,
+        maxEnvelopeBytes: MAX_ENVELOPE_BYTES,
+        maxEnvelopeMessages: 1_000,
+        maxEnvelopesInFlight: 3,
         deliverSmall: deliver("small"),
         deliverBulk: deliver("bulk"),
         onDropped: (group, messages) => {
@@ -140,9 +145,16 @@ describe("a group with much to say", () => {
       return new Promise<void>((resolve) => answers.set(stream, resolve));
     };
     const queues = new AppendQueues({
-      ...{ clock, maxQueuedBytes: 500, maxQueuedMessages: Number.POSITIVE_INFINITY, envelopeSpacingMs: 2 },
-      ...{ maxEnvelopeBytes: MAX_ENVELOPE_BYTES, maxEnvelopeMessages: 1_000, maxEnvelopesInFlight: 1 },
-      ...{ deliverSmall: deliver("small"), deliverBulk: deliver("bulk"), isShared: () => true },
+      clock,
+      maxQueuedBytes: 500,
+      maxQueuedMessages: Number.POSITIVE_INFINITY,
+      envelopeSpacingMs: 2,
+      maxEnvelopeBytes: MAX_ENVELOPE_BYTES,
+      maxEnvelopeMessages: 1_000,
+      maxEnvelopesInFlight: 1,
+      deliverSmall: deliver("small"),
+      deliverBulk: deliver("bulk"),
+      isShared: () => true,
       onDropped: ({ id }, messages) => told.push(`${messages} of group ${id} dropped`),
     });
     let index = 0n;

@@ -35,7 +35,9 @@ class AnsweringExchange extends ExchangeClient {
   constructor(private readonly answers: readonly Answer[]) {
     const source = {
       request: () => Promise.reject(new Error("nothing is sent here")),
-      ...{ notifyResponseByteRead: () => undefined, isCurrent: () => true, connection: undefined },
+      notifyResponseByteRead: () => undefined,
+      isCurrent: () => true,
+      connection: undefined,
     };
     super({ source, clock: new ManualClock(), maxResponseBytes: 1_000 });
   }
@@ -57,7 +59,10 @@ function open(...answers: readonly Answer[]) {
   const failures = new FailureLog(log);
   const exchange = new AnsweringExchange(answers);
   const calls = new EnvelopeCalls({
-    ...{ to: 2n, limits: DEFAULT_TRANSPORT_LIMITS, clock, failures },
+    to: 2n,
+    limits: DEFAULT_TRANSPORT_LIMITS,
+    clock,
+    failures,
     headers: () => ({ attempt: String(exchange.calls.length + 1) }),
     contact: {
       sent: () => contact.push("sent"),
@@ -72,7 +77,8 @@ function open(...answers: readonly Answer[]) {
   });
   const deliver = async (...parts: readonly (readonly [GroupId, ...Message[]])[]): Promise<GroupId[]> => {
     const batches = parts.map(([id, ...messages]) => ({
-      ...{ group: groupOf(id), messages },
+      group: groupOf(id),
+      messages,
       bytes: messages.reduce((sum, message) => sum + messageBytesBound(message), 0),
     }));
     const bytes = batches.reduce((sum, batch) => sum + batch.bytes, 0);
@@ -108,24 +114,30 @@ const OUTCOMES: readonly Outcome[] = [
   { peer: "takes all", answers: [TAKEN], lost: [] },
   {
     peer: "has no room for one group",
-    ...{ answers: [rejecting(groupRejection(7n, FULL))], lost: [7n], failure: "busy" },
+    answers: [rejecting(groupRejection(7n, FULL))],
+    lost: [7n],
+    failure: "busy",
   },
   // It may be opened there in a moment: no failure of the peer.
   { peer: "has one group not open", answers: [rejecting(groupRejection(7n, unknownGroup(7n)))], lost: [7n] },
   {
     peer: "has removed this node from one group",
     answers: [rejecting(groupRejection(7n, removedSender(1n, "c")))],
-    ...{ lost: [7n], removed: [7n], failure: "rejected" },
+    lost: [7n],
+    removed: [7n],
+    failure: "rejected",
   },
   {
     peer: "has no room for group 0, and no group 7",
     answers: [rejecting(groupRejection(0n, FULL), groupRejection(7n, unknownGroup(7n)))],
-    ...{ lost: [0n, 7n], failure: "busy" },
+    lost: [0n, 7n],
+    failure: "busy",
   },
   {
     peer: "has yet to hear that this node is a member",
     answers: [rejecting(groupRejection(7n, NO_MEMBER))],
-    ...{ lost: [7n], failure: "rejected" },
+    lost: [7n],
+    failure: "rejected",
   },
   { peer: "lets nobody in", answers: [NO_MEMBER], lost: [0n, 7n], failure: "rejected", contact: "rejected" },
   {
@@ -135,43 +147,62 @@ const OUTCOMES: readonly Outcome[] = [
         { desc: ErrorDetailSchema, value: { reason: "notMember" } },
       ]),
     ],
-    ...{ lost: [0n, 7n], failure: "rejected", contact: "rejected" },
+    lost: [0n, 7n],
+    failure: "rejected",
+    contact: "rejected",
   },
   {
     peer: "cannot be reached",
     answers: [new TransportError("refused", "nobody listens")],
-    ...{ lost: [0n, 7n], failure: "refused", contact: "refused" },
+    lost: [0n, 7n],
+    failure: "refused",
+    contact: "refused",
   },
   {
     peer: "takes too long",
     answers: [new TransportError("deadline", "no answer")],
-    ...{ lost: [0n, 7n], failure: "deadline", contact: "deadline" },
+    lost: [0n, 7n],
+    failure: "deadline",
+    contact: "deadline",
   },
   {
     peer: "resets the stream",
     answers: [new TransportError("reset", "it was reset")],
-    ...{ lost: [0n, 7n], failure: "reset", contact: "reset" },
+    lost: [0n, 7n],
+    failure: "reset",
+    contact: "reset",
   },
   { peer: "closes a connection, and takes all by the next one", answers: [CLOSING, TAKEN], lost: [] },
   {
     peer: "closes",
-    ...{ answers: [CLOSING, CLOSING], lost: [0n, 7n], failure: "closing", contact: "closing" },
+    answers: [CLOSING, CLOSING],
+    lost: [0n, 7n],
+    failure: "closing",
+    contact: "closing",
   },
   {
     peer: "may have taken something",
     answers: [new TransportError("killed", "the connection ended")],
-    ...{ lost: [0n, 7n], failure: "killed", contact: "killed" },
+    lost: [0n, 7n],
+    failure: "killed",
+    contact: "killed",
   },
   {
     // Group 0 is all that earlier versions know.
     peer: "has removed this node",
     answers: [removedSender(1n, "c")],
-    ...{ lost: [0n, 7n], removed: [0n], failure: "rejected", contact: "rejected" },
+    lost: [0n, 7n],
+    removed: [0n],
+    failure: "rejected",
+    contact: "rejected",
   },
   {
     peer: "is of no interest any more",
     answers: [new TransportError("stopped", "this node is closing")],
-    ...{ lost: [0n, 7n], unreachable: [], failure: "stopped", contact: "stopped" },
+    lost: [0n, 7n],
+    unreachable: [],
+    failure: "stopped",
+    contact: "stopped",
   },
 ];
 
@@ -236,12 +267,17 @@ test.each([true, false])(
     const request = create(SendRaftMessageRequestSchema, { message: encodeMessages([message]) });
     const body = Buffer.from(toBinary(SendRaftMessageRequestSchema, request));
     const call = {
-      ...{ path: "/raftnode.v1.PlacementCenterService/SendRaftMessage", body, deferrable },
+      path: "/raftnode.v1.PlacementCenterService/SendRaftMessage",
+      body,
+      deferrable,
       deadlineMs: DEFAULT_TRANSPORT_LIMITS.envelopeDeadlineMs,
     };
     expect(exchange.calls).toEqual(["1", "2"].map((attempt) => ({ ...call, headers: { attempt } })));
     expect(calls.metrics.view()).toMatchObject({
-      ...{ calls: 2, failures: { closing: 1 }, messages: 1, bytes: body.length },
+      calls: 2,
+      failures: { closing: 1 },
+      messages: 1,
+      bytes: body.length,
       duration: { count: deferrable ? 0 : 1 },
     });
   },

@@ -29,7 +29,9 @@ async function grpcPeer({ cert, key, ca }: Identity) {
   server.addService(
     {
       sendRaftMessage: {
-        ...{ path: SEND_RAFT_MESSAGE_PATH, requestStream: false, responseStream: false },
+        path: SEND_RAFT_MESSAGE_PATH,
+        requestStream: false,
+        responseStream: false,
         requestSerialize: () => Buffer.alloc(0),
         requestDeserialize: (bytes: Buffer) => fromBinary(SendRaftMessageRequestSchema, bytes),
         responseSerialize: () => Buffer.alloc(0),
@@ -73,8 +75,15 @@ test("it gets messages with the node's headers and token over TLS, appends in or
   const inbox = new RecordingInbox(1n);
   const snapshots = new MemorySnapshots();
   const transport = createConnectTransport({
-    ...{ id: 1n, clusterId: "test-cluster", incarnation: "first", inbox, snapshots, clock: systemClock },
-    ...{ logger: new RecordingLogger(), advertisedAddress: "127.0.0.1:1", tls: () => identity },
+    id: 1n,
+    clusterId: "test-cluster",
+    incarnation: "first",
+    inbox,
+    snapshots,
+    clock: systemClock,
+    logger: new RecordingLogger(),
+    advertisedAddress: "127.0.0.1:1",
+    tls: () => identity,
     authorization: () => "Bearer of-a-peer",
     limits: { backoffMinMs: 5, backoffMaxMs: 10, closeGraceMs: 50, envelopeDeadlineMs: 20_000 },
   });

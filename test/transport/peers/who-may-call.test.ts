@@ -130,7 +130,10 @@ function clientsOf(
   { session, alone }: Ways = ways,
 ): Readonly<Record<"alone" | "shared", Client<Service>>> {
   const exchange = new ExchangeClient({
-    ...{ source: session, clock: systemClock, maxResponseBytes: 10_000, streamHeaders: () => headers },
+    source: session,
+    clock: systemClock,
+    maxResponseBytes: 10_000,
+    streamHeaders: () => headers,
   });
   onTestFinished(() => exchange.close());
   const shared: Transport = {

@@ -58,8 +58,12 @@ function setUp() {
     ]),
   );
   const incoming = new IncomingSnapshots({
-    ...{ id: 2n, clusterId: "c", clock, logger: new RecordingLogger() },
-    ...{ groups: { find: (id) => groups.get(id) }, unknownGroups: new UnknownGroups(undefined) },
+    id: 2n,
+    clusterId: "c",
+    clock,
+    logger: new RecordingLogger(),
+    groups: { find: (id) => groups.get(id) },
+    unknownGroups: new UnknownGroups(undefined),
     limits: transportLimits({ maxSnapshotReceives: PLACES, maxSnapshotSends: 1, snapshotStallMs: STALL_MS }),
   });
   const counted = new ReceivedRpc();
@@ -88,7 +92,7 @@ function setUp() {
       () => undefined,
       (error: unknown) => ConnectError.from(error).code,
     );
-    return { ...{ group, name, size, parts, outcome }, cancel: () => canceller.abort(new Error("gone")) };
+    return { group, name, size, parts, outcome, cancel: () => canceller.abort(new Error("gone")) };
   };
   const left = () => {
     const tasks = [...groups.values()].reduce((sum, group) => sum + group.tasks.size, 0);

@@ -120,7 +120,10 @@ test.each([
   [BYTES + 1, false],
 ])("a peer that says in the end that it has %i bytes of 1,000: delivered is %s", async (has, delivered) => {
   const listener = await listenHttp2({
-    ...{ host: "127.0.0.1", port: 0, logger: new RecordingLogger(), shutdownGraceMs: 50 },
+    host: "127.0.0.1",
+    port: 0,
+    logger: new RecordingLogger(),
+    shutdownGraceMs: 50,
     routes: (router) =>
       router.rpc(PlacementCenterService.method.installSnapshot, async (parts) => {
         for await (const _ of parts);
@@ -147,7 +150,8 @@ test("for a peer that has left while a snapshot was being opened, the file is cl
     await found.opened;
     isOpen = true;
     return {
-      ...{ sizeBytes: BYTES, read: async () => new Uint8Array(BYTES) },
+      sizeBytes: BYTES,
+      read: async () => new Uint8Array(BYTES),
       close: async () => {
         isOpen = false;
       },

@@ -38,7 +38,9 @@ async function open(): Promise<Uploads> {
   });
   await once(server.listen(0, "127.0.0.1"), "listening");
   const session = new Http2Session({
-    ...{ clock: systemClock, random: () => 0, limits: { ...DEFAULT_TRANSPORT_LIMITS, closeGraceMs: 50 } },
+    clock: systemClock,
+    random: () => 0,
+    limits: { ...DEFAULT_TRANSPORT_LIMITS, closeGraceMs: 50 },
     authority: `http://127.0.0.1:${(server.address() as AddressInfo).port}`,
   });
   onTestFinished(async () => {
@@ -62,7 +64,9 @@ async function open(): Promise<Uploads> {
       uploads.onOpened();
       return stream;
     },
-    ...{ notifyResponseByteRead: () => undefined, isCurrent: () => true, connection: undefined },
+    notifyResponseByteRead: () => undefined,
+    isCurrent: () => true,
+    connection: undefined,
   };
   const options = { path: "/a.Service/Upload", headers: {}, maxResponseBytes: 1_000, signal };
   const uploads: Uploads = {
@@ -71,7 +75,8 @@ async function open(): Promise<Uploads> {
     onOpened: () => undefined,
     onStream: () => undefined,
     left: () => ({
-      ...{ sources, streams: streams.filter(({ closed }) => !closed).length },
+      sources,
+      streams: streams.filter(({ closed }) => !closed).length,
       listeners: getEventListeners(signal, "abort").length,
     }),
   };
@@ -131,7 +136,8 @@ test("a peer that refuses it is heard at once, and sent nothing more", async () 
     for (; ; read += 1) yield LARGE;
   }
   await expect(uploads.send(endless())).rejects.toMatchObject({
-    ...{ code: Code.ResourceExhausted, rawMessage: "full" },
+    code: Code.ResourceExhausted,
+    rawMessage: "full",
   });
   await expect.poll(uploads.left, { interval: 1 }).toEqual(NOTHING);
   expect(read).toBe(0);
@@ -208,8 +214,10 @@ test("it is a call of the Connect protocol, as servers of any make expect one", 
   };
   await uploads.send([]);
   expect(said).toMatchObject({
-    ...{ ":method": "POST", ":path": "/a.Service/Upload" },
-    ...{ "content-type": "application/connect+proto", "connect-protocol-version": "1" },
+    ":method": "POST",
+    ":path": "/a.Service/Upload",
+    "content-type": "application/connect+proto",
+    "connect-protocol-version": "1",
   });
 });
 

@@ -47,7 +47,11 @@ export async function startTestHost(id: NodeId, options: TestHostOptions = {}): 
   const common = { id, clusterId: "test-cluster", incarnation, logger, clock: systemClock, limits, received };
   let transport: HostTransport | undefined;
   const listener = await listenHttp2({
-    ...{ host: "127.0.0.1", port, logger, limits, shutdownGraceMs: 200 },
+    host: "127.0.0.1",
+    port,
+    logger,
+    limits,
+    shutdownGraceMs: 200,
     routes: hostRoutes({
       ...common,
       groups: { find: (group) => transport?.groups.find(group) },
@@ -60,7 +64,10 @@ export async function startTestHost(id: NodeId, options: TestHostOptions = {}): 
   const host = createHostTransport({ ...common, advertisedAddress: address, ...options.sending });
   transport = host;
   return {
-    ...{ id, address, transport: host, logger },
+    id,
+    address,
+    transport: host,
+    logger,
     group: (group, members) => {
       const inbox = new RecordingInbox(id);
       const snapshots = new MemorySnapshots();

@@ -393,7 +393,8 @@ const REFUSALS: readonly Refusal[] = [
     title: "a proposal whose second entry is of an unknown type",
     code: "unknownEnum",
     bytes: encoded({
-      ...{ msgType: MessageType.MsgPropose, term: 0n },
+      msgType: MessageType.MsgPropose,
+      term: 0n,
       entries: [entryAt(0n, 0n), entryAt(0n, 0n, 7 as EntryType)],
     }),
     says: /entry type 7/,
@@ -438,8 +439,10 @@ describe("decoding", () => {
   it("takes every type of message as nodes send it: with a term or without, and with so many entries", () => {
     const usual = { term: 3n, counts: [0] };
     const special: Readonly<Partial<Record<keyof typeof MessageType, typeof usual>>> = {
-      ...{ MsgAppend: { term: 3n, counts: [0, 1, 2] }, MsgPropose: { term: 0n, counts: [1, 2] } },
-      ...{ MsgReadIndex: { term: 0n, counts: [1] }, MsgReadIndexResp: { term: 3n, counts: [1] } },
+      MsgAppend: { term: 3n, counts: [0, 1, 2] },
+      MsgPropose: { term: 0n, counts: [1, 2] },
+      MsgReadIndex: { term: 0n, counts: [1] },
+      MsgReadIndexResp: { term: 3n, counts: [1] },
     };
     const isTaken = (given: Uint8Array): boolean => {
       try {

@@ -100,28 +100,27 @@ it.each([
 
 it("reads every field that nodes write by hand, each for itself", () => {
   const entries = [1, 2, 3].map((nth) => ({
-    ...{ entryType: nth - 1, term: 2n ** 40n, index: BigInt(nth) },
-    ...{ data: new Uint8Array(3_000).fill(nth), context: Uint8Array.of(nth + 10) },
+    entryType: nth - 1,
+    term: 2n ** 40n,
+    index: BigInt(nth),
+    data: new Uint8Array(3_000).fill(nth),
+    context: Uint8Array.of(nth + 10),
   }));
   const all = create(MessageSchema, {
-    ...{
-      msgType: MessageType.MsgAppend,
-      to: 2n,
-      from: 3n,
-      term: 4n,
-      logTerm: 5n,
-      index: 6n,
-      entries,
-      commit: 8n,
-    },
-    ...{
-      reject: true,
-      rejectHint: 11n,
-      context: Uint8Array.of(12),
-      requestSnapshot: 13n,
-      commitTerm: 15n,
-      priority: 16n,
-    },
+    msgType: MessageType.MsgAppend,
+    to: 2n,
+    from: 3n,
+    term: 4n,
+    logTerm: 5n,
+    index: 6n,
+    entries,
+    commit: 8n,
+    reject: true,
+    rejectHint: 11n,
+    context: Uint8Array.of(12),
+    requestSnapshot: 13n,
+    commitTerm: 15n,
+    priority: 16n,
   });
   const encoded = Buffer.from(toBinary(MessageSchema, all));
   const plain = readPlainMessage(encoded);

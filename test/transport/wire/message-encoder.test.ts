@@ -29,23 +29,19 @@ describe("encoding", () => {
     ),
   ])("has room for the largest numbers in every field, and %s", (_, fields) => {
     const message = create(MessageSchema, {
-      ...{
-        msgType: 18,
-        to: MOST,
-        from: MOST,
-        term: MOST,
-        logTerm: MOST,
-        index: MOST,
-        commit: MOST,
-        reject: true,
-      },
-      ...{
-        rejectHint: MOST,
-        requestSnapshot: MOST,
-        deprecatedPriority: MOST,
-        commitTerm: MOST,
-        priority: -1n,
-      },
+      msgType: 18,
+      to: MOST,
+      from: MOST,
+      term: MOST,
+      logTerm: MOST,
+      index: MOST,
+      commit: MOST,
+      reject: true,
+      rejectHint: MOST,
+      requestSnapshot: MOST,
+      deprecatedPriority: MOST,
+      commitTerm: MOST,
+      priority: -1n,
       ...fields,
     });
     const { length } = toBinary(MessageSchema, message);

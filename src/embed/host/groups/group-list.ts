@@ -76,7 +76,11 @@ function membersOf({ voters, learners, addresses }: GroupView): Member[] {
 function reportOf(processId: NodeId, group: GroupView): GroupReport {
   const { id, term, commit, applied } = group;
   return create(GroupReportSchema, {
-    ...{ id, processId, term, commit, applied },
+    id,
+    processId,
+    term,
+    commit,
+    applied,
     state: STATES[group.state],
     problem: group.error?.message ?? "",
     impairment: group.impairment?.message ?? "",

@@ -23,7 +23,10 @@ export function processMetrics(host: HostProcess): MetricsResponse {
   const { id, clusterId } = options;
   const log = logs.stats();
   return create(MetricsResponseSchema, {
-    ...{ id, clusterId, version, incarnation },
+    id,
+    clusterId,
+    version,
+    incarnation,
     nowMs: BigInt(Date.now()),
     outOfSpace: log.space !== "ok",
     usage: usageOf({ log, certificates: certificates?.expiry }),

@@ -92,8 +92,14 @@ describe("a request for a snapshot", () => {
     expect(leader.progress(2).matched).toBe(6n);
     const request = (committed: bigint): Message =>
       newMessage(MessageType.MsgAppendResponse, 1n, {
-        ...{ from: 2n, term: 1n, index: committed, commit: committed },
-        ...{ reject: true, rejectHint: 6n, logTerm: 1n, requestSnapshot: 6n },
+        from: 2n,
+        term: 1n,
+        index: committed,
+        commit: committed,
+        reject: true,
+        rejectHint: 6n,
+        logTerm: 1n,
+        requestSnapshot: 6n,
       });
     leader.step(request(5n));
     expect(leader.progress(2).state).toBe("Replicate");

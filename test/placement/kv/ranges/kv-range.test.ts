@@ -194,7 +194,7 @@ test("a comparison holds or not as the table of relations says, for keys that ex
   await applyAll(machine, [setCommand(1n, "other", "x"), setCommand(2n, "k", "m"), setCommand(3n, "k", "m")]);
   const holds = async (name: string, relation: Compare_Relation, target: object) => {
     const txn = create(TxnRequestSchema, {
-      compare: [{ key: name, relation, target: { ...{ case: "exists", value: true }, ...target } }],
+      compare: [{ key: name, relation, target: { case: "exists", value: true, ...target } }],
     });
     const index = machine.appliedIndex + 1n;
     const [bytes = new Uint8Array()] = await machine.apply(
