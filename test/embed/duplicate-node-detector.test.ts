@@ -3,7 +3,7 @@
 import { expect, test } from "vitest";
 import { DuplicateNodeDetector } from "../../src/embed/host/duplicate-node-detector.js";
 import { SILENT } from "../../src/node/options.js";
-import { ManualClock } from "../support/node-clock.js";
+import { ManualClock } from "../../src/testing/manual-clock.js";
 
 function watch() {
   const clock = new ManualClock();

@@ -4,8 +4,8 @@ import { expect, test } from "vitest";
 import { GroupLoggers } from "../../src/embed/group/group-logger.js";
 import { SILENT } from "../../src/node/options.js";
 import type { Logger } from "../../src/node/ports.js";
+import { ManualClock } from "../../src/testing/manual-clock.js";
 import { collectGarbage } from "../support/garbage.js";
-import { ManualClock } from "../support/node-clock.js";
 
 test("names the group, and holds back what all groups say at once", async () => {
   const lines: string[] = [];

@@ -9,7 +9,7 @@ import { newConfState } from "../../src/core/messages.js";
 import { HostIdentities } from "../../src/embed/host/host-identities.js";
 import { membershipOf } from "../../src/node/membership/membership.js";
 import { SILENT } from "../../src/node/options.js";
-import { ManualClock } from "../support/node-clock.js";
+import { ManualClock } from "../../src/testing/manual-clock.js";
 
 const MEMBERS = membershipOf(newConfState({ voters: [1n, 2n] }), 1n, new Map());
 const LONG_MS = 20_000;

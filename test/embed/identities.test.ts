@@ -12,7 +12,7 @@ import { HostIdentities } from "../../src/embed/host/host-identities.js";
 import { MemberIdentities } from "../../src/embed/member-identities.js";
 import { type Membership, membershipOf } from "../../src/node/membership/membership.js";
 import { SILENT } from "../../src/node/options.js";
-import { ManualClock } from "../support/node-clock.js";
+import { ManualClock } from "../../src/testing/manual-clock.js";
 import { propertyRuns } from "../support/property.js";
 
 const SELF = 1n;

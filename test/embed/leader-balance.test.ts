@@ -9,7 +9,7 @@ import {
   preferredLeader,
 } from "../../src/embed/host/groups/leader-balance.js";
 import { SILENT } from "../../src/node/options.js";
-import { ManualClock } from "../support/node-clock.js";
+import { ManualClock } from "../../src/testing/manual-clock.js";
 import { seenBy, TestLiveness } from "../support/node-liveness.js";
 import { propertyRuns } from "../support/property.js";
 

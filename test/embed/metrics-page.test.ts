@@ -12,8 +12,8 @@ import type { NodeRole, NodeStatus } from "../../src/node/status.js";
 import { LeaderCalls } from "../../src/services/leader/leader-calls.js";
 import { metricsRoutes } from "../../src/services/monitoring/metrics-service.js";
 import { statusPage } from "../../src/services/monitoring/operator-pages.js";
+import { ManualClock } from "../../src/testing/manual-clock.js";
 import { ReceivedMetrics, RpcMetrics } from "../../src/transport/transport-metrics.js";
-import { ManualClock } from "../support/node-clock.js";
 import { nodeStatus } from "../support/node-status.js";
 
 const rpc = () => ({ ...new RpcMetrics(new ManualClock()).view(), failures: { refused: 0 } });

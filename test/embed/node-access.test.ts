@@ -11,7 +11,7 @@ import { NodeAccess, type NodeAccessOptions, type StoreRules } from "../../src/e
 import { KvService, PlacementCenterService } from "../../src/gen/service_pb.js";
 import { SILENT } from "../../src/node/options.js";
 import { AccessConfigInvalid, createToken, tokenLines } from "../../src/services/access/access-tokens.js";
-import { ManualClock } from "../support/node-clock.js";
+import { ManualClock } from "../../src/testing/manual-clock.js";
 import { RecordingLogger } from "../transport/support/doubles.js";
 
 const dir = mkdtempSync(join(tmpdir(), "raft-node-node-access-"));

@@ -6,7 +6,7 @@ import fc from "fast-check";
 import { expect, test } from "vitest";
 import { ConnectDialer } from "../../src/embed/peer-dialer.js";
 import { type FailureClass, TransportError } from "../../src/rpc/transport-errors.js";
-import { ManualClock } from "../support/node-clock.js";
+import { ManualClock } from "../../src/testing/manual-clock.js";
 import { propertyRuns } from "../support/property.js";
 
 const MAX_SESSIONS = 3;

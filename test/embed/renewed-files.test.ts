@@ -11,7 +11,7 @@ import { Certificates, type TlsMaterial } from "../../src/embed/tls.js";
 import { RaftMetricsService } from "../../src/gen/service_pb.js";
 import { createToken, tokenLines } from "../../src/services/access/access-tokens.js";
 import { PrometheusText } from "../../src/services/monitoring/prometheus-text.js";
-import { ManualClock } from "../support/node-clock.js";
+import { ManualClock } from "../../src/testing/manual-clock.js";
 import { propertyRuns } from "../support/property.js";
 import { createAuthority } from "../transport/support/certificates.js";
 import { RecordingLogger } from "../transport/support/doubles.js";

@@ -12,8 +12,8 @@ import { FolderEpoch } from "../../src/embed/host/folder-epoch.js";
 import { DiskProbe } from "../../src/embed/host/monitoring/disk-probe.js";
 import { MemberIdentities } from "../../src/embed/member-identities.js";
 import { SILENT } from "../../src/node/options.js";
+import { ManualClock } from "../../src/testing/manual-clock.js";
 import { beforeFileOperations, failEachFileOperation } from "../support/failing-files.js";
-import { ManualClock } from "../support/node-clock.js";
 import { RecordingLogger } from "../transport/support/doubles.js";
 
 const LOOK_MS = 10_000;

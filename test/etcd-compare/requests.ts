@@ -16,7 +16,7 @@ import {
   type RequestOpSchema,
   TxnRequestSchema,
 } from "../../src/gen/etcd/rpc_pb.js";
-import type { Random } from "../simulation/random.js";
+import type { Random } from "../../src/testing/time/random.js";
 
 const KEYS = ["a", "a/1", "a/2", "b", "b\xff", "c", "\0", "\xff\xfe", "ü"].map((key) =>
   Buffer.from(key, "latin1"),

@@ -4,7 +4,7 @@ import { create, type DescMessage, type DescMethodUnary, type Message, toJson } 
 import { Code, ConnectError, createClient } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
 import { KV, Lease, Watch, WatchRequestSchema } from "../../src/gen/etcd/rpc_pb.js";
-import { Random } from "../simulation/random.js";
+import { Random } from "../../src/testing/time/random.js";
 import { Requests } from "./requests.js";
 import type { Servers } from "./servers.js";
 

@@ -13,7 +13,7 @@ import {
   PlacementCenterService,
   RaftClientService,
 } from "../../src/gen/service_pb.js";
-import type { Random } from "../simulation/random.js";
+import type { Random } from "../../src/testing/time/random.js";
 import type { Identity } from "../transport/support/certificates.js";
 import { type Fuzzer, type FuzzInput, shown } from "./fuzzer.js";
 import { CLIENT } from "./handshakes.js";

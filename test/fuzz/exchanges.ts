@@ -9,7 +9,7 @@ import {
   readResponse,
 } from "../../src/rpc/exchange/exchange-codec.js";
 import { FrameReader } from "../../src/rpc/wire/message-frames.js";
-import type { Random } from "../simulation/random.js";
+import type { Random } from "../../src/testing/time/random.js";
 import { ANYTHING, anyAuthorization, CALL_MS, CLIENT_METHODS, METHODS, sessionTo } from "./calls.js";
 import { type Fuzzer, type FuzzInput, shown } from "./fuzzer.js";
 import { anyMessage, anyString, damaged, randomBytes } from "./hostile.js";

@@ -18,7 +18,7 @@ import { gatherSettings, settingValue } from "../../src/cli/config/configuration
 import { SETTING_NAMES, SETTINGS } from "../../src/cli/config/settings.js";
 import { CommandError } from "../../src/cli/exit-status.js";
 import { AccessConfigInvalid, parseTokens } from "../../src/services/access/access-tokens.js";
-import type { Random } from "../simulation/random.js";
+import type { Random } from "../../src/testing/time/random.js";
 import { type Fuzzer, shown } from "./fuzzer.js";
 import { anyString, anyUint64, damaged, randomBytes } from "./hostile.js";
 import { type Target, TargetFailed } from "./target.js";

@@ -1,6 +1,6 @@
 // Fuzzes the bytes that the HTTP/2 listener reads: frames of every kind with fields at their limits, floods, and noise.
 
-import type { Random } from "../simulation/random.js";
+import type { Random } from "../../src/testing/time/random.js";
 import { type Fuzzer, sendBytes, shown } from "./fuzzer.js";
 import { damaged, randomBytes } from "./hostile.js";
 

@@ -1,7 +1,7 @@
 // What every fuzzer has: it sends one input at a time, and waits until that has ended, whatever becomes of it.
 
 import { connect, type Socket } from "node:net";
-import type { Random } from "../simulation/random.js";
+import type { Random } from "../../src/testing/time/random.js";
 import type { Target } from "./target.js";
 
 export interface Fuzzer {

@@ -4,7 +4,7 @@
 import { once } from "node:events";
 import { connect as connectTcp, createServer } from "node:net";
 import { type ConnectionOptions, connect as connectTls } from "node:tls";
-import type { Random } from "../simulation/random.js";
+import type { Random } from "../../src/testing/time/random.js";
 import { createAuthority, type Identity } from "../transport/support/certificates.js";
 import { hostileFrames, PREFACE } from "./frames.js";
 import { type Fuzzer, QUIET_MS, sendBytes, shown } from "./fuzzer.js";

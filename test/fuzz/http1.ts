@@ -1,7 +1,7 @@
 // Fuzzes the bytes that the HTTP/1.1 listener reads, and HTTP/1.1 on the HTTP/2 one: request lines, headers, lengths and
 // chunks that contradict each other.
 
-import type { Random } from "../simulation/random.js";
+import type { Random } from "../../src/testing/time/random.js";
 import { type Fuzzer, sendBytes, shown } from "./fuzzer.js";
 import { anyString, damaged, randomBytes } from "./hostile.js";
 

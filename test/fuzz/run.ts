@@ -2,7 +2,7 @@
 // others. Looks after each round whether all are well, bounded, and unchanged by whoever may change nothing.
 
 import { join } from "node:path";
-import { Random } from "../simulation/random.js";
+import { Random } from "../../src/testing/time/random.js";
 import {
   certifiedClientFuzzer,
   clientFuzzer,

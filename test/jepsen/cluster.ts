@@ -2,7 +2,7 @@
 
 import { join } from "node:path";
 import { PlacementClient } from "../../src/placement/client/client.js";
-import type { Random } from "../simulation/random.js";
+import type { Random } from "../../src/testing/time/random.js";
 import { freePorts } from "../support/ports.js";
 import { Links, type Party } from "./links.js";
 import { Member } from "./member.js";

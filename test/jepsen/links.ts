@@ -2,7 +2,7 @@
 // party sends to another. What is held back is delivered late when the link heals, or never, as on a real network.
 
 import { createConnection, createServer, type Server, type Socket } from "node:net";
-import type { Random } from "../simulation/random.js";
+import type { Random } from "../../src/testing/time/random.js";
 
 /** Who opened a connection: a node by its id, or the clients, which are all in one process. */
 export type Party = number | "client";

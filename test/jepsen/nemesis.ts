@@ -3,7 +3,7 @@
 
 import type { PlacementClient } from "../../src/placement/client/client.js";
 import { PlacementError } from "../../src/placement/client/error.js";
-import type { Random } from "../simulation/random.js";
+import type { Random } from "../../src/testing/time/random.js";
 import type { Cluster } from "./cluster.js";
 import type { Party } from "./links.js";
 import type { Member } from "./member.js";

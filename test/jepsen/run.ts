@@ -4,7 +4,7 @@
 import { setMaxListeners } from "node:events";
 import { mkdirSync } from "node:fs";
 import { PlacementClient } from "../../src/placement/client/client.js";
-import { Random } from "../simulation/random.js";
+import { Random } from "../../src/testing/time/random.js";
 import { type CheckResult, checkRecord, type FinalState } from "./checker.js";
 import { Cluster } from "./cluster.js";
 import { holdLocks, LockBook } from "./lock-holders.js";

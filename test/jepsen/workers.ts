@@ -4,8 +4,8 @@
 import type { PlacementClient } from "../../src/placement/client/client.js";
 import { PlacementError } from "../../src/placement/client/error.js";
 import type { KeyedEntry } from "../../src/placement/client/kv.js";
+import type { Random } from "../../src/testing/time/random.js";
 import type { Operation } from "../simulation/linearizability.js";
-import type { Random } from "../simulation/random.js";
 import type { Record, SeenChange, WatchRecord } from "./record.js";
 import { conclusionFrom, type Known, type RegisterClient, reasonFrom } from "./register-client.js";
 

@@ -2,7 +2,8 @@
 
 import { expect, test, vi } from "vitest";
 import { RaftNode } from "../../src/node/raft-node.js";
-import { ManualClock } from "../support/node-clock.js";
+import { ManualClock } from "../../src/testing/manual-clock.js";
+import { MemorySnapshots } from "../../src/testing/memory-snapshots.js";
 import {
   addressOf,
   bootstrapMembership,
@@ -11,7 +12,7 @@ import {
   Group,
   type Station,
 } from "../support/node-harness.js";
-import { MemoryLog, MemorySnapshots } from "../support/node-log.js";
+import { MemoryLog } from "../support/node-log.js";
 import { bytesOf, NotebookMachine } from "../support/node-machine.js";
 import { answerOf, settledGroup } from "./support.js";
 
@@ -100,7 +101,7 @@ test("a node whose transport cannot be made leaves the log to its caller", async
     clusterId: "test",
     clock,
     log,
-    snapshots: new MemorySnapshots("s"),
+    snapshots: new MemorySnapshots(),
     stateMachine: new NotebookMachine(),
     transport: () => {
       throw new Error("no certificate");

@@ -7,6 +7,7 @@ import { type Message, MessageType } from "../../src/gen/eraftpb_pb.js";
 import { KvService } from "../../src/gen/service_pb.js";
 import type { RaftNodeOptions } from "../../src/node/options.js";
 import { LeaderCalls } from "../../src/services/leader/leader-calls.js";
+import { MemorySnapshots } from "../../src/testing/memory-snapshots.js";
 import {
   bootstrapMembership,
   ELECTION_MS,
@@ -15,7 +16,6 @@ import {
   TICK_MS,
 } from "../support/node-harness.js";
 import { TestLiveness } from "../support/node-liveness.js";
-import { MemorySnapshots } from "../support/node-log.js";
 
 type Options = TestOptions & Pick<RaftNodeOptions, "fastFailover" | "preferredLeader">;
 
@@ -36,7 +36,7 @@ async function scene(size: number, options: Options = {}): Promise<Scene> {
   for (const id of ids) {
     await group.add(id, bootstrapMembership(ids), {
       transport: (inbox) => ({
-        ...group.network.connect(new MemorySnapshots("unused"))(inbox),
+        ...group.network.connect(new MemorySnapshots())(inbox),
         isDown: (peer) => down.has(`${id}>${peer}`),
       }),
     });

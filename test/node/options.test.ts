@@ -13,9 +13,10 @@ import {
   raftConfig,
 } from "../../src/node/options.js";
 import { nodeSettings } from "../../src/node/settings.js";
-import { ManualClock } from "../support/node-clock.js";
+import { ManualClock } from "../../src/testing/manual-clock.js";
+import { MemorySnapshots } from "../../src/testing/memory-snapshots.js";
 import { bootstrapMembership } from "../support/node-harness.js";
-import { MemoryLog, MemorySnapshots } from "../support/node-log.js";
+import { MemoryLog } from "../support/node-log.js";
 import { NotebookMachine } from "../support/node-machine.js";
 
 const LIMITS = Object.keys(DEFAULT_LIMITS);
@@ -92,7 +93,7 @@ test("times follow from the length and the number of ticks", () => {
     clock,
     stateMachine: new NotebookMachine(),
     log: MemoryLog.bootstrap(clock, bootstrapMembership([1n])),
-    snapshots: new MemorySnapshots("s"),
+    snapshots: new MemorySnapshots(),
     transport: () => ({ send: () => {}, setMembers: () => {}, close: async () => {} }),
     tickIntervalMs: 30,
     leaseReads: true,

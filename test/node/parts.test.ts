@@ -14,7 +14,7 @@ import { Histogram, NodeMetrics } from "../../src/node/metrics.js";
 import { raftConfig } from "../../src/node/options.js";
 import { type Call, Calls } from "../../src/node/requests/calls.js";
 import { type EntryCall, EntryCalls } from "../../src/node/requests/entry-calls.js";
-import { ManualClock } from "../support/node-clock.js";
+import { ManualClock } from "../../src/testing/manual-clock.js";
 import { propertyRuns } from "../support/property.js";
 
 const beat = () => newMessage(MessageType.MsgHeartbeat, 1n);

@@ -30,7 +30,7 @@ import type { PlacementConfig } from "../../src/placement/config.js";
 import { startPlacementCenter } from "../../src/placement/server.js";
 import { ACCESS_ROLES, type AccessRole } from "../../src/services/access/access-policy.js";
 import { createToken, type TokenEntry, tokenLines } from "../../src/services/access/access-tokens.js";
-import { ManualClock } from "../support/node-clock.js";
+import { ManualClock } from "../../src/testing/manual-clock.js";
 import { createAuthority } from "../transport/support/certificates.js";
 import { RecordingLogger } from "../transport/support/doubles.js";
 import { freePorts, TestCluster } from "./cluster.js";

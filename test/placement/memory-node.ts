@@ -14,9 +14,10 @@ import { KvWriter } from "../../src/placement/kv/kv-writer.js";
 import { LeaderCalls } from "../../src/services/leader/leader-calls.js";
 import { membershipCalls } from "../../src/services/membership/membership-calls.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";
+import { MemoryNetwork } from "../../src/testing/memory-network.js";
+import { MemorySnapshots } from "../../src/testing/memory-snapshots.js";
 import { bootstrapMembership } from "../support/node-harness.js";
-import { MemoryLog, MemorySnapshots } from "../support/node-log.js";
-import { MemoryNetwork } from "../support/node-network.js";
+import { MemoryLog } from "../support/node-log.js";
 import { temporaryFolder } from "./kv/support.js";
 
 /** What needs no time happens by itself. */
@@ -112,7 +113,7 @@ export async function startMemoryNode(
   history: Partial<KvHistoryLimits> = {},
 ): Promise<MemoryNode> {
   const clock = new TimersByHand();
-  const snapshots = new MemorySnapshots("s");
+  const snapshots = new MemorySnapshots();
   // It writes to its file when it is closed.
   const machine = await KvStateMachine.open({
     dir: temporaryFolder(onTestFinished),

@@ -10,7 +10,7 @@ import {
   type Message,
   MessageType,
 } from "../../src/core/index.js";
-import { Random } from "../simulation/random.js";
+import { Random } from "../../src/testing/time/random.js";
 import {
   type Command,
   type Member,

@@ -27,7 +27,7 @@ import { LeaderCalls, type RoutedNode } from "../../src/services/leader/leader-c
 import { membershipCalls } from "../../src/services/membership/membership-calls.js";
 import { SnapshotDownloads } from "../../src/services/snapshot-download.js";
 import { crc32 } from "../../src/storage/checksum.js";
-import { ManualClock } from "../support/node-clock.js";
+import { ManualClock } from "../../src/testing/manual-clock.js";
 import { refusalOf } from "./nodes.js";
 
 const IDS = [1n, 2n, 3n];

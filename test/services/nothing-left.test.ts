@@ -28,8 +28,8 @@ import { healthRoutes } from "../../src/services/monitoring/health-service.js";
 import { metricsRoutes } from "../../src/services/monitoring/metrics-service.js";
 import { Readiness } from "../../src/services/monitoring/readiness.js";
 import { reflectionRoutes } from "../../src/services/reflection-service.js";
+import { ManualClock } from "../../src/testing/manual-clock.js";
 import { kept } from "../support/garbage.js";
-import { ManualClock } from "../support/node-clock.js";
 import { nodeStatus } from "../support/node-status.js";
 
 type Listener = (event: NodeEvents["leader"]) => void;

@@ -13,7 +13,7 @@ import { listenHttp2 } from "../../src/rpc/listeners/http2-server.js";
 import { adminRoutes } from "../../src/services/admin-service.js";
 import { SnapshotDownloads } from "../../src/services/snapshot-download.js";
 import { crc32 } from "../../src/storage/checksum.js";
-import { ManualClock } from "../support/node-clock.js";
+import { ManualClock } from "../../src/testing/manual-clock.js";
 import {
   addressesFor,
   allSay,

@@ -9,10 +9,10 @@ import { readSnapshot } from "../../src/placement/kv/disk/kv-snapshot-format.js"
 import { KvStateMachine } from "../../src/placement/kv/kv-state-machine.js";
 import { storeFormat } from "../../src/placement/store-backup.js";
 import { SnapshotDownloads } from "../../src/services/snapshot-download.js";
+import type { Random } from "../../src/testing/time/random.js";
 import { type CallWorld, callHost } from "./calls.js";
 import type { Host, Up } from "./host.js";
 import type { Observation } from "./observation.js";
-import type { Random } from "./random.js";
 import { digestOf } from "./state-digest.js";
 
 const PATIENCE_MS = 5_000;

@@ -3,10 +3,10 @@
 
 import { RaftNodeError, type RaftNodeErrorCode } from "../../src/node/errors.js";
 import { ServiceError } from "../../src/services/connect-errors.js";
+import type { Random } from "../../src/testing/time/random.js";
+import type { Scheduler } from "../../src/testing/time/scheduler.js";
 import type { Host, Up } from "./host.js";
-import type { Random } from "./random.js";
 import { TornTransaction } from "./registers.js";
-import type { Scheduler } from "./scheduler.js";
 
 export type Answer<T> =
   | { readonly kind: "answered"; readonly value: T }

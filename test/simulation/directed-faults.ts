@@ -1,9 +1,9 @@
 // Faults that take several things at the right moment, which chance alone brings about too seldom.
 
 import { isJoint, isMember } from "../../src/node/membership/membership.js";
+import type { Random } from "../../src/testing/time/random.js";
 import { addressOf, type Host } from "./host.js";
 import type { NemesisWorld } from "./nemesis.js";
-import type { Random } from "./random.js";
 
 export type DirectedFault =
   | "transferUnseen"

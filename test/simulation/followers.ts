@@ -3,10 +3,10 @@
 import { detectIsolation, watchChanges } from "../../src/placement/kv/history/kv-watch.js";
 import { keySpan } from "../../src/placement/kv/kv-key-range.js";
 import { ServiceError } from "../../src/services/connect-errors.js";
+import type { Random } from "../../src/testing/time/random.js";
 import { readRange } from "../placement/kv/read-at-once.js";
 import { type CallWorld, callHost } from "./calls.js";
 import type { Host, Up } from "./host.js";
-import type { Random } from "./random.js";
 import { ALL, type ChangeBook, StoreCopy } from "./store-copy.js";
 
 const PATIENCE_MS = 2_000;

@@ -3,6 +3,9 @@
 
 import { isJoint, isMember, memberIds } from "../../src/node/membership/membership.js";
 import type { KvStateMachine } from "../../src/placement/kv/kv-state-machine.js";
+import type { Random } from "../../src/testing/time/random.js";
+import type { Scheduler } from "../../src/testing/time/scheduler.js";
+import type { Trace } from "../../src/testing/time/trace.js";
 import { type Backup, BackupKeeper, type Legacy, restore } from "./backups.js";
 import { isOfBootstrap, otherMembers, writeInitialState } from "./bootstraps.js";
 import { Application } from "./client/applications.js";
@@ -20,11 +23,8 @@ import type { Network } from "./network/network.js";
 import { Wiring } from "./network/transport.js";
 import type { Observation, Observer } from "./observation.js";
 import { Operator } from "./operator.js";
-import type { Random } from "./random.js";
-import type { Scheduler } from "./scheduler.js";
 import { ChangeBook, type StoreCopy } from "./store-copy.js";
 import type { Swarm } from "./swarm.js";
-import type { Trace } from "./trace.js";
 
 /** Farewell to machines that are no members: long enough for what they know to have spread. */
 const RETIRE_AFTER_MS = 3_000;

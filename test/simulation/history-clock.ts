@@ -2,7 +2,7 @@
 // node:timers/promises for who copies the log.
 
 import type { KvHistory } from "../../src/placement/kv/history/kv-history.js";
-import type { Scheduler } from "./scheduler.js";
+import type { Scheduler } from "../../src/testing/time/scheduler.js";
 
 let scheduler: Scheduler | undefined;
 

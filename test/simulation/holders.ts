@@ -9,12 +9,12 @@ import {
   encodeSet,
 } from "../../src/placement/kv/commands/kv-command.js";
 import type { KvWriter } from "../../src/placement/kv/kv-writer.js";
+import type { Random } from "../../src/testing/time/random.js";
+import type { Trace } from "../../src/testing/time/trace.js";
 import { readRange } from "../placement/kv/read-at-once.js";
 import { type Answer, type CallWorld, callHost } from "./calls.js";
 import type { Host, Up } from "./host.js";
 import type { Observation } from "./observation.js";
-import type { Random } from "./random.js";
-import type { Trace } from "./trace.js";
 
 /** As in src/placement/client/lease.ts: who has not renewed its lease by then does not trust it any more. */
 const TRUSTED_SHARE = 0.9;

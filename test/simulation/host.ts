@@ -15,7 +15,10 @@ import { KvStateMachine } from "../../src/placement/kv/kv-state-machine.js";
 import { KvWriter } from "../../src/placement/kv/kv-writer.js";
 import { LmdbStorage } from "../../src/storage/lmdb-storage.js";
 import { StorageFault } from "../../src/storage/storage-fault.js";
-import { ProcessClock } from "./clock.js";
+import { ProcessClock } from "../../src/testing/time/process-clock.js";
+import type { Random } from "../../src/testing/time/random.js";
+import { Process, type Scheduler } from "../../src/testing/time/scheduler.js";
+import type { Trace } from "../../src/testing/time/trace.js";
 import { DeletedReplica } from "./deleted-replica.js";
 import { Disk, mount } from "./disk/disk.js";
 import { SimulatedSnapshots } from "./disk/snapshots.js";
@@ -23,10 +26,7 @@ import type { Machine, Tenant } from "./machine.js";
 import type { Wiring } from "./network/transport.js";
 import type { Observation, Run } from "./observation.js";
 import { observedMachine } from "./observed-machine.js";
-import type { Random } from "./random.js";
-import { Process, type Scheduler } from "./scheduler.js";
 import type { Swarm } from "./swarm.js";
-import type { Trace } from "./trace.js";
 
 export interface HostWorld {
   /** Undefined: there is one group only. */

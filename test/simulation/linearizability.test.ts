@@ -2,8 +2,8 @@
 // and histories of a real register with calls that overlap, as they are and with one answer changed.
 
 import { describe, expect, test } from "vitest";
+import { Random } from "../../src/testing/time/random.js";
 import { checkRegister, type HistoryCall, type Operation } from "./linearizability.js";
-import { Random } from "./random.js";
 
 function call(begun: number, ended: number | undefined, operation: Operation): HistoryCall {
   return { begun, ended, operation, who: "somebody" };

@@ -2,7 +2,7 @@
 // somewhere between its beginning and its end. The search of Wing and Gong with the memory of Lowe: which calls are
 // placed and what the value then is need to be tried only once.
 
-import { Random } from "./random.js";
+import { Random } from "../../src/testing/time/random.js";
 import { Timeline } from "./timeline.js";
 
 /** A call on one key. `undefined` is the value of a key that does not exist. */

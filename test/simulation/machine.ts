@@ -3,11 +3,11 @@
 
 import type { NodeId } from "../../src/core/types.js";
 import type { PeerLiveness } from "../../src/node/ports.js";
-import { ProcessClock } from "./clock.js";
+import { ProcessClock } from "../../src/testing/time/process-clock.js";
+import type { Random } from "../../src/testing/time/random.js";
+import { Process, type Scheduler } from "../../src/testing/time/scheduler.js";
 import type { Network } from "./network/network.js";
 import { MachineLiveness } from "./network/process-liveness.js";
-import type { Random } from "./random.js";
-import { Process, type Scheduler } from "./scheduler.js";
 
 /** The node of one group, in the process of this machine. */
 export interface Tenant {

@@ -1,14 +1,14 @@
 // Whatever goes wrong: draws one fault after another of those that the seed uses, and mends them all in the end.
 
 import { isMember, isVoter } from "../../src/node/membership/membership.js";
+import type { Random } from "../../src/testing/time/random.js";
+import type { Scheduler } from "../../src/testing/time/scheduler.js";
+import type { Trace } from "../../src/testing/time/trace.js";
 import { DirectedFaults } from "./directed-faults.js";
 import type { Host } from "./host.js";
 import type { Network } from "./network/network.js";
 import type { Operator } from "./operator.js";
-import type { Random } from "./random.js";
-import type { Scheduler } from "./scheduler.js";
 import { type Fault, MAX_LEASE_SKEW, type Swarm } from "./swarm.js";
-import type { Trace } from "./trace.js";
 
 export interface NemesisWorld {
   readonly scheduler: Scheduler;

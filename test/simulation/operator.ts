@@ -12,10 +12,10 @@ import {
 import type { MembershipChange } from "../../src/node/membership/membership-change.js";
 import type { RaftNode } from "../../src/node/raft-node.js";
 import { encodeAllowFormat, NEWEST_COMMAND_FORMAT } from "../../src/placement/kv/commands/kv-command.js";
+import type { Random } from "../../src/testing/time/random.js";
+import type { Scheduler } from "../../src/testing/time/scheduler.js";
+import type { Trace } from "../../src/testing/time/trace.js";
 import { addressOf, type Host } from "./host.js";
-import type { Random } from "./random.js";
-import type { Scheduler } from "./scheduler.js";
-import type { Trace } from "./trace.js";
 
 const MAX_MEMBERS = 6;
 const CHANGE_MS = 2_000;

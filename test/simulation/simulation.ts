@@ -2,6 +2,9 @@
 
 import { DEFAULT_LIMITS } from "../../src/node/options.js";
 import { encodeSet } from "../../src/placement/kv/commands/kv-command.js";
+import { Random } from "../../src/testing/time/random.js";
+import { Scheduler } from "../../src/testing/time/scheduler.js";
+import { Trace } from "../../src/testing/time/trace.js";
 import { Legacy } from "./backups.js";
 import { useClientTimeOf } from "./client/surroundings.js";
 import { unmountAll } from "./disk/disk.js";
@@ -9,10 +12,7 @@ import { Group, type GroupWorld } from "./group.js";
 import { useTimeOf } from "./history-clock.js";
 import { Machine } from "./machine.js";
 import { Network } from "./network/network.js";
-import { Random } from "./random.js";
-import { Scheduler } from "./scheduler.js";
 import { drawSwarm, type Swarm } from "./swarm.js";
-import { Trace } from "./trace.js";
 
 /** How many election timeouts a healed group may take until everybody agrees and serves. */
 const LIVENESS_ELECTIONS = 80;

@@ -3,8 +3,8 @@
 
 import type { NodeLimits, RaftOptions } from "../../src/node/options.js";
 import type { CompactionOptions } from "../../src/node/snapshots/snapshotting.js";
+import type { Random } from "../../src/testing/time/random.js";
 import type { DirectedFault } from "./directed-faults.js";
-import type { Random } from "./random.js";
 
 export const FAULTS = [
   "partition",

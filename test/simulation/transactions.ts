@@ -12,9 +12,9 @@ import {
 } from "../../src/gen/etcd/rpc_pb.js";
 import { type KvResult, KvResultSchema } from "../../src/gen/records_pb.js";
 import { ETCD_TRANSACTIONS, encodeEtcdTxn } from "../../src/placement/kv/commands/kv-command.js";
+import type { Random } from "../../src/testing/time/random.js";
 import { readTxn } from "../placement/kv/read-at-once.js";
 import type { Up } from "./host.js";
-import type { Random } from "./random.js";
 
 /** Few, so that transactions meet. */
 const KEYS = ["txn/a", "txn/b", "txn/c", "txn/d"].map((key) => Buffer.from(key));

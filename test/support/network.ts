@@ -55,8 +55,4 @@ export class Network extends RawNetwork<TestNode> {
   ignore(type: MessageType): void {
     this.filter(({ msgType }) => msgType !== type);
   }
-
-  recover(): void {
-    this.heal();
-  }
 }

@@ -9,11 +9,12 @@ import { isMember } from "../../src/node/membership/membership.js";
 import type { RaftNodeOptions } from "../../src/node/options.js";
 import type { Logger } from "../../src/node/ports.js";
 import { RaftNode } from "../../src/node/raft-node.js";
-import { ManualClock } from "./node-clock.js";
+import { ManualClock } from "../../src/testing/manual-clock.js";
+import { MemoryNetwork } from "../../src/testing/memory-network.js";
+import { MemorySnapshots } from "../../src/testing/memory-snapshots.js";
 import { seenBy } from "./node-liveness.js";
-import { MemoryLog, MemorySnapshots } from "./node-log.js";
+import { MemoryLog } from "./node-log.js";
 import { bytesOf, NotebookMachine, textOf } from "./node-machine.js";
-import { MemoryNetwork } from "./node-network.js";
 
 export const TICK_MS = 100;
 export const ELECTION_MS = 10 * TICK_MS;
@@ -90,7 +91,7 @@ export class Group {
     options: TestOptions = {},
     prepare?: (snapshots: MemorySnapshots) => Promise<void>,
   ): Promise<Station> {
-    const snapshots = new MemorySnapshots(`s${id}`);
+    const snapshots = new MemorySnapshots();
     if (prepare !== undefined) await prepare(snapshots);
     const log = MemoryLog.bootstrap(this.clock, membership);
     return this.#start(id, log, snapshots, new NotebookMachine(), options);

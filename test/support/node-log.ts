@@ -2,7 +2,6 @@
 
 import type { Cancel, Clock, MembershipRecord, SpaceState, SpaceWatch } from "../../src/node/ports.js";
 import { type MemoryLogOptions, MemoryLog as PlainLog } from "../../src/testing/memory-log.js";
-import { MemorySnapshots as PlainSnapshots } from "../../src/testing/memory-snapshots.js";
 
 /** Free space as the test reports it. */
 export class MemorySpace implements SpaceWatch {
@@ -52,6 +51,3 @@ export class MemoryLog extends PlainLog {
     return this.afterCrash(record);
   }
 }
-
-export const MemorySnapshots: new (name?: string) => PlainSnapshots = PlainSnapshots;
-export type MemorySnapshots = PlainSnapshots;

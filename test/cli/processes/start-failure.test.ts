@@ -11,7 +11,7 @@ import { PlacementConfigInvalid } from "../../../src/placement/config.js";
 import { ListenError } from "../../../src/rpc/listeners/listen.js";
 import { AccessConfigInvalid } from "../../../src/services/access/access-tokens.js";
 import { StorageFault } from "../../../src/storage/storage-fault.js";
-import { ManualClock } from "../../support/node-clock.js";
+import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { systemError } from "../surroundings.js";
 
 const FILES = { certFile: "/no/such.crt", keyFile: "/no/such.key" };

@@ -52,7 +52,7 @@ describe("a follower that asks for a snapshot and is needed for every quorum", (
     network.propose(1, "x");
     network.node(2).act((raw) => raw.requestSnapshot());
     network.settle();
-    network.recover();
+    network.heal();
     return network;
   }
 

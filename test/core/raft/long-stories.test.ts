@@ -24,7 +24,7 @@ test("a follower whose acknowledgement was lost learns of the commit within a he
   });
   network.propose(1, "x");
   expect([follower.raft.log.lastIndex(), follower.raft.log.committed]).toEqual([2n, 1n]);
-  network.recover();
+  network.heal();
 
   const before = network.delivered.length;
   network.tick();
@@ -70,7 +70,7 @@ describe("under pre-vote and check-quorum", () => {
     network.campaign(1);
     network.isolate(2);
     network.propose(1, "not for node 2");
-    network.recover();
+    network.heal();
     network.node(3).act((raw) => raw.forgetLeader());
     network.campaign(2);
     expect(network.leader).toBe(network.node(1));
@@ -84,7 +84,7 @@ test("appends keep to their limit of bytes and make use of it, whatever is propo
   network.campaign(1);
   network.isolate(2);
   for (let count = 0; count < 30; count += 1) network.propose(1, "y".repeat((count * 137) % 900));
-  network.recover();
+  network.heal();
   network.tick(3);
 
   const sizes = ofType(network.delivered, MessageType.MsgAppend).map(({ entries }) => entriesSize(entries));

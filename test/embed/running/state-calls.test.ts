@@ -14,6 +14,7 @@ import { RaftNodeError } from "../../../src/node/errors.js";
 import { MemoryStateMachine } from "../../../src/node/memory-state-machine.js";
 import { createToken, tokenLines } from "../../../src/services/access/access-tokens.js";
 import { LeaderCalls } from "../../../src/services/leader/leader-calls.js";
+import { ManualClock } from "../../../src/testing/manual-clock.js";
 import {
   addressesFor,
   leaderOf,
@@ -22,7 +23,6 @@ import {
   temporaryFolder,
   transportTo,
 } from "../../services/nodes.js";
-import { ManualClock } from "../../support/node-clock.js";
 import { Group } from "../../support/node-harness.js";
 import { Tally } from "../../support/tally.js";
 import type { TextStateMachine } from "../../support/text-state-machine.js";

@@ -22,8 +22,8 @@ import {
   SendRaftMessageRequestSchema,
 } from "../../../src/gen/service_pb.js";
 import { PlacementClient } from "../../../src/placement/client/client.js";
+import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { freePorts, TestCluster } from "../../placement/cluster.js";
-import { ManualClock } from "../../support/node-clock.js";
 import { TextStateMachine } from "../../support/text-state-machine.js";
 import { createAuthority, type Identity } from "../../transport/support/certificates.js";
 import { RecordingLogger } from "../../transport/support/doubles.js";

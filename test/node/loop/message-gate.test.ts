@@ -10,7 +10,7 @@ import { membershipOf } from "../../../src/node/membership/membership.js";
 import { NodeMetrics } from "../../../src/node/metrics.js";
 import { SILENT } from "../../../src/node/options.js";
 import type { Logger, SpaceState } from "../../../src/node/ports.js";
-import { ManualClock } from "../../support/node-clock.js";
+import { ManualClock } from "../../../src/testing/manual-clock.js";
 
 const clock = new ManualClock();
 const TYPES = Object.values(MessageType).filter((type) => typeof type === "number");

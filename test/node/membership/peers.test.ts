@@ -13,8 +13,8 @@ import {
   wasRemoved,
 } from "../../../src/node/membership/membership.js";
 import { Peers } from "../../../src/node/membership/peers.js";
+import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { isSameAddress } from "../../../src/util/same-address.js";
-import { ManualClock } from "../../support/node-clock.js";
 import { TestLiveness } from "../../support/node-liveness.js";
 
 test.each([

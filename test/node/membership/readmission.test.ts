@@ -9,9 +9,10 @@ import {
   type Invitation,
   readInvitation,
 } from "../../../src/node/membership/readmission.js";
+import { MemorySnapshots } from "../../../src/testing/memory-snapshots.js";
 import { addressOf, ELECTION_MS, Group, type Station } from "../../support/node-harness.js";
 import { TestLiveness } from "../../support/node-liveness.js";
-import { MemoryLog, MemorySnapshots } from "../../support/node-log.js";
+import { MemoryLog } from "../../support/node-log.js";
 import { NotebookMachine } from "../../support/node-machine.js";
 
 const OLD = create(TombstoneSchema, { term: 7n, vote: 2n, lastIndex: 50n, lastTerm: 5n, bootstrapId: 8n });
@@ -31,7 +32,7 @@ test.each<[string, Partial<Invitation>, readonly [bigint, bigint] | undefined]>(
 /** Takes the place of a node whose replica is deleted, and collects the invitations that it is sent. */
 function listenAs(group: Group, id: bigint): Invitation[] {
   const invitations: Invitation[] = [];
-  group.network.connect(new MemorySnapshots("none"))({
+  group.network.connect(new MemorySnapshots())({
     id,
     admits: () => true,
     step: (messages) =>
@@ -57,7 +58,7 @@ async function readmit(
   return group.restart({
     ...old,
     log,
-    snapshots: new MemorySnapshots("returned"),
+    snapshots: new MemorySnapshots(),
     machine: new NotebookMachine(),
   });
 }

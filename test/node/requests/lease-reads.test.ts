@@ -6,7 +6,7 @@ import { newMessage } from "../../../src/core/messages.js";
 import { type Message, MessageType } from "../../../src/gen/eraftpb_pb.js";
 import { Ticker } from "../../../src/node/loop/ticker.js";
 import type { RaftNode } from "../../../src/node/raft-node.js";
-import { ManualClock } from "../../support/node-clock.js";
+import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { ELECTION_MS, errorOf, Group, TICK_MS } from "../../support/node-harness.js";
 import { bytesOf } from "../../support/node-machine.js";
 

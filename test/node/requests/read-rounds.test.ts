@@ -5,7 +5,7 @@ import { NodeMetrics } from "../../../src/node/metrics.js";
 import { SILENT } from "../../../src/node/options.js";
 import { Calls } from "../../../src/node/requests/calls.js";
 import { type ReadIndexOptions, Reads } from "../../../src/node/requests/reads.js";
-import { ManualClock } from "../../support/node-clock.js";
+import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { TestNode } from "../../support/test-node.js";
 
 const RETRY_MS = 1_000;

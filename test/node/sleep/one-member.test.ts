@@ -15,7 +15,7 @@ import {
   WAKE_UP,
 } from "../../../src/node/signals.js";
 import { Sleep } from "../../../src/node/sleep/sleep.js";
-import { ManualClock } from "../../support/node-clock.js";
+import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { ELECTION_MS } from "../../support/node-harness.js";
 import { TestLiveness } from "../../support/node-liveness.js";
 import { ack, fromPeer, heartbeatResponse, ofType } from "../../support/peer-messages.js";

@@ -2,7 +2,7 @@
 
 import { expect, test } from "vitest";
 import { OfferBackoff } from "../../../src/node/snapshots/offer-backoff.js";
-import { ManualClock } from "../../support/node-clock.js";
+import { ManualClock } from "../../../src/testing/manual-clock.js";
 
 function offersOf() {
   const clock = new ManualClock();

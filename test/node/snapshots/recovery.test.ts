@@ -8,9 +8,10 @@ import type { Membership } from "../../../src/node/membership/membership.js";
 import { SILENT } from "../../../src/node/options.js";
 import type { Snapshot } from "../../../src/node/ports.js";
 import { recover } from "../../../src/node/snapshots/recovery.js";
-import { ManualClock } from "../../support/node-clock.js";
+import { ManualClock } from "../../../src/testing/manual-clock.js";
+import { MemorySnapshots } from "../../../src/testing/memory-snapshots.js";
 import { bootstrapMembership, ELECTION_MS, Group } from "../../support/node-harness.js";
-import { MemoryLog, MemorySnapshots } from "../../support/node-log.js";
+import { MemoryLog } from "../../support/node-log.js";
 import { NotebookMachine } from "../../support/node-machine.js";
 import { holdDisk } from "../support.js";
 
@@ -26,7 +27,7 @@ interface Disk {
 /** The log of a group that has just begun, and a snapshot at 50, of term 3. */
 async function diskWithSnapshot(membership = bootstrapMembership(IDS)): Promise<Disk> {
   const clock = new ManualClock();
-  const snapshots = new MemorySnapshots("s");
+  const snapshots = new MemorySnapshots();
   const { metadata } = newSnapshot(50n, 3n, newConfState({ voters: IDS }));
   if (metadata === undefined) throw new Error("a snapshot has no position");
   const snapshot = await snapshots.create(metadata, membership, (sink) => sink(Buffer.from('["new"]')));
@@ -79,7 +80,7 @@ test("a node of a new group does not start before its state has moved to where t
   const stateMachine = new NotebookMachine();
   stateMachine.gate = setImmediate();
   const log = MemoryLog.bootstrap(new ManualClock(), bootstrapMembership(IDS));
-  await recover({ id: 1n, log, snapshots: new MemorySnapshots("s"), stateMachine, logger: SILENT });
+  await recover({ id: 1n, log, snapshots: new MemorySnapshots(), stateMachine, logger: SILENT });
   expect([stateMachine.appliedIndex, stateMachine.restoredAt]).toEqual([1n, []]);
 });
 

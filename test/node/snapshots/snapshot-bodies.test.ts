@@ -18,9 +18,9 @@ import {
   restoreFrom,
 } from "../../../src/node/snapshots/snapshot-bodies.js";
 import { SnapshotFiles } from "../../../src/storage/snapshots/snapshot-files.js";
+import { MemorySnapshots } from "../../../src/testing/memory-snapshots.js";
 import { MEMBERS, temporaryFolder } from "../../storage/support.js";
 import { bootstrapMembership, Group, TICK_MS } from "../../support/node-harness.js";
-import { MemorySnapshots } from "../../support/node-log.js";
 import { NotebookMachine } from "../../support/node-machine.js";
 
 const CHUNK_BYTES = 256 * 1024;
@@ -151,7 +151,7 @@ test("the store is told whose body will not be installed: that of a snapshot tha
 
 test("and that of one which came beside the one that is installed, even for the same position", () => {
   const released: string[] = [];
-  const store = Object.assign(new MemorySnapshots("s"), { release: (id: string) => released.push(id) });
+  const store = Object.assign(new MemorySnapshots(), { release: (id: string) => released.push(id) });
   for (const snapshotId of ["accepted", "other"]) {
     const message = newMessage(MessageType.MsgSnapshot, 2n, { snapshot: named(snapshotId, 9n) });
     releaseUnlessAccepted(message, named("accepted", 9n), store);

@@ -3,6 +3,7 @@
 
 import { expect, test } from "vitest";
 import { RaftNode } from "../../../src/node/raft-node.js";
+import { MemorySnapshots } from "../../../src/testing/memory-snapshots.js";
 import {
   addressOf,
   bootstrapMembership,
@@ -10,7 +11,7 @@ import {
   Group,
   type Station,
 } from "../../support/node-harness.js";
-import { MemoryLog, MemorySnapshots } from "../../support/node-log.js";
+import { MemoryLog } from "../../support/node-log.js";
 import { bytesOf, NotebookMachine } from "../../support/node-machine.js";
 
 const IDS = [1n, 2n, 3n];
@@ -269,7 +270,7 @@ test("a state that a snapshot brought ahead of the log takes the log along", asy
 
 test("a node whose entries are lost refuses to start and says what is missing", async () => {
   const group = await Group.of([]);
-  const snapshots = new MemorySnapshots("s");
+  const snapshots = new MemorySnapshots();
   const start = (log: MemoryLog, machine: NotebookMachine) => {
     const starting = RaftNode.start({
       id: 1n,

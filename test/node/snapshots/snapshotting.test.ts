@@ -8,9 +8,10 @@ import type { ProgressStatus } from "../../../src/core/status.js";
 import { fromRecord } from "../../../src/node/membership/membership.js";
 import { NodeMetrics } from "../../../src/node/metrics.js";
 import { type CompactionOptions, Snapshotting } from "../../../src/node/snapshots/snapshotting.js";
-import { ManualClock } from "../../support/node-clock.js";
+import { ManualClock } from "../../../src/testing/manual-clock.js";
+import { MemorySnapshots } from "../../../src/testing/memory-snapshots.js";
 import { bootstrapMembership } from "../../support/node-harness.js";
-import { MemoryLog, MemorySnapshots } from "../../support/node-log.js";
+import { MemoryLog } from "../../support/node-log.js";
 import { NotebookMachine } from "../../support/node-machine.js";
 import { progressOf } from "../../support/progress.js";
 import { gateOf, holdDisk, loggerInto } from "../support.js";
@@ -19,7 +20,7 @@ const LAST_INDEX = 200;
 const PEER = 2n;
 
 /** The log holds entries 2 to 200, of which those from 100 on are of term 3. It is compacted beyond 20 entries, down to 4. */
-function sceneOf(compaction: Partial<CompactionOptions> = {}, snapshots = new MemorySnapshots("s")) {
+function sceneOf(compaction: Partial<CompactionOptions> = {}, snapshots = new MemorySnapshots()) {
   const clock = new ManualClock();
   const metrics = new NodeMetrics();
   const log = MemoryLog.bootstrap(clock, bootstrapMembership([1n, PEER]));

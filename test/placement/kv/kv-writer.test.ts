@@ -7,7 +7,7 @@ import { KvResultSchema, SessionProblem } from "../../../src/gen/records_pb.js";
 import { encodeCompact } from "../../../src/placement/kv/commands/kv-command.js";
 import { KvWriter, type KvWriterOptions } from "../../../src/placement/kv/kv-writer.js";
 import { KvLeases } from "../../../src/placement/kv/leases/kv-leases.js";
-import { ManualClock } from "../../support/node-clock.js";
+import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { startService } from "./memory-service.js";
 
 type Result = MessageInitShape<typeof KvResultSchema>;

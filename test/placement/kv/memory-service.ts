@@ -13,7 +13,7 @@ import { type KvRoutesOptions, kvRoutes } from "../../../src/placement/kv/kv-ser
 import type { KvRangeQuery } from "../../../src/placement/kv/kv-state.js";
 import { errorDetail } from "../../../src/services/connect-errors.js";
 import { LeaderCalls } from "../../../src/services/leader/leader-calls.js";
-import { ManualClock } from "../../support/node-clock.js";
+import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { memoryStore } from "./support.js";
 
 export const MAX_VALUE_BYTES = 20_000;

@@ -32,7 +32,7 @@ import {
 } from "../../../src/services/access/access-tokens.js";
 import type { Caller, StoreUsers } from "../../../src/services/access/authenticator.js";
 import { errorDetail } from "../../../src/services/connect-errors.js";
-import { ManualClock } from "../../support/node-clock.js";
+import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { RecordingLogger } from "../../transport/support/doubles.js";
 
 const SERVICES = [

@@ -20,7 +20,7 @@ import {
   tokenLines,
 } from "../../../src/services/access/access-tokens.js";
 import type { Caller, StoreUser, StoreUsers } from "../../../src/services/access/authenticator.js";
-import { ManualClock } from "../../support/node-clock.js";
+import { ManualClock } from "../../../src/testing/manual-clock.js";
 
 /** One for each list of roles that opens it. */
 const STREAMS: readonly DescMethod[] = [

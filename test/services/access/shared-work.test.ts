@@ -7,7 +7,7 @@ import { SILENT } from "../../../src/node/options.js";
 import { AccessControl } from "../../../src/services/access/access.js";
 import { SharedWork } from "../../../src/services/access/shared-work.js";
 import { errorDetail } from "../../../src/services/connect-errors.js";
-import { ManualClock } from "../../support/node-clock.js";
+import { ManualClock } from "../../../src/testing/manual-clock.js";
 
 /** Of the room for requests that wait. */
 const HALF_BYTES = 16 * 1_024 * 1_024;

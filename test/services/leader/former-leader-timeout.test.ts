@@ -3,7 +3,7 @@
 import { expect, test } from "vitest";
 import type { NodeEvents } from "../../../src/node/events.js";
 import { FormerLeaderTimeout } from "../../../src/services/leader/former-leader-timeout.js";
-import { ManualClock } from "../../support/node-clock.js";
+import { ManualClock } from "../../../src/testing/manual-clock.js";
 
 /** Calls to h2 and h3, each of which may be repeated or not, and none of which is answered. */
 function setUp() {

@@ -7,7 +7,7 @@ import { ErrorDetail_Outcome, ErrorDetailSchema, KvService } from "../../../src/
 import type { NodeEvents } from "../../../src/node/events.js";
 import { ERROR_TABLE, errorDetail, isKnownReason } from "../../../src/services/connect-errors.js";
 import { LeaderCalls } from "../../../src/services/leader/leader-calls.js";
-import { ManualClock } from "../../support/node-clock.js";
+import { ManualClock } from "../../../src/testing/manual-clock.js";
 
 interface Scene {
   readonly maxWaiting?: number | undefined;

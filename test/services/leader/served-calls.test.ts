@@ -14,7 +14,7 @@ import {
   type LeaderCallsOptions,
   type RoutedNode,
 } from "../../../src/services/leader/leader-calls.js";
-import { ManualClock } from "../../support/node-clock.js";
+import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { RecordingLogger } from "../../transport/support/doubles.js";
 
 function setUp(change: Partial<RoutedNode> = {}, options: Partial<LeaderCallsOptions> = {}) {

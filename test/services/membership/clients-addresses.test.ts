@@ -6,7 +6,7 @@ import { newConfState } from "../../../src/core/messages.js";
 import { RaftMetricsService } from "../../../src/gen/service_pb.js";
 import { membershipOf } from "../../../src/node/membership/membership.js";
 import { ClientsAddresses } from "../../../src/services/membership/clients-addresses.js";
-import { ManualClock } from "../../support/node-clock.js";
+import { ManualClock } from "../../../src/testing/manual-clock.js";
 
 function members(...voters: bigint[]) {
   const addresses = new Map(voters.map((id) => [id, `h${id}:1`]));

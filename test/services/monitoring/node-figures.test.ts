@@ -8,7 +8,7 @@ import type { NodeRole } from "../../../src/node/status.js";
 import { LeaderCalls } from "../../../src/services/leader/leader-calls.js";
 import { metricsRoutes } from "../../../src/services/monitoring/metrics-service.js";
 import { operatorPage, statusPage } from "../../../src/services/monitoring/operator-pages.js";
-import { ManualClock } from "../../support/node-clock.js";
+import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { nodeStatus } from "../../support/node-status.js";
 
 const progressOf = (id: bigint): ProgressStatus => ({

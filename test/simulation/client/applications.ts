@@ -4,12 +4,12 @@
 import { PlacementClient } from "../../../src/placement/client/client.js";
 import { PlacementError } from "../../../src/placement/client/error.js";
 import type { Lock } from "../../../src/placement/client/lock.js";
+import type { Random } from "../../../src/testing/time/random.js";
 import type { History } from "../clients.js";
 import type { LockBook } from "../holders.js";
 import { addressOf } from "../host.js";
 import type { Operation } from "../linearizability.js";
 import type { Observation } from "../observation.js";
-import type { Random } from "../random.js";
 import type { Held } from "../registers.js";
 import type { ChangeBook, StoreCopy } from "../store-copy.js";
 import type { Swarm } from "../swarm.js";

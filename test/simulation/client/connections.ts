@@ -13,12 +13,12 @@ import { Code, ConnectError, type Transport } from "@connectrpc/connect";
 import type { ClientDialer } from "../../../src/placement/client/options.js";
 import { errorDetail } from "../../../src/services/connect-errors.js";
 import type { PeerDialer } from "../../../src/services/leader/forwarding.js";
+import type { Random } from "../../../src/testing/time/random.js";
+import type { Process } from "../../../src/testing/time/scheduler.js";
 import { onAbortOf } from "../../../src/util/shared-signal.js";
 import type { CallWorld } from "../calls.js";
 import type { Host, Up } from "../host.js";
 import type { Network } from "../network/network.js";
-import type { Random } from "../random.js";
-import type { Process } from "../scheduler.js";
 import { NodeServices, type ReceivedCall } from "./node-services.js";
 
 export interface ConnectionsWorld extends CallWorld {

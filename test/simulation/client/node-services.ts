@@ -14,8 +14,8 @@ import { kvRoutes } from "../../../src/placement/kv/kv-service.js";
 import type { PeerDialer } from "../../../src/services/leader/forwarding.js";
 import { LeaderCalls } from "../../../src/services/leader/leader-calls.js";
 import { metricsRoutes } from "../../../src/services/monitoring/metrics-service.js";
+import type { Random } from "../../../src/testing/time/random.js";
 import type { Up } from "../host.js";
-import type { Random } from "../random.js";
 
 export interface ReceivedCall {
   readonly method: DescMethod;

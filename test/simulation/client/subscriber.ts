@@ -5,8 +5,8 @@ import type { PlacementClient } from "../../../src/placement/client/client.js";
 import { PlacementError } from "../../../src/placement/client/error.js";
 import type { KeyedEntry } from "../../../src/placement/client/kv.js";
 import type { WatchedChange, WatchUpdate } from "../../../src/placement/client/watch.js";
+import type { Random } from "../../../src/testing/time/random.js";
 import type { CallWorld } from "../calls.js";
-import type { Random } from "../random.js";
 import { type ChangeBook, StoreCopy, type ToldChanges } from "../store-copy.js";
 
 const EVERYTHING = { prefix: "" };

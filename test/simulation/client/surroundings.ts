@@ -2,7 +2,7 @@
 // node:crypto. Its programs never stand still, and their clocks go right.
 
 import type { Clock } from "../../../src/node/ports.js";
-import type { Event, Scheduler } from "../scheduler.js";
+import type { Event, Scheduler } from "../../../src/testing/time/scheduler.js";
 
 let scheduler: Scheduler | undefined;
 let drawn = 0;

@@ -4,9 +4,9 @@
 
 import type { Snapshot } from "../../../src/gen/eraftpb_pb.js";
 import type { TableName } from "../../../src/placement/kv/tables/rows.js";
-import type { Random } from "../random.js";
-import type { Process, Scheduler } from "../scheduler.js";
-import type { Trace } from "../trace.js";
+import type { Random } from "../../../src/testing/time/random.js";
+import type { Process, Scheduler } from "../../../src/testing/time/scheduler.js";
+import type { Trace } from "../../../src/testing/time/trace.js";
 
 export interface LogImage {
   readonly records: Map<string, Buffer>;

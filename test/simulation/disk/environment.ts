@@ -17,7 +17,7 @@ import {
 } from "../../../src/storage/log/records/record-codec.js";
 import { newRecordMemory } from "../../../src/storage/log/records/record-memory.js";
 import { damagedRecord, missingEntry } from "../../../src/storage/storage-fault.js";
-import type { Random } from "../random.js";
+import type { Random } from "../../../src/testing/time/random.js";
 import { type Disk, diskOf, type LogImage } from "./disk.js";
 
 const PAGE_BYTES = 4_096;

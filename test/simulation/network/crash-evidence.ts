@@ -2,8 +2,8 @@
 
 import type { NodeId } from "../../../src/core/types.js";
 import type { Clock, PeerInbox } from "../../../src/node/ports.js";
+import type { Process } from "../../../src/testing/time/scheduler.js";
 import { CrashDetector, type InboundConnection } from "../../../src/transport/liveness/crash-detector.js";
-import type { Process } from "../scheduler.js";
 import type { Network } from "./network.js";
 
 interface Endpoint {

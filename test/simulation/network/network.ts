@@ -1,8 +1,8 @@
 // What lies between the nodes: it delays, loses, doubles and reorders what it carries, and can be cut, both ways or one.
 
-import type { Random } from "../random.js";
-import type { Scheduler } from "../scheduler.js";
-import type { Trace } from "../trace.js";
+import type { Random } from "../../../src/testing/time/random.js";
+import type { Scheduler } from "../../../src/testing/time/scheduler.js";
+import type { Trace } from "../../../src/testing/time/trace.js";
 
 export interface NetworkWeather {
   fastestMs: number;

@@ -2,8 +2,8 @@
 
 import type { NodeId } from "../../../src/core/types.js";
 import type { Cancel, Clock, PeerLiveness } from "../../../src/node/ports.js";
+import type { Process } from "../../../src/testing/time/scheduler.js";
 import { ProcessLiveness } from "../../../src/transport/liveness/process-liveness.js";
-import type { Process } from "../scheduler.js";
 import type { Network } from "./network.js";
 
 export interface MachineLivenessOptions {

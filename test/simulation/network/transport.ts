@@ -10,11 +10,11 @@ import type { Clock, Logger, PeerInbox, PeerTransport, SnapshotStore } from "../
 import { transportLimits } from "../../../src/rpc/limits.js";
 import { Http2Session } from "../../../src/rpc/sessions/http2-session.js";
 import { TransportError } from "../../../src/rpc/transport-errors.js";
+import type { Process } from "../../../src/testing/time/scheduler.js";
 import { FailureLog } from "../../../src/transport/peers/failure-log.js";
 import type { SendingGroup } from "../../../src/transport/peers/group-queues.js";
 import { PeerSender } from "../../../src/transport/peers/peer-sender.js";
 import { decodeMessage, encodeMessages } from "../../../src/transport/wire/envelope.js";
-import type { Process } from "../scheduler.js";
 import { CrashEvidence } from "./crash-evidence.js";
 import type { Network } from "./network.js";
 

@@ -3,8 +3,8 @@
 
 import { getEventListeners } from "node:events";
 import { describe, expect, it } from "vitest";
+import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { RateLimiter } from "../../../src/transport/snapshots/rate-limiter.js";
-import { ManualClock } from "../../support/node-clock.js";
 
 const never = new AbortController().signal;
 

@@ -143,7 +143,7 @@ test("a pre-candidate forgets the leader, so that it can vote for a node that ha
   expect(network.nodes.map(({ raft }) => raft.term)).toEqual([4n, 4n, 2n]);
 
   // Node 1 dies. Node 3 still knows it as the leader of term 2, but has given it up.
-  network.recover();
+  network.heal();
   network.isolate(1);
   network.node(3).timeOut();
   network.campaign(2);

@@ -38,7 +38,7 @@ function proposeAndFavourFour(network: Network, confChange: ConfChange | ConfCha
   network.node(1).proposeConfChange(confChange);
   network.settle();
   const changeIndex = network.node(1).raft.log.lastIndex();
-  network.recover();
+  network.heal();
   network.cut(1, 2);
   network.cut(1, 3);
   network.propose(1, "for four only");
@@ -68,11 +68,11 @@ describe.each([
       confChange,
     );
     const { network, changeIndex } = stranded;
-    network.recover();
+    network.heal();
     network.cut(1, 4);
     network.ignore(MessageType.MsgAppend);
     commitOnLeader(stranded);
-    network.recover();
+    network.heal();
     network.isolate(1);
     const [second, fourth] = [network.node(2), network.node(4)];
     expect(fourth.raft.log.committed).toBeLessThan(changeIndex);
@@ -102,7 +102,7 @@ describe.each([
     const stranded = proposeAndFavourFour(network, confChange);
     const { changeIndex } = stranded;
     commitOnLeader(stranded);
-    network.recover();
+    network.heal();
     network.isolate(1);
     const [second, fourth] = [network.node(2), network.node(4)];
     expect(fourth.raft.log.committed).toBeGreaterThanOrEqual(changeIndex);

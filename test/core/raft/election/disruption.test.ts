@@ -79,7 +79,7 @@ describe("a candidate whose term has run ahead", () => {
       expect(network.node(3).raft.term).toBe(network.node(2).raft.term + ahead);
     }
 
-    network.recover();
+    network.heal();
     network.send(newMessage(MessageType.MsgHeartbeat, 3n, { from: 1n, term: network.node(1).raft.term }));
     expect(network.node(1).role).toBe("follower");
     expect(network.node(1).raft.term).toBe(network.node(3).raft.term);
@@ -114,7 +114,7 @@ describe("a candidate whose term has run ahead", () => {
     const network = ledByOne(true);
     network.isolate(3);
     for (const data of ["a", "b", "c"]) network.propose(1, data);
-    network.recover();
+    network.heal();
     network.campaign(3);
     expect(rolesOf(network)).toEqual(["leader", "follower", "preCandidate"]);
     expect(termsOf(network)).toEqual([2n, 2n, 2n]);

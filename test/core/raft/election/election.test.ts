@@ -123,7 +123,7 @@ describe("two candidates that cannot reach each other", () => {
   test("without pre-vote the loser comes back, deposes the leader, and nobody leads", () => {
     const network = duel(false);
     expect(network.node(3).role).toBe("candidate");
-    network.recover();
+    network.heal();
     network.campaign(3);
     expect(rolesOf(network)).toEqual(["follower", "follower", "follower"]);
     expect(termsOf(network)).toEqual([2n, 2n, 2n]);
@@ -138,7 +138,7 @@ describe("two candidates that cannot reach each other", () => {
     const network = duel(true);
     // Node 2 refuses in term 1; the asker is still in term 0 and follows into it.
     expect(network.node(3).role).toBe("follower");
-    network.recover();
+    network.heal();
     network.campaign(3);
     expect(rolesOf(network)).toEqual(["leader", "follower", "follower"]);
     expect(termsOf(network)).toEqual([1n, 1n, 1n]);
@@ -157,7 +157,7 @@ describe("a candidate that was cut off", () => {
     network.campaign(1);
     network.campaign(3);
     expect(network.node(1).role).toBe("candidate");
-    network.recover();
+    network.heal();
     network.node(3).act((raw) => raw.ping());
     network.settle();
     network.propose(3, "go on");
@@ -183,7 +183,7 @@ describe("a candidate that was cut off", () => {
     expect(network.node(3).raft.term).toBe(2n);
     network.node(3).takeMessages();
 
-    network.recover();
+    network.heal();
     const leader = network.node(1);
     network.send(newMessage(type, 3n, { from: 1n, term: leader.raft.term }));
     expect(network.node(3).role).toBe("follower");

@@ -83,7 +83,7 @@ describe("with pre-votes", () => {
     expect(roles(network)).toEqual(["follower", "leader", "preCandidate"]);
     expect(terms(network)).toEqual([3n, 3n, 1n]);
 
-    network.recover();
+    network.heal();
     network.isolate(2);
     network.campaign(3);
     network.campaign(1);
@@ -116,7 +116,7 @@ describe("with pre-votes", () => {
     network.campaign(1);
     network.isolate(3);
     network.propose(1, "missed");
-    network.recover();
+    network.heal();
     network.campaign(3);
     expect(roles(network)).toEqual(["leader", "follower", "follower"]);
     expect(terms(network)).toEqual([2n, 2n, 2n]);
@@ -148,7 +148,7 @@ describe("while pre-votes are being switched on", () => {
     expect(roles(network)).toEqual(["leader", "follower", "candidate"]);
     expect(terms(network)).toEqual([2n, 2n, 4n]);
     network.node(3).raft.settings.preVote = true;
-    network.recover();
+    network.heal();
     return network;
   }
 

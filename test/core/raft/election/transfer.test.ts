@@ -56,7 +56,7 @@ describe("a transfer", () => {
     const network = ledByOne(3);
     network.isolate(3);
     network.propose(1, "missed");
-    network.recover();
+    network.heal();
     expect(network.node(1).progress(3).matched).toBe(1n);
     transfer(network, 3);
     expect(seenByOne(network)).toEqual(LED_BY(3n));
@@ -69,7 +69,7 @@ describe("a transfer", () => {
     network.propose(1, "missed");
     const leader = network.node(1);
     leader.storage.compact(leader.raft.log.applied);
-    network.recover();
+    network.heal();
     transfer(network, 3);
     network.tick();
     expect(seenByOne(network)).toEqual(LED_BY(3n));
@@ -172,7 +172,7 @@ describe("a target that does not answer", () => {
     transfer(network, 2);
     network.node(1).tick();
     expect(seenByOne(network)).toMatchObject({ target: 2n });
-    network.recover();
+    network.heal();
     network.node(1).tick(9);
     expect(seenByOne(network)).toEqual(STILL_LEADS);
   });

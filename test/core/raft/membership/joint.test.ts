@@ -125,14 +125,14 @@ describe("a joint configuration", () => {
     network.cut(1, 3);
     network.propose(1, "of the new half only");
     expect(leader.committedData()).toEqual([]);
-    network.recover();
+    network.heal();
     network.isolate(4);
     network.isolate(5);
     network.isolate(3);
     network.propose(1, "of the old half only");
     // The older one has by now been taken in by both halves.
     expect(leader.committedData()).toEqual(["of the new half only"]);
-    network.recover();
+    network.heal();
     network.tick(2);
     expect(leader.committedData()).toEqual(["of the new half only", "of the old half only"]);
   });
@@ -144,7 +144,7 @@ describe("a joint configuration", () => {
     network.isolate(3);
     network.campaign(4);
     expect(network.node(4).role).toBe("candidate");
-    network.recover();
+    network.heal();
     network.campaign(4);
     expect(network.node(4).role).toBe("leader");
   });
@@ -185,7 +185,7 @@ describe("leaving by itself", () => {
     expect(leaveEntries(heir)).toBe(1);
     expect(membershipOf(heir)).toBe("1 2 3 4");
 
-    network.recover();
+    network.heal();
     network.tick(2);
     leader.applyCommitted();
     expect(membershipOf(leader)).toBe("1 2 3 4");

@@ -75,7 +75,7 @@ describe("a read", () => {
     expect(answersAt(network, at)).toEqual([]);
     expect(waitingAt(network.node(1))).toBe(3);
 
-    network.recover();
+    network.heal();
     network.propose(1, "later");
     read(network, at, "b");
     // Each with the commit index of the moment it was asked.
@@ -162,7 +162,7 @@ describe("a read that comes before its time", () => {
     expect(waitingAt(network.node(1))).toBe(2);
     expect(answersAt(network, 1)).toEqual([]);
 
-    network.recover();
+    network.heal();
     network.tick();
     expect(network.node(1).raft.log.committed).toBe(3n);
     expect(answersAt(network, 1)).toEqual([{ context: "own", index: 3n }]);
@@ -197,7 +197,7 @@ describe("a read that comes before its time", () => {
     const network = ledByOne(3);
     network.ignore(MessageType.MsgHeartbeatResponse);
     read(network, 1, "a");
-    network.recover();
+    network.heal();
     network.campaign(2);
     network.campaign(1);
     expect(network.node(1).role).toBe("leader");
@@ -245,7 +245,7 @@ describe("a lease read", () => {
     read(network, 1, "over");
     expect(answersAt(network, 1)).toEqual([]);
 
-    network.recover();
+    network.heal();
     mark = network.delivered.length;
     leader.tick();
     network.settle();
@@ -274,14 +274,14 @@ describe("the answer to a follower's read", () => {
     for (const id of [3, 4, 5]) network.cut(1, id);
     network.propose(1, "a");
     network.propose(1, "b");
-    network.recover();
+    network.heal();
     network.cut(1, 2);
     // The others answer a round of heartbeats, get what they lack, and it is committed.
     read(network, 3, "c");
     expect(network.node(1).raft.log.committed).toBe(3n);
     expect(network.node(2).raft.log.committed).toBe(1n);
 
-    network.recover();
+    network.heal();
     network.filter(
       ({ msgType, to }) =>
         to !== 2n || (msgType !== MessageType.MsgHeartbeat && msgType !== MessageType.MsgAppend),

@@ -99,7 +99,7 @@ describe("a refused append", () => {
     const network = Network.of([leader, follower, new TestNode(3n, { voters: VOTERS })]);
     network.isolate(2);
     network.campaign(1);
-    network.recover();
+    network.heal();
     network.delivered.length = 0;
     network.tick();
     const refusals = network.delivered.filter(({ from, reject }) => from === 2n && reject);

@@ -36,7 +36,7 @@ describe("the commit index that peers report", () => {
     network.cut(1, 3);
     network.propose(1, "a");
     network.propose(1, "b");
-    network.recover();
+    network.heal();
     expect(reported(first)).toEqual([3n, 3n, 1n]);
 
     first.act((raw) => raw.ping());
@@ -50,7 +50,7 @@ describe("the commit index that peers report", () => {
     network.isolate(2);
     network.propose(2, "c");
     network.propose(2, "d");
-    network.recover();
+    network.heal();
     network.propose(2, "e");
     expect(ofType(network.delivered, MessageType.MsgAppendResponse).some(({ reject }) => reject)).toBe(true);
     expect(reported(second)).toEqual([7n, 7n, 7n]);

@@ -63,7 +63,7 @@ describe("entries of an earlier leader", () => {
     network.propose(1, "a");
     network.propose(1, "b");
     expect(network.node(1).raft.log.committed).toBe(1n);
-    network.recover();
+    network.heal();
     return network;
   }
 
@@ -75,7 +75,7 @@ describe("entries of an earlier leader", () => {
     expect(leader.role).toBe("leader");
     expect(leader.raft.log.committed).toBe(1n);
 
-    network.recover();
+    network.heal();
     leader.act((raw) => raw.ping());
     network.settle();
     network.propose(2, "c");

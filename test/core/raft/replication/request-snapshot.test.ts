@@ -88,7 +88,7 @@ describe("a request for a snapshot", () => {
     const { network, leader } = groupOfThree();
     network.filter(({ to, commit }) => to !== 2n || commit < 6n);
     network.propose(1, "6");
-    network.recover();
+    network.heal();
     expect(leader.progress(2).matched).toBe(6n);
     const request = (committed: bigint): Message =>
       newMessage(MessageType.MsgAppendResponse, 1n, {
@@ -169,7 +169,7 @@ describe("a request that is not served", () => {
     network.campaign(3);
     expect(network.leader?.id).toBe(3n);
 
-    network.recover();
+    network.heal();
     network.tick();
     expect(asker.trace).toContainEqual(expect.objectContaining({ type: "snapshotRestored" }));
     expect(asker.raft.pendingRequestSnapshot).toBe(0n);

@@ -252,7 +252,7 @@ describe("a peer that is brought up", () => {
     leader.storage.compact(leader.raft.log.applied);
     expect(leader.raft.log.firstIndex()).toBe(102n);
 
-    network.recover();
+    network.heal();
     network.tick();
     network.propose(1, "behind it");
     const behind = network.node(3);

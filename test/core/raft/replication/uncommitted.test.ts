@@ -106,7 +106,7 @@ describe("a proposal", () => {
     expect(network.node(2).propose("late")).toEqual(TAKEN);
     network.settle();
     expect(network.node(1).trace.at(-1)).toEqual({ type: "proposalDropped", reason: "uncommittedLimit" });
-    network.recover();
+    network.heal();
     network.tick(3);
     expect(network.node(3).committedData()).toEqual([GREETING]);
   });
@@ -120,7 +120,7 @@ describe("a leader that is cut off", () => {
     const leader = network.node(1);
     for (let attempt = 0; attempt < 100; attempt += 1) leader.propose(GREETING);
     expect(leader.raft.log.lastIndex()).toBe(2n);
-    network.recover();
+    network.heal();
     network.tick(2);
     expect(leader.propose(GREETING)).toMatchObject(TAKEN);
   });

@@ -5,7 +5,7 @@ import {
   type AutoCompaction,
   startAutoCompaction,
 } from "../../../../src/placement/kv/history/kv-auto-compaction.js";
-import { ManualClock } from "../../../support/node-clock.js";
+import { ManualClock } from "../../../../src/testing/manual-clock.js";
 
 const MINUTE_MS = 60_000;
 const HOUR_MS = 60 * MINUTE_MS;

@@ -21,7 +21,7 @@ import {
   watchChanges,
 } from "../../../../src/placement/kv/history/kv-watch.js";
 import { keySpan, prefixSpan } from "../../../../src/placement/kv/kv-key-range.js";
-import { ManualClock } from "../../../support/node-clock.js";
+import { ManualClock } from "../../../../src/testing/manual-clock.js";
 import { propertyRuns } from "../../../support/property.js";
 import { appendEvents } from "../support.js";
 

@@ -2,7 +2,7 @@
 
 import { expect, test } from "vitest";
 import { WatchTurns } from "../../../../src/placement/kv/history/watch-turns.js";
-import { ManualClock } from "../../../support/node-clock.js";
+import { ManualClock } from "../../../../src/testing/manual-clock.js";
 
 function start() {
   const clock = new ManualClock();

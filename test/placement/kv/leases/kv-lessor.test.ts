@@ -16,7 +16,7 @@ import {
 } from "../../../../src/placement/kv/commands/kv-command.js";
 import { Lessor, type LessorNode } from "../../../../src/placement/kv/leases/kv-lessor.js";
 import { ServiceError } from "../../../../src/services/connect-errors.js";
-import { ManualClock } from "../../../support/node-clock.js";
+import { ManualClock } from "../../../../src/testing/manual-clock.js";
 import { propertyRuns } from "../../../support/property.js";
 import { memoryStore } from "../support.js";
 

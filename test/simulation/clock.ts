@@ -1,1 +1,0 @@
-export * from "../../src/testing/time/process-clock.js";
