@@ -39,6 +39,8 @@ const MAX_LEADERLESS_CHECKS = 3;
 const MAX_PREVIOUS_BYTES = 64 * 1024 * 1024;
 /** The id in responses that concern the whole stream. */
 const NO_WATCH = -1n;
+/** etcd splits the events of a watch that catches up after this many revisions. */
+const BATCH_REVISIONS = 1_000;
 const FIRST_KEY = Buffer.alloc(1);
 const COMPACTED = "etcdserver: mvcc: required revision has been compacted";
 
@@ -251,7 +253,8 @@ class WatchStream {
           // Nothing may follow the response to a cancellation.
           if (signal.aborted) return;
           marks = events.length > 0 ? 0 : marks + 1;
-          if (events.length > 0) await this.#sendEvents(watch, revision, events);
+          if (events.length > 0)
+            await this.#sendEvents(watch, isFullBatch(events) ? machine.history.head : revision, events);
           // A watch that begins in the future has made no progress yet.
           if (marks < marksPerNotification || revision > machine.history.head) continue;
           marks = 0;
@@ -328,6 +331,16 @@ class WatchStream {
     this.#failure ??= error;
     this.#outbox.end();
   }
+}
+
+/**
+ * The header of a full batch names the current revision, as in etcd. Other responses name the last revision that was delivered:
+ * they may be split where etcd's are not, and some clients resume after the revision in the header.
+ */
+function isFullBatch(events: readonly WatchEvent[]): boolean {
+  if (events.length < BATCH_REVISIONS) return false;
+  const [first = 0n, last = 0n] = [events[0], events.at(-1)].map((event) => event?.entry?.modRevision);
+  return last - first + 1n >= BATCH_REVISIONS;
 }
 
 function noLeader(): RaftNodeError {

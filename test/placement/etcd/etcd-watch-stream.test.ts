@@ -197,6 +197,21 @@ test("a response to a watch that is behind names no revision of which changes ar
   );
 });
 
+test("a full batch of a watch that catches up names the current revision, as in etcd", async () => {
+  const { node, kv, open } = await start();
+  await Promise.all(Array.from({ length: 1_005 }, () => kv.put({ key })));
+  const stream = open();
+  stream.ask({ case: "createRequest", value: { key, startRevision: 1n } });
+  await stream.next();
+  const settled = stream.settled();
+  await catchUp(node);
+  const { revision } = node.parts.machine;
+  expect((await settled).map(({ header, events }) => [header?.revision, events.length])).toEqual([
+    [revision, 1_000],
+    [revision, 5],
+  ]);
+});
+
 test("a fragment has as many events as fit into a MiB, and at least one; other clients get a revision whole", async () => {
   const { kv, open } = await start();
   // Each event has its key of one byte twice.
