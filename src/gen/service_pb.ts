@@ -3894,7 +3894,7 @@ export const KvService: GenService<{
     output: typeof GrantLeaseResponseSchema;
   },
   /**
-   * From when this request was sent on, the lease lives for at least its whole time again. Writes nothing.
+   * Renews a lease: it lives for at least its TTL from when this request was sent.
    *
    * @generated from rpc raftnode.v1.KvService.KeepLease
    */

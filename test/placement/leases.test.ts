@@ -2,7 +2,7 @@
 
 import { createClient } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
-import { describe, expect, onTestFinished, test } from "vitest";
+import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { KvService } from "../../src/gen/service_pb.js";
 import { PlacementClient } from "../../src/placement/client/client.js";
 import type { Lock } from "../../src/placement/client/lock.js";
@@ -18,6 +18,23 @@ function clientOf(endpoints: readonly string[]): PlacementClient {
   onTestFinished(() => client.close());
   return client;
 }
+
+test("a leader commits the remaining time of its leases before it transfers leadership", async () => {
+  const cluster = await TestCluster.start(onTestFinished, 3);
+  const client = clientOf(cluster.endpoints);
+  const ttlMs = 365 * 24 * 3_600_000;
+  const { id } = await client.grantLease({ ttlMs });
+  await client.keepLease(id);
+  const { node, store } = cluster.node(await cluster.leader());
+  const propose = vi.spyOn(node, "propose");
+  const successor = cluster.node(await node.transferLeadership());
+  await propose.mock.results[0]?.value;
+  expect(propose).toHaveBeenCalled();
+  expect(store.leases.get(id)?.checkpointMs).toBeLessThanOrEqual(ttlMs);
+  await client.keepLease(id);
+  await successor.node.readIndex();
+  expect(successor.store.leases.get(id)).toMatchObject({ ttlMs, checkpointMs: undefined });
+});
 
 test("the keys of a lease stay while its holder lives, whoever leads, and go when it has left, not before", {
   timeout: 90_000,

@@ -9,7 +9,8 @@ export function digestOf(machine: KvStateMachine, revision = machine.revision): 
   const { entries } = machine.range({ span, limit: 1_000, maxBytes: 1e6, keysOnly: false });
   const { sessionCount, compactedRevision, commandFormats } = machine;
   const leases = [...machine.leases].map(
-    ({ id, ttlMs, keys }) => `lease ${id} of ${ttlMs} ms with ${keys.size} keys`,
+    ({ id, ttlMs, keys, checkpointMs }) =>
+      `lease ${id} of ${checkpointMs}/${ttlMs} ms with ${keys.size} keys`,
   );
   return [
     `revision ${revision}, ${sessionCount} sessions, compacted ${compactedRevision}, format ${commandFormats.allowed}`,
