@@ -27,6 +27,11 @@ const LIMIT_MS = 90_000;
 const LEASE = { ID: 0x1234n, TTL: 600n };
 /** Stands for a file of each server's own. */
 const BACKUP = "BACKUP";
+/** Stands for the URL of the server itself: a node connects to the address that it is given. */
+const OWN_URL = "OWN_URL";
+/** The store has no quota for its file and no downgrades, and names no version in a backup. */
+const FIELDS_SINCE_3_6 =
+  /,"dbSizeQuota":\d+|,"downgradeInfo":\{\}|(?<=%, )[\d.]+ \w?B, |^Server version .*\n/gm;
 
 /** One command a line. */
 function lines(text: string, more: Omit<Run, "args"> = {}): Run[] {
@@ -151,7 +156,7 @@ const RUNS: readonly Run[] = [
     `
     member remove 1234
     member promote 1234
-    member update 1234 --peer-urls=http://a:1
+    member update 1234 --peer-urls=OWN_URL
   `,
     { wordsOnly: true },
   ),
@@ -206,7 +211,9 @@ const RUNS: readonly Run[] = [
     --user root:r role revoke-permission apps shared
     --user app:a put shared 1
   `),
-  ...lines("--user app:a endpoint health", { wordsOnly: true }),
+  ...lines("--user app:a endpoint health\n--user app:a auth status\n--user app:a lease timetolive 99", {
+    wordsOnly: true,
+  }),
   ...lines("--user root:r user passwd app --interactive=false", { input: "b\n" }),
   ...lines(`
     --user app:a get app/a
@@ -247,7 +254,7 @@ async function outputOf(
   { address, backup }: { readonly address: string; readonly backup: string },
 ): Promise<string> {
   const env = { ...process.env, ETCDCTL_API: "3" };
-  const own = args.map((arg) => (arg === BACKUP ? backup : arg));
+  const own = args.map((arg) => (arg === BACKUP ? backup : arg.replace(OWN_URL, `http://${address}`)));
   const child = spawn("etcdctl", ["--endpoints", address, ...own], { env, timeout: endMs ?? LIMIT_MS });
   const texts = [child.stdout, child.stderr].map((stream) => stream.setEncoding("utf8").toArray());
   // It may end without having read its input; what goes on for ever waits for more.
@@ -262,6 +269,7 @@ async function outputOf(
   const said = `${stdout}${complaints.join("\n")}`
     .replace(/127\.0\.0\.1:\d+/g, "ADDRESS")
     .replaceAll(backup, BACKUP)
+    .replace(FIELDS_SINCE_3_6, "")
     // Each step of a progress bar takes the place of the one before it.
     .replace(/^.*\r/gm, "")
     .replace(/("(cluster_?id|member_?id|raft_?term)" ?: ?)\d+/gi, "$1N");

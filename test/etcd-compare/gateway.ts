@@ -61,15 +61,16 @@ export async function compareGateways({ etcd, ours }: Servers): Promise<readonly
 async function answerOf(url: string, body: string): Promise<string> {
   const { stdout } = await promisify(execFile)("curl", ["-sS", "-w", "\n%{http_code}", url, "-d", body]);
   const [answer = "", status] = stdout.split(/\n(?=\d+$)/);
-  if (!answer.startsWith("{")) return `${status}`;
-  // etcd 3.4 has a status of its own for requests that come too early or too late; later versions have that of all bad ones.
-  return `${status === "412" ? 400 : status} ${withoutPrivate(answer)}`;
+  // For an unknown path, only the status is compared.
+  if (!answer.startsWith("{") || answer.includes('"Not Found"')) return `${status}`;
+  return `${status} ${withoutPrivate(answer)}`;
 }
 
 /** In the order of names: clients do not mind. */
 function withoutPrivate(text: string): string {
   return JSON.stringify(JSON.parse(text), (name, value: unknown) => {
-    if (PRIVATE.has(name)) return undefined;
+    // `error` repeats `message` for the clients of etcd 3.5 and earlier.
+    if (PRIVATE.has(name) || name === "error") return undefined;
     if (typeof value !== "object" || value === null || Array.isArray(value)) return value;
     return Object.fromEntries(Object.entries(value).sort(([one], [other]) => (one < other ? -1 : 1)));
   });

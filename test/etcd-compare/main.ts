@@ -5,6 +5,7 @@ import { parseArgs } from "node:util";
 import { compareCommands } from "./commands.js";
 import { compareGateways } from "./gateway.js";
 import { compareRandomRequests, type Difference } from "./run.js";
+import { compareScenarios } from "./scenarios.js";
 import { withServers } from "./servers.js";
 
 const USAGE = "usage: npm run compare:etcd -- [--requests N] [--seed N]";
@@ -22,13 +23,14 @@ export async function main(args: readonly string[], commandMain: string): Promis
   );
   if (missing.length > 0) {
     console.error(
-      `${missing.join(" and ")} cannot be started: install curl, and etcd 3.4 or later (Debian: etcd-server, etcd-client), so that they are in the PATH`,
+      `${missing.join(" and ")} cannot be started: install curl, and etcd 3.7 or later, so that they are in the PATH`,
     );
     return 2;
   }
   console.error(`seed ${asked.seed}, ${asked.count} requests`);
   const differences = [
     ...(await withServers(commandMain, (servers) => compareRandomRequests(servers, asked))),
+    ...(await withServers(commandMain, compareScenarios)),
     ...(await withServers(commandMain, compareGateways)),
     ...(await withServers(commandMain, compareCommands)),
   ];

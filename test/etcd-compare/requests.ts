@@ -28,6 +28,7 @@ const NOTHING = Buffer.alloc(0);
 export class Requests {
   /** As of the last answer. */
   revision = 0n;
+  compacted = 1n;
 
   constructor(private readonly random: Random) {}
 
@@ -35,7 +36,7 @@ export class Requests {
     const kind = this.random.int(0, 100);
     if (kind < 30) return { method: "put", request: create(PutRequestSchema, this.#put()) } as const;
     if (kind < 60)
-      return { method: "range", request: create(RangeRequestSchema, this.#range(true)) } as const;
+      return { method: "range", request: create(RangeRequestSchema, this.#range(false)) } as const;
     if (kind < 68) {
       return { method: "deleteRange", request: create(DeleteRangeRequestSchema, this.#delete()) } as const;
     }
@@ -83,18 +84,14 @@ export class Requests {
     };
   }
 
-  /** Ranges with a target, a limit and no order are left out: etcd 3.4 sorts only the first keys then, later versions all. */
-  #range(withPast: boolean): MessageInitShape<typeof RangeRequestSchema> {
+  #range(isInTxn: boolean): MessageInitShape<typeof RangeRequestSchema> {
     const bound = () => (this.random.chance(0.08) ? this.revision - BigInt(this.random.int(0, 20)) : 0n);
     const [sortOrder, sortTarget] = [this.random.int(0, 3), this.random.int(0, 5)];
-    const isPlain = sortOrder !== 0 || sortTarget === 0;
     return {
       ...this.#span(),
-      limit: isPlain && this.random.chance(0.3) ? BigInt(this.random.int(0, 4)) : 0n,
-      revision:
-        withPast && this.random.chance(0.25) ? this.revision - BigInt(this.random.int(0, 12)) + 1n : 0n,
-      sortOrder,
-      sortTarget,
+      limit: this.random.chance(0.3) ? BigInt(this.random.int(0, 4)) : 0n,
+      revision: this.random.chance(0.25) ? this.#pastRevision(isInTxn) : 0n,
+      ...{ sortOrder, sortTarget },
       serializable: this.random.chance(0.3),
       keysOnly: this.random.chance(0.15),
       countOnly: this.random.chance(0.1),
@@ -103,6 +100,12 @@ export class Requests {
       minCreateRevision: bound(),
       maxCreateRevision: bound(),
     };
+  }
+
+  /** Unlike etcd, the store also refuses an unreadable revision in the branch of a transaction that is not taken. */
+  #pastRevision(isInTxn: boolean): bigint {
+    const revision = this.revision - BigInt(this.random.int(0, 12)) + 1n;
+    return isInTxn && (revision < this.compacted || revision > this.revision) ? 0n : revision;
   }
 
   #txn(depth: number): MessageInitShape<typeof TxnRequestSchema> {
@@ -117,7 +120,7 @@ export class Requests {
   #operation(depth: number): MessageInitShape<typeof RequestOpSchema> {
     const kind = this.random.int(0, 10);
     if (kind < 4) return { request: { case: "requestPut", value: this.#put() } };
-    if (kind < 7) return { request: { case: "requestRange", value: this.#range(false) } };
+    if (kind < 7) return { request: { case: "requestRange", value: this.#range(true) } };
     if (kind < 9 || depth === 0)
       return { request: { case: "requestDeleteRange", value: this.#deleteAmongOthers() } };
     return { request: { case: "requestTxn", value: this.#txn(depth - 1) } };

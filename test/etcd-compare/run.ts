@@ -40,7 +40,6 @@ export async function compareRandomRequests(
   const theirs = createClient(KV, createGrpcTransport({ baseUrl: `http://${etcd}` }));
   const requests = new Requests(new Random(seed));
   const differences: Difference[] = [];
-  let compacted = 4n;
   for (let sent = 0; sent < count; sent += 1) {
     const { header } = await theirs.range({ key: Buffer.from("a") });
     requests.revision = header?.revision ?? 0n;
@@ -51,14 +50,13 @@ export async function compareRandomRequests(
           const { message } = await transport.unary(METHODS[method], undefined, CALL_MS, undefined, request);
           return shown(METHODS[method].output, message);
         } catch (error) {
-          const { code, rawMessage } = ConnectError.from(error);
-          return `${Code[code]}: ${rawMessage}`;
+          return shownError(error);
         }
       }),
     );
     const [expected = "", actual = ""] = answers;
     if (request.$typeName === "etcdserverpb.CompactionRequest" && expected.startsWith("{")) {
-      compacted = request.revision;
+      requests.compacted = request.revision;
     }
     if (expected === actual || (MISSING.test(expected) && MISSING.test(actual))) continue;
     differences.push({
@@ -68,6 +66,7 @@ export async function compareRandomRequests(
     });
   }
   const { header } = await theirs.range({ key: Buffer.from("a") });
+  const { compacted } = requests;
   const until = header?.revision ?? 0n;
   const [told = "", toldByUs = ""] = await Promise.all(
     sides.map((transport) => changesOf(createClient(Watch, transport), compacted + 1n, until)),
@@ -78,11 +77,20 @@ export async function compareRandomRequests(
   return differences;
 }
 
+export function shownError(error: unknown): string {
+  const { code, rawMessage } = ConnectError.from(error);
+  return `${Code[code]}: ${rawMessage}`;
+}
+
 function shown(schema: DescMessage, message: Message): string {
   return JSON.stringify(toJson(schema, message), (name, value: unknown) => {
     if (PRIVATE.has(name)) return undefined;
     // Those of a transaction's parts are made up on the way.
     if (name === "responses" && Array.isArray(value)) return value.map(withoutHeader);
+    // With `keys_only`, etcd 3.7 omits the lease, which its earlier versions and this store return.
+    if (name === "kvs" && Array.isArray(value)) {
+      return value.map((kv) => ("value" in kv ? kv : { ...kv, lease: undefined }));
+    }
     // In no order.
     if ((name === "leases" || name === "keys") && Array.isArray(value)) {
       return value.map((part) => JSON.stringify(part)).sort();

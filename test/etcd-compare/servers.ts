@@ -42,7 +42,6 @@ export async function withServers<Result>(
   ];
   try {
     await Promise.all([etcd, ours].map(untilServed));
-    await alignRevisions(etcd, ours);
     return await work({ etcd, ours });
   } finally {
     await Promise.all(processes.map(stop));
@@ -55,17 +54,6 @@ async function stop(child: ChildProcess): Promise<void> {
   const exited = new Promise((resolve) => child.once("exit", resolve));
   child.kill("SIGKILL");
   await exited;
-}
-
-/** A new etcd is at revision 1, a new store of ours at 2. */
-async function alignRevisions(etcd: string, ours: string): Promise<void> {
-  const key = Buffer.from("first");
-  const [theirs, own] = [kvOf(etcd), kvOf(ours)];
-  await theirs.put({ key });
-  for (const kv of [theirs, own]) {
-    await kv.put({ key });
-    await kv.deleteRange({ key });
-  }
 }
 
 function kvOf(address: string) {
