@@ -84,12 +84,14 @@ export class Requests {
     };
   }
 
+  /** Ranges with a target, a limit and no order are left out: etcd sorts only the first keys then, and this store all. */
   #range(isInTxn: boolean): MessageInitShape<typeof RangeRequestSchema> {
     const bound = () => (this.random.chance(0.08) ? this.revision - BigInt(this.random.int(0, 20)) : 0n);
     const [sortOrder, sortTarget] = [this.random.int(0, 3), this.random.int(0, 5)];
+    const isPlain = sortOrder !== 0 || sortTarget === 0;
     return {
       ...this.#span(),
-      limit: this.random.chance(0.3) ? BigInt(this.random.int(0, 4)) : 0n,
+      limit: isPlain && this.random.chance(0.3) ? BigInt(this.random.int(0, 4)) : 0n,
       revision: this.random.chance(0.25) ? this.#pastRevision(isInTxn) : 0n,
       ...{ sortOrder, sortTarget },
       serializable: this.random.chance(0.3),

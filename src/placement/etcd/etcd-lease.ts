@@ -98,7 +98,7 @@ export function etcdLease(parts: EtcdParts): ServiceImpl<typeof Lease> {
             return create(LeaseTimeToLiveResponseSchema, {
               header,
               ID: request.ID,
-              TTL: BigInt(Math.ceil(found.remainingMs / 1_000)),
+              TTL: wholeSeconds(found.remainingMs),
               grantedTTL: wholeSeconds(found.lease.ttlMs),
               keys: request.keys ? [...found.lease.keys].sort().map((key) => keyBytes(key)) : [],
             });
@@ -106,13 +106,15 @@ export function etcdLease(parts: EtcdParts): ServiceImpl<typeof Lease> {
           there: (transport, call) => callUnary(transport, Lease.method.leaseTimeToLive, request, call),
         }),
       ),
-    // The ids are replicated state, so any node can list them.
+    // The ids are replicated state, so any node can list them. The oldest lease comes first.
     leaseLeases: (_, context) =>
       withEtcdErrors(() =>
         calls.read(context, {}, () =>
           create(LeaseLeasesResponseSchema, {
             header: etcdHeader(parts, machine.revision),
-            leases: Array.from(machine.leases.ids(), (id) => ({ ID: BigInt.asIntN(64, id) })),
+            leases: [...machine.leases]
+              .sort((a, b) => Number(a.grantedIndex - b.grantedIndex))
+              .map(({ id }) => ({ ID: BigInt.asIntN(64, id) })),
           }),
         ),
       ),

@@ -86,9 +86,10 @@ test("a lease lasts from one second to centuries", async () => {
 test("who keeps leases alive hears which of them have ended, and goes on with the others", async () => {
   const { lease, keepAlive, clock } = await start();
   const [{ ID }, { ID: short }] = [await lease.leaseGrant({ TTL: 10n }), await lease.leaseGrant({ TTL: 2n })];
+  expect((await lease.leaseLeases({})).leases).toMatchObject([{ ID }, { ID: short }]);
   await clock.advance(1_200);
-  // A second that has begun is one.
-  expect(await lease.leaseTimeToLive({ ID })).toMatchObject({ TTL: 9n, grantedTTL: 10n, keys: [] });
+  // The time is rounded down, as in etcd.
+  expect(await lease.leaseTimeToLive({ ID })).toMatchObject({ TTL: 8n, grantedTTL: 10n, keys: [] });
   await clock.advance(2_000);
   expect(await keepAlive(404n, ID, short, ID)).toEqual([0n, 10n, 0n, 10n]);
   expect(await lease.leaseTimeToLive({ ID })).toMatchObject({ TTL: 10n });
