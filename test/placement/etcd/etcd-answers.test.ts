@@ -176,6 +176,7 @@ const CLUSTER_ID = 0x9f86d081884c7d65n;
 const HEADLESS: readonly DescMethod[] = [Maintenance.method.moveLeader, Maintenance.method.defragment];
 /** It takes more than one node, or is not there. */
 const ELSEWHERE: readonly DescMethod[] = [
+  KV.method.rangeStream,
   ...[Cluster.method.memberAdd, Cluster.method.memberPromote, Cluster.method.memberUpdate],
   ...[Cluster.method.memberRemove, Maintenance.method.downgrade],
 ];
@@ -303,7 +304,7 @@ test("a write whose answer was lost is not sent again: etcd's clients give their
 
 /** Only the leader knows the time of leases, and checks passwords. */
 const OF_THE_LEADER: readonly DescMethod[] = [
-  ...[Lease.method.leaseKeepAlive, Lease.method.leaseTimeToLive, Lease.method.leaseLeases],
+  ...[Lease.method.leaseKeepAlive, Lease.method.leaseTimeToLive],
   Auth.method.authenticate,
 ];
 
