@@ -1,4 +1,4 @@
-// How much of the committed log is with the embedder: handed out already, and not yet applied.
+// Tracks the committed entries that have been handed to the embedder but not yet applied.
 
 import type { Entry } from "../gen/eraftpb_pb.js";
 import { entriesSize } from "./messages.js";
@@ -13,11 +13,11 @@ interface Batch {
 
 export class ApplyQueue {
   readonly #raft: RaftState;
-  /** Up to here committed entries (or the snapshot) were handed out. */
+  /** The last index handed out, as a committed entry or in a snapshot. */
   #handedOut: LogIndex;
-  /** Entries behind a snapshot wait until the snapshot is applied. */
+  /** Entries that follow a snapshot are held back until the snapshot is applied. */
   #snapshotIndex: LogIndex = 0n;
-  /** What the apply budget counts, oldest first. Without a limit, bytes are not counted. */
+  /** The batches that count against the apply budget, oldest first. Stays empty if there is no limit. */
   readonly #applying: Batch[] = [];
   #applyingBytes = 0;
 
@@ -31,13 +31,13 @@ export class ApplyQueue {
     return this.#handedOut;
   }
 
-  /** The embedder was handed a snapshot that ends at `index`. */
+  /** Records that the embedder was handed a snapshot that ends at `index`. */
   handOutSnapshot(index: LogIndex): void {
     this.#handedOut = index;
     this.#snapshotIndex = index;
   }
 
-  /** There are entries to apply, and the budget leaves room for some. */
+  /** Whether there are entries to apply and the budget allows some of them. */
   canHandOut(): boolean {
     const { log } = this.#raft;
     return (
@@ -49,7 +49,7 @@ export class ApplyQueue {
     );
   }
 
-  /** Entries to apply, within what the budget leaves: entries that were handed out and not applied count. */
+  /** Returns the next entries to apply, within the budget. Entries handed out but not yet applied count against it. */
   handOut(): readonly Entry[] {
     if (!this.canHandOut()) return [];
     const { log, role, settings } = this.#raft;
@@ -66,11 +66,11 @@ export class ApplyQueue {
       this.#applyingBytes += bytes;
     }
     if (role.kind === "leader") role.uncommitted.release(entries);
-    // The array may be one that the storage keeps.
+    // Copy the array, because the storage may own it.
     return [...entries];
   }
 
-  /** The embedder has applied everything up to `index`. */
+  /** Records that the embedder has applied everything up to `index`. */
   applied(index: LogIndex): void {
     for (let first = this.#applying[0]; first && first.lastIndex <= index; first = this.#applying[0]) {
       this.#applyingBytes -= first.bytes;

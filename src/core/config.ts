@@ -1,79 +1,79 @@
-// How one node of a group behaves: raft-rs's Config, with etcd/raft's byte window, and with safe defaults.
+// The configuration of one node: raft-rs's Config, plus etcd/raft's in-flight byte limit, with safe defaults.
 
 import { defined } from "./defined.js";
 import { ConfigInvalid } from "./errors.js";
 import type { Trace } from "./trace.js";
 import { type LogIndex, NO_LIMIT, NO_NODE, type NodeId } from "./types.js";
 
-/** How a linearizable read is confirmed. `leaseBased` trusts clocks: see the field's documentation. */
+/** How a linearizable read is confirmed. `leaseBased` relies on clocks: see `Config.readOnlyOption`. */
 export type ReadOnlyOption = "safe" | "leaseBased";
 
 /**
- * All times are in ticks, all sizes in bytes of payload unless a field says otherwise.
- * Use {@link validateConfig} (the `RawNode` constructor does) before trusting one.
+ * The configuration of a `RawNode`. Times are in ticks and sizes are in payload bytes, unless a field says otherwise. {@link
+ * validateConfig} checks it; the `RawNode` constructor calls that for you.
  */
 export interface Config {
-  /** This node's id inside the group; not 0. */
+  /** This node's id within the group. Must not be 0. */
   readonly id: NodeId;
   /**
-   * Ticks without a leader before an election may start; also the lease, the check-quorum period and the time
-   * that a leadership transfer may take. Must be greater than `heartbeatTick`.
+   * Ticks without a leader before an election may start. Also the length of the lease, the check-quorum period and the leadership
+   * transfer timeout. Must be greater than `heartbeatTick`.
    */
   readonly electionTick: number;
-  /** Ticks between two heartbeats of a leader; greater than 0. */
+  /** Ticks between a leader's heartbeats. Must be greater than 0. */
   readonly heartbeatTick: number;
-  /** The last index that the state machine already holds; entries after it are handed out again. */
+  /** The last index that the state machine has already applied. Later entries are handed out again. */
   readonly applied: LogIndex;
-  /** Encoded entry bytes in one MsgAppend. At least one entry is always sent; 0 means exactly one. */
+  /** Maximum encoded size of the entries in one MsgAppend. At least one entry is always sent, so 0 means exactly one. */
   readonly maxSizePerMsg: number;
-  /** MsgAppends with entries that a replicating follower may leave unanswered; greater than 0. */
+  /** Maximum number of non-empty MsgAppends in flight to a replicating follower. Must be greater than 0. */
   readonly maxInflightMsgs: number;
-  /** Entry bytes that a replicating follower may leave unanswered; at least `maxSizePerMsg`. From etcd/raft. */
+  /** Maximum entry bytes in flight to a replicating follower. Must be at least `maxSizePerMsg`. From etcd/raft. */
   readonly maxInflightBytes: number;
-  /** The leader steps down when it hears from no quorum for one election timeout; followers honour its lease. */
+  /** Makes the leader step down if it does not hear from a quorum for one election timeout, and makes followers honour its lease. */
   readonly checkQuorum: boolean;
-  /** Ask whether an election could be won before raising the term (thesis §9.6). */
+  /** Makes a node check that it could win an election before it increments its term (thesis §9.6). */
   readonly preVote: boolean;
   /** Lower bound of the random election timeout, inclusive; 0 means `electionTick`. */
   readonly minElectionTick: number;
   /** Upper bound of the random election timeout, exclusive; 0 means 2 × `electionTick`. */
   readonly maxElectionTick: number;
   /**
-   * `leaseBased` answers reads without a round trip, on the word of the lease: it requires `checkQuorum`, and a
-   * clock that neither jumps nor stalls longer than the lease leaves room for.
+   * How linearizable reads are confirmed. `leaseBased` relies on the leader's lease and needs no round trip. It requires
+   * `checkQuorum`, and a clock that does not jump or stall by more than the lease allows for.
    */
   readonly readOnlyOption: ReadOnlyOption;
-  /** Do not send an empty MsgAppend only to tell followers of a new commit index. */
+  /** Skips the empty MsgAppend that would only notify followers of a new commit index. */
   readonly skipBcastCommit: boolean;
-  /** Add new entries to a MsgAppend that still waits to be taken by `ready()`. */
+  /** Adds new entries to a MsgAppend that `ready()` has not yet returned. */
   readonly batchAppend: boolean;
-  /** A voter refuses a candidate of lower priority unless the candidate's log is longer. */
+  /** Election priority. A voter rejects a candidate of lower priority unless the candidate's log is longer. */
   readonly priority: bigint;
-  /** Proposals are refused while this much entry data is uncommitted. An idle leader accepts any one. */
+  /** Maximum bytes of uncommitted entry data. Further proposals are rejected, but an idle leader accepts one of any size. */
   readonly maxUncommittedSize: number;
-  /** Entry bytes handed out as committed and not yet applied; paging starts beyond it. */
+  /** Maximum bytes of committed entries that are handed out but not yet applied. The rest follow in later batches. */
   readonly maxCommittedSizePerReady: number;
-  /** Entries that a leader may apply ahead of its own disk. 0: nothing is applied that is not on this disk. */
+  /** How many entries a leader may apply before it has persisted them. With 0, only persisted entries are applied. */
   readonly maxApplyUnpersistedLogLimit: number;
-  /** A follower refuses proposals instead of passing them to its leader. */
+  /** Makes a follower reject proposals instead of forwarding them to its leader. */
   readonly disableProposalForwarding: boolean;
-  /** A leader that is removed or demoted becomes a follower at once. From etcd/raft. */
+  /** Makes a leader step down as soon as it is removed or demoted. From etcd/raft. */
   readonly stepDownOnRemoval: boolean;
-  /** ReadIndex requests kept waiting at most; more are refused. */
+  /** Maximum number of pending ReadIndex requests. Further requests are rejected. */
   readonly maxPendingReads: number;
   /**
-   * A uniform random integer in `[min, max)`. The core's only source of chance: the same sequence of inputs and
-   * draws gives the same behaviour, byte for byte.
+   * Returns a uniform random integer in `[min, max)`. This is the core's only source of randomness: the same inputs and random
+   * numbers give the same behaviour, byte for byte.
    */
   readonly randomInt: (min: number, max: number) => number;
-  /** Is told what the node decides. It must not call the node. */
+  /** Called with each decision that the node makes. It must not call back into the node. */
   readonly trace: Trace | undefined;
 }
 
 const KIB = 1024;
 const MIB = 1024 * KIB;
 
-/** Every field but the two that have no sensible default. */
+/** The default value of every `Config` field except `id` and `randomInt`, which have no sensible default. */
 export const DEFAULT_CONFIG: Omit<Config, "id" | "randomInt"> = Object.freeze({
   electionTick: 10,
   heartbeatTick: 1,
@@ -98,12 +98,12 @@ export const DEFAULT_CONFIG: Omit<Config, "id" | "randomInt"> = Object.freeze({
   trace: undefined,
 });
 
-/** What must be given: an id and a source of chance. Everything else has a default. */
+/** A `Config` in which only `id` and `randomInt` are required. Every other field has a default. */
 export type ConfigInput = Pick<Config, "id" | "randomInt"> & Partial<Config>;
 
 /**
- * Completes and checks a configuration.
- * @throws ConfigInvalid naming the field, the value, and what is allowed.
+ * Fills in the defaults of a configuration and validates it.
+ * @throws ConfigInvalid naming the field, its value, and the allowed values.
  */
 export function validateConfig(input: ConfigInput): Config {
   const config: Config = { ...DEFAULT_CONFIG, ...defined(input) };
@@ -128,12 +128,12 @@ export function validateConfig(input: ConfigInput): Config {
   return config;
 }
 
-/** The lower bound in force. raft-rs: `Config::min_election_tick`. */
+/** Returns the effective lower bound of the election timeout. raft-rs: `Config::min_election_tick`. */
 export function minElectionTick(config: Config): number {
   return config.minElectionTick === 0 ? config.electionTick : config.minElectionTick;
 }
 
-/** The upper bound in force, exclusive. raft-rs: `Config::max_election_tick`. */
+/** Returns the effective upper bound of the election timeout, exclusive. raft-rs: `Config::max_election_tick`. */
 export function maxElectionTick(config: Config): number {
   return config.maxElectionTick === 0 ? 2 * config.electionTick : config.maxElectionTick;
 }

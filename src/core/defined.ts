@@ -1,4 +1,4 @@
-/** Without the fields that are undefined: spread over defaults, those would take their place. */
+/** Returns a copy without the undefined fields, which would override defaults when spread over them. */
 export function defined<T extends object>(fields: T): T {
   const copy = { ...fields };
   for (const [name, value] of Object.entries(copy)) {

@@ -1,21 +1,18 @@
-// What the core throws: a refused configuration, a storage that cannot answer, a broken invariant. Expected
-// outcomes are not here: they are values (`StepOutcome`).
+// The errors that the core throws. Expected outcomes are not errors: they are returned as `StepOutcome` values.
 
-/**
- * A `Config` that must not run. Nothing was constructed.
- */
+/** Thrown for an invalid `Config`. No node was constructed. */
 export class ConfigInvalid extends Error {
   override readonly name = "ConfigInvalid";
 }
 
 /**
- * Why a `Storage` could not answer (raft-rs `StorageError`).
+ * The reason why a `Storage` call failed (raft-rs `StorageError`).
  *
- * - `compacted`: the index lies before the first entry kept. The core sends a snapshot instead.
- * - `unavailable`: the index lies behind the last entry.
- * - `logTemporarilyUnavailable`: being fetched; `onEntriesFetched` will follow. Only for contexts with `canAsync`.
- * - `snapshotOutOfDate`: the snapshot offered is older than what the storage holds.
- * - `snapshotTemporarilyUnavailable`: being made; the core asks again later.
+ * - `compacted`: the index is before the first retained entry. The core sends a snapshot instead.
+ * - `unavailable`: the index is past the last entry.
+ * - `logTemporarilyUnavailable`: the entries are being fetched; `onEntriesFetched` will follow. Requires `canAsync`.
+ * - `snapshotOutOfDate`: the given snapshot is older than the storage's contents.
+ * - `snapshotTemporarilyUnavailable`: the snapshot is being created. The core retries later.
  */
 export type StorageErrorCode =
   | "compacted"
@@ -24,6 +21,7 @@ export type StorageErrorCode =
   | "snapshotOutOfDate"
   | "snapshotTemporarilyUnavailable";
 
+/** Thrown by a `Storage` that cannot serve a request. `code` gives the reason. */
 export class StorageError extends Error {
   override readonly name = "StorageError";
   constructor(
@@ -34,19 +32,19 @@ export class StorageError extends Error {
   }
 }
 
-/** A membership change that cannot be applied to the present membership. The membership is unchanged. */
+/** Thrown for a membership change that is invalid or cannot be applied to the current membership. The membership is unchanged. */
 export class ConfChangeError extends Error {
   override readonly name = "ConfChangeError";
 }
 
-/** Bytes that are no message, or a message that cannot be written as bytes. */
+/** Thrown when a message cannot be encoded or decoded. */
 export class MessageInvalid extends Error {
   override readonly name = "MessageInvalid";
 }
 
 /**
- * Something that cannot happen has happened: lost disk data, a broken promise of the embedder, or a bug here.
- * The node must stop: going on could lose acknowledged entries. Never catch this to continue.
+ * Thrown when an invariant is broken: the disk lost data, the embedder broke its contract, or the core has a bug. The node must
+ * stop, because continuing could lose acknowledged entries. Never catch this error and continue.
  */
 export class InvariantViolation extends Error {
   override readonly name = "InvariantViolation";
@@ -57,7 +55,7 @@ export function invariant(condition: boolean, explain: () => string): asserts co
   if (!condition) throw new InvariantViolation(explain());
 }
 
-/** For the end of an exhaustive switch: compiles only if every case was handled. */
+/** Ends an exhaustive switch. The call compiles only if every case is handled. */
 export function assertNever(value: never): never {
   throw new InvariantViolation(`unhandled case ${String(value)}`);
 }

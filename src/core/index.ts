@@ -1,4 +1,4 @@
-// What the core offers to the world, as `raft-node/core`; `src/index.ts` passes it on. Runs in browsers too.
+// The public API of the core, `raft-node/core`, which `src/index.ts` re-exports. It also runs in browsers.
 
 export {
   type ConfChange,

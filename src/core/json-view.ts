@@ -1,7 +1,9 @@
-// What nodes and clients tell holds bigints, Maps and bytes, for which JSON has no word. With these, `JSON.stringify` simply works.
+// Nodes and clients return bigints, Maps and bytes, which JSON cannot represent. These helpers make `JSON.stringify` work on
+// them.
 
 import { base64Encode } from "@bufbuild/protobuf/wire";
 
+/** A value that JSON can represent. */
 export type JsonValue =
   | string
   | number
@@ -11,14 +13,14 @@ export type JsonValue =
   | { readonly [name: string]: JsonValue };
 
 /**
- * The value as JSON has it, in the words of the services: a bigint is a string of digits, because numbers lose some; bytes are
- * base64; a Map is an object. What JSON leaves out is left out.
+ * Converts a value to JSON in the format that the services use. A bigint becomes a decimal string, because a number could lose
+ * precision. Bytes become base64 and a Map becomes an object. Values that JSON omits are omitted.
  */
 export function toJson(value: unknown): JsonValue {
   return toJsonOrUndefined(value) ?? null;
 }
 
-/** Lets `JSON.stringify` take the view, and whatever lies in it, as `toJson` does. Nothing else can tell the difference. */
+/** Makes `JSON.stringify` serialize `view` and every object nested in it as `toJson` does. Nothing else is affected. */
 export function withJson<T extends object>(view: T): T {
   if (Object.hasOwn(view, "toJSON") || ArrayBuffer.isView(view) || view instanceof Error) return view;
   withShallowJson(view);
@@ -28,12 +30,15 @@ export function withJson<T extends object>(view: T): T {
   return view;
 }
 
-/** As `withJson`, but not for what lies in it when that is taken out: for long lists, of which each would cost a microsecond. */
+/**
+ * Like `withJson`, but nested objects get no `toJSON` of their own. Use it for long lists, where each item would cost a
+ * microsecond.
+ */
 export function withShallowJson<T extends object>(view: T): T {
   return Object.isExtensible(view) ? Object.defineProperty(view, "toJSON", TO_JSON) : view;
 }
 
-/** Not enumerable: comparing, spreading and cloning go by what the view holds. */
+/** Not enumerable, so that comparing, spreading and cloning see only the view's data. */
 const TO_JSON: PropertyDescriptor = {
   value(this: unknown) {
     return toJson(this);
@@ -65,7 +70,7 @@ function objectToJson(value: object): JsonValue {
   const named: [string, JsonValue][] = [];
   for (const [name, inner] of entries) {
     const json = toJsonOrUndefined(inner);
-    // What a message is called is no part of what it says.
+    // A protobuf message's type name is not part of its content.
     if (json !== undefined && name !== "$typeName") named.push([String(name), json]);
   }
   return Object.fromEntries(named);

@@ -1,9 +1,9 @@
-// Checks incoming messages once, so that the code behind it can rely on their fields.
+// Validates incoming messages once, so that later code can rely on their fields.
 
 import { type Message, MessageType } from "../gen/eraftpb_pb.js";
 import { NO_NODE, type NodeId } from "./types.js";
 
-/** Message types that are made and handled inside one node. raft-rs: `is_local_msg`. */
+/** Returns whether messages of this type are created and handled within one node. raft-rs: `is_local_msg`. */
 export function isLocalMessage(msgType: MessageType): boolean {
   return (
     msgType === MessageType.MsgHup ||
@@ -14,7 +14,7 @@ export function isLocalMessage(msgType: MessageType): boolean {
   );
 }
 
-/** Answers, which make sense only from a node that this one may have asked. */
+/** Whether the type is a response, which is only valid from a node that this one may have sent a request to. */
 export function isResponse(msgType: MessageType): boolean {
   return (
     msgType === MessageType.MsgAppendResponse ||
@@ -24,7 +24,7 @@ export function isResponse(msgType: MessageType): boolean {
   );
 }
 
-/** A message names a peer as its sender and a term, as far as its type has them, and what it carries is in order. */
+/** Whether a message has the sender and term that its type requires, and valid content. */
 export function isWellFormed(self: NodeId, message: Message): boolean {
   return hasValidSender(self, message) && hasValidContent(message);
 }
@@ -35,7 +35,7 @@ function hasValidSender(self: NodeId, { msgType, term, from }: Message): boolean
     case MessageType.MsgReadIndex:
       return term === 0n;
     case MessageType.MsgTransferLeader:
-      // Names the node that is to lead, which may be this one.
+      // `from` names the transfer target, which may be this node.
       return term !== 0n;
     default:
       return term !== 0n && from !== NO_NODE && from !== self;
@@ -47,7 +47,7 @@ function hasValidContent(message: Message): boolean {
   return message.msgType !== MessageType.MsgAppend || hasConsecutiveEntries(message);
 }
 
-/** The entries of an append stand where it says, and their terms do not fall: all else rests on that. */
+/** Checks that an append's entries follow its index and that their terms never decrease. All later code relies on this. */
 function hasConsecutiveEntries(message: Message): boolean {
   let { index, logTerm } = message;
   for (const entry of message.entries) {

@@ -1,6 +1,6 @@
-// Factories for the generated message types, and the sizes that limits are measured in.
-// Plain literals with every field in one order: `create()` of protobuf-es goes through reflection, which the
-// hot path cannot afford, and one shape for all messages keeps every property access monomorphic.
+// Factories for the generated message types, and the size functions that limits use. The factories return plain literals with a
+// fixed field order. `create()` of protobuf-es uses reflection, which is too slow for the hot path, and a single object shape
+// keeps property access monomorphic.
 
 import {
   type ConfState,
@@ -15,7 +15,7 @@ import type { LogIndex, NodeId, Term } from "./types.js";
 
 export const NO_BYTES: Uint8Array = new Uint8Array(0);
 
-/** A message with every field at its default but the given ones. */
+/** Creates a message with the given fields and default values for the rest. */
 export function newMessage(
   msgType: MessageType,
   to: NodeId,
@@ -52,15 +52,17 @@ export function newEntry(
   return { $typeName: "eraftpb.Entry", entryType, term, index, data, context, syncLog: false };
 }
 
-/** An entry of a command, with defaults for what a test does not care about. */
+/** Creates a normal (command) entry. `data` and `context` default to empty. */
 export function newNormalEntry(term: Term, index: LogIndex, data = NO_BYTES, context = NO_BYTES): Entry {
   return newEntry(EntryType.EntryNormal, term, index, data, context);
 }
 
+/** Creates a `HardState` from a term, a vote and a commit index. */
 export function newHardState(term: Term, vote: NodeId, commit: LogIndex): HardState {
   return { $typeName: "eraftpb.HardState", term, vote, commit };
 }
 
+/** Creates a `ConfState`. Omitted lists are empty, and `autoLeave` defaults to false. */
 export function newConfState(fields: Partial<Omit<ConfState, "$typeName" | "$unknown">> = {}): ConfState {
   return {
     $typeName: "eraftpb.ConfState",
@@ -73,6 +75,7 @@ export function newConfState(fields: Partial<Omit<ConfState, "$typeName" | "$unk
   };
 }
 
+/** Creates a snapshot that ends at `index` and `term`. `data` defaults to empty. */
 export function newSnapshot(index: LogIndex, term: Term, confState: ConfState, data = NO_BYTES): Snapshot {
   return {
     $typeName: "eraftpb.Snapshot",
@@ -81,15 +84,15 @@ export function newSnapshot(index: LogIndex, term: Term, confState: ConfState, d
   };
 }
 
-/** Where a snapshot ends; (0, 0) for one without metadata, which is "no snapshot" on the wire. */
+/** Returns a snapshot's last index and term, or (0, 0) if it has no metadata, which means "no snapshot" on the wire. */
 export function snapshotPosition(snapshot: Snapshot): { readonly index: LogIndex; readonly term: Term } {
   const { metadata } = snapshot;
   return metadata === undefined ? { index: 0n, term: 0n } : metadata;
 }
 
 /**
- * Whether a peer can be brought up by it: it covers what was asked for, the log goes on where it ends, and its membership names
- * the peer: otherwise the peer would drop it and be sent the same one for ever.
+ * Whether `peer` can be restored from the snapshot. It must cover the requested index, the log must continue where it ends, and
+ * its membership must include the peer. Otherwise the peer would drop it and be sent the same one forever.
  */
 export function canRestorePeer(
   peer: NodeId,
@@ -103,7 +106,7 @@ export function canRestorePeer(
   return isNamed && index > 0n && index >= requestIndex && index + 1n >= firstIndex;
 }
 
-/** An own copy of a membership: lists that callers keep must not be the core's. */
+/** Returns a deep copy of a membership, so that callers never hold the core's own lists. */
 export function copyConfState(confState: ConfState): ConfState {
   return newConfState({
     voters: [...confState.voters],
@@ -114,7 +117,7 @@ export function copyConfState(confState: ConfState): ConfState {
   });
 }
 
-/** A snapshot that shares nothing changeable with the given one, its body included. */
+/** Returns a deep copy of a snapshot, including its body. */
 export function copySnapshot(snapshot: Snapshot): Snapshot {
   const { metadata } = snapshot;
   const confState = metadata?.confState;
@@ -126,25 +129,25 @@ export function copySnapshot(snapshot: Snapshot): Snapshot {
   );
 }
 
-/** A copy of bytes that the caller still holds: they may be written over, or be a window on a larger buffer. */
+/** Copies bytes that the caller still holds. They may be overwritten later, or be a view into a larger buffer. */
 export function copyBytes(bytes: Uint8Array): Uint8Array {
-  // Not `slice`: that of a Node Buffer, which is a Uint8Array too, copies nothing.
+  // Avoid `slice`: a Node Buffer is also a Uint8Array, and its `slice` does not copy.
   return bytes.length === 0 ? NO_BYTES : new Uint8Array(bytes);
 }
 
-/** So little memory is kept alive by an entry that outlives its neighbours. */
+/** Bounds the memory kept alive by an entry that outlives its neighbours. */
 export const ARENA_CHUNK_BYTES = 8 * 1024;
 
 /**
- * Copies the bytes of many entries into few pieces of memory: an allocation for each would cost more than everything
- * else that happens to a small one. What is larger than half a piece gets one of its own.
+ * Copies the bytes of many entries into a few shared chunks. One allocation per entry would cost more than all other processing
+ * of a small entry. Anything larger than half a chunk gets its own allocation.
  */
 export class EntryArena {
   #chunk = NO_BYTES;
   #used = 0;
   #remaining = 0;
 
-  /** `entries` are those that will be copied. */
+  /** @param entries the entries that will be copied. */
   constructor(entries: Iterable<{ readonly data: Uint8Array; readonly context: Uint8Array }>) {
     for (const { data, context } of entries) this.#remaining += sharedLength(data) + sharedLength(context);
   }
@@ -153,7 +156,7 @@ export class EntryArena {
     const { length } = bytes;
     if (sharedLength(bytes) === 0) return copyBytes(bytes);
     if (this.#used + length > this.#chunk.length) {
-      // The last, or the only one: a window on a piece costs ten times what a small array costs.
+      // Copy the last or only item directly: a view into a chunk costs ten times as much as a small array.
       if (length === this.#remaining) return copyBytes(bytes);
       this.#chunk = new Uint8Array(Math.max(Math.min(this.#remaining, ARENA_CHUNK_BYTES), length));
       this.#used = 0;
@@ -171,8 +174,8 @@ function sharedLength({ length }: Uint8Array): number {
 }
 
 /**
- * An entry that the core may keep: frozen, because from here on the log, messages and Readys share it. An entry
- * that is frozen already comes from a RawNode and is shared as it is.
+ * Returns a frozen entry that the core may keep, and that the log, messages and Readys can share. An entry that is already frozen
+ * comes from a RawNode and is not copied.
  */
 export function frozenEntry(entry: Entry): Entry {
   return Object.isFrozen(entry) ? entry : frozenEntryCopy(entry, new EntryArena([entry]));
@@ -182,7 +185,7 @@ function frozenEntryCopy({ entryType, term, index, data, context }: Entry, bytes
   return Object.freeze(newEntry(entryType, term, index, bytes.copy(data), bytes.copy(context)));
 }
 
-/** A message of which the core may keep what it likes: its maker may change the original. */
+/** Returns a message whose entries and context the core may keep, even if the caller later modifies the original. */
 export function copyMessage(message: Message): Message {
   const { entries, context } = message;
   if (context.length === 0 && entries.every(isFrozen)) return message;
@@ -195,12 +198,12 @@ function isFrozen(entry: Entry): boolean {
   return Object.isFrozen(entry);
 }
 
-/** The payload that `maxUncommittedSize` counts: what the proposer sent, so that empty entries cost nothing. */
+/** The size that `maxUncommittedSize` counts: only the proposed data, so that empty entries cost nothing. */
 export function payloadSize(entry: Entry): number {
   return entry.data.length;
 }
 
-/** The encoded size of an entry, which `maxSizePerMsg` and the byte window count. raft-rs: `compute_size`. */
+/** The encoded size of an entry, which `maxSizePerMsg` and `maxInflightBytes` count. raft-rs: `compute_size`. */
 export function entrySize(entry: Entry): number {
   const type = entry.entryType === EntryType.EntryNormal ? 0 : 2;
   return (
@@ -215,8 +218,8 @@ export function entriesSize(entries: readonly Entry[]): number {
 }
 
 /**
- * The longest prefix whose encoded size fits, but at least the first entry: a limit below one entry's size, 0
- * included, must not stop replication. raft-rs: `limit_size`.
+ * Returns the longest prefix whose encoded size fits, but at least the first entry. A limit below the size of one entry,
+ * including 0, must not stop replication. raft-rs: `limit_size`.
  */
 export function limitSize(entries: readonly Entry[], maxBytes: number): readonly Entry[] {
   if (entries.length <= 1 || maxBytes === Number.POSITIVE_INFINITY) return entries;
@@ -240,7 +243,7 @@ function bytesField(bytes: Uint8Array): number {
   return bytes.length === 0 ? 0 : TAG + varintSize(bytes.length) + bytes.length;
 }
 
-/** Seven bits a byte. Values beyond 2^53 may be a byte off, which no limit notices. */
+/** A varint holds seven bits per byte. Values beyond 2^53 may be off by one byte, which does not matter for limits. */
 function varintSize(value: number): number {
   let size = 1;
   for (let limit = 128; value >= limit; limit *= 128) size += 1;

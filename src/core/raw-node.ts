@@ -1,7 +1,4 @@
-// The API of the core. Inputs go in through `tick`, `step` and `propose*`; what has to be stored, sent and applied comes out of
-// `ready()`; `advance*` and `onPersistReady` tell what has been done.
-//
-// A RawNode never waits, never does I/O, and knows no time but ticks.
+// The API of the core.
 
 import {
   type ConfChange,
@@ -53,26 +50,33 @@ import {
   type StepOutcome,
 } from "./types.js";
 
-/** One proposal: `data` for the state machine, `context` to be found beside it. */
+/** A proposed command: `data` for the state machine, and a `context` that is stored with it in the entry. */
 export interface Proposal {
   readonly context: Uint8Array;
   readonly data: Uint8Array;
 }
 
+/**
+ * One node of a Raft group, as a synchronous state machine. It never waits, does no I/O, and measures time only in ticks.
+ *
+ * Pass inputs to `tick`, `step` and `propose*`. `ready()` returns the work to persist, send and apply. Report completed work with
+ * `advance*` and `onPersistReady`.
+ */
 export class RawNode {
-  /** The state inside, for tests and debugging. Not to be written to. */
+  /** The internal state, for tests and debugging. Do not modify it. */
   readonly raft: RaftState;
   #previousSoftState: SoftState;
   #previousHardState: HardState;
-  /** The last one that a hard state told: those of a LightReady need not be stored. */
+  /** The last commit index reported in a hard state. One reported in a LightReady may not have been stored. */
   #commitInHardState: LogIndex;
   #lastNumber = 0;
   readonly #records = new ReadyRecords();
   readonly #applyQueue: ApplyQueue;
 
   /**
-   * @throws ConfigInvalid for a configuration that must not run.
-   * @throws InvariantViolation when the storage contradicts itself.
+   * Creates a follower from the state in `storage`.
+   * @throws ConfigInvalid for an invalid configuration.
+   * @throws InvariantViolation when the storage is inconsistent.
    */
   constructor(config: ConfigInput, storage: Storage) {
     const valid: Config = validateConfig(config);
@@ -88,7 +92,7 @@ export class RawNode {
     return this.raft.id;
   }
 
-  /** One tick of logical time. @returns whether there is probably something to do. */
+  /** Advances logical time by one tick. @returns whether there is probably work to do. */
   tick(): boolean {
     return tick(this.raft);
   }
@@ -98,12 +102,12 @@ export class RawNode {
     return startElection(this.raft, false);
   }
 
-  /** Proposes a command. The data is copied. Accepted is not committed: it may still be lost with the leader. */
+  /** Proposes a command. The data is copied. An accepted proposal is not committed yet and may be lost if the leader fails. */
   propose(context: Uint8Array, data: Uint8Array): StepOutcome {
     return this.proposeBatch([{ context, data }]);
   }
 
-  /** Proposes commands that take neighbouring places in the log, all or none. `appended` names the last one's. */
+  /** Proposes commands for consecutive log indexes, either all or none. `appended` gives the position of the last one. */
   proposeBatch(proposals: readonly Proposal[]): StepOutcome {
     const message = newMessage(MessageType.MsgPropose, NO_NODE);
     const bytes = new EntryArena(proposals);
@@ -114,8 +118,8 @@ export class RawNode {
   }
 
   /**
-   * Proposes a change of membership. Accepted does not mean that it stays one: while another is pending, or if it
-   * does not fit, its place in the log is taken by an empty normal entry.
+   * Proposes a membership change. Even if the proposal is accepted, it becomes an empty normal entry when another change is
+   * pending or it does not fit the current configuration.
    * @throws ConfChangeError for a change that cannot be encoded.
    */
   proposeConfChange(context: Uint8Array, change: ConfChange | ConfChangeV2): StepOutcome {
@@ -126,24 +130,27 @@ export class RawNode {
   }
 
   /**
-   * Puts a change into force. To be called when its entry is applied, before `advanceApplyTo` covers it; not to be
-   * called if the embedder rejects it.
-   * @throws ConfChangeError when the change does not fit; the membership is unchanged.
+   * Applies a membership change. Call it when applying the change's entry, before `advanceApplyTo` covers that entry. Do not call
+   * it for a change that the embedder rejects.
+   * @throws ConfChangeError when the change is invalid for the current membership, which is left unchanged.
    */
   applyConfChange(change: ConfChange | ConfChangeV2): ConfState {
     return applyConfChange(this.raft, change);
   }
 
-  /** Sends heartbeats now; does nothing unless this node leads. */
+  /** Sends heartbeats now. Does nothing unless this node is the leader. */
   ping(): void {
     const { role } = this.raft;
     if (role.kind === "leader") broadcastHeartbeat(this.raft, role);
   }
 
   /**
-   * Takes in a message from a peer; the transport vouches for the sender. Ignored are messages without a sender or a term, which
-   * inside means a local one (only MsgPropose and MsgReadIndex have none, and name the node that asked first), appends whose
-   * entries do not follow on each other, and snapshots without metadata.
+   * Handles a message from a peer. The transport is responsible for verifying the sender. These messages are ignored:
+   *
+   * - messages without a sender or a term, which would look like local ones (only MsgPropose and MsgReadIndex have no term; they
+   *   name the original requester)
+   * - appends whose entries are not consecutive
+   * - snapshots without metadata
    */
   step(message: Message): StepOutcome {
     if (isLocalMessage(message.msgType)) return dropped("localMessage");
@@ -159,10 +166,10 @@ export class RawNode {
   }
 
   /**
-   * Takes over a snapshot that no peer has sent: how a node whose log is empty begins a group while it runs. As a
-   * snapshot of a leader's, it comes out of `ready()`. raft-rs: `Raft::restore`.
-   * @returns whether it replaces the log; not one that is behind what is committed, or names other members only,
-   *   and not on a leader or candidate of its term.
+   * Restores a snapshot that did not come from a peer. A running node with an empty log uses this to bootstrap a group. `ready()`
+   * returns the snapshot just as it would a leader's. raft-rs: `Raft::restore`.
+   * @returns whether the snapshot replaces the log. It does not if it is behind the commit index, if its membership excludes this
+   *   node, or if this node is a leader or candidate in the snapshot's term.
    */
   restore(snapshot: Snapshot): boolean {
     const { term } = snapshotPosition(snapshot);
@@ -170,7 +177,7 @@ export class RawNode {
     return restore(this.raft, snapshot);
   }
 
-  /** Whether `ready()` would hold anything. */
+  /** Whether `ready()` would return any work. */
   hasReady(): boolean {
     const { raft } = this;
     return (
@@ -184,7 +191,7 @@ export class RawNode {
     );
   }
 
-  /** Takes the pending work out. See `ready.ts` for what must be done with it, in which order. */
+  /** Takes the pending work. {@link Ready} describes how to process it, and in which order. */
   ready(): Ready {
     const { raft } = this;
     const { unstable } = raft.log;
@@ -192,8 +199,8 @@ export class RawNode {
     const softState = sameSoftState(this.#previousSoftState, raft) ? undefined : softStateOf(raft);
     if (softState !== undefined) this.#previousSoftState = softState;
     const hardStateBefore = this.#previousHardState;
-    // Whose disk holds a membership change must know after a crash that the one before it is committed: it would
-    // campaign with a membership that is two changes old.
+    // A node that has persisted a membership change must know after a crash that the previous change is committed. Otherwise it
+    // could campaign with a membership that is two changes old.
     const owesCommit = unstable.entries.length > 0 && raft.log.committed !== this.#commitInHardState;
     const hardState = sameHardState(hardStateBefore, raft) && !owesCommit ? undefined : hardStateOf(raft);
     if (hardState !== undefined) {
@@ -234,8 +241,8 @@ export class RawNode {
   }
 
   /**
-   * Everything up to and including the Ready of this number is durable. This is when a node counts itself: its
-   * acknowledgement of its own entries as a leader, its vote for itself as a candidate.
+   * Reports that every Ready up to and including this number is durable. Only now does a leader count its own copy of the
+   * entries, and a candidate its own vote.
    */
   onPersistReady(number: number): void {
     const { lastEntry, snapshotIndex, selfVote } = this.#records.takeDurable(number);
@@ -244,7 +251,7 @@ export class RawNode {
     if (selfVote !== undefined) countSelfVote(this.raft, selfVote);
   }
 
-  /** Stored, durable, and applied as far as had been handed out before this call. */
+  /** Reports that the Ready is stored and durable, and that all entries handed out before this call are applied. */
   advance(ready: Ready): LightReady {
     const applyTo = this.#applyQueue.handedOut;
     const light = this.advanceAppend(ready);
@@ -252,7 +259,7 @@ export class RawNode {
     return light;
   }
 
-  /** Stored and durable. Its committed entries are still being applied: `advanceApply*` tells when they are. */
+  /** Reports that the Ready is stored and durable. Report its committed entries with `advanceApply*` once they are applied. */
   advanceAppend(ready: Ready): LightReady {
     this.advanceAppendAsync(ready);
     this.onPersistReady(ready.number);
@@ -267,58 +274,61 @@ export class RawNode {
     };
   }
 
-  /** The storage serves this Ready's data from now on; `onPersistReady` tells when it is durable. */
+  /** Reports that the storage now serves this Ready's data. Call `onPersistReady` once the data is durable. */
   advanceAppendAsync(ready: Ready): void {
     const { unstable } = this.raft.log;
-    // Not from its arrays: those are the embedder's, and may be empty by now.
+    // Use the record, because the embedder owns the Ready's arrays and may have emptied them.
     const record = this.#records.find(ready.number);
     if (record?.snapshotIndex !== undefined) unstable.stableSnapshot(record.snapshotIndex);
     if (record?.lastEntry !== undefined) unstable.stableTo(record.lastEntry.index, record.lastEntry.term);
   }
 
-  /** Everything handed out so far is applied. */
+  /** Reports that all entries handed out so far are applied. */
   advanceApply(): void {
     this.advanceApplyTo(this.#applyQueue.handedOut);
   }
 
   /**
-   * Everything up to `index` is applied.
-   * @throws InvariantViolation when that goes back, or beyond what is committed.
+   * Reports that everything up to `index` is applied.
+   * @throws InvariantViolation when `index` is below the applied index or beyond the commit index.
    */
   advanceApplyTo(index: LogIndex): void {
     applied(this.raft, index);
     this.#applyQueue.applied(index);
   }
 
-  /** Entries that the storage was fetching can be read now. */
+  /** Reports that the entries that the storage was fetching can now be read. */
   onEntriesFetched(context: GetEntriesContext): void {
     entriesFetched(this.raft, context);
   }
 
-  /** The snapshot that waits to be taken by `ready()`. */
+  /** Returns a copy of the snapshot that is waiting for `ready()`, if any. */
   snap(): Snapshot | undefined {
     const { snapshot } = this.raft.log.unstable;
     return snapshot === undefined ? undefined : copySnapshot(snapshot);
   }
 
-  /** A copy of what this node knows. */
+  /** Returns a copy of this node's current status. */
   status(): Status {
     return statusOf(this.raft);
   }
 
-  /** A message to this peer could not be delivered. */
+  /** Reports that a message to this peer could not be delivered. */
   reportUnreachable(id: NodeId): void {
     step(this.raft, localMessage(MessageType.MsgUnreachable, id));
   }
 
-  /** How a MsgSnapshot to this peer fared. Must follow on each one, or the peer gets nothing until a new election. */
+  /**
+   * Reports the result of sending a MsgSnapshot to this peer. Call it for every snapshot, or replication to the peer stays paused
+   * until the next election.
+   */
   reportSnapshot(id: NodeId, status: "finish" | "failure"): void {
     const message = localMessage(MessageType.MsgSnapStatus, id);
     message.reject = status === "failure";
     step(this.raft, message);
   }
 
-  /** Asks the leader for a snapshot of at least all that this node's log holds. */
+  /** Requests a snapshot from the leader that covers at least this node's whole log. */
   requestSnapshot(): StepOutcome {
     return requestSnapshot(this.raft);
   }
@@ -337,21 +347,21 @@ export class RawNode {
   }
 
   /**
-   * For a log without entries whose state may differ from the leader's, although index and term match. To be called before each
-   * message of that leader is stepped: this node then appends nothing, and asks for a snapshot. Not in raft-rs.
+   * Makes this node request a snapshot instead of appending entries. Use it for an empty log whose state may differ from the
+   * leader's even though index and term match. Call it before stepping each message from that leader. Not in raft-rs.
    */
   distrustLog(term: bigint, leader: NodeId): void {
     distrustLog(this.raft, term, leader);
   }
 
-  /** Asks that `to` become leader. The leader refuses proposals meanwhile, for at most one election timeout. */
+  /** Requests a leadership transfer to `to`. The leader rejects proposals during the transfer, for at most one election timeout. */
   transferLeader(to: NodeId): StepOutcome {
     return step(this.raft, localMessage(MessageType.MsgTransferLeader, to));
   }
 
   /**
-   * Asks from which index on a read is linearizable. The answer is a `ReadState` with the same context. None comes
-   * if leadership or a message is lost on the way: ask again, with another context.
+   * Requests the index from which a read is linearizable. The response is a `ReadState` with the same context. If leadership or a
+   * message is lost, no response arrives: retry with a different context.
    */
   readIndex(context: Uint8Array): StepOutcome {
     const message = newMessage(MessageType.MsgReadIndex, NO_NODE);
@@ -360,9 +370,9 @@ export class RawNode {
   }
 
   /**
-   * A follower stops waiting for its leader, so that it may vote for another at once; it does not campaign. For
-   * embedders that know of a leader's death before the timeout does. Ignored with lease reads, which rely on the
-   * wait. etcd/raft: `ForgetLeader`.
+   * Makes a follower forget its leader, so that it can vote for another node immediately. It does not campaign. Use it when the
+   * embedder detects a leader's failure before the timeout. Ignored with lease reads, which rely on that timeout. etcd/raft:
+   * `ForgetLeader`.
    */
   forgetLeader(): void {
     const { raft } = this;
@@ -390,7 +400,10 @@ export class RawNode {
     this.raft.settings.priority = priority;
   }
 
-  /** While it is on, the node campaigns later than others do, which could lead better; it votes and takes over as ever. */
+  /**
+   * While enabled, this node campaigns later than others, which may make better leaders. It still votes and accepts leadership
+   * transfers.
+   */
   deferElections(on: boolean): void {
     this.raft.defersElections = on;
   }
@@ -416,31 +429,34 @@ export class RawNode {
     this.raft.settings.maxCommittedSizePerReady = bytes;
   }
 
-  /** Takes effect at once on a leader, and on any node when it becomes one. */
+  /** Sets `maxApplyUnpersistedLogLimit`. It takes effect immediately on a leader, and on other nodes when they become leader. */
   setMaxApplyUnpersistedLogLimit(entries: number): void {
     this.raft.settings.maxApplyUnpersistedLogLimit = entries;
     if (this.raft.role.kind === "leader") this.raft.log.maxApplyUnpersistedLogLimit = entries;
   }
 
-  /** The window of one peer, in messages; 0 sends it nothing but heartbeats. */
+  /** Sets the maximum number of in-flight appends for one peer. With 0, the peer gets only heartbeats. */
   adjustMaxInflightMsgs(id: NodeId, maxInflightMsgs: number): void {
     this.raft.tracker.get(id)?.inflights.setCapacity(maxInflightMsgs);
   }
 
-  /** Gives back the memory of windows that are empty, for a group that has gone quiet. raft-rs: the same name. */
+  /** Frees the memory of empty in-flight windows, which is useful for an idle group. raft-rs has a method of the same name. */
   maybeFreeInflightBuffers(): void {
     for (const id of this.raft.tracker.ids()) this.raft.tracker.get(id)?.inflights.maybeFreeBuffer();
   }
 
-  /** Commits only what is on at least two groups, see `assignCommitGroups`. raft-rs: `enable_group_commit`. */
+  /**
+   * While enabled, commits only entries stored in at least two commit groups: see `assignCommitGroups`. raft-rs:
+   * `enable_group_commit`.
+   */
   enableGroupCommit(on: boolean): void {
     this.raft.tracker.groupCommit = on;
     if (!on) this.#commitAgain();
   }
 
   /**
-   * Says which group (a data centre, say) each peer belongs to; 0 is no group.
-   * @throws ConfigInvalid for group 0, with nothing assigned: a peer leaves its group through `clearCommitGroup`.
+   * Assigns peers to commit groups, such as data centres. Group 0 means unassigned.
+   * @throws ConfigInvalid for group 0, in which case nothing is assigned. Use `clearCommitGroup` to unassign peers.
    */
   assignCommitGroups(groups: readonly { readonly id: NodeId; readonly groupId: bigint }[]): void {
     for (const { id, groupId } of groups) {
@@ -462,9 +478,8 @@ export class RawNode {
   }
 
   /**
-   * Whether everything committed is in two groups, so that the loss of one group loses nothing. Undefined where that
-   * cannot be known: on a node that does not lead, or that has not yet applied an entry of its own term.
-   * raft-rs: `check_group_commit_consistent`.
+   * Whether every committed entry is stored in two commit groups, so that losing one group loses no data. Undefined if this node
+   * is not the leader, or has not yet applied an entry of its own term. raft-rs: `check_group_commit_consistent`.
    */
   checkGroupCommitConsistent(): boolean | undefined {
     const { log, role, term, tracker } = this.raft;

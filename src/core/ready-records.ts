@@ -1,20 +1,20 @@
-// What was handed out by Readys that are not known to be durable yet, and what becomes known when they are.
+// Tracks the Readys that are not yet known to be durable, so that their contents can be counted once they are.
 
 import type { EntryId } from "./log/raft-log.js";
 import type { LogIndex, Term } from "./types.js";
 
-/** What one Ready has handed out. */
+/** A summary of one Ready's contents. */
 export interface ReadyRecord {
   readonly number: number;
-  /** Where its entries begin. */
+  /** The index of its first entry. */
   readonly firstIndex: LogIndex | undefined;
   readonly lastEntry: EntryId | undefined;
   readonly snapshotIndex: LogIndex | undefined;
-  /** The term of a vote for itself in its hard state. */
+  /** The term of this node's vote for itself, if the Ready's hard state holds one. */
   readonly selfVote: Term | undefined;
 }
 
-/** What several Readys have made durable together. */
+/** The combined result of several Readys becoming durable. */
 export type Persisted = Pick<ReadyRecord, "lastEntry" | "snapshotIndex" | "selfVote">;
 
 export class ReadyRecords {
@@ -30,8 +30,8 @@ export class ReadyRecords {
   }
 
   /**
-   * Takes out all up to this number, which are durable now. If a snapshot comes after the last entry, it may have taken
-   * that entry away: `RaftLog.maybePersist` sees that it is not there any more.
+   * Removes the records up to this number, which are now durable. A snapshot that follows the last entry may have removed that
+   * entry, which `RaftLog.maybePersist` detects.
    */
   takeDurable(number: number): Persisted {
     let lastEntry: EntryId | undefined;
@@ -48,8 +48,8 @@ export class ReadyRecords {
   }
 
   /**
-   * A later Ready that is not durable yet writes over this place. Even if the log has the same entry there again, the
-   * disk has or will have another one in between (A, B, A), so the earlier write counts for nothing. raft-rs counts it.
+   * Whether a later Ready that is not durable yet overwrites this index. Even if the log holds the same entry there again, the
+   * disk holds another one in between (A, B, A), so the earlier write must not count. raft-rs counts it.
    */
   #isBeingReplaced(index: LogIndex): boolean {
     return this.#records.some(({ firstIndex }) => firstIndex !== undefined && firstIndex <= index);

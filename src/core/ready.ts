@@ -1,13 +1,4 @@
-// What `RawNode.ready()` hands to the embedder, and the order in which it must be dealt with.
-//
-// 1. Send `messages` at once: they promise nothing that is not already on this node's disk.
-// 2. Make `snapshot`, then `entries`, then `hardState` durable, as one atomic write if the storage can.
-// 3. Only when this Ready and every earlier one is on disk: call `onPersistReady(number)` and send
-//    `persistedMessages`. They carry votes and acknowledgements; sent early, a crash turns them into lies.
-// 4. Apply `committedEntries`, then call `advanceApplyTo`.
-//
-// `advance(ready)` is for embedders that do 2 to 4 at once. `advanceAppendAsync(ready)` is for those that overlap
-// them: after it the storage must serve the entries, on disk or not.
+// The batches of work that `RawNode` hands to the embedder.
 
 import type { Entry, HardState, Message, Snapshot } from "../gen/eraftpb_pb.js";
 import type { LogIndex, SoftState } from "./types.js";
@@ -20,44 +11,57 @@ export interface ReadState {
 }
 
 /**
- * One batch of work. Arrays and messages are the embedder's own, to be emptied, sorted or stamped. Entries are frozen,
- * because several Readys, messages and the log itself share them; for the same reason `data` and `context` of an
- * entry must never be written over: what is sent and stored would no longer be what was proposed. (Copying those
- * bytes each time they are handed out would double the cost of a proposal.) All other bytes are copies: contexts of
- * messages and reads, bodies of snapshots. What goes in is copied as well: data that is proposed, and messages,
- * unless they were handed out by a RawNode and carry nothing but its entries.
+ * One batch of work from `RawNode.ready()`. Process it in this order:
+ *
+ * 1. Send `messages` immediately. They promise nothing that is not already on this node's disk.
+ * 2. Persist `snapshot`, then `entries`, then `hardState`, in one atomic write if the storage supports it.
+ * 3. Once this Ready and all earlier ones are durable, call `onPersistReady(number)` and send `persistedMessages`. These carry
+ *    votes and acknowledgements, which a crash could invalidate if they were sent earlier.
+ * 4. Apply `committedEntries`, then call `advanceApplyTo`.
+ *
+ * Use `advance(ready)` if you complete steps 2 to 4 together, or `advanceAppendAsync(ready)` if you overlap them. After
+ * `advanceAppendAsync`, the storage must serve the entries, whether or not they are on disk.
+ *
+ * The embedder owns the arrays and messages and may modify them. Entries are frozen, because Readys, messages and the log share
+ * them. Never overwrite an entry's `data` or `context`, or the bytes sent and stored will differ from those proposed. (Copying
+ * them for every Ready would double the cost of a proposal.) All other bytes, namely message and read contexts and snapshot
+ * bodies, are copies. Inputs are copied too: proposed data, and messages unless they came from a RawNode and carry only its
+ * entries.
  */
 export interface Ready {
-  /** Counts up by one per `ready()`; what `onPersistReady` takes. */
+  /** Increases by one with each `ready()`. Pass it to `onPersistReady`. */
   readonly number: number;
-  /** Present if it changed since the last Ready. Needs no disk. raft-rs: `ss`. */
+  /** Present if it changed since the last Ready. It does not need to be persisted. raft-rs: `ss`. */
   readonly softState: SoftState | undefined;
   /**
-   * Present if it changed since the last Ready; a commit index that a LightReady has told since then may wait for the
-   * next entries. raft-rs: `hs`.
+   * Present if it changed since the last Ready. A commit index that a LightReady has already reported may be deferred until the
+   * next Ready with entries. raft-rs: `hs`.
    */
   readonly hardState: HardState | undefined;
   /** Linearizable reads that have been confirmed. */
   readonly readStates: readonly ReadState[];
-  /** To be appended; where they overlap with what the storage holds, they replace it and all that follows. */
+  /** Entries to append. If they overlap the stored log, they replace it from their first index onwards. */
   readonly entries: readonly Entry[];
-  /** To be installed before `entries` are appended; replaces the whole log. Never beside committed entries. */
+  /**
+   * A snapshot to install before appending `entries`. It replaces the whole log. A Ready with a snapshot has no committed
+   * entries.
+   */
   readonly snapshot: Snapshot | undefined;
-  /** To be applied in order. All of them are durable here, unless `maxApplyUnpersistedLogLimit` allows otherwise. */
+  /** Entries to apply, in order. They are durable on this node, unless `maxApplyUnpersistedLogLimit` allows otherwise. */
   readonly committedEntries: readonly Entry[];
-  /** To be sent at once. */
+  /** Messages to send immediately. */
   readonly messages: readonly Message[];
-  /** To be sent when this Ready and all before it are durable. */
+  /** Messages to send once this Ready and all earlier ones are durable. */
   readonly persistedMessages: readonly Message[];
-  /** False: nothing in here loses a promise if it is written lazily (at most the commit index moved). */
+  /** Whether the write must be synced to disk. If false, at most the commit index changed, and a lazy write is safe. */
   readonly mustSync: boolean;
 }
 
-/** What `advance` brings to light: work that became possible because something is now durable. */
+/** The work that `advance` returns, which became possible because a Ready is now durable. */
 export interface LightReady {
-  /** Present if the commit index moved. Need not be persisted: the next Ready with entries has it in its hard state. */
+  /** Present if the commit index moved. It need not be persisted: the next Ready with entries includes it in its hard state. */
   readonly commitIndex: LogIndex | undefined;
   readonly committedEntries: readonly Entry[];
-  /** To be sent at once. */
+  /** Messages to send immediately. */
   readonly messages: readonly Message[];
 }

@@ -1,12 +1,11 @@
-// A report of what a node knows, for operators and tests. A copy: reading it never disturbs the node, keeping it
-// never shows a later state.
+// Reports a node's state, for operators and tests.
 
 import type { ConfState, HardState } from "../gen/eraftpb_pb.js";
 import { withJson } from "./json-view.js";
 import { hardStateOf, type RaftState, softStateOf } from "./raft/state.js";
 import type { LogIndex, NodeId, ProgressStateName, SoftState } from "./types.js";
 
-/** What a leader knows about one peer (itself included). */
+/** The leader's view of the replication progress of one member, which may be the leader itself. */
 export interface ProgressStatus {
   readonly id: NodeId;
   readonly learner: boolean;
@@ -24,6 +23,7 @@ export interface ProgressStatus {
   readonly commitGroupId: bigint;
 }
 
+/** A point-in-time copy of a node's state. Reading it does not affect the node, and it is never updated. */
 export interface Status {
   readonly id: NodeId;
   readonly hardState: HardState;
@@ -33,11 +33,11 @@ export interface Status {
   readonly lastIndex: LogIndex;
   readonly persisted: LogIndex;
   readonly confState: ConfState;
-  /** This node is a voter and may campaign. */
+  /** Whether this node is a voter and may campaign. */
   readonly promotable: boolean;
-  /** The target of a leadership transfer under way; undefined when there is none. */
+  /** The target of the leadership transfer in progress, or undefined if there is none. */
   readonly leadTransferee: NodeId | undefined;
-  /** Only on the leader; in id order. */
+  /** The progress of each member, in id order. Undefined if this node is not the leader. */
   readonly progress: readonly ProgressStatus[] | undefined;
 }
 

@@ -1,9 +1,9 @@
-// What a node can tell about its decisions, as data: transcripts, logs and tests render these as they like.
+// A node's decisions as structured data, which transcripts, logs and tests can render as they like.
 
 import type { ConfState, MessageType } from "../gen/eraftpb_pb.js";
 import type { DropReason, LogIndex, NodeId, Term } from "./types.js";
 
-/** Why a message was read and not acted on. */
+/** The reason why a message was ignored. */
 export type IgnoreReason =
   | "staleTerm"
   | "leaderLease"
@@ -14,6 +14,7 @@ export type IgnoreReason =
   | "malformed"
   | "notAVoter";
 
+/** A decision that a node reports to its `Trace` callback. */
 export type TraceEvent =
   | { readonly type: "becameFollower"; readonly term: Term; readonly leader: NodeId }
   | { readonly type: "becamePreCandidate"; readonly term: Term }
@@ -28,7 +29,7 @@ export type TraceEvent =
       readonly from: NodeId;
       readonly reason: IgnoreReason;
     }
-  /** Two leaders in one term: impossible unless a peer broke a promise. Nothing was done with the message. */
+  /** Two nodes lead the same term, which is impossible unless a peer violated the protocol. The message was ignored. */
   | { readonly type: "secondLeader"; readonly from: NodeId; readonly term: Term }
   | { readonly type: "quorumLost"; readonly term: Term }
   | { readonly type: "committed"; readonly index: LogIndex }
@@ -50,4 +51,5 @@ export type TraceEvent =
   | { readonly type: "transferStarted"; readonly to: NodeId }
   | { readonly type: "transferAborted"; readonly to: NodeId };
 
+/** A callback that receives each decision of a node. It must not call back into the node. */
 export type Trace = (event: TraceEvent) => void;

@@ -1,29 +1,29 @@
-// The words that the whole core shares: ids, indexes, and what an input may come to.
-// Every uint64 of the protocol is a bigint, as protobuf-es generates it.
+// Types shared by the whole core: ids, indexes, and the outcomes of inputs. Every uint64 of the protocol is a bigint, as
+// protobuf-es generates it.
 
-/** A member of the group. Never 0 for a real node. */
+/** The id of a member of the group. Never 0 for a real node. */
 export type NodeId = bigint;
-/** One of the groups that a process hosts. 0 is the one of a process with a single group. */
+/** The id of one of the groups that a process hosts. A process with a single group uses 0. */
 export type GroupId = bigint;
-/** An election term. 0 before the first election; on a message, 0 means "of no term". */
+/** An election term. It is 0 before the first election. On a message, 0 means that the message has no term. */
 export type Term = bigint;
-/** A position in the log. 0 is the position before the first entry ever. */
+/** A position in the log. The first entry ever has index 1, and 0 is the position before it. */
 export type LogIndex = bigint;
 
-/** No vote, no leader, no sender. raft-rs: `INVALID_ID`. */
+/** The node id that stands for no vote, no leader or no sender. raft-rs: `INVALID_ID`. */
 export const NO_NODE: NodeId = 0n;
-/** No position in the log. raft-rs: `INVALID_INDEX`. */
+/** The index that stands for no position in the log. raft-rs: `INVALID_INDEX`. */
 export const NO_INDEX: LogIndex = 0n;
-/** For every size and count in `Config`: no limit. raft-rs: `NO_LIMIT`. */
+/** Disables a limit in `Config`. Not allowed for `maxInflightMsgs` and `maxPendingReads`. raft-rs: `NO_LIMIT`. */
 export const NO_LIMIT = Number.POSITIVE_INFINITY;
 
-/** What a node is at the moment. A learner is a follower that is no voter. */
+/** A node's current role. A learner is a follower that is not a voter. */
 export type StateRole = "follower" | "preCandidate" | "candidate" | "leader";
 
-/** How a leader feeds a peer: finding out where the logs agree, streaming, or waiting for a snapshot to arrive. */
+/** The leader's replication state for a peer: probing for where the logs agree, streaming, or waiting for a snapshot to arrive. */
 export type ProgressStateName = "Probe" | "Replicate" | "Snapshot";
 
-/** The volatile part of the state, for logs and for routing; needs no disk. */
+/** The volatile part of a node's state, for logging and routing. It does not need to be persisted. */
 export interface SoftState {
   /** {@link NO_NODE} when no leader is known. */
   readonly leaderId: NodeId;
@@ -31,22 +31,22 @@ export interface SoftState {
 }
 
 /**
- * Why an input was not taken in. In every case nothing about the node has changed (a message of a later term has
- * still made it enter that term), and a proposal is certain never to be applied because of this attempt.
+ * The reason why an input was dropped. The node is unchanged, except that a message with a later term still moves it to that
+ * term. A dropped proposal is never applied as a result of this attempt.
  *
- * - `noLeader`: no node to forward it to; wait for an election.
- * - `forwardingDisabled`: this node is no leader and `disableProposalForwarding` is on; go to the leader.
+ * - `noLeader`: there is no leader to forward to. Wait for an election.
+ * - `forwardingDisabled`: this node is not the leader and `disableProposalForwarding` is on. Send the proposal to the leader.
  * - `notMember`: the leader is no longer in its own configuration.
- * - `transferInProgress`: leadership is being transferred; retry shortly.
- * - `uncommittedLimit`: `maxUncommittedSize` is reached; retry when something has been committed.
- * - `readLimit`: `maxPendingReads` is reached; retry when some have been answered.
- * - `malformedConfChange`: the entry's data is no ConfChange / ConfChangeV2.
- * - `localMessage`: a message type that never travels was handed to `step` (raft-rs `StepLocalMsg`).
- * - `unknownPeer`: a response from a node that this one tracks no progress of (raft-rs `StepPeerNotFound`).
- * - `notPromotable`: this node cannot campaign: no voter, removed, or a snapshot is waiting to be applied.
- * - `pendingConfChange`: a committed configuration change has to be applied before this node may campaign.
- * - `requestSnapshotDropped`: a snapshot cannot be asked for now: leader, no leader known, one already on its
- *   way, or the log does not yet reach into the current term.
+ * - `transferInProgress`: leadership is being transferred. Retry shortly.
+ * - `uncommittedLimit`: `maxUncommittedSize` is reached. Retry once more entries are committed.
+ * - `readLimit`: `maxPendingReads` is reached. Retry once some reads have completed.
+ * - `malformedConfChange`: the entry's data is not a valid ConfChange or ConfChangeV2.
+ * - `localMessage`: a local-only message type was passed to `step` (raft-rs `StepLocalMsg`).
+ * - `unknownPeer`: the response is from a node whose progress is not tracked (raft-rs `StepPeerNotFound`).
+ * - `notPromotable`: this node cannot campaign, because it is not a voter, was removed, or has a snapshot waiting to be applied.
+ * - `pendingConfChange`: a committed configuration change must be applied before this node may campaign.
+ * - `requestSnapshotDropped`: a snapshot cannot be requested now. This node leads, knows no leader, is already waiting for a
+ *   snapshot, or has no entry of the current term yet.
  */
 export type DropReason =
   | "noLeader"
@@ -62,11 +62,11 @@ export type DropReason =
   | "pendingConfChange"
   | "requestSnapshotDropped";
 
-/** What became of an input: an expected outcome is a value, never an exception. */
+/** The result of an input to a `RawNode`. Expected outcomes are returned as values and never thrown. */
 export type StepOutcome =
   | {
       readonly accepted: true;
-      /** Where the last proposed entry was put, when this node is the leader. */
+      /** The position of the last proposed entry. Present only if this node is the leader. */
       readonly appended?: { readonly index: LogIndex; readonly term: Term };
     }
   | { readonly accepted: false; readonly reason: DropReason };
@@ -78,7 +78,7 @@ export function dropped(reason: DropReason): StepOutcome {
   return { accepted: false, reason };
 }
 
-/** Larger and smaller of two bigints: `Math.max` does not take them. */
+/** Returns the larger of two bigints, which `Math.max` does not accept. */
 export function maxOf(a: bigint, b: bigint): bigint {
   return a > b ? a : b;
 }
@@ -87,7 +87,7 @@ export function minOf(a: bigint, b: bigint): bigint {
   return a < b ? a : b;
 }
 
-/** The only order in which ids are ever walked when that can be seen from outside. */
+/** Sorts ids in ascending order. Every iteration over ids whose order is observable uses this order. */
 export function sortedIds(ids: Iterable<NodeId>): NodeId[] {
   return [...ids].sort((a, b) => (a < b ? -1 : a > b ? 1 : 0));
 }

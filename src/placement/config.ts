@@ -1,4 +1,4 @@
-// How a node of the placement center is configured: typed, with every text that people type parsed in one place.
+// The typed configuration of a placement center node. All user-supplied text is parsed here.
 
 import { defined } from "../core/defined.js";
 import type { NodeId } from "../core/types.js";
@@ -27,78 +27,83 @@ import type { AutoCompaction } from "./kv/history/kv-auto-compaction.js";
 import { DEFAULT_HISTORY_LIMITS } from "./kv/history/kv-history.js";
 import { DEFAULT_MAX_VALUE_BYTES, MAX_VALUE_BYTES } from "./kv/kv-limits.js";
 
-/** A configuration that must not run; the message says which value is wrong and what would be right. */
+/** Thrown for an invalid placement center or client configuration. The message names the wrong value and what is allowed. */
 export class PlacementConfigInvalid extends Error {
   override readonly name = "PlacementConfigInvalid";
 }
 
+/** Limits on a placement center's values, call deadlines and history. */
 export interface PlacementLimits {
-  /** Bytes; a larger value is refused with ResourceExhausted. Default 1.5 MiB; at most 8 MiB. */
+  /** Maximum size of a value in bytes. Larger values are rejected with ResourceExhausted. Default 1.5 MiB; at most 8 MiB. */
   readonly maxValueBytes: number;
-  /** For clients that name no deadline. Default 5,000. */
+  /** The deadline of calls that do not set one. Default 5,000. */
   readonly defaultDeadlineMs: number;
-  /** Revisions that a node keeps at most, for watches and for ranges of earlier revisions. Default 1,000,000; with `autoCompaction`, no limit. */
+  /**
+   * Maximum number of revisions that a node keeps for watches and reads of earlier revisions. Default 1,000,000; with
+   * `autoCompaction`, no limit.
+   */
   readonly historyRevisions: number;
-  /** Their size on disk in bytes, at most. Default 1 GiB; with `autoCompaction`, no limit. */
+  /** Maximum size of the history on disk, in bytes. Default 1 GiB; with `autoCompaction`, no limit. */
   readonly historyBytes: number;
 }
 
+/** The configuration of one placement center node, for `startPlacementCenter`. */
 export interface PlacementConfig {
-  /** 1 or higher, unique in the cluster, for ever: a removed node's id is not used again. */
+  /** The node's id: 1 or higher, and unique in the cluster. The id of a removed node must never be reused. */
   readonly id: IdOption;
-  /** Nodes of other clusters are refused. 1 to 64 letters, digits, `.`, `_`, `-`. */
+  /** The cluster's id: 1 to 64 letters, digits, `.`, `_` or `-`. Nodes of other clusters are rejected. */
   readonly clusterId: string;
-  /** Made if it does not exist. Belongs to this node alone. */
+  /** The data folder, which is created if it does not exist. It must not be shared with another node. */
   readonly dataDir: string;
-  /** `host:port` for peers and clients (HTTP/2). Port 0: choose one. */
+  /** The `host:port` to listen on for peers and clients (HTTP/2). Port 0 picks a free port. */
   readonly listen: AddressOption;
-  /** Where others reach `listen`. Default: the node's own entry in `members`, else `listen`. */
+  /** The address at which others reach `listen`. Default: the node's own entry in `members`, or else `listen`. */
   readonly advertise?: string | undefined;
-  /** `host:port` for HTTP/1.1: JSON for curl. Default: none. */
+  /** The `host:port` to listen on for JSON over HTTP/1.1, for tools such as curl. Default: none. */
   readonly http?: AddressOption | undefined;
-  /** What browsers find at `/` of `http`: the console, one that changes nothing, or none. Default `on`. */
+  /** Whether `/` of the `http` listener serves the web console, a read-only console, or nothing. Default `on`. */
   readonly console?: ConsoleMode | undefined;
-  /** A further address for clients alone, where those of etcd look for it: `host:port`, or the host for port 2379. Default: none. */
+  /** An additional, client-only address for etcd clients: `host:port`, or only a host for port 2379. Default: none. */
   readonly etcd?: AddressOption | undefined;
   /**
-   * The members of a new cluster, this node among them; the same on each. Only looked at while the data folder is
-   * blank. Absent or empty: this node waits until it is added to a cluster.
+   * The members of a new cluster, including this node. The list must be the same on every node, and is used only while the data
+   * folder is empty. If it is absent or empty, this node waits to be added to a cluster.
    */
   readonly members?: MembersOption | undefined;
   /**
-   * Certificates, for both listeners and for the connections to other nodes: all nodes of a cluster have TLS, or none.
-   * Default: none, and then `listen`, `http` and `advertise` must stay on this machine.
+   * Certificates for both listeners and for connections to other nodes. Either all nodes of a cluster use TLS, or none do.
+   * Default: no TLS, in which case `listen`, `http` and `advertise` must be local to this machine.
    */
   readonly tls?: TlsOptions | undefined;
   /**
-   * Without TLS, let peers and clients on other machines in: the network between them is trusted. Without tokens,
-   * every machine on it may do everything. Default false.
+   * Accepts peers and clients on other machines without TLS. Use it only on a trusted network: without tokens, every machine on
+   * it has full access. Default false.
    */
   readonly insecurePeers?: boolean | undefined;
-  /** Who may do what. Default: who calls from this machine, or with a verified certificate, may do everything. */
+  /** Access control. Default: callers on this machine, and callers with a verified certificate, have full access. */
   readonly access?: AccessOptions | undefined;
-  /** Milliseconds of one tick: 10 without a leader start an election. Default 100. */
+  /** The length of a tick in milliseconds. An election starts after 10 ticks without a leader. Default 100. */
   readonly tickIntervalMs?: number | undefined;
-  /** Whether the leader may answer reads with consistency `leaderLease` by its lease; the same on all nodes. Default no. */
+  /** Whether the leader may serve `leaderLease` reads from its lease. Must be the same on all nodes. Default false. */
   readonly leaseReads?: boolean | undefined;
   /** Whether a leader whose process has ended is replaced without waiting for the election timeout. Default true. */
   readonly fastFailover?: boolean | undefined;
-  /** What a node that does not lead does with writes and linearizable reads. Default `forward`. */
+  /** How a node that is not the leader handles writes and linearizable reads. Default `forward`. */
   readonly forwarding?: Forwarding | undefined;
   readonly limits?: Partial<PlacementLimits> | undefined;
-  /** How often an idle watch of etcd's API gets the progress notifications that it asked for. 100 to 3,600,000; default 10,000. */
+  /** The interval between progress notifications on an idle etcd watch that requested them. 100 to 3,600,000; default 10,000. */
   readonly watchProgressIntervalMs?: number | undefined;
   /**
-   * Has every node forget earlier revisions by itself, with what is to be kept at least: `{ retentionMs: 3_600_000 }` or
-   * `{ retentionRevisions: 10_000 }`. Default: none is forgotten before the limits of the history are reached.
+   * Compacts old revisions automatically on every node, keeping at least the given retention: `{ retentionMs: 3_600_000 }` or `{
+   * retentionRevisions: 10_000 }`. Default: revisions are kept until the history limits are reached.
    */
   readonly autoCompaction?: AutoCompaction | undefined;
-  /** When the log is compacted, and how much of it stays for nodes that are a little behind. Default 10,000 and 5,000. */
+  /** When to compact the log, and how many entries to keep for slightly lagging nodes. Default 10,000 and 5,000. */
   readonly compaction?: Partial<CompactionOptions> | undefined;
-  /** How much room the log may take, and how much must stay free on the disk: beyond, writes are refused. */
+  /** The maximum size of the log and the minimum free disk space. Writes are rejected beyond these limits. */
   readonly space?: Partial<SpaceLimits> | undefined;
   readonly logger?: Logger | undefined;
-  /** How operators change how much that logs while the node runs. Default: they cannot. */
+  /** Lets operators change the log level at run time. Default: the level cannot be changed. */
   readonly logLevel?: LogLevelControl | undefined;
 }
 
@@ -131,7 +136,7 @@ const WITH_AUTO_COMPACTION: Partial<PlacementLimits> = {
   historyRevisions: MAX_HISTORY_REVISIONS,
   historyBytes: MAX_HISTORY_BYTES,
 };
-/** Where etcd's clients look unless they are told otherwise. */
+/** The default port of etcd's clients. */
 const ETCD_PORT = 2379;
 const MIN_RETENTION_MS = 1_000;
 const MAX_RETENTION_MS = 100 * 24 * 60 * 60_000;
@@ -139,8 +144,8 @@ const CLUSTER_ID = /^[A-Za-z0-9._-]{1,64}$/;
 const MAX_NODE_ID = (1n << 64n) - 1n;
 
 /**
- * `host:port`; port 0 stands for "choose one".
- * @param name what the value is called where it was typed, for the message.
+ * Parses a `host:port` address. Port 0 means any free port.
+ * @param name the name of the setting, for the error message.
  * @throws PlacementConfigInvalid
  */
 export function parseAddress(text: string, name = "address"): HostAndPort {
@@ -148,7 +153,7 @@ export function parseAddress(text: string, name = "address"): HostAndPort {
 }
 
 /**
- * `1=127.0.0.1:7001,2=127.0.0.1:7002`: the members of a cluster, by id.
+ * Parses a member list such as `1=127.0.0.1:7001,2=127.0.0.1:7002` into addresses by node id.
  * @throws PlacementConfigInvalid
  */
 export function parsePeers(text: string, name = "peers"): ReadonlyMap<NodeId, string> {
@@ -169,7 +174,10 @@ export function parsePeers(text: string, name = "peers"): ReadonlyMap<NodeId, st
   return peers;
 }
 
-/** Where a client begins: `host:port`, several with commas between them, or a list. @throws PlacementConfigInvalid */
+/**
+ * Parses a client's initial endpoints: one `host:port`, a comma-separated string, or an array.
+ * @throws PlacementConfigInvalid
+ */
 export function parseEndpoints(given: unknown): readonly string[] {
   const endpoints = typeof given === "string" ? given.split(",").map((part) => part.trim()) : given;
   if (!Array.isArray(endpoints) || endpoints.length === 0) {
@@ -183,7 +191,7 @@ export function parseEndpoints(given: unknown): readonly string[] {
   });
 }
 
-/** Completes and checks a configuration. @throws PlacementConfigInvalid */
+/** Fills in the defaults of a configuration and validates it. @throws PlacementConfigInvalid */
 export function checkPlacementConfig(config: PlacementConfig): CheckedPlacementConfig {
   const id = readId(config.id, "id", invalid);
   const members = readMembers(config.members, invalid);
@@ -227,7 +235,7 @@ function readEtcdAddress(given: AddressOption): HostAndPort {
   return typeof given === "string" ? parseEtcdAddress(given) : readAddress(given, "etcd", invalid);
 }
 
-/** `host:port`, or a host alone. @throws PlacementConfigInvalid */
+/** Parses `host:port`, or a host alone with etcd's default port. @throws PlacementConfigInvalid */
 export function parseEtcdAddress(text: string, name = "etcd"): HostAndPort {
   const isHost = !text.includes(":") || text.endsWith("]");
   return readAddress(isHost ? `${text}:${ETCD_PORT}` : text, name, invalid);

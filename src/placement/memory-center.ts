@@ -1,5 +1,4 @@
-// A placement center in memory, for tests of programs that use one: the services, the state and the client are the real ones. It
-// stands in for a cluster that never fails; what it lacks are nodes, a log and a disk.
+// The in-memory placement center for tests.
 
 import { createRouterTransport, type Interceptor, type Transport } from "@connectrpc/connect";
 import { RaftNodeError } from "../node/errors.js";
@@ -19,12 +18,16 @@ import { finish } from "./kv/kv-work.js";
 const NODE = { id: 1n, leaderId: 1n, leaderAddress: "in-memory:1", isLeader: true, term: 1n } as const;
 const MAX_COMMAND_BYTES = commandLimitBytes(DEFAULT_MAX_VALUE_BYTES);
 
-/** As a connection does. */
+/** Rejects requests that cannot be encoded, as a real connection does. */
 const refuseUnsendable: Interceptor = (next) => async (request) => {
   if (!request.stream) encodeInput(request.method.input, request.message);
   return next(request);
 };
 
+/**
+ * An in-memory placement center for testing programs that use one. It runs the real services, state and client, but has no nodes,
+ * log or disk, and behaves like a cluster that never fails.
+ */
 export class MemoryPlacementCenter implements AsyncDisposable {
   readonly #state = new KvState();
   readonly #clients = new Set<PlacementClient>();
@@ -39,7 +42,7 @@ export class MemoryPlacementCenter implements AsyncDisposable {
     });
   }
 
-  /** As many as a test needs: all see the same store. */
+  /** Creates a client. All clients share the same store. */
   client(options: Omit<PlacementClientOptions, "endpoints" | "dialer"> = {}): PlacementClient {
     const client = new PlacementClient({
       ...options,
@@ -91,7 +94,7 @@ export class MemoryPlacementCenter implements AsyncDisposable {
         allow: encodeAllowFormat,
       },
     };
-    // It always leads, so nothing is ever passed on.
+    // This node is always the leader, so nothing is ever forwarded.
     const dialer = {
       dial: () => {
         throw new Error("there are no other nodes");
@@ -115,7 +118,7 @@ export class MemoryPlacementCenter implements AsyncDisposable {
   }
 }
 
-/** As connections do, it ends what is under way when its client is closed. */
+/** Creates a dialer that, like a real connection, cancels calls in flight when its client is closed. */
 function dialerOf({ unary, stream }: Transport): ClientDialer {
   const closing = new AbortController();
   const transport: Transport = {
@@ -127,7 +130,7 @@ function dialerOf({ unary, stream }: Transport): ClientDialer {
         ending.abort();
       }
     },
-    // The client fires the signal of every stream in the end.
+    // The client always aborts a stream's signal eventually, which removes the listeners.
     stream: (method, signal, ...call) => stream(method, abortedWith(signal, closing.signal).signal, ...call),
   };
   return {

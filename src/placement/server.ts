@@ -21,24 +21,28 @@ import { KvStateMachine } from "./kv/kv-state-machine.js";
 import { KvWriter } from "./kv/kv-writer.js";
 import { storeUsers } from "./users/store-users.js";
 
+/** A running placement center node, as returned by `startPlacementCenter`. */
 export interface PlacementCenter extends AsyncDisposable {
   readonly node: EmbeddedNode<KvStateMachine>["node"];
   readonly store: KvStateMachine;
-  /** Where it listens for peers and clients. */
+  /** The address on which the node listens for peers and clients. */
   readonly address: HostAndPort;
   readonly httpAddress: HostAndPort | undefined;
   readonly etcdAddress: HostAndPort | undefined;
-  /** Resolves when the node has failed for good: nothing was acknowledged after that, and the process should end. */
+  /** Resolves when the node has failed permanently. It acknowledges nothing after that, and the process should exit. */
   readonly fatal: Promise<Error>;
-  /** Reads the certificates again now; it happens by itself every few seconds. Resolves with whether they are new. */
+  /** Reloads the certificates now, which also happens automatically every few seconds. Resolves with whether they changed. */
   reloadTls(): Promise<boolean>;
-  /** Reads the tokens again now; it happens by itself every few seconds. Resolves with whether they are new. */
+  /** Reloads the tokens now, which also happens automatically every few seconds. Resolves with whether they changed. */
   reloadAccess(): Promise<boolean>;
-  /** Transfers leadership, lets open calls end, closes the files. `await using` calls it. */
+  /** Transfers leadership, lets calls in flight finish, and closes the files. `await using` calls this method. */
   stop(): Promise<void>;
 }
 
-/** Why a node could not start: certificates, tokens, and addresses that need them. Opens neither its addresses nor its folder. */
+/**
+ * Returns the problems that would keep a node from starting: bad certificates or tokens, and addresses that require them. It
+ * opens neither the listeners nor the data folder.
+ */
 export function findPlacementProblems(config: PlacementConfig): Promise<readonly unknown[]> {
   const { etcd, members, ...options } = checkPlacementConfig(config);
   const advertise = options.advertise ?? members.get(options.id);
@@ -46,9 +50,9 @@ export function findPlacementProblems(config: PlacementConfig): Promise<readonly
 }
 
 /**
- * Starts a node. Its data folder holds `log`, `snapshots` and `kv`.
- * @throws PlacementConfigInvalid, TlsConfigInvalid, AccessConfigInvalid, ListenError, StorageFault: sentences for operators;
- * nothing is left running.
+ * Starts a placement center node. Its data folder holds `log`, `snapshots` and `kv`.
+ * @throws PlacementConfigInvalid, TlsConfigInvalid, AccessConfigInvalid, ListenError or StorageFault, with a message for
+ *   operators. Nothing is left running.
  */
 export async function startPlacementCenter(config: PlacementConfig): Promise<PlacementCenter> {
   const checked = checkPlacementConfig(config);
@@ -103,7 +107,7 @@ export async function startPlacementCenter(config: PlacementConfig): Promise<Pla
   };
 }
 
-/** What the store serves: its own API and etcd's, on the same writer. */
+/** Builds the routes of the store's own API and of etcd's API, which share one writer. */
 function storeRoutes(
   { limits, tls, autoCompaction, watchProgressIntervalMs, logger }: CheckedPlacementConfig,
   { stateMachine: machine, formats, ...context }: EmbedContext<KvStateMachine>,

@@ -1,4 +1,4 @@
-// What the store adds to backups: a check of every record, and new revisions for a restored cluster.
+// The store's backup format. It verifies every record and gives a restored cluster new revisions.
 
 import { join } from "node:path";
 import { damagedBackup, unreadableBackup } from "../admin/backup/backup-error.js";
@@ -13,7 +13,7 @@ import {
 } from "./kv/disk/kv-snapshot-format.js";
 import { KvStateMachine } from "./kv/kv-state-machine.js";
 
-/** What a backup of the built-in store holds. */
+/** A summary of the contents of a backup of the built-in store. */
 export interface StoreContents {
   readonly revision: bigint;
   readonly keys: bigint;

@@ -1,6 +1,6 @@
-// Whether a value can be taken for bytes: text and other arrays have a length too, and would be copied as zeros.
+// Checks that a value is a byte array. Strings and other arrays also have a length, and would be copied as zeros.
 
-/** Also true for arrays of another realm, as tests in a sandbox make them. */
+/** Whether `value` is a byte array, including one from another realm, such as a test sandbox. */
 export function isBytes(value: unknown): value is Uint8Array {
   return ArrayBuffer.isView(value) && "BYTES_PER_ELEMENT" in value && value.BYTES_PER_ELEMENT === 1;
 }

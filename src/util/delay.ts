@@ -1,4 +1,4 @@
-// Waits by a clock: for some time, or for what may never end.
+// Delays and timeouts on an injectable clock.
 
 import { onAbortOf } from "./shared-signal.js";
 
@@ -6,7 +6,7 @@ interface Timers {
   after(delayMs: number, run: () => void): () => void;
 }
 
-/** Resolves when the time has passed or the signal has fired; never rejects, and leaves nothing behind. */
+/** Resolves when the time has passed or the signal aborts. It never rejects, and leaves no timer or listener behind. */
 export function delay(clock: Timers, delayMs: number, signal?: AbortSignal): Promise<void> {
   if (signal?.aborted === true) return Promise.resolve();
   return new Promise((resolve) => {
@@ -20,7 +20,7 @@ export function delay(clock: Timers, delayMs: number, signal?: AbortSignal): Pro
   });
 }
 
-/** Whether `work` ends within the time; it is left to itself if not. Rejects if `work` does so in time. */
+/** Resolves with whether `work` finishes within the limit, without cancelling it. Rejects if `work` rejects within the limit. */
 export function endsWithin(clock: Timers, limitMs: number, work: Promise<unknown>): Promise<boolean> {
   return new Promise((resolve, reject) => {
     const cancel = clock.after(limitMs, () => resolve(false));

@@ -1,6 +1,6 @@
 // Handles the requests of a stream concurrently, and keeps the order of the responses.
 
-/** Reads ahead until `limit` results wait to be taken. An error is thrown in its place in the order. */
+/** Maps items concurrently, reading ahead until `limit` results are waiting. An error is thrown at its item's position. */
 export async function* mapPipelined<T, R>(
   items: AsyncIterable<T>,
   limit: number,
@@ -16,7 +16,7 @@ export async function* mapPipelined<T, R>(
       wake = resolve;
     });
   const push = (result: Promise<R>): void => {
-    // It may reject before its turn.
+    // Avoid an unhandled rejection if the result rejects before it is awaited.
     result.catch(() => undefined);
     results.push(result);
     wake();

@@ -1,24 +1,24 @@
-// A map for short-lived values under rising numeric keys (pending calls, entries to be applied), kept in a ring buffer. Each
-// time V8's own Map grows or shrinks, it leaves its old table to the garbage collector: once that is in the old generation,
-// it keeps all values that were in it alive.
+// A map, backed by a ring buffer, for short-lived values with increasing numeric keys, such as pending calls and entries to
+// apply. V8's Map discards its table whenever it grows or shrinks, and a discarded table in the old generation keeps all of its
+// values alive.
 
 const DEFAULT_SLOTS = 1_024;
-/** Most maps never hold more, and there are thousands of them. */
+/** Most maps never need more slots, and there are thousands of maps. */
 const FIRST_SLOTS = 16;
 const GROWTH = 4;
 
 const FREE = -1;
 
-/** Keys are whole numbers from 0 on. An object for each entry would live as long as that, and be copied as often. */
+/** Keys are non-negative integers. Entries have no wrapper objects, which would live and be copied along with the values. */
 export class RingMap<T> {
-  /** By slot, both. */
+  /** Parallel arrays, indexed by slot. */
   #keys: number[] = [];
   #values: (T | undefined)[] = [];
   /** Values whose slot was taken by a later key. */
   readonly #overflow = new Map<number, T>();
   #size = 0;
 
-  /** @param mostSlots How far the oldest key may usually lie behind the newest: no more than that costs as little as an array. */
+  /** @param mostSlots The usual maximum distance between the oldest and newest key. Within it, the map is as cheap as an array. */
   constructor(private readonly mostSlots = DEFAULT_SLOTS) {
     this.#makeSlots(FIRST_SLOTS);
   }
@@ -39,7 +39,7 @@ export class RingMap<T> {
     this.#place(key, value);
   }
 
-  /** Returns whether it was there. */
+  /** Returns whether the key was present. */
   delete(key: number): boolean {
     const at = key % this.#keys.length;
     const isRecent = this.#keys[at] === key;
@@ -58,13 +58,13 @@ export class RingMap<T> {
     this.#size = 0;
   }
 
-  /** A list of its own, in no order. */
+  /** Returns the values in a new array, in no particular order. */
   values(): T[] {
     const recent = this.#values.filter((value) => value !== undefined);
     return [...this.#overflow.values(), ...recent];
   }
 
-  /** Another key is where this one belongs. */
+  /** Whether another key occupies this key's slot. */
   #isTakenFrom(key: number): boolean {
     const taken = this.#keys[key % this.#keys.length];
     return taken !== FREE && taken !== key;

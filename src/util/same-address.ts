@@ -1,6 +1,6 @@
 // Compares `host:port` addresses.
 
-/** Whether it is one place, however it is spelled: as in `Host:07001` and `host:7001`. */
+/** Whether two addresses are equal apart from spelling, such as `Host:07001` and `host:7001`. */
 export function isSameAddress(one: string | undefined, other: string | undefined): boolean {
   return (
     one === other ||
@@ -8,7 +8,7 @@ export function isSameAddress(one: string | undefined, other: string | undefined
   );
 }
 
-/** The one spelling that stands for all. */
+/** Returns the address in lower case, without leading zeros in the port. */
 export function canonicalAddress(address: string): string {
   return address.toLowerCase().replace(/:0+(?=[0-9]+$)/, ":");
 }

@@ -1,9 +1,9 @@
-// One signal that many calls listen to. The listeners of an AbortSignal are a list that is walked whenever one is added
-// or removed: with a thousand calls under way, that costs more than the calls. And from the eleventh on, Node.js warns of a leak.
+// Lets many calls share one abort listener. An AbortSignal scans its listener list on every add and remove, which costs more than
+// the calls themselves when a thousand are in flight. Node.js also warns of a leak at eleven listeners.
 
 import { RingMap } from "./ring-map.js";
 
-/** Of one signal, as long as there are any. */
+/** The listeners of one signal. The object exists only while there are any. */
 class Listeners {
   readonly #waiting = new RingMap<() => void>();
   #added = 0;
@@ -21,7 +21,7 @@ class Listeners {
     };
   }
 
-  /** A signal with a timeout, or made of others, is kept in memory while it has listeners. */
+  /** Detaches from the signal, because a timeout or composite signal stays in memory while it has listeners. */
   #leave(): void {
     this.signal.removeEventListener("abort", this.#callAll);
     listenersOf.delete(this.signal);
@@ -37,7 +37,7 @@ class Listeners {
 
 const listenersOf = new WeakMap<AbortSignal, Listeners>();
 
-/** Calls `listener` when the signal fires; never if it has fired already. Returns how to cancel that. */
+/** Calls `listener` when the signal aborts, but not if it already has. Returns a function that removes the listener. */
 export function onAbortOf(signal: AbortSignal, listener: () => void): () => void {
   let listeners = listenersOf.get(signal);
   if (listeners === undefined) {

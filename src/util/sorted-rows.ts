@@ -1,9 +1,9 @@
-// Rows in key order, in blocks, so that an insertion moves only a few of them.
+// Keeps rows in key order, split into blocks so that an insertion moves only a few rows.
 
 export interface Bounds {
   /** Inclusive. */
   readonly start: string;
-  /** Exclusive; undefined: no end. */
+  /** Exclusive. Undefined if there is no upper bound. */
   readonly end: string | undefined;
   readonly reverse?: boolean | undefined;
 }
@@ -11,7 +11,7 @@ export interface Bounds {
 const MAX_BLOCK_ROWS = 256;
 
 interface Block<R> {
-  /** No row of this block is below it, and every row of the blocks before is. */
+  /** Every row of this block has a key at or above this one, and every row of earlier blocks is below it. */
   readonly key: string;
   rows: R[];
 }
@@ -35,7 +35,7 @@ export class SortedRows<R extends { readonly key: string }> {
     this.#blocks = this.#blocks.filter(({ rows }, at) => at === 0 || rows.length > 0);
   }
 
-  /** The first rows within the bounds, in their direction. */
+  /** Returns the first `limit` rows within the bounds, in descending order if `reverse` is set. */
   first({ start, end, reverse }: Bounds, limit: number): R[] {
     const blocks = this.#blocks;
     const found: R[] = [];
@@ -66,7 +66,7 @@ function lowerBound(items: readonly { readonly key: string }[], key: string): nu
   return low;
 }
 
-/** Of items that each begin an interval of keys, the index of the one whose interval contains `key`. */
+/** Returns the index of the item whose interval contains `key`. Each item's key is the start of its interval. */
 export function intervalOf(items: readonly { readonly key: string }[], key: string): number {
   const at = lowerBound(items, key);
   return items[at]?.key === key ? at : Math.max(at - 1, 0);

@@ -1,6 +1,6 @@
-// Anything may be thrown, not only errors.
+// Helpers for thrown values, which need not be errors.
 
-/** Why, for the end of a sentence. */
+/** Returns the message of a thrown value, for use at the end of a sentence. */
 export function messageOf(thrown: unknown): string {
   return thrown instanceof Error ? thrown.message : String(thrown);
 }

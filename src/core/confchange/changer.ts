@@ -1,5 +1,5 @@
-// Works out the membership that follows from a change, and refuses what would break the group. Nothing is applied
-// here: the caller hands the result to `ProgressTracker.applyConf`.
+// Computes the membership that results from a change, and rejects changes that would break the group. Nothing is applied here:
+// the caller passes the result to `ProgressTracker.applyConf`.
 
 import { type ConfChangeSingle, ConfChangeType } from "../../gen/eraftpb_pb.js";
 import { ConfChangeError } from "../errors.js";
@@ -9,10 +9,10 @@ import { NodeIdSet } from "../quorum/node-id-set.js";
 import type { Configuration, ProgressChange } from "../tracker/configuration.js";
 import { NO_NODE, type NodeId } from "../types.js";
 
-/** What the changer needs of a `ProgressTracker`. */
+/** The part of `ProgressTracker` that the changer needs. */
 export interface TrackedMembership {
   readonly conf: Configuration;
-  /** Not undefined for an id with a progress. */
+  /** Returns undefined if no progress is tracked for `id`. */
   get(id: NodeId): object | undefined;
 }
 
@@ -39,10 +39,10 @@ export function simple(tracker: TrackedMembership, changes: readonly ConfChangeS
 }
 
 /**
- * Keeps the present voters as the outgoing half and applies the changes to the incoming one: from (1 2 3) to
- * (new)&&(1 2 3), thesis §4.3. raft-rs: `Changer::enter_joint`.
- * @param autoLeave whether raft leaves the joint configuration by itself.
- * @throws ConfChangeError when the group is joint already, has no voters, or would have none.
+ * Enters a joint configuration. The current voters become the outgoing half and the changes apply to the incoming half: from (1 2
+ * 3) to (new)&&(1 2 3), thesis §4.3. raft-rs: `Changer::enter_joint`.
+ * @param autoLeave whether raft leaves the joint configuration automatically.
+ * @throws ConfChangeError when the group is already joint, has no voters, or would have none.
  */
 export function enterJoint(
   tracker: TrackedMembership,
@@ -59,8 +59,8 @@ export function enterJoint(
 }
 
 /**
- * Drops the outgoing half; voters that were to become learners do so now. raft-rs: `Changer::leave_joint`.
- * @throws ConfChangeError when the group is in no joint configuration.
+ * Drops the outgoing half and turns the demoted voters into learners. raft-rs: `Changer::leave_joint`.
+ * @throws ConfChangeError when the group is not in a joint configuration.
  */
 export function leaveJoint(tracker: TrackedMembership): MembershipChange {
   if (!tracker.conf.voters.isJoint()) throw new ConfChangeError("can't leave a non-joint config");
@@ -70,8 +70,8 @@ export function leaveJoint(tracker: TrackedMembership): MembershipChange {
 }
 
 /**
- * Checks a membership against itself and against the progress that is kept.
- * @throws ConfChangeError naming the id and the rule. raft-rs: `check_invariants`.
+ * Checks that a membership is consistent and that every member has a tracked progress. raft-rs: `check_invariants`.
+ * @throws ConfChangeError naming the id and the broken rule.
  */
 export function checkMembership(conf: Configuration, hasProgress: (id: NodeId) => boolean): void {
   const { incoming, outgoing } = conf.voters;
@@ -90,14 +90,14 @@ export function checkMembership(conf: Configuration, hasProgress: (id: NodeId) =
   refuse(conf.autoLeave, "auto_leave must be false when not joint");
 }
 
-/** A membership being changed: mutable sets, and the log of what happens to the progress. */
+/** A membership being changed: mutable sets, plus a list of the progress records to add or remove. */
 class Draft {
   readonly #tracker: TrackedMembership;
   readonly incoming: Set<NodeId>;
   outgoing: Set<NodeId>;
   readonly learners: Set<NodeId>;
   readonly learnersNext: Set<NodeId>;
-  /** False for all but a configuration that is being entered: the others are not joint, or left. */
+  /** Can be true only when entering a joint configuration. Every other change results in a non-joint one. */
   autoLeave = false;
   readonly #changes: ProgressChange[] = [];
   readonly #tracked = new Map<NodeId, boolean>();
@@ -113,7 +113,7 @@ class Draft {
 
   applyAll(changes: readonly ConfChangeSingle[]): void {
     for (const { type, nodeId } of changes) {
-      // An application that turns a committed change down sets its id to 0.
+      // An application rejects a committed change by setting its node id to 0.
       if (nodeId === NO_NODE) continue;
       switch (type) {
         case ConfChangeType.AddNode:
@@ -132,7 +132,7 @@ class Draft {
     refuse(this.incoming.size === 0, "removed all voters");
   }
 
-  /** How many ids are a voter on one side of the change only. */
+  /** Counts the ids that are voters before or after the change, but not both. */
   votersChanged(): number {
     const before = this.#tracker.conf.voters.incoming;
     let changed = 0;
@@ -169,7 +169,7 @@ class Draft {
 
   #makeLearner(id: NodeId): void {
     this.#dropRoles(id);
-    // Still a voter of the outgoing half, it cannot be a learner at the same time.
+    // A voter of the outgoing half cannot be a learner at the same time.
     if (this.outgoing.has(id)) this.learnersNext.add(id);
     else this.learners.add(id);
     if (!this.#isTracked(id)) this.#track(id, "add");

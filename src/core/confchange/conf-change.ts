@@ -1,5 +1,5 @@
-// What a proposed change of membership says: its two forms on the wire, and how it is to be carried out.
-// The same functions decide when it is proposed and when it is applied, so that the two cannot disagree.
+// Encodes, decodes and interprets membership changes in both wire formats. The same functions run when a change is proposed and
+// when it is applied, so the two steps cannot disagree.
 
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import {
@@ -15,7 +15,7 @@ import {
 import { ConfChangeError } from "../errors.js";
 import { type NodeId, sortedIds } from "../types.js";
 
-/** An entry that asks for a change of membership, less its place in the log. */
+/** A membership change encoded as a log entry, without its term and index. */
 export interface EncodedConfChange {
   readonly entryType: EntryType.EntryConfChange | EntryType.EntryConfChangeV2;
   readonly data: Uint8Array;
@@ -25,7 +25,7 @@ export function isV2(change: ConfChange | ConfChangeV2): change is ConfChangeV2 
   return change.$typeName === "eraftpb.ConfChangeV2";
 }
 
-/** The newer form, which says everything that the older one can. A V2 comes back as it is. */
+/** Converts a change to `ConfChangeV2`, which can express every `ConfChange`. A V2 change is returned unchanged. */
 export function asV2(change: ConfChange | ConfChangeV2): ConfChangeV2 {
   if (isV2(change)) return change;
   return create(ConfChangeV2Schema, {
@@ -35,14 +35,14 @@ export function asV2(change: ConfChange | ConfChangeV2): ConfChangeV2 {
   });
 }
 
-/** A change without changes leaves the joint configuration, whatever transition it names. */
+/** An empty change leaves the joint configuration, regardless of its transition. */
 export function leavesJoint(change: ConfChangeV2): boolean {
   return change.changes.length === 0;
 }
 
 /**
- * How a change that does not leave is carried out: directly, or through a joint configuration that raft leaves by
- * itself (`auto`) or on a proposal (`manual`). raft-rs: `ConfChangeV2::enter_joint`.
+ * Returns how a non-empty change is carried out: directly (`simple`), or through a joint configuration that raft leaves
+ * automatically (`auto`) or on a proposal (`manual`). raft-rs: `ConfChangeV2::enter_joint`.
  * @throws ConfChangeError for a transition that this version does not know.
  */
 export function enterJointMode(change: ConfChangeV2): "simple" | "auto" | "manual" {
@@ -59,8 +59,8 @@ export function enterJointMode(change: ConfChangeV2): "simple" | "auto" | "manua
 }
 
 /**
- * What to propose.
- * @throws ConfChangeError for a change that no node could carry out: an id outside uint64, an unknown type.
+ * Encodes a membership change as the type and data of a log entry.
+ * @throws ConfChangeError for a change that no node could carry out, such as an id outside uint64 or an unknown type.
  */
 export function encodeConfChange(change: ConfChange | ConfChangeV2): EncodedConfChange {
   requireKnown(asV2(change));
@@ -74,13 +74,13 @@ export function encodeConfChange(change: ConfChange | ConfChangeV2): EncodedConf
 }
 
 /**
- * What an entry asks for. The result shares no memory with `data`.
- * @throws ConfChangeError when the entry is none that changes the membership, or its data is not what it says.
+ * Decodes the membership change in a log entry. The result shares no memory with `data`.
+ * @throws ConfChangeError when the entry is not a membership change, or its data is invalid.
  */
 export function decodeConfChange(entryType: EntryType, data: Uint8Array): ConfChangeV2 {
   const change = asV2(parse(entryType, data));
   requireKnown(change);
-  // The decoder hands out windows on its input.
+  // The decoder returns views into its input.
   change.context = change.context.slice();
   return change;
 }
@@ -95,7 +95,7 @@ function parse(entryType: EntryType, data: Uint8Array): ConfChange | ConfChangeV
   throw new ConfChangeError(`an entry of type ${String(EntryType[entryType])} changes no membership`);
 }
 
-/** Open enums let any number through the decoder. */
+/** Protobuf enums are open, so the decoder accepts any number. */
 function requireKnown(change: ConfChangeV2): void {
   if (ConfChangeTransition[change.transition] === undefined) {
     throw new ConfChangeError(`unknown transition ${change.transition}`);
@@ -107,7 +107,7 @@ function requireKnown(change: ConfChangeV2): void {
   }
 }
 
-/** The same membership, in whatever order its members are listed. raft-rs: `conf_state_eq`. */
+/** Compares two memberships, ignoring the order of their members. raft-rs: `conf_state_eq`. */
 export function confStateEquals(left: ConfState, right: ConfState): boolean {
   return (
     left.autoLeave === right.autoLeave &&

@@ -1,4 +1,4 @@
-// Brings a stored membership back into an empty tracker, at start and after a snapshot.
+// Restores a stored membership into an empty tracker, at startup and after a snapshot.
 
 import type { ConfState } from "../../gen/eraftpb_pb.js";
 import { ConfChangeError } from "../errors.js";
@@ -12,11 +12,11 @@ import { checkMembership } from "./changer.js";
 import { confStateEquals } from "./conf-change.js";
 
 /**
- * Puts the membership in force and starts a progress for every member. An empty one is a node that has not joined
- * yet. raft-rs replays the changes that lead to it; here it is checked and put in place.
- * @param tracker without members: call `clear()` first.
- * @param nextIdx where to start with every member.
- * @throws ConfChangeError for a membership that no change can lead to; the tracker is unchanged then.
+ * Installs the membership and creates a progress for every member. An empty membership means that the node has not joined yet.
+ * raft-rs replays the changes that lead to the membership; this function validates and installs it directly.
+ * @param tracker must have no members: call `clear()` first.
+ * @param nextIdx the initial next index of every member.
+ * @throws ConfChangeError for a membership that no change can produce. The tracker is left unchanged.
  */
 export function restore(tracker: ProgressTracker, nextIdx: LogIndex, confState: ConfState): void {
   if (tracker.ids().length > 0)

@@ -1,5 +1,4 @@
-// A Storage in memory, for tests and for driving RawNodes by hand. It keeps the whole contract, the term before
-// the first entry included.
+// The in-memory implementation of `Storage`.
 
 import type { ConfState, Entry, HardState, Snapshot } from "../../gen/eraftpb_pb.js";
 import { InvariantViolation, StorageError } from "../errors.js";
@@ -17,6 +16,10 @@ import {
 import { type LogIndex, maxOf, type NodeId, type Term } from "../types.js";
 import type { GetEntriesContext, InitialState, Storage } from "./storage.js";
 
+/**
+ * An in-memory `Storage`, for tests and for driving a `RawNode` by hand. It implements the whole contract, including the term
+ * before the first entry.
+ */
 export class MemoryStorage implements Storage {
   #hardState: HardState = newHardState(0n, 0n, 0n);
   #confState: ConfState = newConfState();
@@ -30,8 +33,8 @@ export class MemoryStorage implements Storage {
   #pendingFetch: GetEntriesContext | undefined;
 
   /**
-   * A storage whose group is bootstrapped with these members: as if a snapshot at (1, 1) had been installed, so that a
-   * member added later cannot take the log for complete and miss the membership it began with.
+   * Creates a storage for a group bootstrapped with these members. It acts as if a snapshot at (1, 1) had been installed, so that
+   * a member added later cannot mistake the log for complete and miss the initial membership.
    */
   static withConfState(confState: Partial<Pick<ConfState, "voters" | "learners">>): MemoryStorage {
     const storage = new MemoryStorage();
@@ -70,8 +73,8 @@ export class MemoryStorage implements Storage {
   }
 
   /**
-   * A snapshot with the membership last set. It ends at the commit index, which is right for an embedder that
-   * applies at once; others say how far they are with {@link setApplied}.
+   * Returns a snapshot with the most recently set membership. It ends at the commit index, which suits an embedder that applies
+   * entries immediately. Other embedders report their progress with {@link setApplied}.
    */
   snapshot(requestIndex: LogIndex, _to: NodeId): Snapshot {
     if (this.#snapshotUnavailableOnce) {
@@ -92,17 +95,17 @@ export class MemoryStorage implements Storage {
     this.#hardState = newHardState(hardState.term, hardState.vote, hardState.commit);
   }
 
-  /** The membership as of what is applied. */
+  /** Sets the membership as of the applied index. */
   setConfState(confState: ConfState): void {
     this.#confState = copyConfState(confState);
   }
 
-  /** How far the state machine is: from now on snapshots end here. */
+  /** Sets the applied index. Later snapshots end at this index. */
   setApplied(index: LogIndex): void {
     this.#applied = index;
   }
 
-  /** What the next snapshots carry as their body. */
+  /** Sets the body of later snapshots. */
   setSnapshotData(data: Uint8Array): void {
     this.#snapshotData = copyBytes(data);
   }
@@ -114,7 +117,7 @@ export class MemoryStorage implements Storage {
     }
   }
 
-  /** Appends; from the first entry's index on, what stood there is replaced. */
+  /** Appends entries, replacing any existing entries from the first one's index onwards. */
   append(entries: readonly Entry[]): void {
     const first = entries[0];
     if (first === undefined) return;
@@ -128,8 +131,8 @@ export class MemoryStorage implements Storage {
   }
 
   /**
-   * Replaces the whole log by a snapshot.
-   * @throws StorageError `snapshotOutOfDate` if it ends before what is compacted already.
+   * Replaces the whole log with a snapshot.
+   * @throws StorageError `snapshotOutOfDate` if the snapshot ends before the last compacted index.
    */
   applySnapshot(snapshot: Snapshot): void {
     const { index, term } = snapshotPosition(snapshot);
@@ -143,7 +146,7 @@ export class MemoryStorage implements Storage {
     this.#hardState = newHardState(maxOf(ownTerm, term), ownTerm < term ? 0n : vote, maxOf(commit, index));
   }
 
-  /** Forgets entries up to and including `index`, but not the term there. */
+  /** Discards entries up to and including `index`, but keeps the term at `index`. */
   compact(index: LogIndex): void {
     if (index <= this.#boundary.index) return;
     const term = this.term(index);
@@ -151,17 +154,17 @@ export class MemoryStorage implements Storage {
     this.#boundary = { index, term };
   }
 
-  /** The next `snapshot()` answers that there is none yet. */
+  /** Makes the next `snapshot()` call throw `snapshotTemporarilyUnavailable`. */
   triggerSnapshotUnavailable(): void {
     this.#snapshotUnavailableOnce = true;
   }
 
-  /** While true, reads that may wait are told to. */
+  /** While set, reads with `canAsync` throw `logTemporarilyUnavailable`. */
   triggerLogUnavailable(unavailable: boolean): void {
     this.#logUnavailable = unavailable;
   }
 
-  /** The context of the last read that was told to wait, once. */
+  /** Returns and clears the context of the last read that threw `logTemporarilyUnavailable`. */
   takeGetEntriesContext(): GetEntriesContext | undefined {
     const context = this.#pendingFetch;
     this.#pendingFetch = undefined;

@@ -1,5 +1,5 @@
-// The log as raft sees it: what the storage serves, with the unstable tail on top, and three positions in it:
-// applied ≤ committed ≤ last, and persisted, up to which this node's own disk holds the log.
+// The log as raft sees it: the storage's entries followed by the unstable tail. It tracks three positions: applied ≤ committed ≤
+// last, and persisted, the last index on this node's own disk.
 
 import { type Entry, EntryType, type Snapshot } from "../../gen/eraftpb_pb.js";
 import { InvariantViolation, invariant, StorageError } from "../errors.js";
@@ -18,13 +18,16 @@ export interface EntryId {
 
 export class RaftLog {
   readonly unstable: Unstable;
-  /** Known to be on a quorum. Never goes back. */
+  /** The highest index known to be stored on a quorum. Never decreases. */
   committed: LogIndex;
-  /** This node's disk holds the log up to here. Goes back when a suffix is replaced. */
+  /** The last index on this node's disk. Decreases when a suffix of the log is replaced. */
   persisted: LogIndex;
-  /** The state machine holds everything up to here. ≤ committed, except just after a restart; goes back only from there. */
+  /**
+   * The last index that the state machine has applied. It can exceed `committed` only just after a restart, and can decrease only
+   * then.
+   */
   applied: LogIndex;
-  /** How far applying may run ahead of `persisted`, in entries. Only ever above 0 on a leader. */
+  /** How many entries may be applied beyond `persisted`. Always 0 except on a leader. */
   maxApplyUnpersistedLogLimit = 0;
 
   constructor(
@@ -47,7 +50,7 @@ export class RaftLog {
     return this.unstable.maybeLastIndex() ?? this.storage.lastIndex();
   }
 
-  /** The log has become a snapshot's, and the state machine has not yet. */
+  /** Whether the log has been reset to a snapshot that the state machine has not applied yet. */
   get isRestoring(): boolean {
     return this.applied + 1n < this.firstIndex();
   }
@@ -57,7 +60,7 @@ export class RaftLog {
   }
 
   /**
-   * The term at `index`. Unlike raft-rs's, which answers 0 when it does not know, it throws.
+   * Returns the term at `index`. Where raft-rs returns 0 for an unknown term, this method throws.
    * @throws StorageError `compacted` or `unavailable`.
    */
   term(index: LogIndex): Term {
@@ -68,7 +71,7 @@ export class RaftLog {
     return this.storage.term(index);
   }
 
-  /** Like {@link term}, with undefined for an index outside of the log. */
+  /** Like {@link term}, but returns undefined for an index outside the log. */
   maybeTerm(index: LogIndex): Term | undefined {
     const known = this.unstable.maybeTerm(index);
     if (known !== undefined) return known;
@@ -76,20 +79,20 @@ export class RaftLog {
     return this.storage.term(index);
   }
 
-  /** The log contains exactly this entry, and so, by log matching, the sender's whole log up to it. */
+  /** Whether the log contains this entry and therefore, by log matching, the sender's whole log up to it. */
   matchTerm(index: LogIndex, term: Term): boolean {
     return this.maybeTerm(index) === term;
   }
 
-  /** Whether a log that ends like this is at least as complete as ours (paper §5.4.1). */
+  /** Whether a log with this last index and term is at least as up to date as ours (paper §5.4.1). */
   isUpToDate(lastIndex: LogIndex, lastTerm: Term): boolean {
     const ownTerm = this.lastTerm();
     return lastTerm > ownTerm || (lastTerm === ownTerm && lastIndex >= this.lastIndex());
   }
 
   /**
-   * Appends what a leader sent, if the entry before it matches. Only from the first conflict on is anything
-   * replaced: a late duplicate of an old append must not truncate what followed it.
+   * Appends a leader's entries if the entry before them matches. Entries are replaced only from the first conflict onwards,
+   * because a late duplicate of an old append must not truncate later entries.
    * @returns the last index that is now known to match the leader's log, or undefined on a mismatch.
    */
   maybeAppend(previous: EntryId, leaderCommit: LogIndex, entries: readonly Entry[]): LogIndex | undefined {
@@ -105,7 +108,7 @@ export class RaftLog {
     return lastNew;
   }
 
-  /** Appends entries that follow on the log or replace its uncommitted end. @returns the new last index. */
+  /** Appends entries that extend the log or replace its uncommitted suffix. @returns the new last index. */
   append(entries: readonly Entry[]): LogIndex {
     const first = entries[0];
     if (first === undefined) return this.lastIndex();
@@ -117,25 +120,24 @@ export class RaftLog {
     return this.lastIndex();
   }
 
-  /** The index of the first entry that is not in the log as it is given; undefined if all of them are. */
+  /** Returns the index of the first given entry that the log lacks or conflicts with, or undefined if all of them match. */
   findConflict(entries: readonly Entry[]): LogIndex | undefined {
     for (const entry of entries) if (!this.matchTerm(entry.index, entry.term)) return entry.index;
     return undefined;
   }
 
   /**
-   * The largest index up to `index` whose term is at most `term`: below it the two logs may agree, so a leader
-   * and a follower that both jump there need one probe per term, not per entry (raft-rs:
-   * `find_conflict_by_term`). Terms never fall along a log: steps back that double find a place that is low enough,
-   * and a binary search the last one such. The cost grows with how far back that is, not with the log.
-   * The term is undefined when the answer lies before what is kept.
+   * Finds the largest index up to `index` whose term is at most `term`. The two logs may agree up to there, so a leader and a
+   * follower that both jump to it need one probe per term instead of one per entry (raft-rs: `find_conflict_by_term`). Terms
+   * never decrease along a log, so this uses an exponential search backwards, then a binary search. The cost depends on the
+   * distance, not on the size of the log. The returned term is undefined if the index is outside the retained log.
    */
   findConflictByTerm(index: LogIndex, term: Term): { index: LogIndex; term: Term | undefined } {
     const lastIndex = this.lastIndex();
     if (index > lastIndex) return { index, term: undefined };
     const lowest = this.firstIndex() - 1n;
     if (index < lowest) return { index, term: undefined };
-    // Not at 0, whose term is 0.
+    // Never true at index 0, whose term is 0.
     if (this.term(lowest) > term) return { index: lowest - 1n, term: undefined };
     let low = index;
     let high = index;
@@ -164,7 +166,7 @@ export class RaftLog {
     this.committed = index;
   }
 
-  /** Commits `index` if the entry there is of `term`: only entries of the own term are counted (paper §5.4.2). */
+  /** Commits `index` if its entry has this `term`. A leader counts replicas only for entries of its own term (paper §5.4.2). */
   maybeCommit(index: LogIndex, term: Term): boolean {
     if (index <= this.committed || !this.matchTerm(index, term)) return false;
     this.commitTo(index);
@@ -172,22 +174,22 @@ export class RaftLog {
   }
 
   /**
-   * The disk now holds the log up to `index`. Ignored unless the entry is still the one that was written: since
-   * then the suffix may have been replaced, even by the same length of entries (raft-rs: `maybe_persist`).
+   * Records that the disk holds the log up to `index`. Ignored unless the entry is still the one that was written: the suffix may
+   * have been replaced since, even by the same number of entries (raft-rs: `maybe_persist`).
    */
   maybePersist(index: LogIndex, term: Term): boolean {
     const { snapshot, offset } = this.unstable;
     const firstUnwritten = snapshot === undefined ? offset : snapshotPosition(snapshot).index;
     if (index <= this.persisted || index >= firstUnwritten) return false;
-    // A snapshot that was handed over meanwhile may have taken the entries away again.
+    // A snapshot handed to the storage in the meantime may have removed the entries.
     if (index > this.storage.lastIndex()) return false;
-    // Compaction may have passed the entry by now; then it was applied, hence durable and never replaced.
+    // If the entry has been compacted since, it was applied, so it is durable and was never replaced.
     if (index + 1n >= this.storage.firstIndex() && this.storage.term(index) !== term) return false;
     this.persisted = index;
     return true;
   }
 
-  /** The disk now holds the snapshot that ends at `index`. */
+  /** Records that the disk holds the snapshot that ends at `index`. */
   maybePersistSnapshot(index: LogIndex): boolean {
     if (index <= this.persisted) return false;
     invariant(
@@ -199,9 +201,9 @@ export class RaftLog {
     return true;
   }
 
-  /** The state machine now holds everything up to `index`. */
+  /** Records that the state machine has applied everything up to `index`. */
   appliedTo(index: LogIndex): void {
-    // Nothing new, which after a restart may be beyond what is known to be committed.
+    // Skip the range check: after a restart, `applied` may be ahead of the known commit index.
     if (index === this.applied) return;
     invariant(
       index >= this.applied && index <= this.committed,
@@ -210,7 +212,7 @@ export class RaftLog {
     this.applied = index;
   }
 
-  /** Up to here entries may be handed out to be applied. */
+  /** Returns the highest index that may be handed out to be applied. */
   appliedIndexUpperBound(): LogIndex {
     const limit = this.maxApplyUnpersistedLogLimit;
     if (limit === NO_LIMIT) return this.committed;
@@ -234,8 +236,8 @@ export class RaftLog {
   }
 
   /**
-   * The entries of `[low, high)` from storage and tail, as many as fit but at least one. When the storage returns
-   * fewer than asked, the tail is not glued behind the gap.
+   * Returns the entries of `[low, high)` from the storage and the tail, as many as fit but at least one. If the storage returns
+   * fewer than requested, the tail is left out, so that the result has no gap.
    */
   slice(low: LogIndex, high: LogIndex, maxBytes: number, context: GetEntriesContext): readonly Entry[] {
     if (low >= high) return [];
@@ -262,23 +264,23 @@ export class RaftLog {
     return false;
   }
 
-  /** A snapshot for `to` that covers `requestIndex`. @throws StorageError `snapshotTemporarilyUnavailable`. */
+  /** Returns a snapshot for `to` that covers `requestIndex`. @throws StorageError `snapshotTemporarilyUnavailable`. */
   snapshot(requestIndex: LogIndex, to: NodeId): Snapshot {
     return this.storage.snapshot(requestIndex, to);
   }
 
-  /** The log becomes this snapshot. What was persisted beyond the old commit index is no longer trusted. */
+  /** Resets the log to this snapshot. Entries persisted beyond the old commit index are no longer trusted. */
   restore(snapshot: Snapshot): void {
     const { index } = snapshotPosition(snapshot);
     invariant(index >= this.committed, () => `restoring ${index} would undo committed ${this.committed}`);
-    // A state machine that was ahead just after a restart becomes the snapshot's all the same.
+    // The snapshot also replaces a state machine that was ahead of the commit index after a restart.
     this.applied = minOf(this.applied, this.committed);
     this.persisted = minOf(this.persisted, this.committed);
     this.committed = index;
     this.unstable.restore(snapshot);
   }
 
-  /** What a vote message tells about the commit index: (index, term), or (0, 0) if the term is not known. */
+  /** Returns the commit index and its term for a vote message, or (0, 0) if the term is unknown. */
   commitInfo(): EntryId {
     const term = this.maybeTerm(this.committed);
     return term === undefined ? { index: 0n, term: 0n } : { index: this.committed, term };

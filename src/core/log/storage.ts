@@ -1,10 +1,10 @@
-// What the core reads from the disk: the contract between raft and any storage. The core never writes; the
-// embedder persists what `Ready` hands out, and from then on the storage must serve it.
+// The contract between raft and its storage. The core only reads. The embedder persists the contents of each `Ready`, and the
+// storage must serve them from then on.
 
 import type { ConfState, Entry, HardState, Snapshot } from "../../gen/eraftpb_pb.js";
 import type { LogIndex, NodeId, Term } from "../types.js";
 
-/** What a storage knew when it was opened. */
+/** The state that a storage held when it was opened. */
 export interface InitialState {
   readonly hardState: HardState;
   /** The membership as of the applied entries, not as of the last entry of the log. */
@@ -12,8 +12,9 @@ export interface InitialState {
 }
 
 /**
- * Why entries are being read. A storage only asks `canAsync`: may it answer `logTemporarilyUnavailable`, fetch
- * in the background, and have `RawNode.onEntriesFetched(context)` called when the same read can be served?
+ * Describes why entries are being read. A storage only needs `canAsync`. If it is true, the storage may throw
+ * `logTemporarilyUnavailable`, fetch the entries in the background, and have `RawNode.onEntriesFetched(context)` called once the
+ * same read can be served.
  */
 export type GetEntriesContext =
   | {
@@ -26,38 +27,39 @@ export type GetEntriesContext =
   | { readonly canAsync: false; readonly purpose: "ready" | "confChangeScan" | "commitByVote" | "other" };
 
 /**
- * All methods are synchronous and see everything that was handed to the embedder by a `Ready` that has since been
- * advanced, on disk or not. They throw `StorageError`; what else they throw stops the node.
+ * The core's read access to the persisted log and state. All methods are synchronous and must see the contents of every `Ready`
+ * that has been advanced, whether or not they are on disk yet. They throw `StorageError`; any other error stops the node.
  */
 export interface Storage {
-  /** Called once, by the constructor of `RawNode`, which may change what it gets. */
+  /** Returns the stored state. Called once, by the `RawNode` constructor, which may modify the result. */
   initialState(): InitialState;
 
   /**
-   * The entries of `[low, high)`, in order and without a gap, as many as fit into `maxBytes` of encoded entries
-   * but at least one. May return fewer than asked for, never an empty answer for a non-empty range: replication would stop.
-   * The entries belong to the storage: the core does not change them.
-   * @throws StorageError `compacted` if low < firstIndex; `unavailable` if high > lastIndex + 1;
-   *   `logTemporarilyUnavailable` if the context allows it.
+   * Returns the entries of `[low, high)`, in order and without gaps: as many as fit into `maxBytes` when encoded, but at least
+   * one. It may return fewer than requested, but an empty result for a non-empty range would stall replication. The storage owns
+   * the entries, and the core does not modify them.
+   * @throws StorageError `compacted` if low < firstIndex; `unavailable` if high > lastIndex + 1; `logTemporarilyUnavailable` if
+   *   the context allows it.
    */
   entries(low: LogIndex, high: LogIndex, maxBytes: number, context: GetEntriesContext): readonly Entry[];
 
   /**
-   * The term of the entry at `index`, for every index of `[firstIndex - 1, lastIndex]`: the term of the entry just
-   * before the first one has to be kept.
-   * @throws StorageError `compacted` or `unavailable` outside of that range.
+   * Returns the term of the entry at `index`, for any index in `[firstIndex - 1, lastIndex]`. The storage must therefore keep the
+   * term of the entry just before the first one.
+   * @throws StorageError `compacted` or `unavailable` outside that range.
    */
   term(index: LogIndex): Term;
 
-  /** The first index that `entries` can serve; 1 for a blank storage. */
+  /** The first index that `entries` can serve, or 1 for an empty storage. */
   firstIndex(): LogIndex;
 
   /** The last index that `entries` can serve; firstIndex - 1 when there is none. */
   lastIndex(): LogIndex;
 
   /**
-   * A snapshot for peer `to` that covers at least `requestIndex`. Its membership names `to`: a node refuses one from before it was added.
-   * @throws StorageError `snapshotTemporarilyUnavailable` when there is none yet; the core asks again later.
+   * Returns a snapshot for peer `to` that covers at least `requestIndex`. Its membership must include `to`, because a node
+   * rejects a snapshot taken before it was added.
+   * @throws StorageError `snapshotTemporarilyUnavailable` if there is none yet. The core retries later.
    */
   snapshot(requestIndex: LogIndex, to: NodeId): Snapshot;
 }

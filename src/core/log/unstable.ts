@@ -1,5 +1,5 @@
-// The tail of the log that has not been handed to the storage yet, and a snapshot that replaces the whole log.
-// The array is this file's own and grows in place; whatever leaves is a copy of it, and entries are frozen.
+// The tail of the log that has not been handed to the storage yet, and any pending snapshot that replaces the whole log. The
+// array is owned by this class and grows in place. Callers get copies of it, and entries are frozen.
 
 import type { Entry, Snapshot } from "../../gen/eraftpb_pb.js";
 import { InvariantViolation, invariant } from "../errors.js";
@@ -7,7 +7,7 @@ import { snapshotPosition } from "../messages.js";
 import type { LogIndex, Term } from "../types.js";
 
 export class Unstable {
-  /** A snapshot that waits to be installed before `entries`. */
+  /** A snapshot waiting to be installed before `entries`. */
   snapshot: Snapshot | undefined;
   /** `entries[i]` has index `offset + i`. */
   entries: Entry[] = [];
@@ -18,12 +18,12 @@ export class Unstable {
     this.offset = offset;
   }
 
-  /** Where the log begins because of the pending snapshot; undefined when the storage knows. */
+  /** Returns the first index after the pending snapshot, or undefined if there is none and the storage must be asked. */
   maybeFirstIndex(): LogIndex | undefined {
     return this.snapshot === undefined ? undefined : snapshotPosition(this.snapshot).index + 1n;
   }
 
-  /** The last index, if anything in here decides it. */
+  /** Returns the last index, or undefined if there are no unstable entries and no pending snapshot. */
   maybeLastIndex(): LogIndex | undefined {
     if (this.entries.length > 0) return this.offset + BigInt(this.entries.length) - 1n;
     return this.snapshot === undefined ? undefined : snapshotPosition(this.snapshot).index;
@@ -40,8 +40,8 @@ export class Unstable {
   }
 
   /**
-   * The storage now serves everything up to (index, term). Ignored when something else has taken that place
-   * meanwhile: an acknowledgement of entries since overwritten must not drop their successors (etcd: ABA).
+   * Records that the storage serves everything up to (index, term). Ignored if that entry has been replaced since: an
+   * acknowledgement of overwritten entries must not drop their replacements (etcd: ABA).
    */
   stableTo(index: LogIndex, term: Term): void {
     if (index < this.offset || this.maybeTerm(index) !== term) return;
@@ -49,20 +49,20 @@ export class Unstable {
     this.offset = index + 1n;
   }
 
-  /** The storage now serves the snapshot that ends at `index`. */
+  /** Records that the storage serves the snapshot that ends at `index`. */
   stableSnapshot(index: LogIndex): void {
     if (this.snapshot !== undefined && snapshotPosition(this.snapshot).index === index)
       this.snapshot = undefined;
   }
 
-  /** The log is to become this snapshot. */
+  /** Discards the tail and makes `snapshot` the pending snapshot. */
   restore(snapshot: Snapshot): void {
     this.entries = [];
     this.offset = snapshotPosition(snapshot).index + 1n;
     this.snapshot = snapshot;
   }
 
-  /** Appends entries; from the first one's index on, what stood there is replaced. */
+  /** Appends entries, replacing any existing entries from the first one's index onwards. */
   truncateAndAppend(entries: readonly Entry[]): void {
     const first = entries[0];
     if (first === undefined) return;
@@ -71,7 +71,7 @@ export class Unstable {
     if (after === end) {
       this.#push(entries);
     } else if (after <= this.offset) {
-      // Reaches back into what the storage holds: the storage will truncate when it is handed these.
+      // The entries may overlap stored ones. The storage truncates those when it receives these.
       this.offset = after;
       this.entries = [...entries];
     } else {
@@ -81,7 +81,7 @@ export class Unstable {
     }
   }
 
-  /** A copy of the entries of `[low, high)`, all of which must be in here. */
+  /** Returns a copy of the entries of `[low, high)`, all of which must be unstable. */
   slice(low: LogIndex, high: LogIndex): Entry[] {
     const end = this.offset + BigInt(this.entries.length);
     if (low > high || low < this.offset || high > end) {

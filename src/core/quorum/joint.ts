@@ -5,7 +5,7 @@ import { type AckLookup, type CommittedIndex, MajorityConfig } from "./majority.
 import { NodeIdSet } from "./node-id-set.js";
 import type { VoteResult } from "./vote-result.js";
 
-/** Immutable. An empty `outgoing` means that no change of voters is under way. raft-rs: `quorum::joint`. */
+/** An immutable pair of voter sets. `outgoing` is empty unless a change of voters is in progress. raft-rs: `quorum::joint`. */
 export class JointConfig {
   readonly #union: NodeIdSet;
 
@@ -16,13 +16,13 @@ export class JointConfig {
     this.#union = outgoing.size === 0 ? incoming : new NodeIdSet([...incoming, ...outgoing]);
   }
 
-  /** The smaller of what the two halves have acknowledged. See {@link MajorityConfig.majorityIndex}. */
+  /** Returns the smaller of the two halves' majority indexes. See {@link MajorityConfig.majorityIndex}. */
   majorityIndex(matched: (id: NodeId) => LogIndex): LogIndex {
     const incoming = this.incoming.majorityIndex(matched);
     return this.outgoing.size === 0 ? incoming : minOf(incoming, this.outgoing.majorityIndex(matched));
   }
 
-  /** The smaller index of the two halves; `usedGroupCommit` only if both halves used it. */
+  /** Returns the smaller of the two halves' indexes. `usedGroupCommit` is true only if both halves used group commit. */
   committedIndex(useGroupCommit: boolean, ack: AckLookup): CommittedIndex {
     const incoming = this.incoming.committedIndex(useGroupCommit, ack);
     const outgoing = this.outgoing.committedIndex(useGroupCommit, ack);
@@ -32,7 +32,7 @@ export class JointConfig {
     };
   }
 
-  /** Won when both halves are won, lost as soon as one is lost. */
+  /** A vote is won when it is won in both halves, and lost as soon as it is lost in one. */
   voteResult(vote: (id: NodeId) => boolean | undefined): VoteResult {
     const incoming = this.incoming.voteResult(vote);
     const outgoing = this.outgoing.voteResult(vote);
@@ -40,7 +40,7 @@ export class JointConfig {
     return incoming === "won" && outgoing === "won" ? "won" : "pending";
   }
 
-  /** A voter in either half. */
+  /** Whether `id` is a voter in either half. */
   contains(id: NodeId): boolean {
     return this.#union.has(id);
   }
@@ -54,7 +54,7 @@ export class JointConfig {
     return this.outgoing.size > 0;
   }
 
-  /** One voter decides alone, and no change of voters is under way. */
+  /** Whether there is exactly one voter and no change of voters is in progress. */
   isSingleton(): boolean {
     return this.incoming.size === 1 && this.outgoing.size === 0;
   }

@@ -1,33 +1,33 @@
-// The voters of one half of a configuration, and what a majority of them has acknowledged or voted for.
+// The voters of one half of a configuration, with the majority calculations for acknowledgements and votes.
 
 import { type LogIndex, minOf, NO_INDEX, type NodeId } from "../types.js";
 import { NodeIdSet } from "./node-id-set.js";
 import type { VoteResult } from "./vote-result.js";
 
-/** The largest uint64: what a majority of no voters has acknowledged, so that the other half alone decides. */
+/** The largest uint64. It is the majority index of an empty voter set, so that the other half alone decides. */
 export const INFINITE_INDEX: LogIndex = 2n ** 64n - 1n;
 
-/** How far one voter's log is known to match, and its commit group; group 0 means not assigned. */
+/** A voter's match index and commit group. Group 0 means unassigned. */
 export interface AckedIndex {
   readonly index: LogIndex;
   readonly groupId: bigint;
 }
 
-/** What is known of a voter; undefined counts as index 0 in group 0. */
+/** Looks up a voter's acknowledged index. Undefined counts as index 0 in group 0. */
 export type AckLookup = (id: NodeId) => AckedIndex | undefined;
 
 export interface CommittedIndex {
   readonly index: LogIndex;
-  /** The index is in at least two commit groups; false when a plain rule decided. */
+  /** True if the index is stored in at least two commit groups, false if a fallback rule decided. */
   readonly usedGroupCommit: boolean;
 }
 
-/** Voters above which sorting in place by insertion would lose to the engine's sort. */
+/** The number of voters above which in-place insertion sort is slower than the engine's sort. */
 const INSERTION_SORT_LIMIT = 16;
 
-/** Immutable. raft-rs: `quorum::majority::Configuration`. */
+/** An immutable set of voters. raft-rs: `quorum::majority::Configuration`. */
 export class MajorityConfig extends NodeIdSet {
-  /** Reused by every call, so that counting an acknowledgement allocates nothing. Means nothing between calls. */
+  /** Reused by every call, so that counting an acknowledgement allocates nothing. It holds no state between calls. */
   readonly #scratch: LogIndex[];
 
   constructor(ids: Iterable<NodeId> = []) {
@@ -48,9 +48,9 @@ export class MajorityConfig extends NodeIdSet {
   }
 
   /**
-   * The index that may be committed. With group commit it must also be in two different commit groups. While all voters are in
-   * one group, the majority decides alone; while that cannot be told, because a voter is in no group, all voters must have it.
-   * raft-rs: `Configuration::committed_index`.
+   * Returns the index that may be committed. With group commit, it must also be stored in two different commit groups. If all
+   * voters are in one group, the majority alone decides. If that is unknown because a voter has no group, all voters must have
+   * the index. raft-rs: `Configuration::committed_index`.
    */
   committedIndex(useGroupCommit: boolean, ack: AckLookup): CommittedIndex {
     if (this.size === 0) return { index: INFINITE_INDEX, usedGroupCommit: true };
@@ -75,7 +75,7 @@ export class MajorityConfig extends NodeIdSet {
     return { index: allAssigned ? byMajority : lowest, usedGroupCommit: false };
   }
 
-  /** What the votes have come to; undefined is a vote not yet given. Without voters every vote is won. */
+  /** Tallies the votes. Undefined means that a voter has not voted yet. An empty voter set always wins. */
   voteResult(vote: (id: NodeId) => boolean | undefined): VoteResult {
     if (this.size === 0) return "won";
     let granted = 0;

@@ -1,4 +1,4 @@
-// A set of node ids that never changes and is always walked in id order, so that it can be handed out and cached.
+// An immutable set of node ids that always iterates in id order, so that it can be shared and cached.
 
 import { type NodeId, sortedIds } from "../types.js";
 
@@ -14,7 +14,7 @@ export class NodeIdSet implements Iterable<NodeId> {
     return this.#ids.length;
   }
 
-  /** In id order. The array is frozen. */
+  /** Returns the ids in ascending order. The array is frozen. */
   ids(): readonly NodeId[] {
     return this.#ids;
   }

@@ -1,4 +1,4 @@
-// What a vote has come to. One word for elections, for the quorum that confirms reads, and for check-quorum.
+// The result of a vote. Elections, read confirmation and check-quorum all use it.
 
-/** `pending`: the answers still missing can decide it either way. */
+/** `pending` means that the missing votes could still decide it either way. */
 export type VoteResult = "pending" | "lost" | "won";

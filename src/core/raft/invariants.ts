@@ -1,11 +1,14 @@
-// What holds of one node's state between any two inputs. Checked after every step of every test of the core; too
-// slow for production, where the cheap asserts at the places of change stand guard.
+// The invariants of a node's state between any two inputs. The core's tests check them after every step. They are too slow for
+// production, which relies on cheap assertions where the state changes.
 
 import { invariant } from "../errors.js";
 import { minOf } from "../types.js";
 import type { RaftState } from "./state.js";
 
-/** @throws InvariantViolation naming the node and what is broken. */
+/**
+ * Checks the invariants of the log, the role and the peers' progress.
+ * @throws InvariantViolation naming the node and the broken invariant.
+ */
 export function checkInvariants(raft: RaftState): void {
   const holds = (condition: boolean, what: string): void => {
     invariant(condition, () => `node ${raft.id} in term ${raft.term}: ${what}`);

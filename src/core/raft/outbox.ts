@@ -1,19 +1,18 @@
-// Everything that leaves a node. Only this file stamps sender and term, and decides when a message may leave:
+// Holds all outgoing messages. Only this file sets the sender and term, and decides when a message may be sent:
 //
-// - after persisting: what promises that something is on this node's disk. A vote (also the one that a candidate
-//   gives itself before it asks others) and an acknowledgement of entries. Sent early, a crash would turn it into a
-//   lie: the node could vote twice in a term, or an entry counted by the leader could be gone.
-// - at once: all the rest. A leader's appends may overtake its own disk, because it counts itself only when its disk
-//   has answered (thesis §10.2.1). A heartbeat answer promises nothing durable, so a slow disk does not make a
-//   follower look dead, nor slow down reads. A leader's term and vote are durable before it leads, since its vote
-//   for itself counts only then.
+// - After persisting: messages that promise that something is on this node's disk. These are votes, vote requests (the candidate
+//   has voted for itself) and append responses. If one were sent early, a crash could make the node vote twice in a term or lose
+//   an entry that the leader has counted.
+// - Immediately: all others. A leader may send entries before it has persisted them, because it counts itself only once they are
+//   durable (thesis §10.2.1). A heartbeat response promises nothing durable, so a slow disk neither makes a follower look dead
+//   nor delays reads. A leader's term and vote are durable before it leads, because its own vote counts only then.
 
 import { type Message, MessageType } from "../../gen/eraftpb_pb.js";
 import { InvariantViolation, invariant } from "../errors.js";
 import { NO_NODE, type NodeId, type Term } from "../types.js";
 import type { RaftState } from "./state.js";
 
-/** A MsgAppend that waits to be taken and may still be added to. */
+/** A MsgAppend that is still in the outbox, so more entries can be added to it. */
 export interface OpenAppend {
   readonly message: Message;
   /** The encoded size of its entries. */
@@ -24,15 +23,15 @@ export class Outbox {
   #immediate: Message[] = [];
   readonly #openAppends = new Map<NodeId, OpenAppend>();
   #persisted: Message[] = [];
-  /** The term of a vote for itself that counts when the hard state holding it is durable. */
+  /** The term of this node's vote for itself, which counts once the hard state that holds it is durable. */
   #selfVote: Term | undefined;
 
-  /** No message waits. A vote for itself comes with a hard state that says so. */
+  /** Whether no message is waiting. A pending self-vote is not checked, because it always comes with a hard state change. */
   get isEmpty(): boolean {
     return this.#immediate.length === 0 && this.#persisted.length === 0;
   }
 
-  /** The last append to this peer that has not been taken yet: what `batchAppend` adds to. */
+  /** Returns the last append to this peer that is still in the outbox. `batchAppend` adds entries to it. */
   openAppend(to: NodeId): OpenAppend | undefined {
     return this.#openAppends.get(to);
   }
@@ -48,7 +47,7 @@ export class Outbox {
   takeImmediate(): Message[] {
     const taken = this.#immediate;
     this.#immediate = [];
-    // From here on the message is the embedder's.
+    // The embedder owns these messages from now on.
     if (this.#openAppends.size > 0) this.#openAppends.clear();
     return taken;
   }
@@ -70,7 +69,7 @@ export class Outbox {
   }
 }
 
-/** Whether a message may be sent only once this node's disk holds what it speaks of. */
+/** Whether a message may be sent only after the state that it reports is durable. */
 function mustBePersistedFirst(msgType: MessageType): boolean {
   return (
     msgType === MessageType.MsgRequestVote ||
@@ -79,9 +78,9 @@ function mustBePersistedFirst(msgType: MessageType): boolean {
   );
 }
 
-/** Stamps a message and puts it among those of its kind. raft-rs: `RaftCore::send`. */
+/** Sets a message's sender and term, and queues it. raft-rs: `RaftCore::send`. */
 export function send(raft: RaftState, message: Message): void {
-  // A forwarded request keeps the node that asked first: the answer goes there.
+  // A forwarded request keeps its original sender, so that the response goes there.
   if (message.from === NO_NODE) message.from = raft.id;
   if (message.to === raft.id || message.to === NO_NODE) {
     throw new InvariantViolation(
@@ -93,12 +92,12 @@ export function send(raft: RaftState, message: Message): void {
     case MessageType.MsgRequestVoteResponse:
     case MessageType.MsgRequestPreVote:
     case MessageType.MsgRequestPreVoteResponse:
-      // Their term is a decision: a pre-vote asks for a term that this node has not entered.
+      // The caller sets the term, because a pre-vote is for a term that this node has not entered.
       invariant(message.term !== 0n, () => `${MessageType[message.msgType]} needs a term`);
       break;
     case MessageType.MsgPropose:
     case MessageType.MsgReadIndex:
-      // Requests belong to no term: the node that leads when they arrive answers them.
+      // These requests have no term: whichever node leads when they arrive handles them.
       message.term = 0n;
       break;
     default:

@@ -1,4 +1,4 @@
-// Brings a node to life from what its storage holds, and tells it what has become durable and applied.
+// Creates a node's state from its storage, and updates it as entries become durable and are applied.
 
 import { restore as restoreConf } from "../confchange/restore.js";
 import type { Config } from "../config.js";
@@ -21,8 +21,8 @@ import { becomeFollower } from "./roles.js";
 import type { RaftState } from "./state.js";
 
 /**
- * A follower without a leader, in the term that its storage remembers.
- * @throws InvariantViolation when the storage contradicts itself.
+ * Creates a follower without a leader, in the term recorded in its storage.
+ * @throws InvariantViolation when the storage is inconsistent.
  */
 export function createRaft(config: Config, storage: Storage, initial: InitialState): RaftState {
   const { hardState, confState } = initial;
@@ -33,7 +33,7 @@ export function createRaft(config: Config, storage: Storage, initial: InitialSta
         "has lost entries, or mixes two nodes' files",
     );
   }
-  // What is compacted or in the state machine was committed, even if the hard state heard of that too late.
+  // Compacted and applied entries were committed, even if the stored commit index lags behind them.
   const knownCommitted = maxOf(log.committed, minOf(config.applied, log.lastIndex()));
   log.committed = maxOf(hardState.commit, knownCommitted);
   const raft: RaftState = {
@@ -62,7 +62,7 @@ export function createRaft(config: Config, storage: Storage, initial: InitialSta
   return raft;
 }
 
-/** The disk holds the log up to this entry, unless it has been replaced since. raft-rs: `on_persist_entries`. */
+/** Records that the log is durable up to this entry, unless it has been replaced since. raft-rs: `on_persist_entries`. */
 export function entriesPersisted(raft: RaftState, last: EntryId): void {
   if (!raft.log.maybePersist(last.index, last.term) || raft.role.kind !== "leader") return;
   const own = raft.tracker.get(raft.id);
@@ -70,20 +70,20 @@ export function entriesPersisted(raft: RaftState, last: EntryId): void {
   if (maybeCommit(raft, raft.role) && shouldBroadcastCommit(raft, raft.role)) broadcastAppend(raft);
 }
 
-/** The disk holds the snapshot. raft-rs: `on_persist_snap`. */
+/** Records that the snapshot is durable. raft-rs: `on_persist_snap`. */
 export function snapshotPersisted(raft: RaftState, index: LogIndex): void {
   raft.log.maybePersistSnapshot(index);
 }
 
-/** The state machine holds everything up to `index`. raft-rs: `commit_apply`. */
+/** Records that the state machine has applied everything up to `index`. raft-rs: `commit_apply`. */
 export function applied(raft: RaftState, index: LogIndex): void {
   raft.log.appliedTo(index);
   if (raft.role.kind === "leader") maybeLeaveJoint(raft, raft.role);
 }
 
 /**
- * Entries that a storage was fetching can be read now. Ignored when this leadership is over or the peer is gone.
- * raft-rs: `on_entries_fetched`.
+ * Resumes replication after the storage has fetched entries. Does nothing if this node no longer leads in that term or the peer
+ * was removed. raft-rs: `on_entries_fetched`.
  */
 export function entriesFetched(raft: RaftState, context: GetEntriesContext): void {
   if (!context.canAsync) throw new InvariantViolation(`a read for ${context.purpose} was never asynchronous`);

@@ -1,5 +1,5 @@
-// The four roles and the ways between them. A transition builds the new role's data; what belonged to the old one
-// (votes, reads, transfer, pending change) is gone with it. Callers continue with what a transition returns.
+// The transitions between the four roles. Each one creates the new role's data and discards the old role's votes, reads, transfer
+// and pending change. Callers must continue with the role that a transition returns.
 
 import { maxElectionTick, minElectionTick } from "../config.js";
 import { InvariantViolation } from "../errors.js";
@@ -16,14 +16,14 @@ import {
   type RaftState,
 } from "./state.js";
 
-/** Follows `leader` (or none yet) in `term`. At the same term the vote stays given. */
+/** Follows `leader`, which may be NO_NODE, in `term`. The vote is kept if the term does not change. */
 export function becomeFollower(raft: RaftState, term: Term, leader: NodeId): FollowerRole {
   if (raft.term !== term && raft.pendingRequestSnapshot !== 0n) {
     raft.pendingRequestSnapshot = 0n;
     raft.wantsSnapshot = true;
   }
   reset(raft, term);
-  // Applying ahead of the disk is a leader's privilege: a follower's entries may still be replaced.
+  // Only a leader may apply unpersisted entries, because a follower's entries may still be replaced.
   raft.log.maxApplyUnpersistedLogLimit = 0;
   const role: FollowerRole = { kind: "follower", leader };
   raft.role = role;
@@ -31,12 +31,12 @@ export function becomeFollower(raft: RaftState, term: Term, leader: NodeId): Fol
   return role;
 }
 
-/** Asks for pre-votes before it disturbs the group: term, vote and election clock stay as they are (thesis §9.6). */
+/** Becomes a pre-candidate. The term, vote and election timer are unchanged, so the group is not disrupted (thesis §9.6). */
 export function becomePreCandidate(raft: RaftState): CandidateRole {
   if (raft.role.kind === "leader") throw new InvariantViolation("a leader cannot become a pre-candidate");
   raft.tracker.resetVotes();
   const role: CandidateRole = { kind: "preCandidate" };
-  // Forgetting the leader is what lets this node grant others a vote under check-quorum.
+  // Forgetting the leader allows this node to vote for others under check-quorum.
   raft.role = role;
   emitTrace(raft, { type: "becamePreCandidate", term: raft.term });
   return role;
@@ -46,7 +46,7 @@ export function becomePreCandidate(raft: RaftState): CandidateRole {
 export function becomeCandidate(raft: RaftState): CandidateRole {
   if (raft.role.kind === "leader") throw new InvariantViolation("a leader cannot become a candidate");
   reset(raft, raft.term + 1n);
-  // A node that can lead has a log that needs no mending.
+  // A node that can lead does not need a snapshot to fix its log.
   raft.pendingRequestSnapshot = 0n;
   raft.wantsSnapshot = false;
   raft.vote = raft.id;
@@ -57,7 +57,7 @@ export function becomeCandidate(raft: RaftState): CandidateRole {
   return role;
 }
 
-/** Leads the term that it has just won, and appends the empty entry that lets older ones commit (paper §8). */
+/** Becomes leader of the term just won, and appends the empty entry that lets older entries commit (paper §8). */
 export function becomeLeader(raft: RaftState): LeaderRole {
   if (raft.role.kind === "follower")
     throw new InvariantViolation("a follower cannot become leader without votes");
@@ -67,7 +67,7 @@ export function becomeLeader(raft: RaftState): LeaderRole {
     kind: "leader",
     heartbeatElapsed: 0,
     ticks: 0,
-    // Entries of earlier terms may hold a membership change: none is accepted until all of them are applied.
+    // Entries from earlier terms may hold a membership change, so no new change is accepted until they are all applied.
     pendingConfIndex: lastIndex,
     transferTarget: undefined,
     leaseForfeited: false,
@@ -92,7 +92,7 @@ export function becomeLeader(raft: RaftState): LeaderRole {
   return role;
 }
 
-/** What every entry into a role but pre-candidate does. raft-rs: `reset`. */
+/** Resets the state shared by all transitions except the one to pre-candidate. raft-rs: `reset`. */
 function reset(raft: RaftState, term: Term): void {
   if (raft.term !== term) {
     raft.term = term;

@@ -1,4 +1,4 @@
-// One node's whole state, as plain data. The functions beside and below this file work on it; who may write what:
+// One node's whole state, as plain data. The functions in this folder and below it operate on it and write these fields:
 //
 // | field | written by |
 // | --- | --- |
@@ -26,11 +26,11 @@ import type { UncommittedBudget } from "./replication/uncommitted-budget.js";
 
 export interface FollowerRole {
   readonly kind: "follower";
-  /** Whose log this node follows; NO_NODE until it hears from a leader of its term. */
+  /** The leader that this node follows, or NO_NODE until it hears from a leader of its term. */
   leader: NodeId;
   /**
-   * The last pre-vote request that was ignored because of the leader's lease, unless the leader was heard since. Its sender may only
-   * have noticed the leader's death a moment before this node does.
+   * The last pre-vote request that was ignored because of the leader's lease. Cleared on contact with the leader. Its sender may
+   * have noticed the leader's failure only a moment before this node does.
    */
   heldPreVote?: Message | undefined;
 }
@@ -40,11 +40,11 @@ export interface EarlyElection {
   ticksUntilTurn: number;
   /** The ticks between two turns of this node. */
   readonly roundTicks: number;
-  /** After these ticks only the usual timeouts count. */
+  /** Ticks until the early election ends and only the normal timeouts apply. */
   ticksLeft: number;
 }
 
-/** Asks for votes (candidate), or whether it would get them (pre-candidate). The answers are in the tracker. */
+/** A node that is requesting votes (candidate) or pre-votes (pre-candidate). The tracker records the responses. */
 export interface CandidateRole {
   readonly kind: "candidate" | "preCandidate";
 }
@@ -52,15 +52,15 @@ export interface CandidateRole {
 export interface LeaderRole {
   readonly kind: "leader";
   heartbeatElapsed: number;
-  /** Ticks since the election; what the read lease is measured in. */
+  /** Ticks since the election. The read lease is measured with this clock. */
   ticks: number;
   /** No membership change is accepted until everything up to here is applied (thesis §4.1). */
   pendingConfIndex: LogIndex;
-  /** The transfer's target (thesis §3.10). While set, proposals are refused. */
+  /** The target of the leadership transfer (thesis §3.10). While it is set, proposals are rejected. */
   transferTarget: NodeId | undefined;
   /**
-   * A MsgTimeoutNow is or was on its way: its receiver may win an election in spite of the lease at any later time,
-   * so lease reads are over for this leadership.
+   * True once a MsgTimeoutNow has been sent. Its receiver may win an election at any later time despite the lease, so this leader
+   * serves no more lease reads.
    */
   leaseForfeited: boolean;
   readonly uncommitted: UncommittedBudget;
@@ -69,14 +69,14 @@ export interface LeaderRole {
 
 export type Role = FollowerRole | CandidateRole | LeaderRole;
 
-/** `Config` with the fields that may be changed while running. */
+/** A mutable `Config`, because some fields can change at run time. */
 export type Settings = { -readonly [Field in keyof Config]: Config[Field] };
 
 export interface RaftState {
   readonly id: NodeId;
   readonly settings: Settings;
   readonly log: RaftLog;
-  /** Membership outlives roles, so it is not the leader's. */
+  /** Kept outside the leader role, because the membership outlives roles. */
   readonly tracker: ProgressTracker;
   readonly outbox: Outbox;
   /** Confirmed reads of this node's own clients, waiting for the next Ready. */
@@ -85,24 +85,24 @@ export interface RaftState {
   /** The node that this one voted for in `term`; NO_NODE if it has not. */
   vote: NodeId;
   role: Role;
-  /** Ticks since this node heard from a leader, granted a vote, or (leader) last checked its quorum. */
+  /** Ticks since this node heard from a leader or granted a vote. On a leader, ticks since the last quorum check. */
   electionElapsed: number;
   randomizedElectionTimeout: number;
   earlyElection: EarlyElection | undefined;
   /** Ticks since construction. */
   ticksSinceStart: number;
-  /** The lowest snapshot index this node asks its leader for; 0 when it does not. */
+  /** The lowest snapshot index that this node is requesting from its leader, or 0 if there is no request. */
   pendingRequestSnapshot: LogIndex;
   /**
-   * The term changed while a snapshot was asked for. It is asked for again once this log reaches into the new term;
-   * until then appends are taken, because the new leader may need this node to commit anything at all.
+   * True if the term changed during a snapshot request. The request is repeated once this log has an entry of the new term. Until
+   * then the node accepts appends, because the new leader may need it to commit anything at all.
    */
   wantsSnapshot: boolean;
   /** The state machine cannot be rebuilt from this log. The node asks each leader for a snapshot until it has accepted one. */
   needsSnapshot: boolean;
-  /** This node is a voter of its own configuration. */
+  /** Whether this node is a voter in its own configuration. */
   promotable: boolean;
-  /** Others could lead better, as the embedder knows. */
+  /** Set by the embedder when other nodes would make better leaders. */
   defersElections: boolean;
 }
 
@@ -127,7 +127,7 @@ export function hardStateOf(raft: RaftState): HardState {
   return newHardState(raft.term, raft.vote, raft.log.committed);
 }
 
-/** The leader has committed an entry of its own term, so its commit index is the group's (paper §8). */
+/** Whether the leader has committed an entry of its own term, which makes its commit index the group's (paper §8). */
 export function hasCommittedInTerm(raft: RaftState): boolean {
   return raft.log.maybeTerm(raft.log.committed) === raft.term;
 }

@@ -1,4 +1,4 @@
-// What a candidate or pre-candidate does with each message type: a table of contents.
+// Dispatches messages by type on a candidate or pre-candidate.
 
 import { type Message, MessageType } from "../../gen/eraftpb_pb.js";
 import { assertNever } from "../errors.js";
@@ -33,7 +33,7 @@ export function stepCandidate(raft: RaftState, candidate: CandidateRole, message
     case MessageType.MsgHup:
     case MessageType.MsgRequestVote:
     case MessageType.MsgRequestPreVote:
-    // Only a leader's.
+    // Only a leader handles these.
     case MessageType.MsgBeat:
     case MessageType.MsgCheckQuorum:
     case MessageType.MsgUnreachable:

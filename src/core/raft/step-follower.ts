@@ -1,4 +1,4 @@
-// What a follower does with each message type: a table of contents.
+// Dispatches messages by type on a follower.
 
 import { type Message, MessageType } from "../../gen/eraftpb_pb.js";
 import { assertNever } from "../errors.js";
@@ -35,10 +35,10 @@ export function stepFollower(raft: RaftState, follower: FollowerRole, message: M
     case MessageType.MsgHup:
     case MessageType.MsgRequestVote:
     case MessageType.MsgRequestPreVote:
-    // Answers to a campaign that this node has given up.
+    // Responses to a campaign that this node has abandoned.
     case MessageType.MsgRequestVoteResponse:
     case MessageType.MsgRequestPreVoteResponse:
-    // Only a leader's.
+    // Only a leader handles these.
     case MessageType.MsgBeat:
     case MessageType.MsgCheckQuorum:
     case MessageType.MsgUnreachable:

@@ -1,4 +1,4 @@
-// What a leader does with each message type: a table of contents.
+// Dispatches messages by type on a leader.
 
 import { type Message, MessageType } from "../../gen/eraftpb_pb.js";
 import { assertNever } from "../errors.js";
@@ -42,13 +42,13 @@ export function stepLeader(raft: RaftState, leader: LeaderRole, message: Message
     case MessageType.MsgAppend:
     case MessageType.MsgHeartbeat:
     case MessageType.MsgSnapshot:
-      // Its term equals ours, so its sender claims the term that this node has won.
+      // The message has our term, so its sender claims to lead the term that this node won.
       emitTrace(raft, { type: "secondLeader", from: message.from, term: message.term });
       return ACCEPTED;
     case MessageType.MsgHup:
     case MessageType.MsgRequestVote:
     case MessageType.MsgRequestPreVote:
-    // Late answers of an election that is decided.
+    // Late responses to an election that is already decided.
     case MessageType.MsgRequestVoteResponse:
     case MessageType.MsgRequestPreVoteResponse:
     // Meant for a follower.

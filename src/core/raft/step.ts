@@ -1,4 +1,4 @@
-// The life of a message: its term, then votes, which every role answers alike, then the role.
+// The entry point for messages: checks the term, handles vote requests (the same in every role), then dispatches by role.
 
 import { type Message, MessageType } from "../../gen/eraftpb_pb.js";
 import { assertNever } from "../errors.js";
@@ -12,10 +12,7 @@ import { stepFollower } from "./step-follower.js";
 import { stepLeader } from "./step-leader.js";
 import { checkTerm } from "./term-check.js";
 
-/**
- * Takes one message in: from a peer, or local (term 0). What it leads to is in the outbox, the log and the role.
- * raft-rs: `Raft::step`.
- */
+/** Handles one message, from a peer or local (term 0). It may update the outbox, the log and the role. raft-rs: `Raft::step`. */
 export function step(raft: RaftState, message: Message): StepOutcome {
   if (checkTerm(raft, message) === "finished") return ACCEPTED;
   switch (message.msgType) {

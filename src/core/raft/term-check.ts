@@ -8,7 +8,7 @@ import { send } from "./outbox.js";
 import { becomeFollower } from "./roles.js";
 import { emitTrace, leaderOf, type RaftState } from "./state.js";
 
-/** @returns `finished` when the message has been dealt with, `proceed` when its term is settled. */
+/** @returns `finished` if the message needs no further handling, or `proceed` if the caller should handle it. */
 export function checkTerm(raft: RaftState, message: Message): "finished" | "proceed" {
   if (message.term === 0n || message.term === raft.term) return "proceed";
   return message.term > raft.term ? handleHigherTerm(raft, message) : handleLowerTerm(raft, message);
@@ -29,11 +29,11 @@ function handleHigherTerm(raft: RaftState, message: Message): "finished" | "proc
         });
         return "finished";
       }
-      // Asking for pre-votes raises no node's term.
+      // A pre-vote request never raises a node's term.
       if (message.msgType === MessageType.MsgRequestVote) becomeFollower(raft, message.term, NO_NODE);
       return "proceed";
     case MessageType.MsgRequestPreVoteResponse:
-      // A grant names a term that its sender has not entered; only a refusal tells of a real one.
+      // A grant carries a term that its sender has not entered. Only a rejection carries a real term.
       if (message.reject) becomeFollower(raft, message.term, NO_NODE);
       return "proceed";
     case MessageType.MsgAppend:
@@ -48,8 +48,8 @@ function handleHigherTerm(raft: RaftState, message: Message): "finished" | "proc
 }
 
 /**
- * This node has heard from a leader within an election timeout and will not help to depose it (thesis §6.4.1). With
- * lease reads a restarted node cannot know that it has not, so it waits as long as the lease may last.
+ * Whether this node has heard from a leader within an election timeout, and so will not help to depose it (thesis §6.4.1). With
+ * lease reads, a restarted node cannot rule that out, so it waits as long as a lease can last.
  */
 function isInLease(raft: RaftState): boolean {
   const { checkQuorum, electionTick, readOnlyOption } = raft.settings;
@@ -63,15 +63,15 @@ function handleLowerTerm(raft: RaftState, message: Message): "finished" {
     case MessageType.MsgAppend:
     case MessageType.MsgHeartbeat:
       if (raft.settings.checkQuorum || raft.settings.preVote) {
-        // A node that came back with a higher term ignores this leader, and under these options cannot get elected
-        // itself. The answer at the higher term deposes the leader and sets both free.
+        // A node that returns with a higher term ignores this leader, but with these options it cannot be elected either.
+        // Responding with the higher term makes the leader step down, which unblocks both.
         send(raft, newMessage(MessageType.MsgAppendResponse, message.from));
       } else {
         ignoreStale(raft, message);
       }
       return "finished";
     case MessageType.MsgRequestPreVote:
-      // Silence would let nodes of different versions wait for each other for ever while pre-vote is rolled out.
+      // Without a response, nodes of different versions could wait for each other forever while pre-vote is rolled out.
       send(
         raft,
         newMessage(MessageType.MsgRequestPreVoteResponse, message.from, { term: raft.term, reject: true }),

@@ -12,13 +12,16 @@ import { becomeFollower } from "./roles.js";
 import { type LeaderRole, leaderOf, type RaftState } from "./state.js";
 
 /**
- * How many election timeouts a node waits while its state machine restores a snapshot, or while it is told to let others lead:
- * they could answer at once. If there are none, a leader that cannot answer yet is better than none: it commits, and brings
+ * How many election timeouts a node waits while it restores a snapshot or defers elections, because other nodes could serve
+ * requests immediately. If none can, a leader that cannot serve yet is better than no leader: it commits entries and brings
  * followers up to date.
  */
 const DEFERRED_ELECTION_TIMEOUTS = 3;
 
-/** @returns whether there is probably something to do now. raft-rs: `tick`. */
+/**
+ * Advances logical time by one tick. raft-rs: `tick`.
+ * @returns whether there is probably work to do.
+ */
 export function tick(raft: RaftState): boolean {
   raft.ticksSinceStart += 1;
   const { role } = raft;
@@ -34,20 +37,20 @@ export function tick(raft: RaftState): boolean {
   }
 }
 
-/** The randomised timeout decides only here; lease, quorum check and transfer deadline use `electionTick`. */
+/** Only elections use the randomised timeout. The lease, quorum check and transfer deadline use `electionTick`. */
 function tickElection(raft: RaftState): boolean {
   raft.electionElapsed += 1;
   const { electionElapsed, log, randomizedElectionTimeout, settings } = raft;
-  // Without pre-votes, others that cannot win would begin its wait again and again.
+  // Without pre-votes, candidates that cannot win would keep restarting this node's longer wait.
   const defersElection = (log.isRestoring || raft.defersElections) && settings.preVote;
   const timeouts = defersElection ? DEFERRED_ELECTION_TIMEOUTS : 1;
   if (electionElapsed < timeouts * randomizedElectionTimeout) return tickEarlyElection(raft);
   raft.earlyElection = undefined;
-  // Also when the campaign is refused: the node waits for another full timeout.
+  // Reset even if the campaign is refused, so that the node waits another full timeout.
   raft.electionElapsed = 0;
   const hasCampaigned = raft.promotable && startElection(raft, false).accepted;
-  // It has heard from no leader for a whole timeout: if it kept its leader, the clock begun anew would renew the lease. A
-  // learner, which keeps its leader for ever in raft-rs, would take itself for up to date.
+  // The node has not heard from a leader for a whole timeout. If it kept its leader, the reset timer would renew the lease, and a
+  // learner would consider itself up to date. In raft-rs, a learner keeps its leader forever.
   const hasLostLeader = !hasCampaigned && leaderOf(raft) !== NO_NODE;
   if (hasLostLeader) becomeFollower(raft, raft.term, NO_NODE);
   return raft.promotable || hasLostLeader;

@@ -1,4 +1,4 @@
-// Who is in the group, and as what; and the change from one such membership to the next.
+// A group's members and their roles, and the progress changes between one membership and the next.
 
 import { create } from "@bufbuild/protobuf";
 import { type ConfState, ConfStateSchema } from "../../gen/eraftpb_pb.js";
@@ -6,14 +6,14 @@ import { JointConfig } from "../quorum/joint.js";
 import { NodeIdSet } from "../quorum/node-id-set.js";
 import type { NodeId } from "../types.js";
 
-/** Immutable, all the way down. raft-rs: `tracker::Configuration`. */
+/** A deeply immutable membership. raft-rs: `tracker::Configuration`. */
 export interface Configuration {
   readonly voters: JointConfig;
-  /** Never a voter of either half. */
+  /** A learner is never a voter in either half. */
   readonly learners: NodeIdSet;
-  /** Voters of the outgoing half that become learners when it is left: until then they still vote. */
+  /** Voters of the outgoing half that become learners when the joint configuration is left. They vote until then. */
   readonly learnersNext: NodeIdSet;
-  /** Raft leaves the joint configuration by itself as soon as it can. */
+  /** Whether raft leaves the joint configuration automatically, as soon as it can. */
   readonly autoLeave: boolean;
 }
 
@@ -25,15 +25,15 @@ export const EMPTY_CONFIGURATION: Configuration = Object.freeze({
 });
 
 /**
- * A progress to start or to drop. In order: removing and adding the same id in one change starts its progress
- * anew. raft-rs: `MapChange`.
+ * A progress to add or remove. Order matters: removing and then adding an id in one change resets its progress. raft-rs:
+ * `MapChange`.
  */
 export interface ProgressChange {
   readonly id: NodeId;
   readonly kind: "add" | "remove";
 }
 
-/** A fresh message with every list in id order, so that equal memberships have equal bytes. */
+/** Returns a new `ConfState` with every list in id order, so that equal memberships encode to equal bytes. */
 export function toConfState(conf: Configuration): ConfState {
   return create(ConfStateSchema, {
     voters: [...conf.voters.incoming],

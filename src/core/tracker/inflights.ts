@@ -1,5 +1,5 @@
-// The window of appends that a replicating peer has not answered yet, bounded by messages and by bytes.
-// Nothing frees a slot but an acknowledgement or a reset: freeing one per heartbeat floods a stuck peer.
+// The window of unacknowledged appends to a replicating peer, limited by message count and by bytes. Only an acknowledgement or a
+// reset frees a slot, because freeing one per heartbeat would flood a stuck peer.
 
 import { ConfigInvalid, invariant } from "../errors.js";
 import type { LogIndex } from "../types.js";
@@ -10,7 +10,7 @@ const FIRST_BUFFER_SLOTS = 16;
 export class Inflights {
   #capacity: number;
   readonly #maxBytes: number;
-  /** A ring: slot `(start + n) % buffer length` holds the n-th oldest message. Grown by need, empty at first. */
+  /** A ring buffer: slot `(start + n) % buffer length` holds the n-th oldest message. It starts empty and grows on demand. */
   #lastIndexes: LogIndex[] = [];
   #sizes: number[] = [];
   #start = 0;
@@ -18,9 +18,9 @@ export class Inflights {
   #bytes = 0;
 
   /**
-   * @param capacity messages; 0 keeps the window closed for good.
-   * @param maxBytes bytes of entries, not to be passed by more than one message; `NO_LIMIT` (or 0): messages only.
-   * @throws ConfigInvalid for a capacity that is no whole number.
+   * @param capacity the maximum number of messages. With 0, the window is always full.
+   * @param maxBytes the maximum entry bytes, which only the last message may exceed. `NO_LIMIT` or 0 limits messages only.
+   * @throws ConfigInvalid for a capacity that is not a whole number.
    */
   constructor(capacity: number, maxBytes: number) {
     requireCapacity(capacity);
@@ -28,12 +28,12 @@ export class Inflights {
     this.#maxBytes = maxBytes;
   }
 
-  /** Unanswered messages. */
+  /** The number of messages in flight. */
   get count(): number {
     return this.#count;
   }
 
-  /** Bytes of entries in the unanswered messages. */
+  /** The entry bytes in flight. */
   get bytes(): number {
     return this.#bytes;
   }
@@ -42,7 +42,7 @@ export class Inflights {
     return this.#capacity;
   }
 
-  /** Slots allocated at the moment, used or not. */
+  /** The number of allocated slots, used or not. */
   get bufferCapacity(): number {
     return this.#lastIndexes.length;
   }
@@ -52,7 +52,7 @@ export class Inflights {
   }
 
   /**
-   * Takes in a message that was just sent.
+   * Records a message that was just sent.
    * @param lastIndex the index of its last entry, larger than those added before.
    * @param bytes the size of its entries.
    * @throws InvariantViolation when the window is {@link full}.
@@ -74,8 +74,8 @@ export class Inflights {
   }
 
   /**
-   * Takes in that the message added last was given more entries before it left.
-   * @throws InvariantViolation when no message is under way.
+   * Records that entries were added to the most recent message before it left the outbox.
+   * @throws InvariantViolation when no message is in flight.
    */
   growLast(lastIndex: LogIndex, bytes: number): void {
     invariant(this.#count > 0, () => `there is no append that entries up to ${lastIndex} were added to`);
@@ -85,7 +85,7 @@ export class Inflights {
     this.#bytes += bytes;
   }
 
-  /** Frees every message whose last index is at most `index`. An older index, or an empty window, is no matter. */
+  /** Frees every message whose last index is at most `index`. A stale index or an empty window is harmless. */
   freeTo(index: LogIndex): void {
     const slots = this.#lastIndexes.length;
     while (this.#count > 0 && (this.#lastIndexes[this.#start] ?? index) <= index) {
@@ -96,7 +96,7 @@ export class Inflights {
     if (this.#count === 0 && slots > this.#capacity) this.#resizeBuffer(this.#capacity);
   }
 
-  /** Forgets every message, and gives the memory back. */
+  /** Discards every message and frees the buffer. */
   reset(): void {
     this.#count = 0;
     this.#bytes = 0;
@@ -104,9 +104,9 @@ export class Inflights {
   }
 
   /**
-   * Changes how many messages may be unanswered. What is under way stays so: after shrinking, the window is full
-   * until acknowledgements bring it below the new capacity, and the memory shrinks when it has drained.
-   * @throws ConfigInvalid for anything but a whole number; the capacity is unchanged then.
+   * Changes the maximum number of messages in flight, without dropping any. After a reduction, the window stays full until
+   * acknowledgements bring it below the new capacity, and the buffer shrinks once it is empty.
+   * @throws ConfigInvalid unless `capacity` is a whole number. The capacity is left unchanged.
    */
   setCapacity(capacity: number): void {
     requireCapacity(capacity);
@@ -114,7 +114,7 @@ export class Inflights {
     if (this.#count === 0 && this.#lastIndexes.length > capacity) this.#resizeBuffer(capacity);
   }
 
-  /** Gives the memory of an empty window back; for a group that has gone quiet. */
+  /** Frees the buffer if the window is empty, which is useful for an idle group. */
   maybeFreeBuffer(): void {
     if (this.#count === 0) this.#resizeBuffer(0);
   }

@@ -1,4 +1,4 @@
-// The membership in force, what is known of every member, and the votes of the election under way.
+// Tracks the current membership, each member's progress, and the votes of the current election.
 
 import type { ConfState } from "../../gen/eraftpb_pb.js";
 import type { AckLookup, CommittedIndex } from "../quorum/majority.js";
@@ -20,37 +20,37 @@ export interface VoteTally {
 
 /** raft-rs: `ProgressTracker`. */
 export class ProgressTracker {
-  /** The second condition of group commit is in force; see `MajorityConfig.committedIndex`. */
+  /** Whether committing also requires two commit groups. See `MajorityConfig.committedIndex`. */
   groupCommit = false;
   #conf: Configuration = EMPTY_CONFIGURATION;
   readonly #progress = new Map<NodeId, Progress>();
   readonly #votes = new Map<NodeId, boolean>();
-  /** Undefined after a change of membership, until it is read. */
+  /** A cache for `ids()`, cleared when the membership changes. */
   #sortedIds: readonly NodeId[] | undefined;
 
-  /** The limits of every new member's window; see `Inflights`. */
+  /** The limits apply to the window of every new member. See `Inflights`. */
   constructor(
     readonly maxInflightMsgs: number,
     readonly maxInflightBytes: number,
   ) {}
 
-  /** Immutable: a later change puts another in its place. */
+  /** The current membership. It is immutable: a change replaces it. */
   get conf(): Configuration {
     return this.#conf;
   }
 
-  /** The live progress of a member, for the leader to work on; undefined for a node that is not a member. */
+  /** Returns a member's mutable progress, or undefined if the node is not a member. */
   get(id: NodeId): Progress | undefined {
     return this.#progress.get(id);
   }
 
-  /** Every member, voter or learner, in id order. The array is frozen; it stays as it is when members change. */
+  /** Returns all voters and learners in id order. The array is frozen and does not reflect later changes. */
   ids(): readonly NodeId[] {
     this.#sortedIds ??= Object.freeze(sortedIds(this.#progress.keys()));
     return this.#sortedIds;
   }
 
-  /** A voter of either half of the configuration. */
+  /** Whether `id` is a voter in either half of the configuration. */
   isVoter(id: NodeId): boolean {
     return this.#conf.voters.contains(id);
   }
@@ -77,7 +77,7 @@ export class ProgressTracker {
     return progress && { index: progress.matched, groupId: progress.commitGroupId };
   };
 
-  /** A peer's first answer counts; what it says later in the same election does not. */
+  /** Records a peer's vote. Only its first response in an election counts. */
   recordVote(id: NodeId, granted: boolean): void {
     if (!this.#votes.has(id)) this.#votes.set(id, granted);
   }
@@ -86,7 +86,7 @@ export class ProgressTracker {
     this.#votes.clear();
   }
 
-  /** How the election stands. Answers of others than voters are not counted. */
+  /** Tallies the current election, counting only the responses of voters. */
   tallyVotes(): VoteTally {
     let granted = 0;
     let rejected = 0;
@@ -98,19 +98,19 @@ export class ProgressTracker {
     return { granted, rejected, result: this.voteResult(this.#votes) };
   }
 
-  /** What the given answers would come to. */
+  /** Returns the result that the given votes would have. */
   voteResult(votes: ReadonlyMap<NodeId, boolean>): VoteResult {
     return this.#conf.voters.voteResult((id) => votes.get(id));
   }
 
-  /** The given nodes are a quorum of the whole group, of both halves if it is joint. */
+  /** Whether the given nodes form a quorum. In a joint configuration, they must form one in both halves. */
   hasQuorum(nodes: ReadonlySet<NodeId>): boolean {
     return this.#conf.voters.voteResult((id) => nodes.has(id)) === "won";
   }
 
   /**
-   * Whether a quorum has spoken since this was asked last. `self` always counts; the marks of all others are cleared. raft-rs:
-   * `quorum_recently_active`.
+   * Whether a quorum has been active since the last call. `self` always counts. Clears the activity flag of every other member.
+   * raft-rs: `quorum_recently_active`.
    */
   quorumRecentlyActive(self: NodeId): boolean {
     const result = this.#conf.voters.voteResult(
@@ -121,9 +121,9 @@ export class ProgressTracker {
   }
 
   /**
-   * Puts a membership in force, as `simple`, `enterJoint`, `leaveJoint` or `restore` have worked it out.
-   * @param nextIdx where to start with new members. They count as recently active, so that check-quorum gives them
-   *   the time to say something.
+   * Installs a membership computed by `simple`, `enterJoint`, `leaveJoint` or `restore`.
+   * @param nextIdx the initial next index of new members. They start as recently active, so that check-quorum gives them time to
+   *   respond.
    */
   applyConf(conf: Configuration, changes: readonly ProgressChange[], nextIdx: LogIndex): void {
     this.#conf = conf;
@@ -140,12 +140,12 @@ export class ProgressTracker {
     for (const [id, progress] of this.#progress) progress.isLearner = conf.learners.has(id);
   }
 
-  /** A fresh message with every list in id order. */
+  /** Returns a new `ConfState` with every list in id order. */
   toConfState(): ConfState {
     return toConfState(this.#conf);
   }
 
-  /** Forgets the membership, every progress and every vote; `groupCommit` stays. */
+  /** Clears the membership, all progress and all votes, but keeps `groupCommit`. */
   clear(): void {
     this.#conf = EMPTY_CONFIGURATION;
     this.#progress.clear();

@@ -1,18 +1,17 @@
-// What a leader knows about one peer's log, and whether it may send it more: probing, replicating, or waiting for
-// a snapshot.
+// The leader's view of one peer's log, and the flow control state that decides whether more may be sent to it.
 
 import { assertNever, InvariantViolation } from "../errors.js";
 import { type LogIndex, maxOf, minOf, NO_INDEX, type ProgressStateName } from "../types.js";
 import { Inflights } from "./inflights.js";
 
 /**
- * `matched < nextIdx` holds from the first acknowledgement, rejection or change of state on; a new progress takes
- * the `nextIdx` that it is given. raft-rs: `Progress`.
+ * The replication progress of one peer. `matched < nextIdx` holds after the first acknowledgement, rejection or state change.
+ * Until then, `nextIdx` is the value passed in. raft-rs: `Progress`.
  */
 export class Progress {
-  /** The peer's log is known to equal the leader's up to here. */
+  /** The highest index up to which the peer's log is known to match the leader's. */
   matched: LogIndex = NO_INDEX;
-  /** The first entry of the next append. Entries between `matched` and this are under way. */
+  /** The index of the first entry of the next append. Entries between `matched` and this index are in flight. */
   nextIdx: LogIndex;
   /**
    * - `Probe`: one append at a time, to find out where the logs agree.
@@ -20,16 +19,16 @@ export class Progress {
    * - `Snapshot`: no appends until the snapshot has arrived or failed.
    */
   state: ProgressStateName = "Probe";
-  /** Probe: an append is out. Replicate: the window was full after the last append. Cleared when the peer speaks. */
+  /** In Probe, an append is in flight. In Replicate, the last append filled the window. Cleared when the peer responds. */
   paused = false;
   /** In state Snapshot, the index of the snapshot sent; {@link NO_INDEX} once it has failed. */
   pendingSnapshot: LogIndex = NO_INDEX;
-  /** The index that a snapshot must have that the peer has asked for. */
+  /** The lowest index of the snapshot that the peer has requested. */
   pendingRequestSnapshot: LogIndex = NO_INDEX;
-  /** The peer has spoken since check-quorum looked last. */
+  /** Whether the peer has responded since the last quorum check. */
   recentActive = false;
   isLearner = false;
-  /** For group commit; 0 means not assigned. */
+  /** The peer's commit group. 0 means unassigned. */
   commitGroupId = 0n;
   /** The highest commit index that the peer has reported. */
   committedIndex: LogIndex = NO_INDEX;
@@ -42,8 +41,8 @@ export class Progress {
   }
 
   /**
-   * Forgets what was learnt about the peer's log, for a new term. The reported commit index and the commit group
-   * stay: neither depends on who leads.
+   * Resets the knowledge of the peer's log for a new term. The reported commit index and the commit group are kept, because
+   * neither depends on the leader.
    */
   reset(nextIdx: LogIndex, maxInflightMsgs: number, maxInflightBytes: number): void {
     this.matched = NO_INDEX;
@@ -56,7 +55,7 @@ export class Progress {
     this.inflights = new Inflights(maxInflightMsgs, maxInflightBytes);
   }
 
-  /** Probes behind what is known: after a snapshot that was not reported as failed, behind that snapshot. */
+  /** Starts probing after `matched`, or after the pending snapshot if that is later and was not reported as failed. */
   becomeProbe(): void {
     this.#enter("Probe", maxOf(this.matched, this.pendingSnapshot) + 1n);
   }
@@ -79,19 +78,19 @@ export class Progress {
     this.inflights.reset();
   }
 
-  /** The snapshot did not arrive: {@link becomeProbe} will not trust it. */
+  /** Records that the snapshot did not arrive, so that {@link becomeProbe} ignores its index. */
   snapshotFailure(): void {
     this.pendingSnapshot = NO_INDEX;
   }
 
-  /** The peer's log reaches as far as the snapshot that was sent to it. */
+  /** Whether the peer's log has reached the index of the snapshot sent to it. */
   isSnapshotCaughtUp(): boolean {
     return this.state === "Snapshot" && this.matched >= this.pendingSnapshot;
   }
 
   /**
-   * Takes in that the peer's log matches up to `index`.
-   * @returns false for an acknowledgement that says nothing new; nothing but `nextIdx` may have moved then.
+   * Records that the peer's log matches up to `index`.
+   * @returns false for a stale acknowledgement, in which case only `nextIdx` may have changed.
    */
   maybeUpdate(index: LogIndex): boolean {
     this.nextIdx = maxOf(this.nextIdx, index + 1n);
@@ -101,22 +100,21 @@ export class Progress {
     return true;
   }
 
-  /** Takes in the peer's commit index; late messages never lower it. */
+  /** Records the peer's commit index. Late messages never lower it. */
   updateCommitted(index: LogIndex): void {
     this.committedIndex = maxOf(this.committedIndex, index);
   }
 
-  /** Reckons with entries up to `lastIndex` arriving. */
+  /** Advances `nextIdx` on the assumption that the entries up to `lastIndex` will arrive. */
   optimisticUpdate(lastIndex: LogIndex): void {
     this.nextIdx = lastIndex + 1n;
   }
 
   /**
-   * Takes in that the peer has refused the append behind `rejected`.
-   * @param matchHint where the logs may agree.
-   * @param requestSnapshot the snapshot index that the peer asks for instead; {@link NO_INDEX} if it asks for none.
-   * @returns false for a refusal of something older than what is known or asked now: nothing has changed then.
-   *   raft-rs: `maybe_decr_to`.
+   * Records that the peer rejected the append that follows index `rejected`. raft-rs: `maybe_decr_to`.
+   * @param matchHint the index at which the logs may agree.
+   * @param requestSnapshot the snapshot index that the peer requests instead, or {@link NO_INDEX} for none.
+   * @returns false for a stale rejection, in which case nothing changes.
    */
   maybeDecrTo(rejected: LogIndex, matchHint: LogIndex, requestSnapshot: LogIndex): boolean {
     const asksForSnapshot = requestSnapshot !== NO_INDEX;
@@ -137,9 +135,9 @@ export class Progress {
           this.resume();
           return true;
         }
-        // While a snapshot is on its way no append is out that could be refused.
+        // While a snapshot is in flight, there is no outstanding append to reject.
         if (this.state === "Snapshot" || this.nextIdx - 1n !== rejected) return false;
-        // Without the floor a late refusal would have matched entries sent again.
+        // Without the lower bound, a late rejection would cause matched entries to be resent.
         this.nextIdx = maxOf(minOf(rejected, matchHint + 1n), this.matched + 1n);
         this.resume();
         return true;
@@ -148,9 +146,9 @@ export class Progress {
     }
   }
 
-  /** Nothing may be sent before the peer has spoken. */
+  /** Whether appends to the peer are paused until it responds. */
   isPaused(): boolean {
-    // An operator's wish for silence.
+    // An operator has turned off appends to this peer.
     if (this.inflights.capacity === 0) return true;
     switch (this.state) {
       case "Probe":
@@ -174,10 +172,9 @@ export class Progress {
   }
 
   /**
-   * Takes in that an append was sent with `count` entries from `nextIdx` on, of `bytes` together. One without
-   * entries tells a probing peer nothing that it would have to answer for, and does not pause it.
-   * etcd/raft: `SentEntries`; raft-rs: `update_state`.
-   * @throws InvariantViolation in state Snapshot, and when the window has no room for the entries.
+   * Records that an append was sent with `count` entries from `nextIdx`, totalling `bytes`. An empty append does not pause a
+   * probing peer, because it has no entries to acknowledge. etcd/raft: `SentEntries`; raft-rs: `update_state`.
+   * @throws InvariantViolation in state Snapshot, or when the window is too full for the entries.
    */
   sentEntries(count: number, bytes: number): void {
     switch (this.state) {
@@ -200,12 +197,12 @@ export class Progress {
   }
 
   /**
-   * Takes in that `count` entries of `bytes` together were added to the append that was sent last and has not left
-   * yet. It stays one message of the window.
+   * Records that `count` entries, totalling `bytes`, were added to the last append while it was still in the outbox. It still
+   * counts as one message in the window.
    */
   addedToLastAppend(count: number, bytes: number): void {
     if (count === 0) return;
-    // Only Replicate has a window with something in it.
+    // Only the Replicate state has a non-empty window.
     if (this.inflights.count === 0) {
       this.sentEntries(count, bytes);
       return;

@@ -1,10 +1,11 @@
-// What ends calls and streams of the client: signals that are linked for a while, and iterators that can be left at any time.
+// Cancellation for the client's calls and streams: temporarily linked signals, and iterators that can be closed at any time.
 
 import { setMaxListeners } from "node:events";
 
 /**
- * A controller whose signal also fires with the first of these, for its reason. To be aborted in the end: then nothing links them any more.
- * Of the results of `AbortSignal.any`, Node.js 20 keeps a trace for as long as the signals live.
+ * Returns a controller that also aborts when any of `signals` does, with that signal's reason. Always abort it when done, to
+ * remove its listeners. `AbortSignal.any` is avoided because Node.js 20 retains memory for each result as long as the source
+ * signals live.
  */
 export function abortedWith(...signals: readonly (AbortSignal | undefined)[]): AbortController {
   const own = new AbortController();
@@ -15,7 +16,7 @@ export function abortedWith(...signals: readonly (AbortSignal | undefined)[]): A
   };
   own.signal.addEventListener("abort", unlink, { once: true });
   for (const source of sources) {
-    // One signal may end thousands of calls; Node.js warns of a leak from eleven on.
+    // One signal may cancel thousands of calls, and Node.js warns of a leak at eleven listeners.
     setMaxListeners(0, source);
     source.addEventListener("abort", follow);
   }
@@ -24,9 +25,9 @@ export function abortedWith(...signals: readonly (AbortSignal | undefined)[]): A
 }
 
 /**
- * What `run` gives, until it is left: that ends it at once, where an ordinary generator goes on for as long as a caller waits in
- * `next()`. The calls of `run` have to listen to its controller. That fires with `signal`, too, and in the end: streams of
- * connect-es stay open when their loop is left.
+ * Wraps the generator from `run` so that `return()` ends it immediately. An ordinary generator would keep running while a caller
+ * waits in `next()`. The calls in `run` must listen to the controller's signal. It also aborts when `signal` does and when
+ * iteration ends, because connect-es streams stay open after their loop exits.
  */
 export function cancellable<T>(
   signal: AbortSignal | undefined,
@@ -49,7 +50,7 @@ export function cancellable<T>(
     left.abort();
     return end(value);
   };
-  // Streams that are made of iterators end them so when they fail.
+  // A stream built from an iterator calls `throw()` on it when the stream fails.
   steps.throw = async (error) => {
     await steps.return(undefined);
     throw error;

@@ -1,4 +1,4 @@
-// Sends a client's calls, with retries at other nodes as far as the deadline allows and repeating is safe.
+// Sends a client's calls and retries them on other nodes, while the deadline allows it and a retry is safe.
 
 import type { CallOptions, Transport } from "@connectrpc/connect";
 import { systemClock } from "../../node/loop/system-clock.js";
@@ -9,40 +9,40 @@ import { abortedWith } from "./abort.js";
 import { type Failure, failureOf, invalidArgument, PlacementError, type WriteOutcome } from "./error.js";
 
 export interface ClientCallsOptions {
-  /** At least one. */
+  /** Must not be empty. */
   readonly endpoints: readonly string[];
   readonly dialer: PeerDialer;
   readonly deadlineMs: number;
   readonly random: () => number;
-  /** Asks a node for the addresses of all members. Failures do no harm. */
+  /** Asks a node for the addresses of all members. Failures are ignored. */
   readonly membersOf: (transport: Transport, call: CallOptions) => Promise<MemberAddresses>;
 }
 
 export interface MemberAddresses {
   readonly clusterId: string;
-  /** Of the membership in the log. */
+  /** The log index of the membership. */
   readonly index: bigint;
   readonly addresses: readonly string[];
 }
 
 export interface CallPlan {
-  /** The call changes something: an attempt that may have been applied is not repeated, unless `retryUnknown`. */
+  /** Whether the call is a write. An attempt that may have been applied is not retried, unless `retryUnknown` is set. */
   readonly changes: boolean;
   readonly retryUnknown: boolean;
-  /** One attempt, however it ends. */
+  /** Makes a single attempt, with no retries. */
   readonly once?: boolean | undefined;
-  /** Only this node will do. */
+  /** Restricts the call to this node. */
   readonly endpoint?: string | undefined;
 }
 
 export interface CallLimits {
   readonly deadlineMs?: number | undefined;
-  /** From when on the deadline runs, by `performance.now()`, where the call is not the first for its caller. Default: now. */
+  /** The `performance.now()` time at which the deadline started, if earlier calls share it. Default: now. */
   readonly startedMs?: number | undefined;
   readonly signal?: AbortSignal | undefined;
 }
 
-/** In each, every node is asked once. */
+/** A round of attempts, in which each node is tried once. */
 interface Round {
   readonly tried: Set<string>;
   number: number;
@@ -50,28 +50,28 @@ interface Round {
 }
 
 const BACKOFF: Backoff = { firstMs: 20, longestMs: 500 };
-/** A read does not hang on one silent node for its whole deadline. */
+/** The minimum timeout of an attempt. Attempts get only part of the deadline, so that one silent node cannot use it all up. */
 const MIN_ATTEMPT_MS = 500;
-/** A change is not sent again with less time left: cut off, it would make a certain "not applied" uncertain. */
+/** A write is not retried with less time left than this. A timeout would turn a certain "not applied" into "unknown". */
 const MIN_CHANGE_MS = 250;
-/** How often a client asks for the addresses of the members, and how often after failures. */
+/** How often a client refreshes the members' addresses, normally and after failures. */
 const REFRESH_MS = 60_000;
 const REFRESH_AFTER_FAILURE_MS = 1_000;
 const REFRESH_DEADLINE_MS = 2_000;
 const MAX_DEADLINE_MS = 2 ** 31 - 1;
-/** Reasons that only say that the node did not answer. */
+/** Reasons that only mean that the node did not respond. */
 const NO_RESPONSE: ReadonlySet<string> = new Set(["unreachable", "deadlineExceeded"]);
-/** Reasons that a call has because it was given up. */
+/** Reasons that a call fails with as a side effect of being cancelled. */
 const NO_CONNECTION: ReadonlySet<string> = new Set(["unreachable", "connectionLost"]);
 
 export class ClientCalls {
   readonly #options: ClientCallsOptions;
   readonly #closing = new AbortController();
-  /** The node that the last call succeeded at, or the leader as a node has named it. */
+  /** The node on which the last call succeeded, or the leader that a node named. */
   #preferred: string | undefined;
   #endpoints: readonly string[];
   #newestMembers: MemberAddresses | undefined;
-  /** So long ago that the first failure leads to a refresh. */
+  /** Starts far enough in the past that the first failure triggers a refresh. */
   #refreshedMs = performance.now() - REFRESH_AFTER_FAILURE_MS;
   #refreshing = false;
 
@@ -90,12 +90,12 @@ export class ClientCalls {
     return this.closing.aborted;
   }
 
-  /** Fires when no further call can be made. */
+  /** Aborts when the client closes and no further call can be made. */
   get closing(): AbortSignal {
     return this.#closing.signal;
   }
 
-  /** Ends what waits for another attempt, and lets attempts under way finish. */
+  /** Cancels calls that are waiting to retry, and lets attempts in flight finish. */
   close(): void {
     this.#closing.abort();
   }
@@ -120,7 +120,7 @@ export class ClientCalls {
     let endpoint = plan.endpoint ?? this.#preferred ?? this.#randomEndpoint(round.tried);
     for (;;) {
       const remainingMs = deadlineAtMs - performance.now();
-      // 0 would stand for no deadline.
+      // A timeout of 0 would mean no deadline.
       const timeoutMs = Math.max(1, Math.ceil(isOneShot ? remainingMs : attemptMs(remainingMs)));
       const call = signal === undefined ? { timeoutMs } : { timeoutMs, signal };
       const attempt = await this.#attempt(endpoint, plan, call, send);
@@ -136,19 +136,19 @@ export class ClientCalls {
       if (next.waitMs > 0) {
         await this.#pause(next.waitMs, signal);
         this.#requireWanted(attempt, failures.outcome, signal);
-        // The wait, too, may have taken longer than it should.
+        // The wait may have taken longer than requested.
         requireTime(0, attempt);
       }
       endpoint = next.endpoint;
     }
   }
 
-  /** Whether a change that was refused may be sent once more: see `MIN_CHANGE_MS`. */
+  /** Whether enough time is left to retry a rejected write. See `MIN_CHANGE_MS`. */
   hasTimeToRepeatChange(options: CallLimits & { readonly startedMs: number }): boolean {
     return performance.now() + MIN_CHANGE_MS < options.startedMs + this.#deadlineOf(options);
   }
 
-  /** @throws PlacementError when the call cannot even begin */
+  /** @throws PlacementError if the deadline is invalid or the call is already cancelled */
   #deadlineOf(options: CallLimits | undefined): number {
     const deadlineMs = Math.min(options?.deadlineMs ?? this.#options.deadlineMs, MAX_DEADLINE_MS);
     if (!(deadlineMs > 0)) throw invalidArgument(`deadlineMs must be greater than 0, is ${deadlineMs}`);
@@ -157,16 +157,19 @@ export class ClientCalls {
     throw new PlacementError(problem, "aborted", "notApplied", undefined, options.signal.reason);
   }
 
-  /** @throws PlacementError when the caller has given up */
+  /** @throws PlacementError if the caller has cancelled the call or closed the client */
   #requireWanted(failure: Failure, outcome: WriteOutcome, signal: AbortSignal | undefined): void {
-    // What has been applied is told as that.
+    // A write that was applied is reported as applied, even after cancellation.
     if (failure.applied || (!this.closed && signal?.aborted !== true)) return;
     const why = this.closed ? "the client was closed" : "the caller cancelled the call";
     const reason = NO_CONNECTION.has(failure.reason) ? "aborted" : failure.reason;
     throw clientError(`${why}; last error: `, { ...failure, reason }, outcome);
   }
 
-  /** Where to try next, and after how long. Undefined: every node will fail again until an operator changes something. */
+  /**
+   * Returns the next endpoint and the delay before trying it, or undefined if every node will keep failing until an operator
+   * intervenes.
+   */
   #next(
     plan: CallPlan,
     failure: Failure,
@@ -194,7 +197,7 @@ export class ClientCalls {
     end.abort();
   }
 
-  /** Asks a node that answers for the members' addresses, in the background: the configured ones may be replaced some day. */
+  /** Refreshes the members' addresses in the background from a responsive node, because the configured nodes may be replaced. */
   refreshMembersWhenDue(endpoint: string, hadFailures: boolean): void {
     const ageMs = performance.now() - this.#refreshedMs;
     const isDue = ageMs >= (hadFailures ? REFRESH_AFTER_FAILURE_MS : REFRESH_MS);
@@ -209,8 +212,8 @@ export class ClientCalls {
   }
 
   /**
-   * A node that is cut off names members that may be gone, so the newest list stays. The older one is used, too: a cluster that was
-   * restored under its old id counts its indexes anew.
+   * Keeps the newest member list, because a partitioned node may report members that are gone. An older list is used too, because
+   * a cluster restored under its old id restarts its indexes.
    */
   async #learnMembers(endpoint: string): Promise<void> {
     const { dialer, endpoints, membersOf } = this.#options;
@@ -238,7 +241,7 @@ export class ClientCalls {
     }
   }
 
-  /** Where to go at once: to the leader that was named, else to a node that was not asked in this round. */
+  /** Returns the node to try immediately: the leader named in the failure, or else a node not yet tried in this round. */
   #nextEndpoint(plan: CallPlan, failure: Failure, tried: ReadonlySet<string>): string | undefined {
     if (plan.endpoint !== undefined) return undefined;
     const { leaderAddress } = failure;
@@ -251,27 +254,30 @@ export class ClientCalls {
     return fresh[Math.floor(this.#options.random() * fresh.length)] ?? "";
   }
 
-  /** With jitter: all clients were given the same delay. */
+  /** Adds jitter, because all clients were given the same delay. */
   #retryAfterMs({ retryAfterMs }: Failure): number {
     return retryAfterMs * (1 + this.#options.random() / 4);
   }
 }
 
-/** What the failed attempts of one call have shown. */
+/** Accumulates the failed attempts of one call. */
 class FailedAttempts {
   #mayBeApplied = false;
   #isApplied = false;
-  /** A node's error, or a certificate that is not trusted, explains more than a later timeout. */
+  /**
+   * The last failure with a specific cause, such as a node's error or an untrusted certificate. It explains more than a later
+   * timeout.
+   */
   #explained: Failure | undefined;
   #last: Failure | undefined;
 
-  /** @param timeoutMs which the attempt had */
+  /** @param timeoutMs the attempt's timeout */
   add(failure: Failure, timeoutMs: number): void {
-    // "The answer is lost" settles it; "unknown" says something only about earlier attempts.
+    // A lost response proves that the write was applied. The unknown outcome of `sessionExpired` refers only to earlier attempts.
     this.#isApplied = failure.applied;
     this.#mayBeApplied ||= !failure.notApplied && failure.reason !== "sessionExpired";
     if (failure.isPermanentThere || !NO_RESPONSE.has(failure.reason)) this.#explained = failure;
-    // An attempt that the deadline cut short has learnt nothing.
+    // An attempt that the deadline cut short carries no information.
     const isCutShort = failure.reason === "deadlineExceeded" && timeoutMs < MIN_ATTEMPT_MS;
     if (this.#last === undefined || !isCutShort) this.#last = failure;
   }
@@ -286,7 +292,7 @@ class FailedAttempts {
   }
 }
 
-/** Whether no other attempt can, or may, be made. */
+/** Whether a retry is pointless or not allowed. */
 function isFinal({ once, retryUnknown }: CallPlan, { applied, isRetryable, notApplied }: Failure): boolean {
   return applied || once === true || !isRetryable || (!notApplied && !retryUnknown);
 }

@@ -18,10 +18,10 @@ import { SnapshotStreamInvalid } from "./snapshot.js";
 import type { WatchContext } from "./watch.js";
 import { WriteIds } from "./write-ids.js";
 
-/** How long a first write waits at most for the store's revision, and which part of its time. */
+/** The longest that a first write waits for the store's revision, in milliseconds and as a share of its deadline. */
 const REVISION_TIMEOUT_MS = 500;
 const REVISION_TIMEOUT_SHARE = 0.5;
-/** Watches that wait for their first response at once. */
+/** Maximum number of watches waiting for their first response at the same time. */
 const MAX_OPENING_WATCHES = 64;
 
 type Send<T> = (transport: Transport, call: CallOptions) => Promise<T>;
@@ -29,10 +29,10 @@ type Send<T> = (transport: Transport, call: CallOptions) => Promise<T>;
 export class ClientChannel {
   readonly calls: ClientCalls;
   readonly random: () => number;
-  /** Of calls that have none of their own. */
+  /** The default deadline, for calls that do not set one. */
   readonly deadlineMs: number;
   readonly #connections: ClientDialer;
-  /** To one group of theirs. */
+  /** Dials a single group over `#connections`. */
   readonly #dialer: PeerDialer;
   readonly #retryUnknown: boolean;
   readonly #writeIds = new WriteIds();
@@ -101,7 +101,7 @@ export class ClientChannel {
     return this.calls.run({ changes: false, retryUnknown: false, endpoint }, options, send);
   }
 
-  /** For reads with the store's revision in the response, which is remembered. */
+  /** Runs a read whose response carries the store's revision, and remembers that revision. */
   async readStore<T extends { readonly revision: bigint }>(
     options: CallLimits | undefined,
     send: Send<T>,
@@ -115,7 +115,7 @@ export class ClientChannel {
     options: RequestOptions | undefined,
     send: (transport: Transport, call: CallOptions, writeId: WriteId) => Promise<T>,
   ): Promise<T> {
-    // One deadline for all that it takes.
+    // All steps of the write share one deadline.
     const limited = { ...options, startedMs: performance.now() };
     if (this.#writeIds.knownRevision === 0n) await this.#learnAnyRevision(limited);
     let refusal: PlacementError;
@@ -126,7 +126,7 @@ export class ClientChannel {
       if (!isForgotten || error.outcome !== "notApplied") throw error;
       refusal = error;
     }
-    // Nothing was sent before that could have been applied: it may go under a number that is fresh in every way.
+    // No earlier attempt can have been applied, so it is safe to resend with a new write id and the newest revision.
     await this.#learnNewestRevision(limited);
     if (!this.calls.hasTimeToRepeatChange(limited)) throw refusal;
     return await this.#writeNumbered(limited, send);
@@ -150,14 +150,14 @@ export class ClientChannel {
   }
 
   /**
-   * Asks a node for the store's revision. A write id has it, so that a store that has forgotten the sessions of other clients
-   * can tell that this one is new. It does no harm if this fails, or if that node lags behind.
+   * Asks a node for the store's revision. Write ids include it, so that a store that has dropped other clients' sessions can
+   * recognise this client as new. A failure or a lagging node does no harm.
    */
   async #learnAnyRevision(options: CallLimits): Promise<void> {
     const wholeMs = options.deadlineMs ?? this.deadlineMs;
     const deadlineMs = Math.min(wholeMs * REVISION_TIMEOUT_SHARE, REVISION_TIMEOUT_MS);
     const plan = { changes: false, retryUnknown: false, once: true };
-    // Nodes of older versions look at the key.
+    // Nodes of older versions check the key.
     const request = { key: "-", revisionOnly: true, consistency: ReadConsistency.SERIALIZABLE };
     try {
       const { revision } = await this.calls.run(plan, { ...options, deadlineMs }, (transport, call) =>
@@ -165,11 +165,11 @@ export class ClientChannel {
       );
       this.#writeIds.learnRevision(revision);
     } catch {
-      // The write itself says whether it needs one.
+      // If the write needs a revision, its own response will say so.
     }
   }
 
-  /** By an empty transaction: it comes after the write that was refused, and needs no more than permission to write. */
+  /** Uses an empty transaction, which is ordered after the rejected write and needs only write permission. */
   async #learnNewestRevision(options: CallLimits): Promise<void> {
     await this.readStore(options, (transport, call) => callUnary(transport, KvService.method.txn, {}, call));
   }
@@ -184,7 +184,7 @@ export class ClientChannel {
     return this.calls.run({ changes: true, retryUnknown: false, endpoint }, options, send);
   }
 
-  /** @param signal the caller's, which `open` listens to */
+  /** @param signal the caller's signal, which `open` listens to */
   async *stream<T>(
     endpoint: string,
     signal: AbortSignal | undefined,

@@ -1,5 +1,4 @@
-// A client of the placement center: follows the leader, goes to other nodes when one fails, and tries again only what
-// cannot be done twice by that.
+// The client of the placement center.
 
 import { withJson, withShallowJson } from "../../core/json-view.js";
 import type { NodeId } from "../../core/types.js";
@@ -56,14 +55,18 @@ import { type WatchClientOptions, type WatchUpdate, watchKeys } from "./watch.js
 export type { KvEntry } from "./kv.js";
 export type * from "./options.js";
 
-/** A part of the store's keys, as `PlacementClient.namespace` makes it. */
+/** A subset of the store's keys, as created by `PlacementClient.namespace`. */
 export interface ClientNamespace {
-  /** Whose connections are used. */
+  /** The client whose connections are used. */
   readonly parent: PlacementClient;
-  /** What all keys begin with, behind what those of the parent do. */
+  /** The prefix of all keys, appended to the parent's prefix. */
   readonly prefix: string;
 }
 
+/**
+ * A client of the placement center. It follows the leader, fails over to other nodes, and retries a call only if that cannot
+ * apply it twice.
+ */
 export class PlacementClient implements AsyncDisposable {
   readonly #channel: ClientChannel;
   readonly #space: KeySpace;
@@ -72,8 +75,8 @@ export class PlacementClient implements AsyncDisposable {
   readonly #leases: ClientLeases;
 
   /**
-   * Connects when the first call is made.
-   * @throws PlacementConfigInvalid for a malformed endpoint; TlsConfigInvalid for certificates that are of no use.
+   * Creates a client. It connects on the first call.
+   * @throws PlacementConfigInvalid for a malformed endpoint; TlsConfigInvalid for unusable certificates.
    */
   constructor(options: PlacementClientOptions | ClientNamespace) {
     if ("parent" in options) {
@@ -90,22 +93,23 @@ export class PlacementClient implements AsyncDisposable {
   }
 
   /**
-   * A client of the same kind whose keys all begin with `prefix`, which it neither needs nor shows: reads, writes, ranges,
-   * transactions, watches, locks and elections. Members, leases and snapshots are those of the whole cluster. To close it ends
-   * the leases that it was given; the connections are this client's.
+   * Returns a client that transparently adds `prefix` to keys and strips it from results. This covers reads, writes, ranges,
+   * transactions, watches, locks and elections. Members, leases and snapshots still belong to the whole cluster. The new client
+   * shares this client's connections, so closing it only stops renewing its own leases.
    */
   namespace(prefix: string): PlacementClient {
     return new PlacementClient({ parent: this, prefix });
   }
 
-  /** Where this client goes: the endpoints that it was given, and the members as it has learned them since. */
+  /** The addresses that this client uses: the configured endpoints, plus the members that it has discovered. */
   get endpoints(): readonly string[] {
     return this.#channel.calls.endpoints;
   }
 
   /**
-   * Resolves when the write is on the disks of a majority and applied, or `refused` because the condition does not
-   * hold. `modRevision` is the key's afterwards; 0n: it does not exist. @throws PlacementError
+   * Sets a key. Resolves once the write is durable on a majority and applied, or with `refused` if the condition does not hold.
+   * `modRevision` is the key's revision after the call, or 0n if the key does not exist.
+   * @throws PlacementError
    */
   async set(
     key: string,
@@ -128,7 +132,10 @@ export class PlacementClient implements AsyncDisposable {
     return withJson({ revision, refused, modRevision });
   }
 
-  /** @throws PlacementError */
+  /**
+   * Deletes a key.
+   * @throws PlacementError
+   */
   async delete(
     key: string,
     options?: WriteConditions,
@@ -142,8 +149,8 @@ export class PlacementClient implements AsyncDisposable {
   }
 
   /**
-   * Deletes every key of a selection at one revision. @throws PlacementError `tooLarge` when there are more than one revision
-   * can lose: give a `limit`, and go on while there are `more`
+   * Deletes every selected key in a single revision.
+   * @throws PlacementError `tooLarge` if there are too many keys for one revision. Set a `limit` and repeat while `more` is true.
    */
   async deleteRange(keys: KeySelection, options?: DeleteRangeOptions): Promise<DeletedRange> {
     const request = deletionRequest(keys, options ?? {}, this.#space);
@@ -153,7 +160,10 @@ export class PlacementClient implements AsyncDisposable {
     return withShallowJson(deletedRange(answer, this.#space));
   }
 
-  /** Compares and does one of two lists of steps, at one revision or not at all. @throws PlacementError */
+  /**
+   * Evaluates the comparisons, then runs the `success` or the `failure` steps atomically, in a single revision.
+   * @throws PlacementError
+   */
   async txn(
     { compare = [], success = [], failure = [] }: Txn,
     options?: RequestOptions,
@@ -169,7 +179,10 @@ export class PlacementClient implements AsyncDisposable {
     return withJson(txnOutcome(answer, this.#space));
   }
 
-  /** Undefined when there is no such key. @throws PlacementError */
+  /**
+   * Returns the entry for a key, or undefined if the key does not exist.
+   * @throws PlacementError
+   */
   async get(key: string, options?: ReadOptions): Promise<KvEntry | undefined> {
     const request = { key: this.#space.toStored(key), ...levelOf(options) };
     const answer = await this.#channel.readStore(options, (transport, call) =>
@@ -178,7 +191,10 @@ export class PlacementClient implements AsyncDisposable {
     return answer.found ? withJson(kvEntry(answer)) : undefined;
   }
 
-  /** @throws PlacementError */
+  /**
+   * Returns whether a key exists.
+   * @throws PlacementError
+   */
   async exists(key: string, options?: ReadOptions): Promise<boolean> {
     const request = { key: this.#space.toStored(key), ...levelOf(options) };
     const answer = await this.#channel.readStore(options, (transport, call) =>
@@ -188,8 +204,8 @@ export class PlacementClient implements AsyncDisposable {
   }
 
   /**
-   * One page of keys, in the order of their UTF-8 bytes.
-   * @throws PlacementError `compacted` when the revision, or that of the page before, is too long ago.
+   * Returns one page of keys, ordered by their UTF-8 bytes.
+   * @throws PlacementError `compacted` if the requested revision, or that of the previous page, is no longer kept.
    */
   async range(keys: KeySelection, options?: RangeOptions): Promise<RangePage> {
     const { limit = 0, keysOnly = false, pageToken = new Uint8Array(), revision = 0n } = options ?? {};
@@ -212,7 +228,10 @@ export class PlacementClient implements AsyncDisposable {
     });
   }
 
-  /** Every key of a selection, page by page, all as of one revision. @throws as `range` */
+  /**
+   * Iterates over every selected key, fetching pages at a single revision.
+   * @throws PlacementError in the same cases as `range`
+   */
   entries(keys: KeySelection, options?: RangeOptions): AsyncGenerator<KeyedEntry> {
     return cancellable(options?.signal, ({ signal }) => this.#entries(keys, { ...options, signal }));
   }
@@ -227,9 +246,9 @@ export class PlacementClient implements AsyncDisposable {
   }
 
   /**
-   * The changes of a selection of keys, in order, each once, over failures of nodes. The first update is a progress
-   * mark: the watch is in place. Ends with the signal, or the client.
-   * @throws PlacementError `compacted` when the changes since `fromRevision` are not kept any more.
+   * Watches the selected keys. Changes arrive in order and exactly once, even if nodes fail. The first update is a progress
+   * notification, which confirms that the watch is established. The watch ends when the signal aborts or the client closes.
+   * @throws PlacementError `compacted` if the changes since `fromRevision` are no longer kept.
    */
   watch(keys: KeySelection, options: WatchClientOptions = {}): AsyncGenerator<WatchUpdate> {
     const context = { ...this.#channel.watchContext, space: this.#space };
@@ -237,50 +256,63 @@ export class PlacementClient implements AsyncDisposable {
   }
 
   /**
-   * A lease that renews itself, and keeps the process alive, until it is revoked or this client closed. Keys that are set with
-   * its `id` go when it does. @throws PlacementError `leaseExists` when the id that was asked for is taken; with the outcome
-   * `applied` there is a lease, which is not renewed
+   * Grants a lease that renews itself and keeps the process alive until it is revoked or this client is closed. Keys set with its
+   * `id` are deleted when it ends.
+   * @throws PlacementError `leaseExists` if the requested id is taken. If the outcome is `applied`, the lease exists but is not
+   *   renewed.
    */
   grantLease(options: GrantLeaseOptions): Promise<Lease> {
     return this.#leases.grant(options);
   }
 
-  /** As `grantLease`, for a lease that exists: it is renewed now, and from now on. @throws PlacementError `leaseNotFound` */
+  /**
+   * Renews an existing lease now and keeps renewing it, as `grantLease` does.
+   * @throws PlacementError `leaseNotFound`
+   */
   keepLease(id: bigint, options?: RequestOptions): Promise<Lease> {
     return this.#leases.keep(id, options);
   }
 
-  /** Deletes the keys of a lease with it. Resolves with whether there was one. @throws PlacementError */
+  /**
+   * Revokes a lease and deletes its keys. Resolves with whether the lease existed.
+   * @throws PlacementError
+   */
   revokeLease(id: bigint, options?: RequestOptions): Promise<boolean> {
     return this.#leases.revoke(id, options);
   }
 
-  /** Every lease, by id. @throws PlacementError */
+  /**
+   * Lists all leases, ordered by id.
+   * @throws PlacementError
+   */
   leases(options?: RequestOptions): Promise<readonly LeaseView[]> {
     return this.#leases.list(options);
   }
 
   /**
-   * Waits until this caller has the lock, first come, first served. Its keys stand below `name/`.
-   * @throws PlacementError; the reason of `signal`
+   * Acquires a lock. Waiters are served in arrival order. The lock's keys are stored under `name/`.
+   * @throws PlacementError, or the abort reason of `signal`
    */
   lock(name: string, options: LockOptions = {}): Promise<Lock> {
     return acquireLock(this, name, "", options, this.#channel.calls.closing);
   }
 
-  /** Waits until this candidate leads: as `lock`, with a value that `observe` returns. */
+  /** Waits until this candidate wins the election. It works like `lock`, with a value that `observe` returns. */
   campaign(name: string, value: ValueInput, options: LockOptions = {}): Promise<Lock> {
     return acquireLock(this, name, value, options, this.#channel.calls.closing);
   }
 
-  /** The holder of the leadership or lock: at once, and at every change; undefined: none. Ends with the signal. */
+  /**
+   * Yields the current holder of a lock or election, then every change, until the signal aborts. Yields undefined if there is no
+   * holder.
+   */
   observe(name: string, signal?: AbortSignal): AsyncGenerator<KeyedEntry | undefined> {
     return cancellable(signal, (ending) => observeLock(this, name, ending.signal));
   }
 
   /**
-   * A token for a user of the store, as the option `token` takes it; it ends after some hours.
-   * @throws PlacementError `invalidArgument` when the password is wrong, or the store has no users
+   * Logs in as a user of the store and returns a token for the `token` option. The token expires after a few hours.
+   * @throws PlacementError `invalidArgument` if the password is wrong or the store has no users
    */
   async login(user: string, password: string, options?: RequestOptions): Promise<string> {
     const request = { name: user, password };
@@ -290,32 +322,41 @@ export class PlacementClient implements AsyncDisposable {
     return token;
   }
 
-  /** The members as the node that answers knows them. @throws PlacementError */
+  /**
+   * Returns the members as known to the responding node.
+   * @throws PlacementError
+   */
   members(options?: RequestOptions): Promise<ClusterMembers & { readonly clusterId: string }> {
     return this.#administration.members(options);
   }
 
-  /** Who leads, as the node that answers knows it. @throws PlacementError */
+  /**
+   * Returns the leader as known to the responding node.
+   * @throws PlacementError
+   */
   leader(options?: RequestOptions): Promise<ClusterLeader> {
     return this.#administration.leader(options);
   }
 
-  /** What one node says about itself; asks no other. @throws PlacementError */
+  /**
+   * Returns one node's metrics. No other node is contacted.
+   * @throws PlacementError
+   */
   metrics(endpoint: string, options?: RequestOptions): Promise<MetricsResponse> {
     return this.#administration.metrics(endpoint, options);
   }
 
   /**
-   * What one node says about itself: at once, then in every interval in which something changed. Ends with the signal.
-   * @throws PlacementError when the node cannot be reached, or not any more
+   * Yields one node's metrics immediately, then after every interval in which they changed, until the signal aborts.
+   * @throws PlacementError if the node is or becomes unreachable
    */
   watchMetrics(endpoint: string, options?: WatchMetricsOptions): AsyncGenerator<MetricsResponse> {
     return this.#administration.watchMetrics(endpoint, options);
   }
 
   /**
-   * Begins a cluster of the asked node, which waits with an empty log, and of other members that do.
-   * @throws PlacementError when the node belongs to a cluster already
+   * Initializes a cluster from the node at `endpoint` and the other members, all of which must be waiting with an empty log.
+   * @throws PlacementError if the node already belongs to a cluster
    */
   initialize(
     endpoint: string,
@@ -325,63 +366,85 @@ export class PlacementClient implements AsyncDisposable {
     return this.#administration.initialize(endpoint, members, options);
   }
 
-  /** @throws PlacementError `membershipRefused` when no node answers at the address, unless `force`. */
+  /**
+   * Adds a node as a learner.
+   * @throws PlacementError `membershipRefused` if no node responds at the address, unless `force` is set.
+   */
   addLearner(id: NodeId, address: string, options?: ForceOptions): Promise<ClusterMembers> {
     return this.#administration.addLearner(id, address, options);
   }
 
-  /** @throws PlacementError `membershipRefused` when no node answers at the address, unless `force`. */
+  /**
+   * Changes a member's address.
+   * @throws PlacementError `membershipRefused` if no node responds at the address, unless `force` is set.
+   */
   updateAddress(id: NodeId, address: string, options?: ForceOptions): Promise<ClusterMembers> {
     return this.#administration.updateAddress(id, address, options);
   }
 
   /**
-   * From the present members to these, in one step. Members that stay keep their address where this one is empty.
-   * @throws PlacementError `membershipRefused` when new voters lag, addresses do not answer, or the voters that do are
-   *   no majority, unless `force`.
+   * Replaces the current members with `members` in one step. An existing member keeps its address if the given one is empty.
+   * @throws PlacementError `membershipRefused` if new voters lag, addresses do not respond, or the responding voters are not a
+   *   majority, unless `force` is set.
    */
   changeMembership(members: readonly ClusterMember[], options?: ForceOptions): Promise<ClusterMembers> {
     return this.#administration.changeMembership(members, options);
   }
 
-  /** Has one node take a snapshot of its state now. @throws PlacementError */
+  /**
+   * Makes one node take a snapshot of its state now.
+   * @throws PlacementError
+   */
   takeSnapshot(endpoint: string, options?: RequestOptions): Promise<SnapshotInfo | undefined> {
     return this.#administration.takeSnapshot(endpoint, options);
   }
 
   /**
-   * The body of one node's newest snapshot, or of a new one with `take`: first what it is, then its bytes in order. Ends
-   * normally only when all of it was there, with the checksum that was announced.
-   * @throws PlacementError; `snapshotDamaged` when what came is not what was announced
+   * Downloads one node's newest snapshot, or a new one if `take` is set. Yields its description first, then its bytes in order.
+   * It ends normally only if the whole snapshot arrived with the announced checksum.
+   * @throws PlacementError, with `snapshotDamaged` if the data does not match the description
    */
   downloadSnapshot(endpoint: string, options?: DownloadSnapshotOptions): AsyncGenerator<SnapshotPart> {
     return this.#administration.downloadSnapshot(endpoint, options);
   }
 
   /**
-   * Has one node compact its log as far as it may, or up to an index, and with `file` give the free pages of its file
-   * back. @throws PlacementError
+   * Makes one node compact its log, as far as allowed or up to an index. With `file`, it also releases the free pages of its
+   * file.
+   * @throws PlacementError
    */
   compact(endpoint: string, options?: CompactNodeLogOptions): Promise<CompactedNodeLog> {
     return this.#administration.compact(endpoint, options);
   }
 
-  /** @throws PlacementError `membershipRefused` while the learner lags, unless `force`. */
+  /**
+   * Promotes a learner to a voter.
+   * @throws PlacementError `membershipRefused` while the learner lags, unless `force` is set.
+   */
   promote(id: NodeId, options?: ForceOptions): Promise<ClusterMembers> {
     return this.#administration.promote(id, options);
   }
 
-  /** @throws PlacementError `membershipRefused` when the rest would have no majority that answers, unless `force`. */
+  /**
+   * Removes a member.
+   * @throws PlacementError `membershipRefused` if the remaining members would lack a responsive majority, unless `force` is set.
+   */
   remove(id: NodeId, options?: ForceOptions): Promise<ClusterMembers> {
     return this.#administration.remove(id, options);
   }
 
-  /** Transfers leadership to `to`, or to the most up-to-date voter; resolves with who leads then. @throws PlacementError */
+  /**
+   * Transfers leadership to `to`, or to the most up-to-date voter. Resolves with the new leader's id.
+   * @throws PlacementError
+   */
   transfer(to?: NodeId, options?: RequestOptions): Promise<NodeId> {
     return this.#administration.transfer(to, options);
   }
 
-  /** Lets calls under way finish, briefly. Leases are not renewed any more; their keys go when they expire. `await using` calls it. */
+  /**
+   * Closes the client, giving calls in flight a short time to finish. Leases are no longer renewed, and their keys are deleted
+   * when they expire. `await using` calls this method.
+   */
   async close(): Promise<void> {
     this.#leases.close();
     if (this.#parent === undefined) await this.#channel.close();

@@ -1,5 +1,5 @@
-// The calls of PlacementClient that are about nodes: membership, leadership, metrics, snapshots and logs. PlacementClient has the
-// documentation of each.
+// Implements the PlacementClient calls for membership, leadership, metrics, snapshots and logs. They are documented on
+// PlacementClient.
 
 import { type CallOptions, createClient, type Transport } from "@connectrpc/connect";
 import { withJson } from "../../core/json-view.js";
@@ -61,7 +61,7 @@ export class ClusterAdministration {
   ): AsyncGenerator<MetricsResponse> {
     const { channel } = this;
     return cancellable(signal, async function* (ending) {
-      // Watches have no deadline: 0 stands for none.
+      // Watches have no deadline, which a timeout of 0 expresses.
       const call = { timeoutMs: 0, signal: ending.signal };
       try {
         const answers = channel.stream(endpoint, signal, (transport) =>

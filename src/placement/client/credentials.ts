@@ -4,7 +4,7 @@ import { clientTls } from "../../embed/tls.js";
 import { bearer } from "../../services/access/access-tokens.js";
 import type { PlacementClientOptions } from "./options.js";
 
-/** The value of the header `authorization`. */
+/** Returns a function that gives the current value of the `authorization` header. */
 export function authorizationHeader(token: PlacementClientOptions["token"]): () => string | undefined {
   return () => {
     const shown = typeof token === "function" ? token() : token;

@@ -1,4 +1,4 @@
-// What a PlacementClient throws: one class, whose fields say what may be concluded.
+// The error that a PlacementClient throws, and the classification of failed attempts.
 
 import { Code, ConnectError } from "@connectrpc/connect";
 import { ErrorDetail_Outcome } from "../../gen/service_pb.js";
@@ -6,35 +6,38 @@ import { isTlsMismatch, TransportError } from "../../rpc/transport-errors.js";
 import { type ErrorReason, errorDetail, isKnownReason } from "../../services/connect-errors.js";
 
 /**
- * - `notApplied`: nothing was changed and nothing will be: safe to send again.
- * - `unknown`: a change was sent, and may or may not take effect, now or later.
- * - `applied`: it took effect, once; only its answer is lost.
+ * Whether a failed write took effect.
+ *
+ * - `notApplied`: nothing was changed and nothing will be. It is safe to retry.
+ * - `unknown`: the write was sent and may or may not take effect, now or later.
+ * - `applied`: the write took effect exactly once, but its response was lost.
  */
 export type WriteOutcome = "notApplied" | "unknown" | "applied";
 
+/** The error that a `PlacementClient` call throws. `reason` gives the cause, and `outcome` says whether a write took effect. */
 export class PlacementError extends Error {
   override readonly name = "PlacementError";
 
   constructor(
     message: string,
-    /** A stable word: those of docs/errors.md, or `unreachable` when no endpoint could be connected to. */
+    /** A stable error code from docs/errors.md, or `unreachable` if no endpoint could be connected to. */
     readonly reason: string,
-    /** Of a read: always `notApplied`. */
+    /** Whether the write took effect. Always `notApplied` for a read. */
     readonly outcome: WriteOutcome,
-    /** The node that answered or failed last. */
+    /** The last node that responded or failed. */
     readonly endpoint: string | undefined,
     cause: unknown,
   ) {
     super(message, { cause });
   }
 
-  /** Under which the node's log has more about the call; undefined when no node answered. */
+  /** The id of the call in the node's log, or undefined if no node responded. */
   get requestId(): string | undefined {
     return errorDetail(this.cause)?.requestId || undefined;
   }
 }
 
-/** What was asked for makes no sense: nothing was sent. */
+/** Creates the error for an invalid argument that was detected before anything was sent. */
 export function invalidArgument(message: string, cause?: unknown): PlacementError {
   return new PlacementError(message, "invalidArgument", "notApplied", undefined, cause);
 }
@@ -44,17 +47,17 @@ export interface Failure {
   readonly endpoint: string;
   readonly reason: string;
   readonly message: string;
-  /** The attempt certainly changed nothing. */
+  /** True if the attempt certainly changed nothing. */
   readonly notApplied: boolean;
-  /** An attempt, this or an earlier one, has certainly been applied. */
+  /** True if this attempt or an earlier one was certainly applied. */
   readonly applied: boolean;
-  /** Asking again, there or elsewhere, may help. */
+  /** Whether a retry, on this node or another, may succeed. */
   readonly isRetryable: boolean;
-  /** This node will fail again until an operator changes something; another one may succeed. */
+  /** True if this node will keep failing until an operator intervenes. Another node may succeed. */
   readonly isPermanentThere: boolean;
-  /** Who leads, if the answer said so. */
+  /** The leader's address, if the response included it. */
   readonly leaderAddress: string | undefined;
-  /** Not to be asked again before this long has passed. */
+  /** The minimum delay before a retry. */
   readonly retryAfterMs: number;
   readonly cause: unknown;
 }
@@ -92,7 +95,7 @@ export function failureOf(
       notApplied,
       applied: detail.outcome === ErrorDetail_Outcome.APPLIED,
       isRetryable: isKnownReason(detail.reason) && !FINAL_REASONS.has(detail.reason),
-      // Nodes that belong to no cluster, or not to this group, do not change that by themselves.
+      // A node outside any cluster, or outside this group, does not join by itself.
       isPermanentThere: detail.reason === "notMember" || detail.reason === "unknownGroup",
       leaderAddress: detail.leaderAddress === "" ? undefined : detail.leaderAddress,
       retryAfterMs: detail.retryAfterMs,
@@ -115,10 +118,10 @@ export function failureOf(
     return { ...common, reason, notApplied: true, isRetryable: true };
   }
   if (REFUSING_CODES.has(code)) {
-    // An answer that is too large for this side is no refusal.
+    // A response that is too large for the client does not mean that the server rejected the call.
     const isAnswered = error instanceof ConnectError && error.cause instanceof TransportError;
     const refused = { ...common, reason: Code[code].toLowerCase(), notApplied: !changes || !isAnswered };
-    // While a cluster is upgraded, another node may know the call already.
+    // During a rolling upgrade, another node may already support the call.
     if (code === Code.Unimplemented) return { ...refused, isRetryable: true, isPermanentThere: true };
     return { ...refused, isRetryable: false };
   }
@@ -126,7 +129,7 @@ export function failureOf(
   return { ...common, reason, notApplied: !changes, isRetryable: true };
 }
 
-/** Answers that mean "not in this form", from whatever listens there. */
+/** Codes with which any server rejects the request as it was sent. */
 const REFUSING_CODES: ReadonlySet<Code> = new Set([
   Code.InvalidArgument,
   Code.NotFound,

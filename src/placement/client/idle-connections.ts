@@ -1,21 +1,21 @@
-// Connections that end when nothing was asked over them for a while, and are made again with the next call. As long as one is kept, a
-// stream that all calls share is open on it: a server that closes idle connections for want of room would take it for a busy one.
+// Closes connections after a period without calls, and reopens them on the next call. Each connection has an open stream that all
+// calls share, so a server that closes idle connections to free capacity would consider it busy.
 
 import type { Transport } from "@connectrpc/connect";
 import type { ConnectDialer } from "../../embed/peer-dialer.js";
 import { onAbortOf } from "../../util/shared-signal.js";
 import type { ClientDialer } from "./options.js";
 
-/** Between two looks: without a call from the one to the other, the connections end. */
+/** The interval between idle checks. The connections close if no call was made between two checks. */
 const IDLE_MS = 300_000;
 
 export class IdleConnections implements ClientDialer {
   readonly #open: () => ConnectDialer;
   #dialer: ConnectDialer;
   #ending: Promise<void> | undefined;
-  /** Calls that have ended, as of the last look. */
+  /** The number of completed calls at the last check. */
   #calls = 0;
-  /** Streams that are open. */
+  /** The number of open streams. */
   #streams = 0;
   #timer: NodeJS.Timeout | undefined;
 
@@ -24,14 +24,14 @@ export class IdleConnections implements ClientDialer {
     this.#dialer = open();
   }
 
-  /** For a call that begins at once. */
+  /** Returns a transport for a call that starts immediately. */
   dial(address: string): Transport {
     const transport = this.#dialer.dial(address);
     this.#timer ??= this.#startTimer();
     return {
       ...transport,
       stream: (method, signal, ...call) => {
-        // Each has one here, which fires in the end, whichever way that comes.
+        // Every stream of this client has a signal, which aborts however the stream ends.
         if (signal?.aborted === false) {
           this.#streams += 1;
           onAbortOf(signal, () => {
@@ -52,7 +52,7 @@ export class IdleConnections implements ClientDialer {
     await Promise.all([this.#ending, this.#dialer.close()]);
   }
 
-  /** It does not keep the process. */
+  /** The timer does not keep the process alive. */
   #startTimer(): NodeJS.Timeout {
     return setTimeout(() => this.#refresh(), IDLE_MS).unref();
   }

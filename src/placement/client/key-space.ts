@@ -8,17 +8,17 @@ import type { KeySelection } from "./kv.js";
 export class KeySpace {
   constructor(readonly prefix: string) {}
 
-  /** Of the keys here, those that begin so. */
+  /** Returns the nested key space of the keys that start with `prefix`. */
   part(prefix: string): KeySpace {
     return new KeySpace(this.prefix + requireText(prefix, "prefix"));
   }
 
-  /** An empty key stays empty, so that the store refuses it as it always does. */
+  /** Adds the prefix. An empty key stays empty, so that the store still rejects it. */
   toStored(key: string): string {
     return requireText(key, "key") === "" ? "" : this.prefix + key;
   }
 
-  /** What `stored` was given. */
+  /** Removes the prefix that `toStored` added. */
   fromStored(key: string): string {
     return key.slice(this.prefix.length);
   }
@@ -42,7 +42,10 @@ export class KeySpace {
 
 export const WHOLE_STORE = new KeySpace("");
 
-/** What a program has not got would be the key "undefined", the same for all. @throws PlacementError `invalidArgument` */
+/**
+ * Rejects non-strings, because every missing value would otherwise become the same key, "undefined".
+ * @throws PlacementError `invalidArgument`
+ */
 export function requireText(value: unknown, name: string): string {
   if (typeof value === "string") return value;
   throw invalidArgument(`${name} must be text, is ${String(value)}`);
@@ -51,14 +54,14 @@ export function requireText(value: unknown, name: string): string {
 const BOUNDS = ["key", "prefix", "start", "end"];
 
 /**
- * Of two forms, one would be passed over, and so would a misspelt one: more keys would be deleted than were meant.
+ * Rejects a selection that mixes forms or has a misspelt field. Ignoring a field could delete more keys than intended.
  * @throws PlacementError `invalidArgument`
  */
 function requireOneForm(keys: KeySelection): void {
   const given = BOUNDS.filter((name) => Reflect.get(keys, name) !== undefined);
   const isInterval = !given.includes("key") && !given.includes("prefix");
   const names = Object.keys(keys);
-  // An end that is left open may be the misspelt one.
+  // An unknown field may be the misspelt name of a missing bound.
   const isMisspelt = given.length < 2 && names.some((name) => !BOUNDS.includes(name));
   if (isInterval ? !isMisspelt : given.length === 1) return;
   throw invalidArgument(
@@ -70,7 +73,7 @@ const LAST_BEFORE_SURROGATES = 0xd7ff;
 const FIRST_BEHIND_SURROGATES = 0xe000;
 const LAST_CODE_POINT = 0x10ffff;
 
-/** The first text behind all that begin like this, in the order of UTF-8, which is that of code points; empty: none. */
+/** Returns the first string after all strings with this prefix, in UTF-8 (code point) order, or "" if there is none. */
 function prefixEnd(prefix: string): string {
   const characters = Array.from(prefix);
   while (characters.length > 0) {

@@ -19,56 +19,62 @@ import { type KeySpace, WHOLE_STORE } from "./key-space.js";
 import type { DeleteRangeOptions, ReadOptions } from "./options.js";
 import { StoredValue, toBytes, type ValueInput } from "./values.js";
 
-/** Which keys, in the order of their UTF-8 bytes. An interval ends before `end`; empty or absent bounds are open. */
+/**
+ * Selects one key, a prefix, or an interval of keys in UTF-8 byte order. `end` is exclusive, and an empty or absent bound is
+ * open.
+ */
 export type KeySelection =
   | { readonly key: string }
   | { readonly prefix: string }
   | { readonly start?: string | undefined; readonly end?: string | undefined };
 
-/** The value is there as bytes (`value`), as `text`, and as `json()`. */
+/** A key's value and metadata. The value is available as bytes (`value`), as `text`, and through `json()`. */
 export interface KvEntry extends StoredValue {
   /** The store's revisions at which the key was created and last written. */
   readonly createRevision: bigint;
   readonly modRevision: bigint;
-  /** How often it was written since it was created, that write included. */
+  /** The number of writes since the key was created, including the one that created it. */
   readonly version: bigint;
-  /** The key goes when this lease does; undefined: it stays. */
+  /** The lease whose end deletes the key. Undefined if the key has no lease. */
   readonly leaseId: bigint | undefined;
 }
 
+/** A `KvEntry` together with its key. */
 export interface KeyedEntry extends KvEntry {
   readonly key: string;
 }
 
+/** The result of `PlacementClient.deleteRange`. */
 export interface DeletedRange {
-  /** How many keys. */
+  /** The number of deleted keys. */
   readonly deleted: number;
-  /** The one at which all of them were deleted; of the store, if there were none. */
+  /** The revision of the deletion, or the store's current revision if nothing was deleted. */
   readonly revision: bigint;
-  /** The condition did not hold: nothing was changed. */
+  /** True if the condition did not hold, so nothing was changed. */
   readonly refused: boolean;
-  /** What was deleted, with `previousEntries`. */
+  /** The deleted entries, if `previousEntries` was set. */
   readonly entries: readonly KeyedEntry[];
-  /** Keys are left, behind the `limit`. */
+  /** True if keys remain beyond the `limit`. */
   readonly more: boolean;
 }
 
+/** One page of keys, as returned by `PlacementClient.range`. */
 export interface RangePage {
-  /** In key order. */
+  /** The entries, in key order. */
   readonly entries: readonly KeyedEntry[];
-  /** The store's revision that this page, and all that follow it, are of. */
+  /** The store revision at which this page and all following pages are read. */
   readonly revision: bigint;
-  /** For the next page; undefined: this was the last. */
+  /** The token for the next page. Undefined if this is the last page. */
   readonly nextPageToken: Uint8Array | undefined;
 }
 
 /**
- * What must hold of a key; default relation `equal`. A key that does not exist has version and revisions 0n, and no
- * comparison of its value holds.
+ * A condition on a key in a transaction. The default relation is `equal`. A missing key has version and revisions 0n, and every
+ * comparison of its value fails.
  */
 export type TxnCompare = {
   readonly key: string;
-  /** What the key has, in relation to what is given here. `exists`: only `equal` and `notEqual`. */
+  /** How the key's field must relate to the given value. `exists` supports only `equal` and `notEqual`. */
   readonly relation?: "equal" | "notEqual" | "less" | "greater" | undefined;
 } & (
   | { readonly version: bigint }
@@ -78,59 +84,63 @@ export type TxnCompare = {
   | { readonly exists: boolean }
 );
 
+/** One operation in a transaction. */
 export type TxnStep =
   | {
       readonly kind: "set";
       readonly key: string;
       readonly value: ValueInput;
-      /** The key goes when this lease does. Default: it stays. */
+      /** The lease whose end deletes the key. Default: none. */
       readonly leaseId?: bigint | undefined;
     }
   | { readonly kind: "delete"; readonly key: string }
   | {
-      /** Every key of a selection. */
+      /** Deletes every selected key. */
       readonly kind: "deleteRange";
       readonly keys: KeySelection;
-      /** Have what was deleted in the result. */
+      /** Whether to include the deleted entries in the result. */
       readonly previousEntries?: boolean | undefined;
     }
   | { readonly kind: "get"; readonly key: string }
   | {
       readonly kind: "range";
       readonly keys: KeySelection;
-      /** At most 1,000, which is the default. */
+      /** The maximum number of entries. At most 1,000, which is the default. */
       readonly limit?: number | undefined;
       readonly keysOnly?: boolean | undefined;
     };
 
+/** A transaction: comparisons, and the steps to run when they succeed or fail. */
 export interface Txn {
-  /** All must hold for `success` to be done; otherwise `failure` is. */
+  /** If all comparisons hold, the `success` steps run. Otherwise the `failure` steps run. */
   readonly compare?: readonly TxnCompare[] | undefined;
   readonly success?: readonly TxnStep[] | undefined;
   readonly failure?: readonly TxnStep[] | undefined;
 }
 
+/** The result of one step of a transaction. */
 export type TxnStepResult =
   | { readonly kind: "set"; readonly existed: boolean }
   | { readonly kind: "delete"; readonly deleted: boolean }
   | {
       readonly kind: "deleteRange";
-      /** How many keys. */
+      /** The number of deleted keys. */
       readonly deleted: number;
       readonly entries: readonly KeyedEntry[];
     }
   | { readonly kind: "get"; readonly entry: KeyedEntry | undefined }
   | { readonly kind: "range"; readonly entries: readonly KeyedEntry[]; readonly more: boolean };
 
+/** The result of `PlacementClient.txn`. */
 export interface TxnOutcome {
   readonly succeeded: boolean;
-  /** The store's, after the transaction. */
+  /** The store's revision after the transaction. */
   readonly revision: bigint;
-  /** One per step of the list that was done. */
+  /** One result for each step that ran. */
   readonly results: readonly TxnStepResult[];
 }
 
-/** An entry as callers have it: what it holds is its own, how to read the value is shared. */
+/** An entry as returned to callers. Its data is per instance, and the accessors for the value are on the prototype. */
 class StoredEntry extends StoredValue implements KvEntry {
   readonly createRevision: bigint;
   readonly modRevision: bigint;
@@ -145,7 +155,7 @@ class StoredEntry extends StoredValue implements KvEntry {
     this.leaseId = leaseId === 0n ? undefined : leaseId;
   }
 
-  /** Shared by all entries, of which a page or an update may hold thousands. */
+  /** Defined on the prototype, because a page or an update may hold thousands of entries. */
   toJSON(): JsonValue {
     return toJson(this);
   }
@@ -167,7 +177,7 @@ export function deletionRequest(
   { ifUnchangedSince, previousEntries = false, limit }: DeleteRangeOptions,
   space = WHOLE_STORE,
 ): Omit<MessageInitShape<typeof DeleteRangeRequestSchema>, "$typeName"> {
-  // To the services 0 means all.
+  // The services treat 0 as no limit.
   if (limit === 0) throw invalidArgument("limit must be 1 or higher, is 0: leave it out to delete all keys");
   const condition = ifUnchangedSince === undefined ? {} : { ifUnchangedSince };
   return { range: space.range(keys), previousEntries, limit: limit ?? 0, ...condition };
@@ -186,7 +196,7 @@ const CONSISTENCIES = {
 
 export function levelOf(options: ReadOptions | undefined) {
   const { consistency = "linearizable", maxStalenessMs } = options ?? {};
-  // To the services 0 means any age.
+  // The services treat 0 as any age.
   if (maxStalenessMs !== undefined && !(maxStalenessMs > 0)) {
     return { consistency: ReadConsistency.LINEARIZABLE, maxStalenessMs: 0 };
   }
@@ -224,7 +234,7 @@ export function compareMessage(compare: TxnCompare, space: KeySpace): MessageIni
 
 const TARGETS = ["version", "createRevision", "modRevision", "value", "exists"];
 
-/** @throws PlacementError `invalidArgument`: of two, one would not be compared */
+/** @throws PlacementError `invalidArgument` unless exactly one target is given, because a second one would be ignored */
 function targetOf(compare: TxnCompare): MessageInitShape<typeof CompareSchema>["target"] & object {
   const given = TARGETS.filter((target) => Reflect.get(compare, target) !== undefined);
   const [target] = given;
@@ -267,7 +277,7 @@ export function operationMessage(
       return { operation: { case: "range", value: { range: space.range(keys), limit, keysOnly } } };
     }
     default: {
-      // Programs without types get here.
+      // Untyped callers can reach this case.
       const kind: unknown = Reflect.get(step satisfies never, "kind");
       throw invalidArgument(`a step is set, delete, deleteRange, get or range, not ${JSON.stringify(kind)}`);
     }
@@ -278,7 +288,7 @@ export function txnOutcome({ succeeded, revision, results }: TxnResponse, space:
   return { succeeded, revision, results: results.flatMap((result) => stepResult(result, space)) };
 }
 
-/** A result of a kind that is not known here is left out: only a newer server can send one, and not unasked. */
+/** Omits a result of an unknown kind. Only a newer server can send one, and only if it was requested. */
 function stepResult({ result }: TxnResult, space: KeySpace): TxnStepResult[] {
   switch (result.case) {
     case "set":

@@ -1,16 +1,16 @@
-// A lease on the side of its holder: renews itself, and reports that it is lost before any node can have let it expire.
+// The holder's side of a lease.
 
 import { PlacementError } from "./error.js";
 
-/** A lease that was granted or kept. */
+/** The lifetime of a lease after one grant or renewal. */
 export interface LeaseTerm {
   readonly id: bigint;
   readonly ttlMs: number;
-  /** When the request that was answered had been sent: the time of the lease runs from there. */
+  /** When the successful request was sent. The lease's TTL counts from then. */
   readonly sent: ClockReading;
 }
 
-/** By two clocks: `performance.now()` may stand still while the machine is suspended, and `Date.now()` may be set. */
+/** A reading of two clocks, because `performance.now()` may stop while the machine is suspended and `Date.now()` may be adjusted. */
 export interface ClockReading {
   readonly steadyMs: number;
   readonly dateMs: number;
@@ -20,7 +20,7 @@ export function readClocks(): ClockReading {
   return { steadyMs: performance.now(), dateMs: Date.now() };
 }
 
-/** By the clock that says more. */
+/** Returns the elapsed time by whichever clock has advanced more. */
 export function elapsedMs({ steadyMs, dateMs }: ClockReading): number {
   return Math.max(performance.now() - steadyMs, Date.now() - dateMs);
 }
@@ -32,24 +32,25 @@ export interface LeaseContext {
 }
 
 /**
- * The holder stops relying on its lease when so much of the time is left. It allows for clocks of which one runs up to a
- * tenth faster than another.
+ * The holder stops relying on its lease when this share of the TTL is left. This allows for one clock running up to a tenth
+ * faster than another.
  */
 const MARGIN_SHARE = 0.1;
 
-/** How much longer the lease can be relied on; negative: no more. */
+/** Returns how much longer the lease can be relied on. A negative value means that it no longer can. */
 export function reliableMs({ sent, ttlMs }: LeaseTerm): number {
   return ttlMs * (1 - MARGIN_SHARE) - elapsedMs(sent);
 }
 
-/** A lease is renewed when a quarter to a third of its time has gone, so that those granted together drift apart. */
+/** A lease is renewed after a quarter to a third of its TTL, so that leases granted together drift apart. */
 export const MIN_RENEWAL_SHARE = 0.25;
 const MAX_RENEWAL_SHARE = 1 / 3;
-/** Between attempts, and between looks at the clock: timers stand still while the machine is suspended. */
+/** The share of the TTL between retries, and between clock checks. Timers stop while the machine is suspended. */
 const STEP_SHARE = 0.05;
-/** Timers of more than 24 days fire at once, so longer waits are split. */
+/** Timers of more than 24 days fire immediately, so longer waits are split. */
 const MAX_TIMER_MS = 24 * 60 * 60 * 1_000;
 
+/** A lease held by this client. It renews itself, and reports that it is lost before any node can have expired it. */
 export class Lease implements AsyncDisposable {
   readonly id: bigint;
   readonly ttlMs: number;
@@ -68,39 +69,42 @@ export class Lease implements AsyncDisposable {
   }
 
   /**
-   * Fires when the lease is lost, was revoked, or could not be renewed in time. While it has not fired the keys are there, unless
-   * this process stood still or the machine was suspended, or another client has just revoked the lease: what must not be done by
-   * two at once is fenced (see `Lock.held`).
+   * Aborts when the lease is lost, revoked, or not renewed in time. Until then its keys exist, unless this process was paused,
+   * the machine was suspended, or another client has just revoked the lease. Use fencing for work that must be exclusive (see
+   * `Lock.held`).
    */
   get signal(): AbortSignal {
     return this.#lost.signal;
   }
 
   /**
-   * How much longer the lease can be relied on if it is not renewed. Also right after this process stood still, or the machine was
-   * suspended.
+   * How much longer the lease can be relied on without renewal. It is accurate even right after this process was paused or the
+   * machine was suspended.
    */
   get remainingMs(): number {
     return this.signal.aborted ? 0 : Math.max(0, reliableMs(this.#term));
   }
 
-  /** How long the keys are there at the least after `signal` has fired because no node answered. */
+  /** The minimum time that the keys still exist after `signal` aborts because no node responded. */
   get marginMs(): number {
     return Math.min(this.ttlMs * MARGIN_SHARE, MAX_TIMER_MS);
   }
 
-  /** Ends the lease and deletes its keys. @throws PlacementError, and then it expires by itself */
+  /**
+   * Ends the lease and deletes its keys.
+   * @throws PlacementError, in which case the lease is left to expire
+   */
   async revoke(): Promise<void> {
     this.#lose("it was revoked by its holder");
     await this.#context.revoke(this.id);
   }
 
-  /** It is not renewed any more: its keys stay until it expires. */
+  /** Stops renewing the lease. Its keys remain until it expires. */
   abandon(): void {
     this.#lose("its holder does not renew it any more");
   }
 
-  /** As `revoke`; where that fails, the lease expires by itself. */
+  /** Revokes the lease. If that fails, the lease is left to expire. */
   async [Symbol.asyncDispose](): Promise<void> {
     await this.revoke().catch(() => undefined);
   }
@@ -118,14 +122,14 @@ export class Lease implements AsyncDisposable {
 
   #expireAfter(delayMs: number): void {
     clearTimeout(this.#expiry);
-    // It keeps the process alive: a client that only waits for the signal has no connection either while a leader is elected.
+    // This timer keeps the process alive. During an election, a client that only waits for the signal has no connection to do so.
     this.#expiry =
       delayMs > MAX_TIMER_MS
         ? setTimeout(() => this.#expireAfter(this.remainingMs), MAX_TIMER_MS)
         : setTimeout(() => this.#lose("it could not be renewed in time"), delayMs);
   }
 
-  /** @param dueMs since the request that was answered last */
+  /** @param dueMs the renewal time, measured from the last successful request */
   #renewAfter(dueMs: number): void {
     clearTimeout(this.#renewal);
     const waitMs = dueMs - elapsedMs(this.#term.sent);
@@ -136,7 +140,7 @@ export class Lease implements AsyncDisposable {
   async #renew(): Promise<void> {
     const stepMs = this.#stepMs;
     try {
-      // Time that has passed at once: the machine was suspended, or its clock was set. One attempt tells what became of the lease.
+      // If no time is left, the machine was suspended or its clock was adjusted. One attempt shows whether the lease survived.
       const term = await this.#context.keep(this.id, {
         deadlineMs: Math.min(this.remainingMs, MAX_TIMER_MS) || stepMs,
       });

@@ -1,5 +1,5 @@
-// The calls of PlacementClient that are about leases, and those that this client holds: they are renewed until it is closed.
-// PlacementClient has the documentation of each.
+// Implements the PlacementClient calls for leases, and tracks the leases that the client renews until it is closed. The calls are
+// documented on PlacementClient.
 
 import { withJson } from "../../core/json-view.js";
 import { KvService } from "../../gen/service_pb.js";
@@ -16,7 +16,7 @@ export class ClientLeases {
   readonly #held = new Set<Lease>();
   #closed = false;
 
-  /** @param parent of a namespace: it ends these leases too when it is closed */
+  /** @param parent the leases of a namespace's parent client. Closing the parent also abandons these leases. */
   constructor(
     private readonly channel: ClientChannel,
     private readonly parent: ClientLeases | undefined,
@@ -37,7 +37,7 @@ export class ClientLeases {
         undefined,
       );
     }
-    // An answer that took long has left little of the time, which runs from the first attempt on.
+    // The TTL counts from the first attempt, so a slow response leaves little of it.
     const isFresh = elapsedMs(sent) < ttlMs * MIN_RENEWAL_SHARE;
     const term = { id: leaseId, ttlMs, sent };
     return this.#hold(isFresh ? term : await this.#renewGranted(term, options));
@@ -74,7 +74,7 @@ export class ClientLeases {
     return withJson(views);
   }
 
-  /** None is renewed any more. */
+  /** Stops renewing all leases. */
   close(): void {
     this.#closed = true;
     for (const lease of this.#held) lease.abandon();
@@ -86,7 +86,7 @@ export class ClientLeases {
       revoke: (id) => this.revoke(id),
       random: this.channel.random,
     });
-    // Its answer may have come while this client closed.
+    // The response may have arrived while this client was closing.
     if (this.#isClosed) lease.abandon();
     else this.#track(lease);
     return lease;
@@ -103,7 +103,10 @@ export class ClientLeases {
     if (this.parent !== undefined) this.parent.#track(lease);
   }
 
-  /** Within the deadline of the call that granted it. What cannot be renewed now, but has time left, goes on trying by itself. */
+  /**
+   * Renews a new lease within the deadline of the grant call. If that fails but the lease has time left, it keeps retrying by
+   * itself.
+   */
   async #renewGranted(term: LeaseTerm, options: RequestOptions): Promise<LeaseTerm> {
     const { deadlineMs = this.channel.deadlineMs, signal } = options;
     const leftMs = deadlineMs - elapsedMs(term.sent);
@@ -119,7 +122,7 @@ export class ClientLeases {
     }
   }
 
-  /** The time of a lease runs from the attempt that was answered, not from those before. */
+  /** The TTL counts from the successful attempt, not from earlier ones. */
   #renew(id: bigint, options: RequestOptions | undefined): Promise<LeaseTerm> {
     return this.channel.read(options, async (transport, call) => {
       const sent = readClocks();

@@ -1,5 +1,5 @@
-// Locks and elections on leases. Every candidate writes a key of its own under the lock's name; the oldest key has the lock. The
-// others each wait for the key before theirs, so that a release wakes one of them and not all.
+// Locks and elections built on leases. Each candidate writes its own key under the lock's name, and the oldest key holds the
+// lock. Every other candidate waits for the key before its own, so a release wakes only one waiter.
 
 import { randomBytes } from "node:crypto";
 import { systemClock } from "../../node/loop/system-clock.js";
@@ -12,18 +12,19 @@ import type { Lease } from "./lease.js";
 import type { ValueInput } from "./values.js";
 import type { WatchClientOptions, WatchUpdate } from "./watch.js";
 
+/** Options of `PlacementClient.lock` and `PlacementClient.campaign`. */
 export interface LockOptions {
-  /** The lock goes when this lease does. Default: one of its own, which is revoked with the lock. */
+  /** The lease whose end releases the lock. Default: a new lease, which is revoked when the lock is released. */
   readonly lease?: Lease | undefined;
-  /** Of the lease of its own: how long others wait at most after this process has died. Default 10,000. */
+  /** The TTL of the new lease, which is the longest that others wait after this process dies. Default 10,000. */
   readonly ttlMs?: number | undefined;
-  /** Gives up waiting. */
+  /** Cancels the wait. */
   readonly signal?: AbortSignal | undefined;
-  /** Called with the key that is waited for, whenever that is another one; never, when the lock is free. */
+  /** Called with the key ahead in the queue whenever that key changes. Never called if the lock is free. */
   readonly onWaiting?: ((key: string) => void) | undefined;
 }
 
-/** What is asked of the client here. */
+/** The part of the client that locks need. */
 export interface LockClient {
   grantLease(options: { readonly ttlMs: number; readonly signal?: AbortSignal | undefined }): Promise<Lease>;
   set(
@@ -46,50 +47,55 @@ export interface LockClient {
 const DEFAULT_TTL_MS = 10_000;
 const DELETE_AGAIN_MS = 1_000;
 /**
- * A caller that gives up first leaves the queue, so that no other waits behind it, but does not wait for a cluster that does not
- * answer.
+ * How long a cancelled caller waits for its key to leave the queue. Leaving unblocks the waiters behind it, but the caller must
+ * not hang on an unresponsive cluster.
  */
 const LEAVE_QUEUE_MS = 500;
-/** Whose deletion of a key is refused so has not written it either. */
+/** If deleting a key fails for one of these reasons, writing it must have failed too. */
 const REFUSALS: ReadonlySet<string> = new Set(["invalidArgument", "permissionDenied", "tooLarge"]);
 
 /** A lock that is held, or an election that was won. */
 export class Lock implements AsyncDisposable {
   constructor(
     readonly key: string,
-    /** The fencing token: a later holder has a higher one. */
+    /** The fencing token. A later holder always has a higher one. */
     readonly revision: bigint,
     readonly lease: Lease,
     private readonly free: () => Promise<unknown>,
   ) {}
 
-  /** Fires when the lock is lost; see `Lease.signal`. */
+  /** Aborts when the lock is lost. See `Lease.signal`. */
   get signal(): AbortSignal {
     return this.lease.signal;
   }
 
-  /** For the `compare` of a transaction: then it is done only if this lock is still held, however long it was on its way. */
+  /**
+   * A comparison for a transaction's `compare` list. It holds only if this lock is still held, however long the request was
+   * delayed.
+   */
   get held(): TxnCompare {
     return { key: this.key, createRevision: this.revision };
   }
 
   /**
-   * Lets the next one in. @throws PlacementError, and then it is free when its lease expires; with a lease of the caller's, as
-   * soon as the cluster answers again
+   * Releases the lock to the next waiter.
+   * @throws PlacementError, in which case the lock is released when its lease expires. With a lease supplied by the caller, it is
+   *   released as soon as the cluster responds again.
    */
   async release(): Promise<void> {
     await this.free();
   }
 
-  /** As `release`, and does not throw. */
+  /** Releases the lock, ignoring errors. */
   async [Symbol.asyncDispose](): Promise<void> {
     await this.release().catch(() => undefined);
   }
 }
 
 /**
- * Waits for its turn, in the order in which the waiting began. @throws PlacementError; the reason of `signal`
- * @param closing fires when the client can make no further call
+ * Acquires the lock. Waiters are served in arrival order.
+ * @param closing aborts when the client can make no further call
+ * @throws PlacementError, or the abort reason of `signal`
  */
 export async function acquireLock(
   client: LockClient,
@@ -106,7 +112,7 @@ export async function acquireLock(
       signal?.throwIfAborted();
       throw error;
     }));
-  // Another one for each call, so that two calls with one lease do not share the lock.
+  // The key is unique per call, so that two calls with the same lease do not share the lock.
   const key = `${prefix}${lease.id.toString(16)}-${randomBytes(8).toString("hex")}`;
   const free = () =>
     shared === undefined ? lease.revoke() : deleteWithRetries(client, key, shared.signal, closing);
@@ -116,7 +122,7 @@ export async function acquireLock(
     await waitForTurn(client, name, key, giveUp.signal, onWaiting);
     return new Lock(key, modRevision, lease, free);
   } catch (error) {
-    // Before it is freed: that ends a lease of its own, which would pass for the reason.
+    // Read the reason first. Freeing revokes the lock's own lease, which would be mistaken for the reason.
     const why: unknown = giveUp.signal.aborted ? giveUp.signal.reason : error;
     const freed = new AbortController();
     void free()
@@ -130,8 +136,9 @@ export async function acquireLock(
 }
 
 /**
- * Goes on in the background after a failure: the lease would keep the key, and so the lock, for as long as its holder lives.
- * @throws PlacementError of the first attempt
+ * Deletes the key, retrying in the background after a failure. Otherwise the lease would keep the key, and so the lock, for as
+ * long as its holder lives.
+ * @throws PlacementError from the first attempt
  */
 async function deleteWithRetries(
   client: LockClient,
@@ -157,8 +164,9 @@ async function deleteWithRetries(
 }
 
 /**
- * The holder of the lock, or the winner of the election, from now on: at once, and whenever that or the value changes; undefined:
- * none. Ends with the signal, or the client. @throws PlacementError
+ * Yields the holder of the lock or election immediately, then whenever the holder or its value changes. Yields undefined if there
+ * is none. Ends when the signal aborts or the client closes.
+ * @throws PlacementError
  */
 export async function* observeLock(
   client: LockClient,
@@ -230,12 +238,12 @@ async function waitForDeletion(
       if (changes.some(({ kind }) => kind === "delete")) return;
     }
   } catch (error) {
-    // It may be gone for long: the queue tells.
+    // After a compaction the key may be long gone, so let the caller read the queue again.
     if (!isCompacted(error)) throw error;
   }
 }
 
-/** All pages, which are of one revision. */
+/** Reads all pages of the queue, at a single revision. */
 async function readQueue(
   client: LockClient,
   name: string,
@@ -252,14 +260,14 @@ async function readQueue(
       if (pageToken === undefined) return { entries, revision: page.revision };
     } catch (error) {
       if (!isCompacted(error) || pageToken === undefined) throw error;
-      // The revision of the first page is forgotten: a newer one does as well.
+      // The first page's revision was compacted, so start again at a newer one.
       entries = [];
       pageToken = undefined;
     }
   }
 }
 
-/** Others may keep keys of their own below the name. */
+/** Only keys with a lease are candidates, because applications may store other keys under the name. */
 export function isContender({ leaseId }: Pick<KeyedEntry, "leaseId">): boolean {
   return leaseId !== undefined;
 }

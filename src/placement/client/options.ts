@@ -4,135 +4,153 @@ import type { GroupId, NodeId } from "../../core/types.js";
 import type { ClientTls } from "../../embed/tls.js";
 import type { PeerDialer } from "../../services/leader/forwarding.js";
 
-/** The client closes it with itself. */
+/** A dialer for a `PlacementClient`. Closing the client also closes the dialer. */
 export interface ClientDialer extends PeerDialer {
   close(): Promise<void>;
 }
 
+/** Options of the `PlacementClient` constructor. */
 export interface PlacementClientOptions {
   /**
-   * `host:port` of one or more nodes, as a list or with commas between them; one that answers is enough. Others are learned
-   * from it in time.
+   * The `host:port` of one or more nodes, as an array or a comma-separated string. One responsive node is enough: the client
+   * discovers the others over time.
    */
   readonly endpoints: string | readonly string[];
-  /** How long a call may take, all attempts together. Default 5,000. */
+  /** The deadline of a call, including all retries. Default 5,000. */
   readonly deadlineMs?: number | undefined;
   /**
-   * Send a write again although an earlier attempt may have been applied. The store applies it once: every attempt
-   * carries the same number. Default true. With false, such a call throws with outcome `unknown`.
+   * Whether to retry a write even if an earlier attempt may have been applied. The store applies it only once, because every
+   * attempt carries the same id. If false, such a call throws with outcome `unknown`. Default true.
    */
   readonly retryUnknown?: boolean | undefined;
   /**
-   * For a cluster with TLS; `{}` trusts the authorities that Node.js trusts. A function is asked anew for every
-   * connection, so that renewed certificates need no restart. Default: no TLS.
+   * TLS settings. `{}` trusts the same certificate authorities as Node.js. A function is called for every connection, so that
+   * renewed certificates need no restart. Default: no TLS.
    */
   readonly tls?: ClientTls | (() => ClientTls) | undefined;
   /**
-   * Says who this client is, to nodes that have tokens; sent with every call, so only over TLS or a network that is
-   * trusted. A function is asked anew for every call. Default: none.
+   * The token that authenticates this client to nodes that use tokens. It is sent with every call, so use it only over TLS or a
+   * trusted network. A function is called for every call. Default: none.
    */
   readonly token?: string | (() => string | undefined) | undefined;
-  /** Whose members, leader and logs the calls are about, where nodes have several groups. Default 0. */
+  /** The group that calls about members, the leader and logs refer to, if nodes host several groups. Default 0. */
   readonly group?: GroupId | undefined;
-  /** How nodes are reached, instead of over the network: then neither `tls` nor `token` is used. Default: HTTP/2. */
+  /** A custom way to reach the nodes instead of the network. If it is set, `tls` and `token` are ignored. Default: HTTP/2. */
   readonly dialer?: ClientDialer | undefined;
-  /** In [0, 1); for jitter and the choice of the first endpoint. Default: `Math.random`. */
+  /** Returns a random number in [0, 1), used for jitter and to choose the first endpoint. Default: `Math.random`. */
   readonly random?: (() => number) | undefined;
 }
 
+/** The deadline, abort signal and retry setting of one call. */
 export interface RequestOptions {
-  /** Greater than 0. Default: the client's. */
+  /** The deadline of this call. Must be greater than 0. Default: the client's `deadlineMs`. */
   readonly deadlineMs?: number | undefined;
   readonly signal?: AbortSignal | undefined;
   readonly retryUnknown?: boolean | undefined;
 }
 
+/** Options for a conditional write to one key. */
 export interface WriteConditions extends RequestOptions {
-  /** Only if the key was last written at this revision; 0n: only if it does not exist. */
+  /** Writes only if the key was last written at this revision. With 0n, writes only if the key does not exist. */
   readonly ifModRevision?: bigint | undefined;
 }
 
+/** Options of `PlacementClient.deleteRange`. */
 export interface DeleteRangeOptions extends RequestOptions {
-  /** Only if none of the keys was written after this revision: the one at which they were read. */
+  /** Deletes only if none of the keys was written after this revision, typically the one at which they were read. */
   readonly ifUnchangedSince?: bigint | undefined;
-  /** Have what was deleted in the answer, which must then fit into one message. */
+  /** Whether to include the deleted entries in the response, which must then fit into one message. */
   readonly previousEntries?: boolean | undefined;
-  /** The first keys in order, at most so many; 1 or more. Default: all. */
+  /** The maximum number of keys to delete, in key order. Must be at least 1. Default: all. */
   readonly limit?: number | undefined;
 }
 
+/** Options of `PlacementClient.set`. */
 export interface SetOptions extends WriteConditions {
-  /** The key is deleted when this lease expires or is revoked. Default: it stays. */
+  /** The key is deleted when this lease expires or is revoked. Default: no lease. */
   readonly leaseId?: bigint | undefined;
 }
 
+/** Options of `PlacementClient.grantLease`. */
 export interface GrantLeaseOptions extends RequestOptions {
-  /** How long the keys outlive their holder: at least 1,000. */
+  /** The lease's time to live, which is how long its keys outlive their holder. At least 1,000. */
   readonly ttlMs: number;
   /** An id that is not in use. By default, the store chooses a random one. */
   readonly id?: bigint | undefined;
 }
 
+/** A lease as listed by `PlacementClient.leases`. */
 export interface LeaseView {
   readonly id: bigint;
   readonly ttlMs: number;
-  /** Until it expires, unless it is kept. */
+  /** The time until the lease expires, unless it is renewed. */
   readonly remainingMs: number;
   readonly keys: number;
 }
 
+/** Consistency options of a read. */
 export interface ReadOptions extends RequestOptions {
   /**
-   * Default `linearizable`: sees every write acknowledged before. `leaderLease`: the same, as far as clocks can be
-   * trusted. `serializable`: whatever the asked node has.
+   * The consistency level of the read.
+   *
+   * - `linearizable` (default): sees every write acknowledged before the read.
+   * - `leaderLease`: the same, provided that clocks can be trusted.
+   * - `serializable`: returns the contacted node's local state.
    */
   readonly consistency?: "linearizable" | "leaderLease" | "serializable" | undefined;
-  /** With `serializable`: not staler than this; 0 is as `linearizable`. Default: any age. */
+  /** The maximum staleness of a `serializable` read. 0 makes the read linearizable. Default: no limit. */
   readonly maxStalenessMs?: number | undefined;
 }
 
+/** Options of `PlacementClient.range` and `PlacementClient.entries`. */
 export interface RangeOptions extends ReadOptions {
-  /** Entries per page, at most 10,000. Default 1,000. A page is also cut at about 4 MiB. */
+  /** Entries per page, at most 10,000. Default 1,000. A page is also limited to about 4 MiB. */
   readonly limit?: number | undefined;
   readonly keysOnly?: boolean | undefined;
-  /** `nextPageToken` of the page before. */
+  /** The `nextPageToken` of the previous page. */
   readonly pageToken?: Uint8Array | undefined;
-  /** As the store was at this revision. Default: as it is. */
+  /** Reads the store as it was at this revision. Default: the current revision. */
   readonly revision?: bigint | undefined;
 }
 
+/** Options of a membership change. `force` skips its safety checks. */
 export interface ForceOptions extends RequestOptions {
   readonly force?: boolean | undefined;
 }
 
+/** A voter or learner of the cluster. */
 export interface ClusterMember {
   readonly id: NodeId;
   readonly address: string;
   readonly learner: boolean;
 }
 
+/** The membership of the cluster. */
 export interface ClusterMembers {
   readonly members: readonly ClusterMember[];
-  /** The index of the log entry that brought this membership about. */
+  /** The index of the log entry that created this membership. */
   readonly index: bigint;
-  /** A change of several members is under way. */
+  /** Whether a joint change of several members is in progress. */
   readonly joint: boolean;
 }
 
+/** The cluster's leader, as known to one node. */
 export interface ClusterLeader {
-  /** Undefined: none is known. */
+  /** Undefined if no leader is known. */
   readonly id: NodeId | undefined;
   readonly address: string;
   readonly term: bigint;
 }
 
+/** Options of `PlacementClient.watchMetrics`. */
 export interface WatchMetricsOptions {
-  /** At most one response in this time. Default 1,000. */
+  /** The minimum interval between responses. Default 1,000. */
   readonly intervalMs?: number | undefined;
   /** Ends the watch. */
   readonly signal?: AbortSignal | undefined;
 }
 
+/** Options of `PlacementClient.downloadSnapshot`. */
 export interface DownloadSnapshotOptions {
   /** Take a new snapshot first. Default false. */
   readonly take?: boolean | undefined;
@@ -141,17 +159,19 @@ export interface DownloadSnapshotOptions {
   readonly signal?: AbortSignal | undefined;
 }
 
+/** Options of `PlacementClient.compact`. */
 export interface CompactNodeLogOptions extends RequestOptions {
-  /** Keep the entries after it. Default: as few as the node can do with. */
+  /** Keeps the entries after this index. Default: keeps as few entries as the node needs. */
   readonly upToIndex?: bigint | undefined;
   /** Also rewrite the files of the log and the store without their free pages. Default false. */
   readonly file?: boolean | undefined;
 }
 
+/** The state of a node's log after `PlacementClient.compact`. */
 export interface CompactedNodeLog {
   readonly firstIndex: bigint;
   readonly fileBytes: bigint;
   readonly freeBytes: bigint;
-  /** The file was to be rewritten, and that could not be done now. */
+  /** True if a rewrite of the file was requested but could not be done now. */
   readonly fileKept: boolean;
 }

@@ -4,23 +4,23 @@ import { Code, ConnectError, createClient, type Transport } from "@connectrpc/co
 import { type DownloadSnapshotResponse, RaftAdminService, type SnapshotInfo } from "../../gen/service_pb.js";
 import { crc32 } from "../../storage/checksum.js";
 
-/** A node that has said nothing for so long is given up; taking a snapshot of a large state may take a while. */
+/** The download is cancelled if the node sends nothing for this long. Taking a snapshot of a large state can be slow. */
 const IDLE_TIMEOUT_MS = 10 * 60_000;
 
-/** The stream is not what it announced: cut off, out of order, or damaged on its way. */
+/** Thrown when a snapshot stream is truncated, out of order, or corrupted in transit. */
 export class SnapshotStreamInvalid extends Error {
   override readonly name = "SnapshotStreamInvalid";
 }
 
-/** First what the snapshot is, then its body in order. */
+/** One part of a snapshot download. The description comes first, then the chunks of the body in order. */
 export type SnapshotPart =
   | { readonly kind: "info"; readonly info: SnapshotInfo }
   | { readonly kind: "body"; readonly data: Uint8Array };
 
 /**
- * Ends normally only when the body was complete and had its checksum.
- * @param take have the node take a new snapshot first.
- * @param ending ends the stream; aborted here when the node keeps silent.
+ * Downloads a snapshot. Ends normally only if the body is complete and its checksum matches.
+ * @param take makes the node take a new snapshot first.
+ * @param ending ends the stream. This function aborts it if the node stops sending.
  * @throws SnapshotStreamInvalid; ConnectError
  */
 export async function* downloadSnapshot(
@@ -36,11 +36,11 @@ export async function* downloadSnapshot(
   };
   let timer = setTimeout(abort, IDLE_TIMEOUT_MS);
   try {
-    // A large body takes its time: 0 stands for no deadline.
+    // A large body takes long, so disable the deadline with a timeout of 0.
     const call = { signal: ending.signal, timeoutMs: 0 };
     const body = new SnapshotVerifier();
     for await (const response of createClient(RaftAdminService, transport).downloadSnapshot(request, call)) {
-      // The time that the caller takes is not the node's silence.
+      // Time spent in the caller does not count towards the idle timeout.
       clearTimeout(timer);
       yield body.verifyPart(response);
       timer = setTimeout(abort, IDLE_TIMEOUT_MS);

@@ -2,16 +2,19 @@
 
 import { invalidArgument, PlacementError } from "./error.js";
 
-/** A string is stored as UTF-8, a Uint8Array as it is, everything else as JSON. */
+/** A value to store. A string is stored as UTF-8, a Uint8Array unchanged, and everything else as JSON. */
 export type ValueInput = string | Uint8Array | number | boolean | object;
 
-/** @throws PlacementError `invalidArgument` for what JSON would lose */
+/**
+ * Encodes a value for the store.
+ * @throws PlacementError `invalidArgument` for a value that JSON cannot represent
+ */
 export function toBytes(value: ValueInput): Uint8Array {
   if (value instanceof Uint8Array) return value;
   return Buffer.from(typeof value === "string" ? value : toJsonText(value), "utf8");
 }
 
-/** What the store has under a key, to be read as bytes, text or JSON. */
+/** A stored value, readable as bytes, text or JSON. */
 export class StoredValue {
   constructor(readonly value: Uint8Array) {}
 
@@ -22,8 +25,8 @@ export class StoredValue {
   }
 
   /**
-   * The value as JSON.
-   * @param parse makes what is expected of it, or throws: a schema's `parse`, for one. What it throws is passed on.
+   * Parses the value as JSON.
+   * @param parse validates or converts the result, such as a schema's `parse`. Any error that it throws is passed on.
    * @throws PlacementError `notJson`
    */
   json(): unknown;
@@ -53,7 +56,7 @@ function toJsonText(value: number | boolean | object): string {
   throw invalidValue(`JSON cannot represent ${kind}`, undefined);
 }
 
-/** Of a Map, a Set, a buffer or a promise, JSON would keep an empty object. */
+/** Rejects values such as a Map, a Set, a buffer or a promise, which JSON would turn into an empty object. */
 function isJsonValue(value: unknown): boolean {
   if (typeof value === "number") return Number.isFinite(value);
   if (typeof value !== "object") return typeof value === "boolean";

@@ -1,5 +1,4 @@
-// A watch that continues at another node when one fails, from the last revision that it received: every event comes once and in
-// order.
+// A watch that resumes on another node after a failure, from the last revision received. Every event is delivered once, in order.
 
 import { type CallOptions, createClient } from "@connectrpc/connect";
 import type PQueue from "p-queue";
@@ -22,69 +21,72 @@ import { type Failure, failureOf, PlacementError } from "./error.js";
 import type { KeySpace } from "./key-space.js";
 import { type KeyedEntry, type KeySelection, keyedEntry } from "./kv.js";
 
+/** Options of `PlacementClient.watch`. */
 export interface WatchClientOptions {
-  /** The first revision of interest. Default: from now on, as the node that is asked first sees it. */
+  /** The first revision to watch. Default: changes from now on, as seen by the first node contacted. */
   readonly fromRevision?: bigint | undefined;
-  /** With every event, what the key had before. */
+  /** Whether each event includes the key's previous entry. */
   readonly previousValues?: boolean | undefined;
-  /** After this long without an event, a progress mark. In [100, 600,000]; default 10,000. */
+  /** The time without events after which a progress notification is sent. In [100, 600,000]; default 10,000. */
   readonly progressIntervalMs?: number | undefined;
   /** Ends the watch. */
   readonly signal?: AbortSignal | undefined;
 }
 
+/** A key that was set or deleted, as reported by a watch. */
 export type WatchedChange = {
-  /** What the key had before, with `previousValues`. Undefined: it did not exist, unless `previousOmitted`. */
+  /** The key's previous entry, if `previousValues` is set. Undefined if the key did not exist or `previousOmitted` is true. */
   readonly previous: KeyedEntry | undefined;
-  /** The key existed, and what it had is left out: too much was replaced at once. */
+  /** True if the key existed but its previous entry is omitted, because too much data was replaced at once. */
   readonly previousOmitted: boolean;
 } & (
   | { readonly kind: "set"; readonly entry: KeyedEntry }
   | {
       readonly kind: "delete";
       readonly key: string;
-      /** Of the deletion. */
+      /** The revision of the deletion. */
       readonly modRevision: bigint;
     }
 );
 
+/** A batch of changes from a watch, or a progress notification. */
 export interface WatchUpdate {
   /** Everything up to and including this revision has been delivered. */
   readonly revision: bigint;
-  /** In order; none: a progress mark. */
+  /** The changes, in order. Empty in a progress notification. */
   readonly changes: readonly WatchedChange[];
 }
 
 export interface WatchContext {
-  /** May change while the watch goes on. */
+  /** The endpoints may change during the watch. */
   readonly endpoints: () => readonly string[];
   readonly dialer: PeerDialer;
-  /** Where watches wait for their first response: a node that is lost leaves thousands that all want another one. */
+  /** Limits the watches that wait for their first response, because a failed node can leave thousands to reconnect at once. */
   readonly opening: PQueue;
-  /** When a watch of this client was last answered, by `performance.now()`. */
+  /** The `performance.now()` time at which a watch of this client last got its first response. */
   readonly answeredMs: () => number;
   readonly space: KeySpace;
   readonly random: () => number;
   readonly isClosed: () => boolean;
-  /** Called with every response: a client that only watches has no other occasion to learn of new members. */
+  /** Called with every response, because a client that only watches has no other chance to discover new members. */
   readonly onResponse: (endpoint: string, isFirst: boolean) => void;
 }
 
-/** What nodes take 0 for. */
+/** The interval that nodes use when the request says 0. */
 const DEFAULT_PROGRESS_MS = 10_000;
-/** After so many progress intervals without a response, another node is tried. */
+/** Another node is tried after this many progress intervals without a response. */
 const SILENT_INTERVALS = 2;
 const MIN_SILENCE_MS = 2_000;
 const BACKOFF: Backoff = { firstMs: 20, longestMs: 1_000 };
-/** Nodes that do not answer may still keep the changes that the others have compacted: they are tried again for so many rounds. */
+/** Unresponsive nodes may still have changes that the others have compacted, so they are retried for this many rounds. */
 const ROUNDS_BEFORE_COMPACTED = 4;
-/** Besides failures that may pass: what another node may do better. */
+/** Reasons, besides the retryable ones, for which another node may succeed. */
 const RESUMABLE: ReadonlySet<string> = new Set(["compacted", "watcherTooSlow"]);
 
 /**
- * Ends when the signal fires or the client is closed.
- * @throws PlacementError: `compacted` when no node that can be asked keeps the changes from the revision on; `unreachable` when
- *   certificates keep it from every node from the start; `invalidArgument` and the like when going on elsewhere would not help.
+ * Watches keys until the signal aborts or the client is closed.
+ * @throws PlacementError `compacted` if no reachable node still has the changes from the revision; `unreachable` if certificate
+ *   errors block every node from the start; `invalidArgument` or similar if trying another node would not help.
  */
 export async function* watchKeys(
   context: WatchContext,
@@ -104,7 +106,7 @@ export async function* watchKeys(
     const endpoints = context.endpoints();
     const endpoint = endpoints[at % endpoints.length] ?? "";
     const stream = new WatchStream(options.progressIntervalMs || DEFAULT_PROGRESS_MS, signal);
-    /** Of a revision whose other events are still to come. */
+    /** The events received so far of a revision that spans several responses. */
     const pendingEvents: WatchEvent[] = [];
     let isReached = false;
     let failure: Failure;
@@ -116,12 +118,12 @@ export async function* watchKeys(
         previousValues: options.previousValues ?? false,
         progressIntervalMs: options.progressIntervalMs ?? 0,
       };
-      // A watch has no deadline: it would try for ever to send what cannot be sent.
+      // Validate first: a watch has no deadline, so it would retry an unencodable request forever.
       encodeInput(WatchRequestSchema, request);
       for await (const response of inTurn(context, stream, retry, () =>
         createClient(KvService, context.dialer.dial(endpoint)).watch(request, stream.callOptions),
       )) {
-        // The time that the caller takes is not the node's silence.
+        // Time spent in the caller does not count towards the idle timeout.
         stream.stopTimer();
         context.onResponse(endpoint, !isReached);
         isReached = true;
@@ -147,11 +149,14 @@ export async function* watchKeys(
   }
 }
 
-/** Of a watch, since something came. */
+/** Tracks a watch's failures since its last response. */
 class WatchFailures {
-  /** The nodes that have said that the revision is too long ago. */
+  /** The nodes that reported the revision as compacted. */
   readonly #compactedAt = new Set<string>();
-  /** The nodes at which a certificate was refused. Undefined once the watch was answered: then it outlasts a botched renewal. */
+  /**
+   * The nodes with a certificate error. Undefined once the watch has had a response, so that it survives a bad certificate
+   * renewal.
+   */
   #mismatchedAt: Set<string> | undefined = new Set();
   #count = 0;
 
@@ -161,7 +166,7 @@ class WatchFailures {
     this.#count = 0;
   }
 
-  /** @throws PlacementError when going on elsewhere would not help */
+  /** @throws PlacementError if trying another node would not help */
   add({ endpoint, reason, message, isRetryable, cause }: Failure, endpoints: readonly string[]): void {
     this.#count += 1;
     const isCompactedHere = reason === "compacted";
@@ -175,7 +180,7 @@ class WatchFailures {
     throw new PlacementError(message, reason, "notApplied", endpoint, cause);
   }
 
-  /** Every node is asked once before any is asked again. */
+  /** Returns the backoff delay, which applies only after every node has been tried once. */
   waitMs(endpoints: readonly string[], random: () => number): number {
     const isRoundOver = this.#count % endpoints.length === 0;
     return isRoundOver ? backoffMs(BACKOFF, this.#count / endpoints.length - 1, random) : 0;
@@ -183,8 +188,8 @@ class WatchFailures {
 }
 
 /**
- * The responses, of which the first is asked for when the queue lets it. The wait before another attempt keeps its place there:
- * when no node answers, thousands of watches try no more often than a few. As soon as one is answered, all continue.
+ * Opens the watch when the queue admits it, and yields its responses. A watch keeps its queue slot during backoff, so while no
+ * node responds, thousands of watches retry no more often than a few would. Once one gets a response, all of them continue.
  */
 async function* inTurn(
   { opening, answeredMs, isClosed }: WatchContext,
@@ -206,7 +211,7 @@ async function* inTurn(
   for (let step = first; step.done !== true; step = await responses.next()) yield step.value;
 }
 
-/** One stream: ended with the watch, or when the node has been silent for too long. */
+/** One stream of a watch. It ends with the watch, or when the node has been silent for too long. */
 class WatchStream {
   readonly callOptions: CallOptions;
   readonly #controller: AbortController;
@@ -217,7 +222,7 @@ class WatchStream {
   constructor(progressIntervalMs: number, signal: AbortSignal) {
     this.#controller = abortedWith(signal);
     this.#silenceMs = Math.max(progressIntervalMs * SILENT_INTERVALS, MIN_SILENCE_MS);
-    // Watches have no deadline: 0 stands for none.
+    // Watches have no deadline, which a timeout of 0 expresses.
     this.callOptions = { signal: this.signal, timeoutMs: 0 };
   }
 
@@ -225,7 +230,7 @@ class WatchStream {
     return this.#controller.signal;
   }
 
-  /** From now on the node has to say something within its time. */
+  /** Starts the timeout for the node's next response. */
   startTimer(): void {
     this.#timer = setTimeout(this.#abort, this.#silenceMs);
   }
@@ -236,7 +241,7 @@ class WatchStream {
 
   close(): void {
     this.stopTimer();
-    // A stream that its caller left in the middle would stay open.
+    // A stream that its caller abandoned would otherwise stay open.
     this.#controller.abort();
   }
 }

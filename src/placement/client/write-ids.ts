@@ -1,4 +1,4 @@
-// Ids for a client's writes, by which the store applies each write once, however often it is sent.
+// Generates ids for a client's writes, so that the store applies each write once, however often it is sent.
 
 import { randomBytes } from "node:crypto";
 import { create } from "@bufbuild/protobuf";
@@ -12,7 +12,7 @@ export class WriteIds {
   readonly #sequence = new WriteSequence();
   #knownRevision = 0n;
 
-  /** The highest revision of the store that any answer has named; 0n: none did yet. */
+  /** The highest store revision seen in any response, or 0n if there has been none. */
   get knownRevision(): bigint {
     return this.#knownRevision;
   }
@@ -21,13 +21,13 @@ export class WriteIds {
     if (revision > this.#knownRevision) this.#knownRevision = revision;
   }
 
-  /** A write cannot end below the revision that was known when it began, unless the store was rebuilt in the meantime. */
+  /** Records a write's revision. One below the revision known when the write began means that the store was rebuilt. */
   learnWriteRevision({ knownRevision }: WriteId, revision: bigint): void {
     if (revision < knownRevision) this.#knownRevision = revision;
     else this.learnRevision(revision);
   }
 
-  /** For all attempts of one write. `end` must be called when it has ended, in any way. */
+  /** Returns the id that all attempts of one write share. Call `end` when the write finishes, whatever its outcome. */
   begin(): { readonly writeId: WriteId; readonly end: () => void } {
     const sequence = this.#sequence.begin();
     const writeId = create(WriteIdSchema, {

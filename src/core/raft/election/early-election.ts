@@ -40,7 +40,7 @@ export function tickEarlyElection(raft: RaftState): boolean {
   return takeTurnIfDue(raft);
 }
 
-/** Any role: a node asks for a vote, or whether it would get one. */
+/** Handles a vote or pre-vote request, in any role. */
 export function handleVoteRequest(raft: RaftState, message: Message): StepOutcome {
   if (raft.earlyElection !== undefined && outranks(raft, message)) return ACCEPTED;
   const granted = respondToVoteRequest(raft, message);

@@ -1,4 +1,4 @@
-// Elections (paper §5.2, §5.4.1; thesis §9.6): who asks for votes, who grants them, who wins.
+// Elections (paper §5.2, §5.4.1; thesis §9.6): requesting, granting and counting votes.
 
 import { type Message, MessageType } from "../../../gen/eraftpb_pb.js";
 import { copyBytes, newMessage } from "../../messages.js";
@@ -9,8 +9,8 @@ import { becomeCandidate, becomeFollower, becomeLeader, becomePreCandidate } fro
 import { type CandidateRole, emitTrace, leaderOf, type RaftState } from "../state.js";
 
 /**
- * In the context of a vote request: the leader itself has asked for this election, so its lease does not count.
- * The bytes are raft-rs's and etcd's.
+ * The context of a vote request in an election that the leader itself requested, so its lease does not apply. raft-rs and etcd
+ * use the same bytes.
  */
 const CAMPAIGN_TRANSFER = new TextEncoder().encode("CampaignTransfer");
 
@@ -23,15 +23,15 @@ export function isTransferCampaign(message: Message): boolean {
 }
 
 /**
- * Starts an election unless this node must not. raft-rs: `hup`, with the guards of etcd/raft.
- * @param transfer the leader has asked for it: no pre-vote, and the lease is overridden.
+ * Starts an election if this node is allowed to. raft-rs: `hup`, with the guards of etcd/raft.
+ * @param transfer whether the leader requested the election, which skips the pre-vote and overrides the lease.
  */
 export function startElection(raft: RaftState, transfer: boolean): StepOutcome {
   if (raft.role.kind === "leader") return ACCEPTED;
   if (!raft.promotable || raft.log.unstable.snapshot !== undefined) return refuse(raft, "notPromotable");
-  // The leader that asks can answer its callers, and this node could not yet.
+  // The current leader can serve its clients, and this node could not until the restore completes.
   if (transfer && raft.log.isRestoring) return refuse(raft, "notPromotable");
-  // A committed change that is not applied may have taken this node's vote away, or given others one.
+  // A committed but unapplied change may have removed this node as a voter, or added other voters.
   if (hasUnappliedConfChange(raft)) return refuse(raft, "pendingConfChange");
   if (raft.settings.preVote && !transfer) campaignForPreVotes(raft);
   else campaign(raft, transfer);
@@ -51,15 +51,15 @@ function hasUnappliedConfChange(raft: RaftState): boolean {
   });
 }
 
-/** A pre-vote changes nothing, so this node's own counts at once. */
+/** A pre-vote changes no persistent state, so this node's own pre-vote counts immediately. */
 function campaignForPreVotes(raft: RaftState): void {
   const candidate = becomePreCandidate(raft);
-  // Asked first: alone in its group, its own answer makes it a candidate at once.
+  // Send the requests first: a sole voter becomes a candidate as soon as its own pre-vote is counted.
   requestVotes(raft, MessageType.MsgRequestPreVote, raft.term + 1n, false);
   poll(raft, candidate, raft.id, true);
 }
 
-/** The own vote counts when it is durable: see `countSelfVote`. */
+/** The node's own vote counts only once it is durable: see `countSelfVote`. */
 function campaign(raft: RaftState, transfer: boolean): void {
   becomeCandidate(raft);
   requestVotes(raft, MessageType.MsgRequestVote, raft.term, transfer);
@@ -85,12 +85,12 @@ function requestVotes(
   }
 }
 
-/** The vote that this node gave itself in `term` is on its disk. */
+/** Counts this node's vote for itself in `term`, now that the vote is durable. */
 export function countSelfVote(raft: RaftState, term: bigint): void {
   if (raft.role.kind === "candidate" && raft.term === term) poll(raft, raft.role, raft.id, true);
 }
 
-/** Counts an answer, and draws the consequence if it decides the election. */
+/** Records a vote, and changes role if that decides the election. */
 function poll(raft: RaftState, candidate: CandidateRole, from: NodeId, granted: boolean): void {
   raft.tracker.recordVote(from, granted);
   switch (raft.tracker.tallyVotes().result) {
@@ -103,14 +103,14 @@ function poll(raft: RaftState, candidate: CandidateRole, from: NodeId, granted: 
       }
       return;
     case "lost":
-      // At the same term: a lost pre-vote round has not entered the next one.
+      // Keep the current term: a lost pre-vote round never entered the next one.
       becomeFollower(raft, raft.term, NO_NODE);
       return;
     case "pending":
   }
 }
 
-/** Candidate: a voter has answered. */
+/** Handles a vote or pre-vote response on a candidate. */
 export function handleVoteResponse(raft: RaftState, candidate: CandidateRole, message: Message): StepOutcome {
   const answersPreVote = message.msgType === MessageType.MsgRequestPreVoteResponse;
   if (answersPreVote !== (candidate.kind === "preCandidate")) {
@@ -127,7 +127,7 @@ export function handleVoteResponse(raft: RaftState, candidate: CandidateRole, me
   return ACCEPTED;
 }
 
-/** Grants or refuses a vote or a pre-vote. @returns whether it was granted */
+/** Grants or rejects a vote or pre-vote. @returns whether it was granted */
 export function respondToVoteRequest(raft: RaftState, message: Message): boolean {
   const preVote = message.msgType === MessageType.MsgRequestPreVote;
   const responseType = preVote ? MessageType.MsgRequestPreVoteResponse : MessageType.MsgRequestVoteResponse;
@@ -143,7 +143,7 @@ export function respondToVoteRequest(raft: RaftState, message: Message): boolean
     preVote,
   });
   if (granted) {
-    // A granted pre-vote names the term that was asked for, as the asker has not entered it yet either.
+    // A granted pre-vote carries the requested term, because the requester has not entered that term yet either.
     send(raft, newMessage(responseType, message.from, { term: message.term }));
     if (!preVote) {
       raft.electionElapsed = 0;
@@ -158,8 +158,8 @@ export function respondToVoteRequest(raft: RaftState, message: Message): boolean
 }
 
 /**
- * The candidate's log is at least as complete as ours and, unless it is strictly more so, its priority is not lower.
- * raft-rs compares only the index there, so that two survivors of equal length can refuse each other for ever.
+ * Whether the candidate's log is at least as up to date as ours and, unless it is strictly ahead, its priority is not lower.
+ * raft-rs compares only the index there, so two survivors with logs of equal length can reject each other forever.
  */
 function isElectable(raft: RaftState, message: Message): boolean {
   const { log, settings } = raft;
@@ -180,8 +180,8 @@ function priorityOf(message: Message): bigint {
 }
 
 /**
- * Votes and refusals tell what their sender knows to be committed. That frees a node that lags behind a membership change no
- * other node can tell it about, because it is needed for any quorum (etcd-io/etcd#12359).
+ * Learns the commit index from a vote request or rejection. This unblocks a node that is needed for every quorum but has missed
+ * the commit of a membership change, which no other node can notify it of (etcd-io/etcd#12359).
  */
 function maybeCommitByVote(raft: RaftState, message: Message): void {
   const { commit, commitTerm } = message;
@@ -194,6 +194,6 @@ function maybeCommitByVote(raft: RaftState, message: Message): void {
     canAsync: false,
     purpose: "commitByVote",
   });
-  // This campaign counts votes by a membership that is out of date.
+  // This campaign is counting votes with an outdated membership.
   if (found) becomeFollower(raft, raft.term, NO_NODE);
 }

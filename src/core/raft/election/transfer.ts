@@ -7,12 +7,12 @@ import { send } from "../outbox.js";
 import { sendAppend } from "../replication/replication.js";
 import { emitTrace, type FollowerRole, type LeaderRole, type RaftState } from "../state.js";
 
-/** Leader: `message.from` is to lead. raft-rs: `handle_transfer_leader`. */
+/** Starts a transfer to `message.from` on the leader. raft-rs: `handle_transfer_leader`. */
 export function handleTransferLeader(raft: RaftState, leader: LeaderRole, message: Message): StepOutcome {
   const target = message.from;
   const progress = raft.tracker.get(target);
   if (progress === undefined || !raft.tracker.isVoter(target)) return ignore(raft, message, "notAVoter");
-  // Asking again for the same target does not extend its deadline.
+  // A repeated request for the same target does not extend the deadline.
   if (leader.transferTarget === target) return ignore(raft, message, "alreadyThere");
   abortTransfer(raft, leader);
   if (target === raft.id) return ignore(raft, message, "alreadyThere");
@@ -24,27 +24,27 @@ export function handleTransferLeader(raft: RaftState, leader: LeaderRole, messag
   return ACCEPTED;
 }
 
-/** The target has everything: it may campaign at once. */
+/** Notifies a target that has caught up that it should campaign immediately. */
 export function sendTimeoutNow(raft: RaftState, leader: LeaderRole, target: NodeId): void {
   leader.leaseForfeited = true;
   send(raft, newMessage(MessageType.MsgTimeoutNow, target));
 }
 
-/** Does nothing when none is under way. */
+/** Aborts the transfer in progress, if any. */
 export function abortTransfer(raft: RaftState, leader: LeaderRole): void {
   if (leader.transferTarget === undefined) return;
   emitTrace(raft, { type: "transferAborted", to: leader.transferTarget });
   leader.transferTarget = undefined;
 }
 
-/** Follower: passes the wish on to its leader. */
+/** Forwards a transfer request from a follower to its leader. */
 export function forwardTransferLeader(
   raft: RaftState,
   follower: FollowerRole,
   message: Message,
 ): StepOutcome {
   if (follower.leader === NO_NODE) return dropped("noLeader");
-  // Passed on without a name, it would be taken for a wish of this node to lead.
+  // Without a target, the forwarded message would look like a request to make this node the leader.
   if (message.from === NO_NODE) return ignore(raft, message, "notAVoter");
   send(raft, newMessage(MessageType.MsgTransferLeader, follower.leader, { from: message.from }));
   return ACCEPTED;

@@ -1,4 +1,4 @@
-// The second half of a change of several members: the entry that leaves the joint configuration (thesis §4.3).
+// The second step of a joint membership change: the entry that leaves the joint configuration (thesis §4.3).
 
 import { ConfChangeTransition, type ConfChangeV2, MessageType } from "../../../gen/eraftpb_pb.js";
 import { encodeConfChange } from "../../confchange/conf-change.js";
@@ -15,9 +15,8 @@ const LEAVE_JOINT: ConfChangeV2 = Object.freeze({
 });
 
 /**
- * Leaves a joint configuration that is to be left automatically, once the entry that entered it is applied. Called
- * whenever something is applied and with every heartbeat round: a refusal (a transfer under way) is made up for
- * later, and a new leader takes over the duty.
+ * Proposes leaving an auto-leave joint configuration once the entry that entered it is applied. Runs after every apply and every
+ * heartbeat round, so a proposal rejected during a leadership transfer is retried, and a new leader takes over.
  */
 export function maybeLeaveJoint(raft: RaftState, leader: LeaderRole): void {
   if (!raft.tracker.conf.autoLeave || hasPendingConfChange(raft, leader)) return;

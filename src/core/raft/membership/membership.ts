@@ -1,4 +1,4 @@
-// Changes of who belongs to the group, and as what (paper §6, thesis §4). They take effect when they are applied.
+// Changes to the group's members and their roles (paper §6, thesis §4). A change takes effect when it is applied.
 
 import type { ConfChange, ConfChangeV2, ConfState } from "../../../gen/eraftpb_pb.js";
 import { enterJoint, leaveJoint, type MembershipChange, simple } from "../../confchange/changer.js";
@@ -12,12 +12,12 @@ import { becomeFollower } from "../roles.js";
 import { emitTrace, type RaftState } from "../state.js";
 
 /**
- * Puts an applied change into force. raft-rs: `apply_conf_change`.
- * @throws ConfChangeError when it does not fit the present membership, which then stays as it is.
+ * Applies a membership change. raft-rs: `apply_conf_change`.
+ * @throws ConfChangeError when the change is invalid for the current membership, which is left unchanged.
  */
 export function applyConfChange(raft: RaftState, change: ConfChange | ConfChangeV2): ConfState {
   const { conf, changes } = planChange(raft, asV2(change));
-  // Not behind the last entry: a rejection of the first append then says where the new peer stands (2.40).
+  // Start at the last entry, not after it, so that a rejection of the first append reveals where the new peer's log ends.
   raft.tracker.applyConf(conf, changes, maxOf(raft.log.lastIndex(), 1n));
   return postConfChange(raft);
 }
@@ -38,7 +38,7 @@ export function refreshPromotable(raft: RaftState): void {
   raft.promotable = raft.tracker.isVoter(raft.id);
 }
 
-/** What a new membership means for this node in its role. raft-rs: `post_conf_change`. */
+/** Updates this node's role and replication after a membership change. raft-rs: `post_conf_change`. */
 function postConfChange(raft: RaftState): ConfState {
   refreshPromotable(raft);
   const confState = raft.tracker.toConfState();
@@ -46,11 +46,11 @@ function postConfChange(raft: RaftState): ConfState {
   const { role } = raft;
   if (role.kind !== "leader") return confState;
   if (!raft.promotable && raft.settings.stepDownOnRemoval) {
-    // Removed or demoted: a leader without a vote must not keep others from electing one.
+    // A removed or demoted leader has no vote, and must not keep the others from electing a new leader.
     becomeFollower(raft, raft.term, NO_NODE);
     return confState;
   }
-  // The quorum may have become smaller: entries and reads that waited may be through.
+  // The quorum may have shrunk, so pending entries and reads may now have enough acknowledgements.
   if (maybeCommit(raft, role)) broadcastAppend(raft);
   else broadcastEntries(raft);
   releaseConfirmedReads(raft, role);

@@ -1,4 +1,4 @@
-// Membership changes that a leader is asked for: one at a time goes into the log.
+// Filters the membership changes proposed to a leader, so that only one at a time enters the log.
 
 import { type Entry, EntryType } from "../../../gen/eraftpb_pb.js";
 import { decodeConfChange, leavesJoint } from "../../confchange/conf-change.js";
@@ -6,15 +6,15 @@ import { ConfChangeError } from "../../errors.js";
 import { newNormalEntry } from "../../messages.js";
 import { emitTrace, type LeaderRole, type RaftState } from "../state.js";
 
-/** A membership change may be in the log and not yet applied. May be true for nothing, never false for something. */
+/** Whether the log may hold an unapplied membership change. False positives are possible, false negatives are not. */
 export function hasPendingConfChange(raft: RaftState, leader: LeaderRole): boolean {
   return leader.pendingConfIndex > raft.log.applied;
 }
 
 /**
- * Lets one membership change pass at a time, and only one that fits the present configuration. Others become empty
- * entries: the group has agreed on nothing, and their proposer sees that when the entry is applied.
- * @returns undefined when an entry's data is no membership change.
+ * Admits one membership change at a time, and only if it fits the current configuration. Any other change becomes an empty entry,
+ * so its proposer sees that nothing changed when the entry is applied.
+ * @returns undefined if an entry's data is not a valid membership change.
  */
 export function filterConfChanges(
   raft: RaftState,

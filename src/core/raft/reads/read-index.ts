@@ -1,5 +1,5 @@
-// Linearizable reads without writing to the log (thesis §6.4): the leader notes its commit index, makes sure that it
-// still led after the request had come, and answers; the asker serves the read once it has applied that index.
+// Linearizable reads without writing to the log (thesis §6.4). The leader records its commit index, confirms that it was still
+// the leader after the request arrived, and responds. The requester serves the read once it has applied that index.
 
 import { type Message, MessageType } from "../../../gen/eraftpb_pb.js";
 import { newMessage, newNormalEntry } from "../../messages.js";
@@ -15,14 +15,14 @@ import {
 } from "../state.js";
 import { decodeToken, type ReadRequest } from "./read-queue.js";
 
-/** Leader: a read of a client of this node, or of a follower. */
+/** Handles a read on the leader, from a local client or from a follower. */
 export function handleReadIndex(raft: RaftState, leader: LeaderRole, message: Message): StepOutcome {
   const asked = message.entries[0];
   if (asked === undefined) return ignore(raft, message);
   if (leader.reads.size >= raft.settings.maxPendingReads) return dropped("readLimit");
   const request: ReadRequest = { from: message.from, context: asked.data };
   if (!hasCommittedInTerm(raft)) {
-    // Until then the commit index may lag behind what an earlier leader acknowledged; raft-rs drops these.
+    // Until then, the commit index may lag behind writes that an earlier leader acknowledged. raft-rs drops these reads.
     leader.reads.addEarly(request);
     return ACCEPTED;
   }
@@ -30,7 +30,7 @@ export function handleReadIndex(raft: RaftState, leader: LeaderRole, message: Me
   return ACCEPTED;
 }
 
-/** Something of this term is committed: the reads that came before can be confirmed now. */
+/** Starts confirming the reads that arrived before the first commit of this term. */
 export function releaseEarlyReads(raft: RaftState, leader: LeaderRole): void {
   const early = leader.reads.takeEarly();
   if (early.length > 0) confirmLeadership(raft, leader, early);
@@ -48,9 +48,9 @@ function confirmLeadership(raft: RaftState, leader: LeaderRole, requests: readon
 }
 
 /**
- * Whether no other leader can have been elected yet: a quorum has answered a round of heartbeats that was sent less
- * than an election timeout ago, and refuses votes for that long after receiving it. Two ticks are left for the
- * rounding of both clocks. raft-rs and etcd do not check: they answer lease reads for up to another election timeout.
+ * Whether no other leader can have been elected yet. That holds if a quorum acknowledged a heartbeat round sent less than an
+ * election timeout ago, because its members reject votes for that long. Two ticks are reserved for rounding on both clocks.
+ * raft-rs and etcd do not check this: they serve lease reads for up to another election timeout.
  */
 function holdsLease(raft: RaftState, leader: LeaderRole): boolean {
   const { readOnlyOption, checkQuorum, electionTick } = raft.settings;
@@ -59,7 +59,7 @@ function holdsLease(raft: RaftState, leader: LeaderRole): boolean {
   return start !== undefined && leader.ticks - start < electionTick - 2;
 }
 
-/** Leader: a follower has answered a heartbeat. Releases the reads that a quorum has now confirmed. */
+/** Records a heartbeat response on the leader, and releases the reads that a quorum has now confirmed. */
 export function confirmReads(raft: RaftState, leader: LeaderRole, message: Message): void {
   const token = decodeToken(message.context);
   if (token === undefined) return;
@@ -67,7 +67,7 @@ export function confirmReads(raft: RaftState, leader: LeaderRole, message: Messa
   releaseConfirmedReads(raft, leader);
 }
 
-/** Also called when the membership changes: a smaller quorum may have answered already. */
+/** Releases the confirmed reads. Also called when the membership changes, because a smaller quorum may already have responded. */
 export function releaseConfirmedReads(raft: RaftState, leader: LeaderRole): void {
   for (const read of leader.reads.takeConfirmed(raft.id, raft.tracker.conf.voters)) {
     respond(raft, read.request, read.index);
@@ -88,7 +88,7 @@ function respond(raft: RaftState, request: ReadRequest, index: LogIndex): void {
   );
 }
 
-/** Follower: passes a read on to its leader, keeping the asker. */
+/** Forwards a read from a follower to its leader, keeping the original sender. */
 export function forwardReadIndex(raft: RaftState, follower: FollowerRole, message: Message): StepOutcome {
   if (follower.leader === NO_NODE) return dropped("noLeader");
   send(
@@ -101,12 +101,12 @@ export function forwardReadIndex(raft: RaftState, follower: FollowerRole, messag
   return ACCEPTED;
 }
 
-/** Follower: the leader has confirmed a read of this node. */
+/** Handles the leader's confirmation of a read on a follower. */
 export function handleReadIndexResponse(raft: RaftState, message: Message): StepOutcome {
   const asked = message.entries[0];
   if (asked === undefined || message.entries.length !== 1) return ignore(raft, message);
   raft.readStates.push({ index: message.index, requestCtx: asked.data });
-  // The leader's commit index is of its own term, or it would not have answered: the same entry here is committed.
+  // The leader responds only after committing in its own term, so a local entry with that index and term is committed.
   if (raft.log.maybeCommit(message.index, message.term)) {
     emitTrace(raft, { type: "committed", index: message.index });
   }

@@ -1,15 +1,15 @@
-// The leader's linearizable reads that wait for a quorum to confirm its leadership (thesis §6.4).
+// The leader's queue of linearizable reads that wait for a quorum to confirm its leadership (thesis §6.4).
 //
-// A round of heartbeats carries a token that the leader counts up itself; a peer that echoes token t confirms every read
-// registered up to t. The client's context is no token: if it were, a late answer to the first use of a context could confirm its
-// second use, which is a stale read (etcd-io/etcd#20418).
+// Each heartbeat round carries a token that the leader increments. A peer that echoes token t confirms every read registered up
+// to t. The client's context is not used as the token: a late response to the first use of a context could then confirm its
+// second use, which would be a stale read (etcd-io/etcd#20418).
 
 import type { JointConfig } from "../../quorum/joint.js";
 import type { LogIndex, NodeId } from "../../types.js";
 
-/** The node that asked, and its context: kept as it came, to be answered later. */
+/** The requesting node and its context, kept unchanged for the response. */
 export interface ReadRequest {
-  /** NO_NODE or the leader's own id for a read of this node. */
+  /** NO_NODE or the leader's own id for a local read. */
   readonly from: NodeId;
   readonly context: Uint8Array;
 }
@@ -25,19 +25,19 @@ export class ReadQueue {
   #pending: PendingRead[] = [];
   /** The highest token that each peer has echoed. */
   readonly #acknowledged = new Map<NodeId, bigint>();
-  /** When the rounds that are not yet confirmed were sent, in leader ticks; only kept for the lease. */
+  /** The leader tick at which each unconfirmed round was sent. Used only for the lease. */
   readonly #sentAtTick = new Map<bigint, number>();
   #lastRoundTick: number | undefined;
   #leaseStartTick: number | undefined;
-  /** Reads that came before the first commit of this term: their index is not known yet. */
+  /** Reads that arrived before the first commit of this term. Their index is not known yet. */
   #early: ReadRequest[] = [];
 
-  /** Reads waiting, early ones included. */
+  /** The number of waiting reads, including early ones. */
   get size(): number {
     return this.#pending.length + this.#early.length;
   }
 
-  /** Registers a read at the commit index of now; the next round of heartbeats confirms it. */
+  /** Registers a read at the current commit index. The next heartbeat round confirms it. */
   add(request: ReadRequest, index: LogIndex): void {
     this.#lastToken += 1n;
     this.#pending.push({ token: this.#lastToken, index, request });
@@ -53,14 +53,14 @@ export class ReadQueue {
     return early;
   }
 
-  /** What the next round of heartbeats should carry; undefined when no read waits for one. */
+  /** Returns the token for the next heartbeat round, or undefined if no read is waiting. */
   roundToken(): bigint | undefined {
     return this.#pending.length === 0 ? undefined : this.#lastToken;
   }
 
   /**
-   * Begins a round that renews the lease when it is confirmed. `keepRounds` bounds what is remembered. Of each tick
-   * that is the first round alone: under many reads, the others would push it out before an answer can come.
+   * Starts a round that renews the lease once it is confirmed. At most `keepRounds` rounds are remembered, and only the first of
+   * each tick: under heavy read load, the others would evict it before a response could arrive.
    */
   beginLeaseRound(tick: number, keepRounds: number): bigint {
     this.#lastToken += 1n;
@@ -73,18 +73,18 @@ export class ReadQueue {
     return this.#lastToken;
   }
 
-  /** When the newest round that a quorum has confirmed was sent. */
+  /** The tick at which the newest round confirmed by a quorum was sent. */
   get leaseStartTick(): number | undefined {
     return this.#leaseStartTick;
   }
 
   recordAck(from: NodeId, token: bigint): void {
     const before = this.#acknowledged.get(from) ?? 0n;
-    // A token that was never given out is a peer's mistake and must not confirm reads to come.
+    // A token that was never issued is a peer's error and must not confirm future reads.
     if (token > before && token <= this.#lastToken) this.#acknowledged.set(from, token);
   }
 
-  /** Takes out the reads that a quorum of `voters` has confirmed, in the order they came. */
+  /** Removes and returns the reads that a quorum of `voters` has confirmed, in arrival order. */
   takeConfirmed(self: NodeId, voters: JointConfig): readonly PendingRead[] {
     const { index: confirmed } = voters.committedIndex(false, (id) => ({
       index: id === self ? this.#lastToken : (this.#acknowledged.get(id) ?? 0n),
@@ -102,14 +102,14 @@ export class ReadQueue {
   }
 }
 
-/** Tokens travel as 8 bytes, big-endian, in the context of heartbeats. */
+/** Encodes a token for a heartbeat's context, as 8 big-endian bytes. */
 export function encodeToken(token: bigint): Uint8Array {
   const bytes = new Uint8Array(8);
   new DataView(bytes.buffer).setBigUint64(0, token);
   return bytes;
 }
 
-/** Undefined for a context that is no token: such a heartbeat response confirms nothing. */
+/** Returns undefined if the context is not a token. Such a heartbeat response confirms nothing. */
 export function decodeToken(context: Uint8Array): bigint | undefined {
   if (context.length !== 8) return undefined;
   return new DataView(context.buffer, context.byteOffset, context.byteLength).getBigUint64(0);

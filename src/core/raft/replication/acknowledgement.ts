@@ -1,4 +1,4 @@
-// What a leader learns from its peers' answers, and from the transport about them.
+// Updates a leader's view of its peers from their responses and from the transport's reports.
 
 import type { Message } from "../../../gen/eraftpb_pb.js";
 import type { Progress } from "../../tracker/progress.js";
@@ -9,7 +9,7 @@ import { emitTrace, type LeaderRole, type RaftState } from "../state.js";
 import { maybeCommit } from "./commit.js";
 import { broadcastAppend, sendAppend, sendAppendAggressively, shouldBroadcastCommit } from "./replication.js";
 
-/** A handler of answers that say something about one tracked peer. */
+/** Handles a message about one tracked peer. */
 type ProgressHandler = (
   raft: RaftState,
   leader: LeaderRole,
@@ -17,7 +17,7 @@ type ProgressHandler = (
   message: Message,
 ) => StepOutcome;
 
-/** Calls `handle` with the sender's progress; a response of a node that is not a member is ignored. */
+/** Calls `handle` with the sender's progress. Ignores a response from a node that is not a member. */
 export function withProgress(
   raft: RaftState,
   leader: LeaderRole,
@@ -35,7 +35,10 @@ export function withProgress(
   return ACCEPTED;
 }
 
-/** A peer has taken an append or snapshot, refused one, or asks for a snapshot. raft-rs: `handle_append_response`. */
+/**
+ * Handles a peer's acknowledgement of an append or snapshot, its rejection, or its request for a snapshot. raft-rs:
+ * `handle_append_response`.
+ */
 export function handleAppendResponse(
   raft: RaftState,
   leader: LeaderRole,
@@ -52,7 +55,7 @@ export function handleAppendResponse(
   }
   const wasPaused = progress.isPaused();
   const provesMatch = message.index === progress.matched && progress.state === "Probe";
-  // A caught-up peer that was reported unreachable acknowledges nothing new, but it does answer.
+  // A caught-up peer that was reported unreachable acknowledges nothing new, but its response still ends the probe.
   if (!progress.maybeUpdate(message.index) && !provesMatch) return ACCEPTED;
   advanceProgressState(raft, progress, message);
   if (maybeCommit(raft, leader)) {
@@ -73,7 +76,7 @@ function advanceProgressState(raft: RaftState, progress: Progress, message: Mess
       progress.becomeReplicate();
       return;
     case "Snapshot":
-      // Any snapshot will do that lets the log take over, whichever node sent it.
+      // Any snapshot from which the log can continue is enough, whichever node sent it.
       if (progress.matched + 1n >= raft.log.firstIndex()) {
         if (progress.matched >= progress.pendingRequestSnapshot) progress.pendingRequestSnapshot = 0n;
         progress.becomeReplicate();
@@ -86,9 +89,8 @@ function advanceProgressState(raft: RaftState, progress: Progress, message: Mess
 }
 
 /**
- * The peer's log does not contain the entry before the append. Its hint names the last index at which it has a term
- * not above ours; where we have a term not above that one is the next place the logs can agree, so each probe skips
- * a whole term (raft-rs: fast log rejection).
+ * Handles a peer whose log lacks the entry before the append. Its hint is the last index at which its term is not above ours. The
+ * logs can next agree where our term is not above the hinted one, so each probe skips a whole term (raft-rs: fast log rejection).
  */
 function handleRejection(raft: RaftState, progress: Progress, message: Message): void {
   const nextProbe =
@@ -101,9 +103,9 @@ function handleRejection(raft: RaftState, progress: Progress, message: Message):
 }
 
 /**
- * A peer that asks for a snapshot takes no appends, but it says how its log ends. If ours has that entry, all up to
- * it counts: otherwise a group that needs the peer for its quorum could never commit, and so never take the very
- * snapshot that the peer waits for. raft-rs stands still there.
+ * A peer that requests a snapshot accepts no appends, but it reports its last entry. If our log has that entry, everything up to
+ * it counts as matched. Otherwise a group that needs the peer for its quorum could never commit, and so could never take the
+ * snapshot that the peer is waiting for. raft-rs stalls in this case.
  */
 function recordMatchOfSnapshotRequest(
   raft: RaftState,
@@ -117,7 +119,7 @@ function recordMatchOfSnapshotRequest(
   if (maybeCommit(raft, leader)) broadcastAppend(raft);
 }
 
-/** A peer lives. raft-rs: `handle_heartbeat_response`. */
+/** Marks the peer as active, resumes replication to it and confirms reads. raft-rs: `handle_heartbeat_response`. */
 export function handleHeartbeatResponse(
   raft: RaftState,
   leader: LeaderRole,
@@ -133,7 +135,7 @@ export function handleHeartbeatResponse(
   return ACCEPTED;
 }
 
-/** The transport tells how a snapshot fared. raft-rs: `handle_snapshot_status`. */
+/** Handles the transport's report on a snapshot transfer. raft-rs: `handle_snapshot_status`. */
 export function handleSnapshotStatus(
   _raft: RaftState,
   _leader: LeaderRole,
@@ -143,13 +145,13 @@ export function handleSnapshotStatus(
   if (progress.state !== "Snapshot") return ACCEPTED;
   if (message.reject) progress.snapshotFailure();
   progress.becomeProbe();
-  // Delivered: its acknowledgement is to come. Failed: a heartbeat's answer shows that trying again makes sense.
+  // After a success, wait for the acknowledgement. After a failure, wait for a heartbeat response before retrying.
   progress.pause();
   progress.pendingRequestSnapshot = 0n;
   return ACCEPTED;
 }
 
-/** The transport could not deliver: what was sent optimistically is likely lost. raft-rs: `handle_unreachable`. */
+/** Handles a failed delivery: appends that were sent optimistically are probably lost. raft-rs: `handle_unreachable`. */
 export function handleUnreachable(
   _raft: RaftState,
   _leader: LeaderRole,

@@ -7,7 +7,7 @@ import { send } from "../outbox.js";
 import { emitTrace, type FollowerRole, type RaftState } from "../state.js";
 import { requestSnapshot, sendSnapshotRequestWhenCommitted } from "./snapshot-restore.js";
 
-/** The sender leads this term: its election clock starts again. */
+/** Records the leader of this term and resets the election timer. */
 export function recordLeaderContact(raft: RaftState, follower: FollowerRole, leader: NodeId): void {
   raft.electionElapsed = 0;
   raft.earlyElection = undefined;
@@ -20,7 +20,7 @@ export function handleAppendEntries(raft: RaftState, message: Message): StepOutc
   const { log } = raft;
   const response = newMessage(MessageType.MsgAppendResponse, message.from);
   if (raft.pendingRequestSnapshot !== 0n) {
-    // Nothing is added, so that the request can be met. The log reaches into this term: its leader has all of it.
+    // Append nothing, so that the request can be satisfied. The log ends in this term, so the leader has all of it.
     advanceCommit(raft, minOf(message.commit, log.lastIndex()));
     if (sendSnapshotRequestWhenCommitted(raft, message.from)) return ACCEPTED;
     response.index = log.lastIndex();
@@ -29,7 +29,7 @@ export function handleAppendEntries(raft: RaftState, message: Message): StepOutc
     return ACCEPTED;
   }
   if (message.index < log.committed) {
-    // What is committed here agrees with any leader's log. Tell it how far that is.
+    // Committed entries match every leader's log, so report the commit index as matched.
     response.index = log.committed;
     response.commit = log.committed;
     send(raft, response);

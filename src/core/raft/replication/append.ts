@@ -1,5 +1,5 @@
-// How entries get into a leader's own log. They are on their way to the disk then, not on it: the leader counts
-// itself for them only when `onPersistReady` says so.
+// Appends entries to the leader's own log. They are not durable yet: the leader counts itself for them only after
+// `onPersistReady`.
 
 import type { Entry } from "../../../gen/eraftpb_pb.js";
 import { newEntry } from "../../messages.js";
@@ -7,8 +7,8 @@ import type { LogIndex } from "../../types.js";
 import type { LeaderRole, RaftState } from "../state.js";
 
 /**
- * Gives the entries their term and place and appends them. raft-rs: `append_entry`.
- * @returns the last index, or undefined when the uncommitted-size limit refuses them; then nothing has changed.
+ * Assigns a term and index to each entry and appends them. raft-rs: `append_entry`.
+ * @returns the last index, or undefined if the uncommitted-size limit rejects the entries, in which case nothing changes.
  */
 export function appendToOwnLog(
   raft: RaftState,

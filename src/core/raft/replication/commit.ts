@@ -1,17 +1,18 @@
-// Where a leader finds out that more is committed, and what that sets free.
+// Advances the leader's commit index and releases the reads that were waiting for it.
 
 import type { Term } from "../../types.js";
 import { releaseEarlyReads } from "../reads/read-index.js";
 import { emitTrace, type LeaderRole, type RaftState } from "../state.js";
 
 /**
- * Commits what a quorum holds, if the newest such entry is of the own term (paper §5.4.2).
- * raft-rs: `maybe_commit`. @returns whether the commit index moved.
+ * Commits the entries that a quorum holds, if the newest of them is from the current term (paper §5.4.2). raft-rs:
+ * `maybe_commit`.
+ * @returns whether the commit index moved.
  */
 export function maybeCommit(raft: RaftState, leader: LeaderRole): boolean {
   const { index } = raft.tracker.maximalCommittedIndex();
   if (!commitUpTo(raft, index, raft.term)) return false;
-  // A removed leader that keeps leading has no progress of its own any more.
+  // A removed leader that keeps leading no longer has a progress of its own.
   raft.tracker.get(raft.id)?.updateCommitted(raft.log.committed);
   releaseEarlyReads(raft, leader);
   return true;

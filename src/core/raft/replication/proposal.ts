@@ -1,4 +1,4 @@
-// What becomes of proposals: appended by a leader, passed on by a follower, or dropped with a reason.
+// Handles proposals: a leader appends them, a follower forwards them, or they are dropped with a reason.
 
 import { type Message, MessageType } from "../../../gen/eraftpb_pb.js";
 import { newEntry, newMessage } from "../../messages.js";
@@ -9,7 +9,7 @@ import { emitTrace, type FollowerRole, type LeaderRole, type RaftState } from ".
 import { appendToOwnLog } from "./append.js";
 import { broadcastAppend } from "./replication.js";
 
-/** Leader: takes all entries of the message or none. */
+/** Appends either all of the message's entries to the leader's log, or none. */
 export function handleProposal(raft: RaftState, leader: LeaderRole, message: Message): StepOutcome {
   if (message.entries.length === 0) return ACCEPTED;
   if (raft.tracker.get(raft.id) === undefined) return drop(raft, "notMember");
@@ -18,13 +18,13 @@ export function handleProposal(raft: RaftState, leader: LeaderRole, message: Mes
   if (admitted === undefined) return drop(raft, "malformedConfChange");
   const index = appendToOwnLog(raft, leader, admitted.entries);
   if (index === undefined) return drop(raft, "uncommittedLimit");
-  // Only now: a refused proposal must not block later changes (2.32).
+  // Set this only after the append, because a rejected proposal must not block later changes.
   leader.pendingConfIndex = admitted.pendingConfIndex;
   broadcastAppend(raft);
   return { accepted: true, appended: { index, term: raft.term } };
 }
 
-/** Follower: hands the proposal to its leader. */
+/** Forwards a proposal from a follower to its leader. */
 export function forwardProposal(raft: RaftState, follower: FollowerRole, message: Message): StepOutcome {
   if (follower.leader === NO_NODE) return drop(raft, "noLeader");
   if (raft.settings.disableProposalForwarding) return drop(raft, "forwardingDisabled");

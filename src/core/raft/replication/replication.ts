@@ -1,4 +1,4 @@
-// What a leader sends on its own account: appends, snapshots for those the log cannot help, heartbeats.
+// The messages that a leader initiates: appends, heartbeats, and snapshots for peers that cannot catch up from the log.
 
 import { type Entry, MessageType } from "../../../gen/eraftpb_pb.js";
 import { InvariantViolation, StorageError } from "../../errors.js";
@@ -11,7 +11,7 @@ import { send } from "../outbox.js";
 import { encodeToken } from "../reads/read-queue.js";
 import { emitTrace, type LeaderRole, type RaftState } from "../state.js";
 
-/** Sends what `to` lacks, or an empty append if it lacks nothing: that still carries the commit index. */
+/** Sends the entries that `to` lacks. If it lacks none, sends an empty append, which still carries the commit index. */
 export function sendAppend(raft: RaftState, to: NodeId): void {
   const progress = raft.tracker.get(to);
   if (progress !== undefined) maybeSendAppend(raft, to, progress, true, false);
@@ -28,7 +28,7 @@ export function broadcastAppend(raft: RaftState): void {
   for (const id of raft.tracker.ids()) if (id !== raft.id) sendAppend(raft, id);
 }
 
-/** Lets every peer know of entries it lacks, without empty appends. raft-rs: the probe of `post_conf_change`. */
+/** Sends every peer the entries that it lacks, but no empty appends. raft-rs: the probe of `post_conf_change`. */
 export function broadcastEntries(raft: RaftState): void {
   for (const id of raft.tracker.ids()) {
     const progress = raft.tracker.get(id);
@@ -37,7 +37,7 @@ export function broadcastEntries(raft: RaftState): void {
 }
 
 /**
- * Sends one append or snapshot, if the peer's flow allows it. raft-rs: `maybe_send_append`.
+ * Sends one append or snapshot, if flow control allows it. raft-rs: `maybe_send_append`.
  * @returns whether something was sent.
  */
 function maybeSendAppend(
@@ -51,9 +51,9 @@ function maybeSendAppend(
   if (progress.pendingRequestSnapshot !== 0n) return sendSnapshot(raft, to, progress);
   const previousIndex = progress.nextIdx - 1n;
   const previousTerm = raft.log.maybeTerm(previousIndex);
-  // Only what is compacted has no term: a next index beyond the log does not exist.
+  // The next index is never beyond the log, so a missing term means that the entry was compacted.
   if (previousTerm === undefined) return sendSnapshot(raft, to, progress);
-  // To a full window an empty append still gets through: its answer shows what was lost on the way.
+  // An empty append is sent even if the window is full, because its response reveals lost messages.
   const entries = progress.inflights.full() ? NO_ENTRIES : readEntries(raft, to, progress, aggressively);
   if (entries === undefined) return false;
   if (entries === "compacted") return sendSnapshot(raft, to, progress);
@@ -73,7 +73,7 @@ function maybeSendAppend(
 
 const NO_ENTRIES: readonly Entry[] = [];
 
-/** Undefined: the storage is fetching them; `onEntriesFetched` continues. */
+/** Returns undefined while the storage fetches the entries. `onEntriesFetched` then resumes sending. */
 function readEntries(
   raft: RaftState,
   to: NodeId,
@@ -93,8 +93,8 @@ function readEntries(
 }
 
 /**
- * Adds entries to a MsgAppend that waits in the outbox, if they follow on it and fit. raft-rs: `try_batching`,
- * which ignores the size limit.
+ * Adds entries to a MsgAppend in the outbox if they directly follow its entries and fit. raft-rs: `try_batching`, which ignores
+ * the size limit.
  */
 function addToOpenAppend(
   raft: RaftState,
@@ -117,7 +117,7 @@ function addToOpenAppend(
 }
 
 function sendSnapshot(raft: RaftState, to: NodeId, progress: Progress): boolean {
-  // A peer that does not answer would only make the leader build and ship a snapshot for nothing.
+  // Do not build and send a snapshot for a peer that is not responding.
   if (!progress.recentActive) return false;
   let snapshot: ReturnType<typeof raft.log.snapshot>;
   try {
@@ -134,7 +134,7 @@ function sendSnapshot(raft: RaftState, to: NodeId, progress: Progress): boolean 
   return true;
 }
 
-/** Tells every peer that the leader lives; with reads or a lease to confirm, under a token to be echoed. */
+/** Sends a heartbeat to every peer. If reads or a lease need confirming, it carries a token for the peers to echo. */
 export function broadcastHeartbeat(raft: RaftState, leader: LeaderRole): void {
   const token =
     raft.settings.readOnlyOption === "leaseBased"
@@ -144,14 +144,14 @@ export function broadcastHeartbeat(raft: RaftState, leader: LeaderRole): void {
     const progress = raft.tracker.get(id);
     if (id === raft.id || progress === undefined) continue;
     const message = newMessage(MessageType.MsgHeartbeat, id);
-    // Never beyond what the peer is known to hold: it could not commit that, nor must it try.
+    // A peer must not try to commit beyond the entries that it is known to hold.
     message.commit = minOf(progress.matched, raft.log.committed);
     message.context = token === undefined ? NO_BYTES : encodeToken(token);
     send(raft, message);
   }
 }
 
-/** Whether a moved commit index is worth messages of its own. */
+/** Whether a new commit index should be broadcast in messages of its own. */
 export function shouldBroadcastCommit(raft: RaftState, leader: LeaderRole): boolean {
   return !raft.settings.skipBcastCommit || hasPendingConfChange(raft, leader);
 }

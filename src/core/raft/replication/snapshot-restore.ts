@@ -1,4 +1,4 @@
-// A follower whose log the leader cannot mend takes over a snapshot (paper §7), or asks for one.
+// Restores and requests snapshots on a follower that cannot catch up from the leader's log (paper §7).
 
 import { type ConfState, type Message, MessageType, type Snapshot } from "../../../gen/eraftpb_pb.js";
 import { restore as restoreConf } from "../../confchange/restore.js";
@@ -11,7 +11,7 @@ import { send } from "../outbox.js";
 import { becomeFollower } from "../roles.js";
 import { emitTrace, leaderOf, type RaftState } from "../state.js";
 
-/** Follower: the leader has sent a snapshot. Answered like an append. raft-rs: `handle_snapshot`. */
+/** Handles a snapshot from the leader, and responds as to an append. raft-rs: `handle_snapshot`. */
 export function handleSnapshot(raft: RaftState, message: Message): StepOutcome {
   const { snapshot } = message;
   if (snapshot === undefined)
@@ -23,12 +23,15 @@ export function handleSnapshot(raft: RaftState, message: Message): StepOutcome {
   return ACCEPTED;
 }
 
-/** @returns whether the snapshot is to replace this node's log. raft-rs: `restore`. */
+/**
+ * Restores a snapshot unless it is stale or unusable. raft-rs: `restore`.
+ * @returns whether the snapshot replaces this node's log.
+ */
 export function restore(raft: RaftState, received: Snapshot): boolean {
   const { log } = raft;
   const { index, term } = snapshotPosition(received);
   const confState = received.metadata?.confState ?? newConfState();
-  // Equality passes: this node may have asked for a snapshot of just what it has.
+  // An equal index is accepted, because this node may have requested a snapshot of exactly what it has.
   if (index < log.committed) {
     emitTrace(raft, { type: "snapshotIgnored", index, because: "behindCommit" });
     return false;
@@ -42,11 +45,11 @@ export function restore(raft: RaftState, received: Snapshot): boolean {
     emitTrace(raft, { type: "snapshotIgnored", index, because: "notAMember" });
     return false;
   }
-  // One that was under way before the request ends before this log does: taking it would drop acknowledged entries.
-  // raft-rs does.
+  // A snapshot that was already in flight before the request ends before this log does. Restoring it, as raft-rs does, would drop
+  // acknowledged entries.
   const wasAskedFor = raft.pendingRequestSnapshot !== 0n && index >= raft.pendingRequestSnapshot;
   if (!wasAskedFor && log.matchTerm(index, term)) {
-    // The log holds all that the snapshot stands for; only the news that it is committed is of use.
+    // The log already has every entry that the snapshot covers, so only advance the commit index.
     log.commitTo(index);
     emitTrace(raft, { type: "snapshotIgnored", index, because: "alreadyInLog" });
     return false;
@@ -66,7 +69,7 @@ export function restore(raft: RaftState, received: Snapshot): boolean {
   return true;
 }
 
-/** Tried out beside the real tracker: a peer's mistake must not leave this node half changed. */
+/** Validates on a scratch tracker, so that a peer's invalid membership cannot leave this node half updated. */
 function isMembership(confState: ConfState): boolean {
   try {
     restoreConf(new ProgressTracker(1, 1), 1n, confState);
@@ -77,15 +80,18 @@ function isMembership(confState: ConfState): boolean {
   }
 }
 
-/** From here on the log counts as restoring, so the node lets others campaign first and declines leadership transfers. */
+/**
+ * Marks the state machine as lost. The log then counts as restoring, so the node lets others campaign first and declines
+ * leadership transfers.
+ */
 export function loseState(raft: RaftState): void {
   raft.log.applied = 0n;
   raft.needsSnapshot = true;
 }
 
 /**
- * Asks the leader for a snapshot at or beyond the end of this log, because the state machine is damaged or lost.
- * Until it comes, no entries are taken. raft-rs: `request_snapshot`.
+ * Requests a snapshot at or beyond the end of this log, because the state machine is damaged or lost. The node accepts no entries
+ * until it arrives. raft-rs: `request_snapshot`.
  */
 export function requestSnapshot(raft: RaftState): StepOutcome {
   const { log } = raft;
@@ -95,7 +101,7 @@ export function requestSnapshot(raft: RaftState): StepOutcome {
     leader !== NO_NODE &&
     log.unstable.snapshot === undefined &&
     raft.pendingRequestSnapshot === 0n &&
-    // Only then does the leader's log surely reach as far.
+    // Only then is the leader's log certain to reach as far as this one.
     log.lastTerm() === raft.term;
   if (!canRequest) return dropped("requestSnapshotDropped");
   raft.pendingRequestSnapshot = log.lastIndex();
@@ -104,7 +110,10 @@ export function requestSnapshot(raft: RaftState): StepOutcome {
   return ACCEPTED;
 }
 
-/** Follows `leader` at once, because a change of term would cancel the request. */
+/**
+ * Makes this node request a snapshot instead of appending. It follows `leader` first, because a later change of term would cancel
+ * the request.
+ */
 export function distrustLog(raft: RaftState, term: bigint, leader: NodeId): void {
   if (term < raft.term) return;
   if (term > raft.term || raft.role.kind !== "follower") becomeFollower(raft, term, leader);
@@ -112,9 +121,10 @@ export function distrustLog(raft: RaftState, term: bigint, leader: NodeId): void
 }
 
 /**
- * No snapshot can be made of what is not committed, and a raft-rs leader takes the request for a refusal: if it needs this
- * node's word to commit that far, the group would stand still for ever.
- * @returns whether it was sent
+ * Sends the snapshot request once the requested index is committed. A snapshot cannot cover uncommitted entries, and a raft-rs
+ * leader treats the request as a rejection. If it needed this node's acknowledgement to commit that far, the group would stall
+ * forever.
+ * @returns whether the request was sent
  */
 export function sendSnapshotRequestWhenCommitted(raft: RaftState, leader: NodeId): boolean {
   const { log } = raft;

@@ -1,4 +1,4 @@
-// How many payload bytes a leader has accepted and not yet handed out as committed (raft-rs: UncommittedState).
+// Counts the payload bytes that a leader has accepted but not yet handed out as committed (raft-rs: UncommittedState).
 
 import type { Entry } from "../../../gen/eraftpb_pb.js";
 import { payloadSize } from "../../messages.js";
@@ -20,9 +20,9 @@ export class UncommittedBudget {
   }
 
   /**
-   * Books the entries unless that would exceed the limit. Empty ones are always let through (elections and
-   * leaving a joint configuration must not fail), and so is anything when nothing is booked: one proposal
-   * larger than the limit must not be refused for ever.
+   * Reserves space for the entries unless that would exceed the limit. Empty entries always pass, because elections and leaving a
+   * joint configuration must not fail. Anything passes when nothing is reserved, so that a proposal larger than the limit is not
+   * rejected forever.
    */
   tryReserve(entries: readonly Entry[]): boolean {
     let size = 0;
@@ -32,7 +32,7 @@ export class UncommittedBudget {
     return true;
   }
 
-  /** Gives back what committed entries had booked. */
+  /** Releases the space reserved for committed entries. */
   release(entries: readonly Entry[]): void {
     let size = 0;
     for (const entry of entries) if (entry.index > this.#ignoreUpTo) size += payloadSize(entry);
