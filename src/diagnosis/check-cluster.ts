@@ -1,4 +1,4 @@
-// Concludes from what the nodes of a cluster say what is wrong with it, and what to do.
+// Diagnoses a cluster from the metrics of its nodes, and gives advice for each problem.
 
 import { maxOf } from "../core/types.js";
 import type { Member } from "../gen/service_pb.js";
@@ -12,9 +12,9 @@ import {
 import { countOf, type Finding, ok, passing, problem, warning } from "./finding.js";
 import { hasAnswered, leadersAmong, type NodeAnswer, type NodeResult, newestTerm } from "./node-result.js";
 
-/** Raft needs no clocks; people who compare logs, and certificates, do. */
+/** Maximum clock skew. Raft does not need synchronized clocks, but certificates and comparing logs do. */
 const MAX_SKEW_MS = 2_500;
-/** A follower that lacks more is not merely a moment behind. */
+/** A follower that is further behind than this counts as lagging. */
 export const MAX_LAG_ENTRIES = 1_000n;
 const MAX_PENDING_PROPOSALS = 1_000n;
 const MANY_VOTERS = 7;
@@ -32,7 +32,7 @@ export function checkCluster(results: readonly NodeResult[]): Finding[] {
   const mixed = checkClusterIds(allAnswers);
   if (mixed !== undefined) return [mixed];
   const members = newestMembers(answers);
-  // Writes do without all others, so that writes need not wait for these.
+  // Writes depend only on voters, so `doctor --wait-ms` does not wait for other members.
   const voters = new Set(members.filter(({ learner }) => !learner).map(({ id }) => id));
   return [
     ok("identity", CLUSTER, `${first.metrics.clusterId}, ${countOf(members.length, "member")}`),
@@ -279,14 +279,14 @@ function checkProgress(
   if (changing.length > 0) {
     const advice =
       "it ends by itself; if not, look for voters of the old or the new membership that do not answer";
-    // A node that was removed may never hear how it ended.
+    // A removed node may never learn that the change has finished.
     const warn = changing.some(({ metrics }) => voters.has(metrics.id)) ? passing : warning;
     findings.push(warn("members", CLUSTER, "a change of members is under way", advice));
   }
   return findings;
 }
 
-/** The leader's disk space limits all writes; another node's is when that comes to lead. */
+/** A full leader blocks all writes. Any other full node is a problem only once it becomes the leader. */
 function checkSpace(answers: readonly NodeAnswer[], voters: ReadonlySet<bigint>): Finding[] {
   const advice =
     "free space on its disk, or raise log-quota-bytes (docs/operations.md, Full disk); deletes are still accepted";
@@ -316,7 +316,7 @@ function checkSpace(answers: readonly NodeAnswer[], voters: ReadonlySet<bigint>)
 
 export function checkVersions(answers: readonly NodeAnswer[]): Finding[] {
   const versions = new Set(answers.map(({ metrics }) => metrics.version));
-  // Two builds may call themselves the same.
+  // Two different builds may report the same version.
   const formats = new Set(answers.map(({ metrics }) => Math.max(metrics.commandFormat, 1)));
   if (versions.size === 1 && formats.size === 1) {
     return [ok("version", CLUSTER, `every node runs version ${[...versions].join()}`)];

@@ -1,5 +1,5 @@
-// Concludes from what processes with many groups say what is wrong with these, and what to do. What many groups have in common is one
-// sentence.
+// Diagnoses the groups of multi-group processes from their reports, and gives advice for each problem. A problem that many groups
+// share is reported once.
 
 import { maxOf } from "../core/types.js";
 import { type GroupReport, GroupState, type Member, type ProcessReport } from "../gen/service_pb.js";
@@ -18,28 +18,28 @@ import { groupBy } from "./group-by.js";
 import { hasAnswered, type NodeResult } from "./node-result.js";
 
 export interface HostFacts {
-  /** Id 0: an endpoint that does not answer, and that is no process's address. */
+  /** An id of 0 marks an endpoint that does not respond and is not the address of any process. */
   readonly processes: readonly ProcessReport[];
-  /** One for each process that a group is in. */
+  /** One report per group and process. */
   readonly groups: readonly GroupReport[];
 }
 
-/** A group, as those of its members that answer see it. */
+/** A group as seen by those of its members that respond. */
 interface GroupView {
   readonly id: bigint;
   readonly reports: readonly GroupReport[];
   readonly voters: readonly bigint[];
-  /** Voters that can take part. */
+  /** Voters that are running. */
   readonly up: readonly bigint[];
-  /** 0: none. */
+  /** 0 if there is no leader. */
   readonly leaderId: bigint;
-  /** As the leader has them. None: there is no leader, or it runs an older version. */
+  /** The members according to the leader. Empty if there is no leader or it runs an older version. */
   readonly members: readonly Member[];
 }
 
 const ALL = "cluster";
 const SHOWN_IDS = 3;
-/** Leaders move when processes come and go, and are spread anew a little later. */
+/** Tolerance for unevenly spread leaders: they move when processes start and stop, and are rebalanced a little later. */
 const UNEVEN_SHARE = 1.25;
 const UNEVEN_GROUPS = 10;
 
@@ -97,12 +97,12 @@ function viewOf(reports: readonly GroupReport[]): GroupView {
   };
 }
 
-/** A former leader may not know yet that it was deposed. A member that knows no leader knows least, whatever its term. */
+/** Ranks reports by term, since a deposed leader may not know it yet. A member that knows no leader ranks last. */
 function termOfLeader({ leaderId, term }: GroupReport): bigint {
   return leaderId === 0n ? -1n : term;
 }
 
-/** In one term, the leader knows the members best. */
+/** Within a term, the leader has the most accurate list of members. */
 function isLeading({ leaderId, processId }: GroupReport): boolean {
   return leaderId === processId;
 }
@@ -111,19 +111,19 @@ function isRunning({ state }: GroupReport): boolean {
   return state === GroupState.RUNNING;
 }
 
-/** `group 7`, `groups 7, 8, 9 and 997 more`. */
+/** Formats groups as `group 7` or `groups 7, 8, 9 and 997 more`. */
 function named(groups: readonly { readonly id: bigint }[]): string {
   const ids = new Set(groups.map(({ id }) => id));
   return `${ids.size === 1 ? "group" : "groups"} ${someOf([...ids])}`;
 }
 
-/** `7, 8, 9 and 997 more`. */
+/** Formats ids as `7, 8, 9 and 997 more`. */
 export function someOf(ids: readonly bigint[]): string {
   const more = ids.length - SHOWN_IDS;
   return `${ids.slice(0, SHOWN_IDS).join(", ")}${more > 0 ? ` and ${more} more` : ""}`;
 }
 
-/** The same for all groups that one cause has stopped, although each error names another folder. */
+/** Returns the error with the group's id masked, so that groups that failed for the same cause compare equal. */
 export function causeOf({ id, problem: why }: GroupReport): string {
   return why.replaceAll(new RegExp(`\\b${id}\\b`, "g"), "…");
 }
@@ -160,14 +160,14 @@ function checkProcesses(processes: readonly ProcessReport[], views: readonly Gro
   });
 }
 
-/** A process that has moved, and groups that still name its old address. */
+/** Finds groups that still name the old address of a process that has moved. */
 function checkAddresses(processes: readonly ProcessReport[], views: readonly GroupView[]): Finding[] {
   return processes.flatMap(({ id, address, metrics, problem: ofPeers }) => {
     const naming = views.flatMap(({ id: group, members }) =>
       members.filter((member) => member.id === id).map((member) => ({ id: group, address: member.address })),
     );
     const outdated = naming.filter((group) => !isSameAddress(group.address, address));
-    // All groups may know it by another name than this client does, as long as that name works.
+    // All groups may use a different address for the process than this client does, as long as that address works.
     const isAlias = outdated.length === naming.length && ofPeers === "";
     if (metrics === undefined || outdated.length === 0 || isAlias) return [];
     const says = `node ${id} runs at ${address}, but the membership names ${outdated[0]?.address}`;
@@ -207,7 +207,7 @@ function checkImpairments(groups: readonly GroupReport[]): Finding[] {
   return [...same].map(([says, reports]) => problem("serving", named(reports), says, IMPAIRMENT_ADVICE));
 }
 
-/** A process that is a member of a group, and has nothing of it. */
+/** Finds processes that are members of a group but have no replica of it. */
 function checkMembers(processes: readonly ProcessReport[], views: readonly GroupView[]): Finding[] {
   return processes
     .filter(({ metrics }) => metrics !== undefined)
@@ -224,12 +224,12 @@ function checkMembers(processes: readonly ProcessReport[], views: readonly Group
     });
 }
 
-/** A process answers before its groups do. */
+/** Finds groups that are still opening: a process responds before its groups do. */
 function checkOpening(views: readonly GroupView[]): Finding[] {
   const opening = views.flatMap(({ voters, reports }) =>
     reports.filter(
       ({ state, processId }) =>
-        // After a start of all processes no process knows the members yet.
+        // After a restart of all processes, none of them knows the members yet.
         state === GroupState.OPENING && (voters.length === 0 || voters.includes(processId)),
     ),
   );
@@ -265,7 +265,7 @@ function checkQuorums(views: readonly GroupView[]): Finding[] {
 }
 
 function checkLeaders(views: readonly GroupView[]): Finding[] {
-  // Without a majority there can be none: that was said.
+  // A group without a quorum cannot have a leader, and `checkQuorums` has reported it already.
   const able = views.filter(({ voters, up }) => voters.length > 0 && up.length > voters.length / 2);
   const leaderless = able.filter(({ leaderId }) => leaderId === 0n);
   const findings: Finding[] = [];
@@ -300,7 +300,7 @@ function followedLeader({ processId, leaderId }: GroupReport): string {
 function checkLag(views: readonly GroupView[]): Finding[] {
   const behind = views.flatMap(({ id, voters, reports }) => {
     const commit = reports.reduce((most, report) => maxOf(most, report.commit), 0n);
-    // One of an earlier version, without a term, does not say what it has applied.
+    // Older versions report neither a term nor an applied index.
     const able = reports.filter((report) => isRunning(report) && report.term !== 0n);
     return able
       .filter(({ processId, applied }) => voters.includes(processId) && commit - applied > MAX_LAG_ENTRIES)

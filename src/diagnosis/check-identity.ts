@@ -1,4 +1,4 @@
-// Whether all are of one cluster, and each member is one process, and is where the others look for it.
+// Checks that all nodes belong to one cluster, and that each member is a single process at its registered address.
 
 import type { Member } from "../gen/service_pb.js";
 import { type Finding, problem } from "./finding.js";
@@ -8,7 +8,7 @@ import { hasAnswered, leadersAmong, type NodeAnswer, type NodeResult } from "./n
 const DUPLICATE_ADVICE =
   "stop the one that is not at the member's address, and never start that copy of the data folder again";
 
-/** Undefined where all are of one cluster. Of several, nothing else can be said: the same id means another node in each. */
+/** Returns a problem if the nodes belong to several clusters. Other checks are meaningless then, because node ids are per cluster. */
 export function checkClusterIds(answers: readonly NodeAnswer[]): Finding | undefined {
   const clusterIds = new Set(answers.map(({ metrics }) => metrics.clusterId));
   if (clusterIds.size <= 1) return undefined;
@@ -23,7 +23,7 @@ export function checkClusterIds(answers: readonly NodeAnswer[]): Finding | undef
   );
 }
 
-/** Two processes of one cluster that answer here as one node, and those that another node has heard. */
+/** Finds node ids that two processes use, whether both responded here or another node received messages from both. */
 export function checkDuplicates(results: readonly NodeResult[]): Finding[] {
   const answers = results.filter(hasAnswered);
   const found = new Map<bigint, string>();
@@ -42,7 +42,7 @@ export function checkDuplicates(results: readonly NodeResult[]): Finding[] {
   return [...found].map(([id, says]) => problem("identity", `node ${id}`, says, DUPLICATE_ADVICE));
 }
 
-/** Each member was restored from a backup by itself, and one of them from another, or with another number of earlier restores. */
+/** Finds members that were restored from different backups, or with different numbers of earlier restores. */
 export function checkOrigins(answers: readonly NodeAnswer[]): Finding[] {
   const restored = answers.filter(({ metrics }) => metrics.stateOrigin !== 0n);
   const alike = groupBy(restored, ({ metrics }) => metrics.stateOrigin);
@@ -58,10 +58,10 @@ export function checkOrigins(answers: readonly NodeAnswer[]): Finding[] {
   ];
 }
 
-/** What one replica of a group says of its bootstrap. */
+/** The bootstrap information that one replica of a group reports. */
 export interface ReplicaBootstrap {
   readonly id: bigint;
-  /** 0: unknown. */
+  /** 0 if unknown. */
   readonly bootstrapId: bigint;
   readonly mismatchedPeers: readonly bigint[];
 }
@@ -69,13 +69,13 @@ export interface ReplicaBootstrap {
 export const BOOTSTRAP_ADVICE =
   "a member that has acknowledged nothing adopts its group's state by itself: check again; otherwise stop all writes, and replace the members of the wrong side (docs/groups.md, Members that began differently)";
 
-/** Says which replicas of a group were bootstrapped differently. Undefined: none. */
+/** Describes which replicas of a group were bootstrapped differently. Returns undefined if they all agree. */
 export function bootstrapMismatch(replicas: readonly ReplicaBootstrap[]): string | undefined {
   const known = replicas.filter(({ bootstrapId }) => bootstrapId !== 0n);
   const sides = [...groupBy(known, ({ bootstrapId }) => bootstrapId).values()].map((side) =>
     side.map(({ id }) => id),
   );
-  // A node that responds knows better than the peers that remember it.
+  // A node's own response takes precedence over what its peers remember about it.
   const silent = known
     .flatMap(({ mismatchedPeers }) => mismatchedPeers)
     .filter((peer) => replicas.every(({ id }) => id !== peer));
@@ -91,8 +91,8 @@ export function checkBootstrap(answers: readonly NodeAnswer[]): Finding[] {
 }
 
 /**
- * Members that run, and not where the others look for them. Only where that does harm: seen from here, addresses may differ
- * from those inside of the cluster's own network.
+ * Finds members that run at a different address than the membership names. Reports only those that the cluster cannot reach,
+ * because this client may see different addresses than the cluster's own network does.
  */
 export function checkAddresses(results: readonly NodeResult[], members: readonly Member[]): Finding[] {
   const answers = results.filter(hasAnswered);

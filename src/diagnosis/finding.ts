@@ -1,23 +1,24 @@
-// What an examination found, one sentence each.
+// The results of diagnostic checks, one sentence each.
 
 /**
- * - `ok`: as it should be.
- * - `warning`: works, but will not for long, or not through the next failure.
+ * How serious a finding is.
+ * - `ok`: healthy.
+ * - `warning`: works, but not for long, or not after the next failure.
  * - `problem`: does not work.
  */
 export type Severity = "ok" | "warning" | "problem";
 
 export interface Finding {
   readonly severity: Severity;
-  /** A stable word for scripts: `quorum`, `checksums`. */
+  /** A stable name for scripts, such as `quorum` or `checksums`. */
   readonly check: string;
-  /** `node 2`, `cluster`, a folder. */
+  /** The thing that was checked, such as `node 2`, `cluster` or a folder. */
   readonly subject: string;
   /** A sentence without a full stop. */
   readonly says: string;
-  /** What to do: a clause without a full stop. Always there for what is not ok. */
+  /** The recommended action, as a clause without a full stop. Always set unless the severity is `ok`. */
   readonly advice?: string;
-  /** Of a warning: it ends by itself, and a voter may be unable to take part until then. `doctor --wait-ms` waits for that. */
+  /** Marks a transient warning, during which a voter may be unavailable. `doctor --wait-ms` waits until it clears. */
   readonly passes?: true;
 }
 
@@ -29,7 +30,7 @@ export function warning(check: string, subject: string, says: string, advice: st
   return { severity: "warning", check, subject, says, advice };
 }
 
-/** A warning that `passes`. */
+/** Creates a transient warning; see `Finding.passes`. */
 export function passing(check: string, subject: string, says: string, advice: string): Finding {
   return { ...warning(check, subject, says, advice), passes: true };
 }
@@ -38,7 +39,7 @@ export function problem(check: string, subject: string, says: string, advice: st
   return { severity: "problem", check, subject, says, advice };
 }
 
-/** `1 problem`, `2 problems`. */
+/** Formats a count as `1 problem` or `2 problems`. */
 export function countOf(count: number, noun: string): string {
   return `${count} ${noun}${count === 1 ? "" : "s"}`;
 }

@@ -1,6 +1,6 @@
-// Puts together what has something in common, so that it can be said once.
+// Groups items by a key, so that a finding that they share is reported once.
 
-/** In the order in which each key came first. */
+/** Groups `items` by key. The keys are in order of first occurrence. */
 export function groupBy<Key, Item>(
   items: Iterable<Item>,
   keyOf: (item: Item) => Key,

@@ -6,14 +6,14 @@ import { type MetricsResponse, Role } from "../gen/service_pb.js";
 export interface NodeAnswer {
   readonly endpoint: string;
   readonly metrics: MetricsResponse;
-  /** By how much the node's clock is ahead of this machine's; as exact as half the round trip. */
+  /** How far the node's clock is ahead of this machine's. Accurate to half the round-trip time. */
   readonly clockAheadMs: number;
 }
 
 export interface NodeFailure {
   readonly endpoint: string;
   readonly why: string;
-  /** A word for programs. */
+  /** A machine-readable reason. */
   readonly reason?: string;
 }
 
@@ -23,7 +23,7 @@ export function hasAnswered(asked: NodeResult): asked is NodeAnswer {
   return "metrics" in asked;
 }
 
-/** Of the newest term: a former leader that is cut off may not know yet that it was deposed. Two: this must never happen. */
+/** Returns the leaders of the newest term; there must never be two. An isolated former leader may not know that it was deposed. */
 export function leadersAmong(answers: readonly NodeAnswer[]): readonly NodeAnswer[] {
   const newest = newestTerm(answers);
   return answers.filter(({ metrics }) => metrics.role === Role.LEADER && metrics.term === newest);

@@ -5,13 +5,13 @@ import { crc32ByTable } from "../util/crc32.js";
 
 type Crc32 = (data: Uint8Array, previous?: number) => number;
 
-// Node 20.15, 22.2 and later have a native one; 21 and the first 22s satisfy `engines` without it.
+// Node 20.15, 22.2 and later have `zlib.crc32`. Node 21 and early 22 releases satisfy `engines` but lack it.
 const native: Crc32 | undefined = "crc32" in zlib ? zlib.crc32 : undefined;
 
-/** Goes on from `previous`, the checksum of the bytes before `data`. */
+/** Computes the CRC-32 of `data`, continuing from `previous`, the checksum of the preceding bytes. */
 export const crc32: Crc32 = native === undefined ? crc32ByTable : crc32Natively;
 
-/** The native one begins anew at some empty arrays: those without memory, as `TextEncoder` makes them. */
+/** Skips empty arrays: `zlib.crc32` resets the checksum for those without backing memory, which `TextEncoder` returns. */
 function crc32Natively(data: Uint8Array, previous = 0): number {
   return data.length === 0 || native === undefined ? previous : native(data, previous);
 }

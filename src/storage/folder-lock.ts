@@ -1,6 +1,6 @@
-// Keeps a folder to one process. The lock is a listening socket in the folder: the kernel closes it with its process,
-// however that ends, so that a lock left behind by a crash is known for dead by connecting to it. Neither process
-// ids that are used again nor containers that cannot see each other's processes can deceive that.
+// Restricts a folder to one process. The lock is a listening socket in the folder. The kernel closes it however the process ends,
+// so a connection attempt detects a stale lock after a crash. This also works with reused process ids and with containers that
+// cannot see each other's processes.
 
 import { randomBytes } from "node:crypto";
 import { closeSync, openSync } from "node:fs";
@@ -10,15 +10,15 @@ import { basename, join } from "node:path";
 import { StorageFault } from "./storage-fault.js";
 
 const PREFIX = "lock-";
-/** What a claim ends with that is a file and no socket. */
+/** Suffix of a claim that is a regular file instead of a socket. */
 const FILE_ENDING = ".pid";
-/** Stale claims are deleted, and the folder may have been named by mistake: nothing else must pass for one. */
+/** Strict on purpose: stale claims are deleted, and the user may have named the wrong folder. */
 const CLAIM_NAME = /^lock-\d+-[0-9a-f]{12}(\.pid)?$/;
-/** Longer paths do not fit into the address of a socket; the smallest limit of all systems is 103. */
+/** Longer paths do not fit into a socket address. The smallest limit on any system is 103 bytes. */
 const MAX_SOCKET_PATH_BYTES = 100;
 const CONNECT_TIMEOUT_MS = 5_000;
 
-/** How a claim is held. Where sockets are impossible, a file must do, and process ids must be trusted. */
+/** How a claim is held. Where sockets are unavailable, a file is used, which relies on process ids. */
 export type LockKind = "socket" | "file";
 
 export class FolderLock {
@@ -32,8 +32,8 @@ export class FolderLock {
   }
 
   /**
-   * A process first creates a claim under a name of its own, then looks for other live claims: of two that come at once at most
-   * one continues, and removing a stale claim can never hit a live one.
+   * Locks `dir`. Creates a claim under a unique name first, then checks for other live claims. So at most one of two concurrent
+   * processes succeeds, and removing a stale claim never removes a live one.
    * @throws StorageFault `locked`
    */
   static async acquire(dir: string, kind: LockKind = defaultKind()): Promise<FolderLock> {
@@ -47,7 +47,7 @@ export class FolderLock {
         else if (await isAlive(file)) throw locked(dir, name);
         else await rm(file, { force: true });
       }
-      // Another process took this claim for stale before its socket was listening.
+      // Another process deleted this claim as stale before its socket was listening.
       if (!found) throw locked(dir, `${PREFIX}unknown`);
       return lock;
     } catch (error) {
@@ -78,8 +78,8 @@ export class FolderLock {
 }
 
 /**
- * The holder of the lock, as the name of the claim and the id of its process; undefined when the folder is not locked. Takes no
- * lock and leaves no trace, so the answer may be out of date at once.
+ * Returns the claim name and process id of the lock's holder, or undefined if the folder is not locked. Takes no lock and writes
+ * nothing, so the result may be out of date immediately.
  */
 export async function findHolder(dir: string): Promise<{ claim: string; pid: number } | undefined> {
   for (const name of await readdir(dir)) {
@@ -94,14 +94,14 @@ function defaultKind(): LockKind {
   return process.platform === "win32" ? "file" : "socket";
 }
 
-/** Undefined where the file system has no sockets. */
+/** Listens on a socket at `file`. Returns undefined if the file system does not support sockets. */
 async function listen(dir: string, file: string): Promise<Server | undefined> {
   const server = createServer((socket) => socket.destroy());
   const listening = await withShortPath(dir, file, (path) => {
     return new Promise<boolean>((resolve) => {
       server.once("error", () => resolve(false));
-      // Exclusive: otherwise the primary of a cluster would hold the socket for its workers.
-      // Writable: a user who may only read the folder must be able to find out whether the holder is alive.
+      // `exclusive`: otherwise the primary process of `node:cluster` would hold the socket for its workers. `writableAll`: a user
+      // with read-only access to the folder must be able to check whether the holder is alive.
       server.listen({ path, exclusive: true, writableAll: true }, () => resolve(true));
     });
   });
@@ -121,7 +121,7 @@ async function isListening(file: string): Promise<boolean> {
   const answer = await withShortPath(dir, file, (path) => {
     return new Promise<boolean>((resolve) => {
       const socket = createConnection({ path });
-      // A process that is stopped still has its socket; whatever is no clear refusal counts as life.
+      // A suspended process still has its socket, so anything but a clear refusal counts as alive.
       socket.setTimeout(CONNECT_TIMEOUT_MS, () => done(true));
       const done = (alive: boolean): void => {
         socket.destroy();
@@ -136,7 +136,7 @@ async function isListening(file: string): Promise<boolean> {
   return answer ?? true;
 }
 
-/** Calls `use` with a path that fits into a socket's address; undefined when there is none. */
+/** Calls `use` with a path that fits into a socket address. Returns undefined if there is no such path. */
 async function withShortPath<T>(
   dir: string,
   file: string,
@@ -154,7 +154,7 @@ async function withShortPath<T>(
 
 interface ProcessDescription {
   readonly pid: number;
-  /** Tells processes apart that had the same id one after the other; empty where the system does not tell. */
+  /** The start time, which distinguishes processes that reuse an id. Empty if the system does not report it. */
   readonly start: string;
   readonly boot: string;
 }
@@ -164,7 +164,7 @@ async function isProcessAlive(file: string): Promise<boolean> {
   try {
     owner = JSON.parse(await readFile(file, "utf8"));
   } catch {
-    // Claims are looked at only after they were written in full, by live processes.
+    // A live process has written its claim in full before the claim is checked.
     return false;
   }
   if (!isProcessDescription(owner)) return false;
@@ -183,7 +183,7 @@ async function describeProcess(pid: number): Promise<ProcessDescription> {
     readOr(`/proc/${pid}/stat`, ""),
     readOr("/proc/sys/kernel/random/boot_id", ""),
   ]);
-  // The name of the program, in parentheses, may contain anything; the start time is field 22.
+  // The program name, in parentheses, may contain any character. The start time is field 22.
   const start = stat.slice(stat.lastIndexOf(")") + 2).split(" ")[19] ?? "";
   return { pid, start, boot: boot.trim() };
 }
@@ -209,7 +209,7 @@ function isProcessDescription(value: unknown): value is ProcessDescription {
 
 function locked(dir: string, claimName: string): StorageFault {
   const [, pid] = claimName.split("-");
-  // Every container may have a process of this number.
+  // A process in another container may have the same id.
   const self = "this process itself, or by another container's process of the same number";
   const owner = Number(pid) === process.pid ? self : `process ${pid}`;
   return new StorageFault("locked", {

@@ -1,5 +1,5 @@
-// The durable log of one group: what the core reads (`storage`), and the writes that a node must not forget. The file they
-// go to is shared with the other groups of the process.
+// The durable log of one group: the view that the core reads (`storage`), and the writes that must survive a crash. All groups of
+// a process share one file.
 
 import { equals, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { InvariantViolation, StorageError } from "../core/errors.js";
@@ -36,15 +36,18 @@ import type { LogIdentity } from "./log/records/record-values.js";
 import { StorageFault } from "./storage-fault.js";
 
 export interface GroupLogOptions {
-  /** Where the bodies of the group's snapshots are. */
+  /** The store that holds the bodies of the group's snapshots. */
   readonly snapshots: SnapshotStore;
   /** The membership that the group is bootstrapped with. Ignored unless its log is blank. */
   readonly bootstrap?: MembershipRecord | undefined;
-  /** Called once, when a write was invalid: the log accepts no more writes then. */
+  /** Called once if a write is invalid. The log accepts no more writes after that. */
   readonly onFatal?: ((error: Error) => void) | undefined;
 }
 
-/** A look at a log for operators; costs no disk access. All but the first two are of the file, which groups share. */
+/**
+ * Statistics of a group's log, collected without disk access. All fields except `entries` and `cachedBytes` describe the file
+ * that all groups share.
+ */
 export interface GroupLogStats extends LogFileStats {
   readonly entries: number;
   /** Record bytes of the entries held in memory. */
@@ -53,7 +56,7 @@ export interface GroupLogStats extends LogFileStats {
 
 export class GroupLog implements DurableLog {
   readonly storage: Storage;
-  /** For those who drive a RawNode by hand: the core asked for a snapshot that is not there. */
+  /** Called when the core requests a snapshot that is not available. Intended for code that drives a `RawNode` directly. */
   onSnapshotWanted: (index: LogIndex, to: NodeId) => void = () => {};
 
   readonly #file: LogFile;
@@ -69,8 +72,9 @@ export class GroupLog implements DurableLog {
   #closing: Promise<void> | undefined;
 
   /**
-   * @param loaded what is on disk of the group
-   * @param onClosed told how the log was left, as if it had just been loaded, or why it cannot be opened again
+   * @param loaded the group's state on disk
+   * @param onClosed receives the final state of the log in the form of a freshly loaded one, or the fault that prevents reopening
+   *   it
    */
   constructor(
     file: LogFile,
@@ -86,7 +90,7 @@ export class GroupLog implements DurableLog {
     this.#hardState = loaded.hardState;
     this.#membership = loaded.membership;
     this.#snapshot = loaded.snapshot;
-    // JavaScript callers that never ask for a snapshot may give no store.
+    // JavaScript callers that never request a snapshot may omit the store.
     this.#snapshotAtOpen = options.snapshots?.latest();
     this.#view = new LogView(
       loaded.extent.boundary,
@@ -111,7 +115,7 @@ export class GroupLog implements DurableLog {
     this.#reportOpen();
   }
 
-  /** Not logged for each of a thousand groups. */
+  /** Logs groups other than 0 at debug level, since there may be thousands. */
   #reportOpen(): void {
     const { logger } = this.#file.options;
     const { groupId, storage } = this;
@@ -130,7 +134,7 @@ export class GroupLog implements DurableLog {
     return this.#file.identity;
   }
 
-  /** Of the file: all groups share its room. */
+  /** The free space of the file, which all groups share. */
   get space(): SpaceWatch {
     return this.#file.guard;
   }
@@ -139,12 +143,12 @@ export class GroupLog implements DurableLog {
     return this.#membership;
   }
 
-  /** No members are known: the node waits until it is added to a group and sends it a snapshot. */
+  /** Whether no members are known. A blank node waits until a group adds it and sends it a snapshot. */
   get isBlank(): boolean {
     return (this.#membership.confState?.voters.length ?? 0) === 0;
   }
 
-  /** The snapshot that the log was last replaced by, if it ever was. */
+  /** The snapshot that last replaced the log, if any. */
   get installedSnapshot(): Snapshot | undefined {
     return this.#snapshot;
   }
@@ -158,10 +162,9 @@ export class GroupLog implements DurableLog {
   }
 
   /**
-   * Gives what is free in the file back to the file system, now. Appends go on; they wait for a moment at the end.
-   * Resolves with whether it was done: not while appends are faster than copying, without room for a copy, or where
-   * a file in use cannot be replaced (Windows).
-   * @throws StorageFault when the log turns out to be damaged; errors of the file system, with nothing changed
+   * Returns the file's free space to the file system now. Appends continue, except for a short pause at the end. Resolves with
+   * false if appends outpace the copy, if there is no space for a copy, or if an open file cannot be replaced (Windows).
+   * @throws StorageFault if the log is damaged. File system errors are also thrown, and leave the file unchanged.
    */
   async compactFile(): Promise<boolean> {
     this.#requireOpen();
@@ -195,12 +198,12 @@ export class GroupLog implements DurableLog {
       );
     }
     this.#view.compact(index);
-    // The commit index on disk may be older; it must never lie before the log.
+    // Also write the hard state: the commit index on disk may be older, and must never precede the start of the log.
     await this.#writer.enqueue({ compaction: this.#view.boundary, hardState: this.#hardState });
     await this.#file.entriesWereDropped();
   }
 
-  /** Waits for what was appended. The other groups go on. */
+  /** Waits for pending appends and closes this log. Other groups are not affected. */
   close(): Promise<void> {
     this.#closing ??= this.#close();
     return this.#closing;
@@ -229,7 +232,7 @@ export class GroupLog implements DurableLog {
     const source = high - low < LONG_READ_ENTRIES ? undefined : this.#longRun(low, high);
     const run = source === undefined ? [] : readLongRun(environment.file, source, low, maxBytes);
     const last = run.at(-1);
-    // The same index and term: then all before it is the same as well (log matching property, §5.3 of the paper).
+    // If the last entry's index and term match, so do all earlier entries (Log Matching Property, §5.3 of the Raft paper).
     if (last !== undefined && last.term === this.#view.term(last.index)) return run;
     return environment.readEntries(this.groupId, low, high, maxBytes);
   }
@@ -241,7 +244,7 @@ export class GroupLog implements DurableLog {
       : sharedRun(this.#file.loaded.shared, groupId, low, high);
   }
 
-  /** Whether nothing is new but the commit index, whatever the caller says. */
+  /** Whether the write changes only the commit index. Does not rely on `mustSync` alone. */
   #mayBeWrittenLater({ mustSync, snapshot, entries, hardState }: LogWrite): boolean {
     if (mustSync || snapshot !== undefined || entries.length > 0 || hardState === undefined) return false;
     return hardState.term === this.#hardState.term && hardState.vote === this.#hardState.vote;
@@ -273,7 +276,7 @@ export class GroupLog implements DurableLog {
     return { reset, entries: write.entries, hardState, membership };
   }
 
-  /** An own copy, if there is one. A snapshot moves the commit index with it, whether or not the hard state says so. */
+  /** Returns a copy of the new hard state, or undefined if there is none. A snapshot always advances the commit index. */
   #nextHardState(write: LogWrite): HardState | undefined {
     const before = this.#hardState;
     const { term, vote, commit } = write.hardState ?? before;
@@ -307,7 +310,10 @@ export class GroupLog implements DurableLog {
     throw new StorageError("snapshotTemporarilyUnavailable");
   }
 
-  /** The membership may have been rewritten while the log was closed. No entry says so: a peer would keep the snapshot's. */
+  /**
+   * The membership may have been rewritten while the log was closed. No entry records that, so a peer would keep the snapshot's
+   * outdated membership.
+   */
   #mayPredateRewrite(snapshot: Snapshot): boolean {
     if (this.#snapshotAtOpen === undefined || !equals(SnapshotSchema, snapshot, this.#snapshotAtOpen))
       return false;
@@ -325,7 +331,7 @@ export class GroupLog implements DurableLog {
     return this.#closing === undefined ? this.#file.whyClosed() : this.#file.closedFault();
   }
 
-  /** What could not be taken in has changed a part of what is in memory, and nothing on the disk. */
+  /** An invalid write may have changed part of the state in memory, but nothing on disk. */
   #invalidWrite(cause: Error): StorageFault {
     return new StorageFault("closed", {
       file: this.#file.environment.file,
@@ -335,7 +341,7 @@ export class GroupLog implements DurableLog {
     });
   }
 
-  /** The other groups have no part in it. */
+  /** Fails this log. Other groups are not affected. */
   #fail(error: Error): Error {
     this.#failure = error;
     this.#file.options.logger?.error(
@@ -347,7 +353,7 @@ export class GroupLog implements DurableLog {
   }
 }
 
-/** The membership that a snapshot brings: the ids are its metadata's, the addresses its descriptor's. */
+/** Returns a snapshot's membership: the ids come from its metadata, the addresses from its descriptor. */
 function membershipOf(snapshot: Snapshot, before: MembershipRecord): MembershipRecord {
   const described = fromBinary(SnapshotDescriptorSchema, snapshot.data).membership;
   const { index } = snapshotPosition(snapshot);
@@ -360,7 +366,7 @@ function membershipOf(snapshot: Snapshot, before: MembershipRecord): MembershipR
   };
 }
 
-/** What callers keep must not be what is still to be written. */
+/** Makes a deep copy, so that callers cannot change a record that is waiting to be written. */
 function copyMembership(record: MembershipRecord): MembershipRecord {
   return {
     ...record,

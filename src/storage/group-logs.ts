@@ -1,4 +1,4 @@
-// The logs of all groups of a process, in one file: what they all write by the time that the disk is free shares one flush.
+// Stores the logs of all groups of a process in one file. All writes that queue up while the disk is busy share one flush.
 
 import { create, toBinary } from "@bufbuild/protobuf";
 import { newHardState } from "../core/messages.js";
@@ -20,17 +20,18 @@ import { StorageFault } from "./storage-fault.js";
 
 export type GroupLogsOptions = LogFileOptions;
 
+/** Statistics of the log file that all groups of a process share. */
 export interface GroupLogsStats extends LogFileStats {
-  /** That are on the disk, open or not. */
+  /** Number of groups on disk, open or not. */
   readonly groups: number;
 }
 
-/** A group that is on the disk. */
+/** A group that exists on disk. */
 interface KnownGroup {
   readonly writer: GroupWriter;
-  /** As it was found or left, or why it is refused. */
+  /** The state when the log was loaded or last closed, or the fault that prevents opening it. */
   loaded: LoadedLog | StorageFault;
-  /** While it is open, or about to be. */
+  /** Set while the log is open or opening. */
   open: Promise<GroupLog> | undefined;
 }
 
@@ -52,19 +53,19 @@ export class GroupLogs {
       const writer = groupId === 0n ? file.first : new GroupWriter(file.writer, groupId, stored);
       this.#groups.set(groupId, { writer, loaded, open: undefined });
     }
-    // What was loaded is each group's own from here on.
+    // From here on, each group owns its loaded state.
     groups.clear();
   }
 
   /**
-   * Opens the file in a folder, or begins one there. It is read once, whatever the number of groups.
-   * @throws StorageFault naming the file, the record, and what to do, when all groups are concerned
+   * Opens or creates the log file in a folder. The file is read once, regardless of the number of groups.
+   * @throws StorageFault if a fault affects all groups. It names the file, the record and the remedy.
    */
   static async open(options: GroupLogsOptions): Promise<GroupLogs> {
     return new GroupLogs(await LogFile.open(options));
   }
 
-  /** On the disk, and not removed; group 0 only if anything was ever written for it. */
+  /** The groups on disk that were not removed. Includes group 0 only if something was written for it. */
   get groupIds(): readonly GroupId[] {
     return [...this.#groups]
       .filter(([groupId, group]) => groupId !== 0n || !isUntouched(group))
@@ -72,8 +73,8 @@ export class GroupLogs {
   }
 
   /**
-   * Opens the log of a group, or begins one.
-   * @throws StorageFault when the group is damaged, was removed, or is open already
+   * Opens or creates the log of a group.
+   * @throws StorageFault if the group is damaged, was removed, or is already open
    */
   async openGroup(groupId: GroupId, options: GroupLogOptions): Promise<GroupLog> {
     const closed = this.#file.whyClosed();
@@ -100,12 +101,12 @@ export class GroupLogs {
     return known !== undefined && (known.loaded instanceof StorageFault || known.writer.extent.last > 0n);
   }
 
-  /** It cannot be opened, unless it is readmitted. */
+  /** Whether the group was removed. A removed group cannot be opened until it is readmitted. */
   isRemoved(groupId: GroupId): boolean {
     return this.#removed.has(groupId);
   }
 
-  /** Undefined: the group was not removed, or its removal is not yet on disk. */
+  /** Returns the group's tombstone. Undefined if the group was not removed, or its removal is not yet on disk. */
   tombstoneOf(groupId: GroupId): Tombstone | undefined {
     return this.#removals.has(groupId) ? undefined : this.#removed.get(groupId);
   }
@@ -125,8 +126,8 @@ export class GroupLogs {
   }
 
   /**
-   * Closes the log of a group and replaces it with a tombstone, damaged or not. Resolves when that is on the disk, whichever call asked
-   * for it first. One that never was here leaves its id free.
+   * Closes the log of a group, damaged or not, and replaces it with a tombstone. Resolves when the tombstone is on disk, even if
+   * an earlier call started the removal. An unknown group gets no tombstone, so its id stays free.
    */
   async removeGroup(groupId: GroupId): Promise<void> {
     if (groupId === 0n)
@@ -150,12 +151,12 @@ export class GroupLogs {
     this.#removed.set(writer.groupId, tombstone);
     await this.#file.prepareForGroups();
     await writer.enqueue({ tombstone: toBinary(TombstoneSchema, tombstone) });
-    // An entry with a damaged key would be found again, and would count against the replica that returns.
+    // Otherwise an entry with a damaged key would be found again, and would mark a readmitted replica as damaged.
     if (loaded instanceof StorageFault) this.#file.loaded.shared.collectAll();
     await this.#file.entriesWereDropped();
   }
 
-  /** What room there is for all groups. */
+  /** The state of the free space, which all groups share. */
   get space(): SpaceState {
     return this.#file.guard.state;
   }
@@ -164,14 +165,14 @@ export class GroupLogs {
     return { ...this.#file.stats(), groups: this.groupIds.length };
   }
 
-  /** Gives what is free in the file back to the file system; see `GroupLog.compactFile`. */
+  /** Returns the file's free space to the file system; see `GroupLog.compactFile`. */
   async compactFile(): Promise<boolean> {
     const closed = this.#file.whyClosed();
     if (closed !== undefined) throw closed;
     return this.#file.compact();
   }
 
-  /** Waits for what was appended to any group, then lets go of the file. */
+  /** Waits for the pending appends of all groups, then closes the file. */
   close(): Promise<void> {
     return this.#file.close(async () => {
       await Promise.allSettled(this.#removals.values());
@@ -220,10 +221,10 @@ export class GroupLogs {
   }
 }
 
-/** Nothing was ever promised from this log: as good as a new one. */
+/** Whether the log has no entries, term, vote or voters, which makes it equivalent to a new one. */
 function isUntouched({ loaded, writer }: KnownGroup): boolean {
   if (loaded instanceof StorageFault) return false;
-  // While the log is open, only its writer knows what has become of it.
+  // While the log is open, only its writer has the current state.
   const { extent, hardState } = writer;
   return (
     extent.last === 0n &&
@@ -256,7 +257,7 @@ function blankLog(): LoadedLog {
   };
 }
 
-/** Every initial member begins as if a snapshot at (1, 1) had been installed, so that later ones need one too. */
+/** Initial members start as if a snapshot at (1, 1) had been installed, so that members added later need a snapshot. */
 function bootstrapped(membership: MembershipRecord): LoadedLog {
   const extent = { boundary: { index: 1n, term: 1n }, last: 1n };
   return { ...blankLog(), extent, hardState: newHardState(1n, 0n, 1n), membership };

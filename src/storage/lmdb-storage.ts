@@ -1,4 +1,4 @@
-// The durable log of a node with one group: the same as that of a process with many, which has no other group than this.
+// The durable log of a single-group node. It is a multi-group log file that holds only group 0.
 
 import type { Storage } from "../core/log/storage.js";
 import type { LogIndex, NodeId } from "../core/types.js";
@@ -9,10 +9,12 @@ import type { GroupLog, GroupLogOptions, GroupLogStats } from "./group-log.js";
 import { GroupLogs, type GroupLogsOptions } from "./group-logs.js";
 import type { LogIdentity } from "./log/records/record-values.js";
 
+/** Options for `LmdbStorage.open`. */
 export type LmdbStorageOptions = GroupLogsOptions & Omit<GroupLogOptions, "onFatal">;
 
 export type LmdbStorageStats = GroupLogStats;
 
+/** The durable Raft log of a single-group node, stored in an LMDB file. */
 export class LmdbStorage implements DurableLog {
   readonly storage: Storage;
   readonly identity: LogIdentity;
@@ -26,8 +28,8 @@ export class LmdbStorage implements DurableLog {
   }
 
   /**
-   * Opens the log in a folder, or begins one there. Everything is checked before anything is believed.
-   * @throws StorageFault naming the file, the record, and what to do
+   * Opens or creates the log in a folder. Stored data is validated before it is used.
+   * @throws StorageFault naming the file, the record and the remedy
    */
   static async open(options: LmdbStorageOptions): Promise<LmdbStorage> {
     const logs = await GroupLogs.open(options);
@@ -39,7 +41,7 @@ export class LmdbStorage implements DurableLog {
     }
   }
 
-  /** For those who drive a RawNode by hand: the core asked for a snapshot that is not there. */
+  /** Called when the core requests a snapshot that is not available. Intended for code that drives a `RawNode` directly. */
   get onSnapshotWanted(): (index: LogIndex, to: NodeId) => void {
     return this.log.onSnapshotWanted;
   }
@@ -56,12 +58,12 @@ export class LmdbStorage implements DurableLog {
     return this.log.membership;
   }
 
-  /** No members are known: the node waits until it is added to a group and sends it a snapshot. */
+  /** Whether no members are known. A blank node waits until a group adds it and sends it a snapshot. */
   get isBlank(): boolean {
     return this.log.isBlank;
   }
 
-  /** The snapshot that the log was last replaced by, if it ever was. */
+  /** The snapshot that last replaced the log, if any. */
   get installedSnapshot(): Snapshot | undefined {
     return this.log.installedSnapshot;
   }
@@ -71,10 +73,9 @@ export class LmdbStorage implements DurableLog {
   }
 
   /**
-   * Gives what is free in the file back to the file system, now. Appends go on; they wait for a moment at the end.
-   * Resolves with whether it was done: not while appends are faster than copying, without room for a copy, or where
-   * a file in use cannot be replaced (Windows).
-   * @throws StorageFault when the log turns out to be damaged; errors of the file system, with nothing changed
+   * Returns the file's free space to the file system now. Appends continue, except for a short pause at the end. Resolves with
+   * false if appends outpace the copy, if there is no space for a copy, or if an open file cannot be replaced (Windows).
+   * @throws StorageFault if the log is damaged. File system errors are also thrown, and leave the file unchanged.
    */
   compactFile(): Promise<boolean> {
     return this.log.compactFile();

@@ -1,5 +1,5 @@
-// Says early that the disk or the log's quota is filling up, and by itself that there is room again. Two thresholds each
-// way: what goes to and fro around one must not make a node refuse and take commands in turns.
+// Warns early when the disk or the log's quota fills up, and detects when space is free again. The thresholds have hysteresis, so
+// that usage near a limit does not make a node alternate between refusing and accepting commands.
 
 import { statfs } from "node:fs/promises";
 import { defined } from "../core/defined.js";
@@ -7,15 +7,15 @@ import type { Cancel, SpaceState, SpaceWatch } from "../node/ports.js";
 
 const MIB = 1024 ** 2;
 
-/** All in bytes. */
+/** Disk space limits of a node's log, in bytes. */
 export interface SpaceLimits {
-  /** Data in the log's file, free pages not counted: beyond it new commands are refused. Default 8 GiB. */
+  /** Maximum data in the log file, excluding free pages. Beyond it, new commands are refused. Default 8 GiB. */
   readonly quotaBytes: number;
-  /** With less than this free in the file system, new commands are refused. Default 256 MiB. */
+  /** Minimum free space in the file system. Below it, new commands are refused. Default 256 MiB. */
   readonly minFreeBytes: number;
   /**
-   * What deletes, membership changes and a leader may still take beyond either limit. At most `minFreeBytes`.
-   * Default 128 MiB.
+   * Space that deletes, membership changes and a leader may still use beyond either limit. At most `minFreeBytes`. Default 128
+   * MiB.
    */
   readonly reserveBytes: number;
 }
@@ -28,25 +28,25 @@ export const DEFAULT_SPACE_LIMITS: SpaceLimits = Object.freeze({
 
 export interface SpaceGuardOptions {
   readonly limits: Partial<SpaceLimits>;
-  /** Data in the log's file. */
+  /** Returns the bytes of data in the log file. */
   readonly usedBytes: () => number;
-  /** What the file system has left for this process. */
+  /** Returns the free space that the file system has for this process. */
   readonly freeBytes: () => Promise<number>;
   readonly after: (delayMs: number, run: () => void) => Cancel;
 }
 
 const CHECK_INTERVAL_MS = 1_000;
-/** Looks once more when this part of the reserve, or of the quota, has been written; but not for a few small writes. */
+/** An extra check runs each time this fraction of the reserve or the quota has been written, but not after a few small writes. */
 const CHECKS_PER_RESERVE = 8;
 const MIN_BYTES_BETWEEN_CHECKS = MIB;
-/** Before commands are taken again, this part of the quota must be empty, and so much more than the limit be free. */
+/** Before commands are accepted again, usage must be this far below the quota, and free space this far above its limit. */
 const QUOTA_SLACK = 0.1;
 const FREE_SLACK = 0.25;
-/** The log is to be compacted when it fills this part of its quota. */
+/** The log should be compacted when it fills this fraction of its quota. */
 const LARGE_LOG = 0.5;
 /**
- * Above this part, it is compacted even where a peer that is catching up needs it; so it is when less than so many times `minFreeBytes`
- * is free.
+ * Above this fraction of the quota, the log is compacted even if a lagging peer still needs it. The same applies when free space
+ * is below `FREE_NEAR_LIMIT` times `minFreeBytes`.
  */
 const LOG_NEAR_LIMIT = 0.75;
 const FREE_NEAR_LIMIT = 2;
@@ -64,7 +64,7 @@ export class SpaceGuard implements SpaceWatch {
   #cancel: Cancel | undefined;
   #stopped = false;
 
-  /** @throws RangeError naming the limit that cannot be */
+  /** @throws RangeError naming the invalid limit */
   constructor(options: SpaceGuardOptions) {
     this.#options = options;
     this.#limits = completeSpaceLimits(options.limits);
@@ -87,7 +87,7 @@ export class SpaceGuard implements SpaceWatch {
     return { usedBytes: this.#options.usedBytes(), quotaBytes, freeBytes: this.#freeBytes, minFreeBytes };
   }
 
-  /** Nothing needs to be done. */
+  /** Whether there is enough space that no action is needed. */
   get hasRoom(): boolean {
     return this.#state === "ok" && !this.#isLogLarge;
   }
@@ -96,7 +96,7 @@ export class SpaceGuard implements SpaceWatch {
     return this.#limits;
   }
 
-  /** What the file system had left at the last check; undefined as long as it could not be found out. */
+  /** Free space of the file system at the last check. Undefined if it could not be determined. */
   get freeBytes(): number | undefined {
     return this.#freeBytes;
   }
@@ -107,13 +107,13 @@ export class SpaceGuard implements SpaceWatch {
     return () => this.#listeners.delete(own);
   }
 
-  /** Checks now and then from here on; resolves after the first check. */
+  /** Starts periodic checks. Resolves after the first one. */
   start(): Promise<void> {
     this.#schedule();
     return this.check();
   }
 
-  /** So much was written: much of it in a short time deserves a check of its own. */
+  /** Records a write. A lot of data in a short time triggers an extra check. */
   wrote(bytes: number): void {
     this.#written += bytes;
     const { reserveBytes, quotaBytes } = this.#limits;
@@ -129,7 +129,7 @@ export class SpaceGuard implements SpaceWatch {
     this.#listeners.clear();
   }
 
-  /** Never rejects: what cannot be found out counts as room. */
+  /** Checks the space now. Never rejects: unknown free space counts as unlimited. */
   check(): Promise<void> {
     this.#checking ??= this.#refresh().finally(() => {
       this.#checking = undefined;
@@ -175,18 +175,21 @@ export class SpaceGuard implements SpaceWatch {
   }
 }
 
-/** What an ordinary process may still write to the file system of `folder`. */
+/** Returns the bytes that an unprivileged process may still write to the file system of `folder`. */
 export async function freeBytesOf(folder: string): Promise<number> {
   const { bavail, bsize } = await statfs(folder);
   return bavail * bsize;
 }
 
-/** The same; what cannot be found out counts as room. */
+/** Like `freeBytesOf`, but returns infinity if the free space cannot be determined. */
 export function freeSpaceIn(folder: string): Promise<number> {
   return freeBytesOf(folder).catch(() => Number.POSITIVE_INFINITY);
 }
 
-/** @throws RangeError naming the limit that cannot be */
+/**
+ * Fills in the default limits and validates the result.
+ * @throws RangeError naming the invalid limit
+ */
 export function completeSpaceLimits(input: Partial<SpaceLimits> = {}): SpaceLimits {
   const limits = { ...DEFAULT_SPACE_LIMITS, ...defined(input) };
   for (const [name, value] of Object.entries(limits)) {

@@ -1,27 +1,27 @@
-// What is wrong with the files of a node, in words that an operator can act on.
+// Errors about a node's files, with messages that an operator can act on.
 
 /**
- * What a fault says about the files; docs/storage.md says what to do about each.
+ * All storage fault codes. docs/storage.md gives the remedy for each.
  *
  * | code | meaning |
  * | --- | --- |
- * | `notLmdb` | the file is something else, or its beginning is destroyed |
+ * | `notLmdb` | the file is not an LMDB file, or its beginning is destroyed |
  * | `truncated` | the file ends before data that it must hold |
  * | `corrupt` | the structure of the file contradicts itself |
- * | `checksum` | a record is not what was written |
+ * | `checksum` | a record differs from what was written |
  * | `gap` | an entry of the log is missing |
  * | `inconsistent` | records that are intact contradict one another |
  * | `version` | written by a program of another format version |
- * | `platform` | this Node.js is a program of 32 bits |
+ * | `platform` | this is a 32-bit build of Node.js |
  * | `foreignCluster`, `foreignNode` | the folder belongs to another cluster or node |
  * | `foreignData` | the folder holds the data of another product, such as etcd |
  * | `locked` | another process, or another instance in this one, has the folder open |
- * | `unreachable` | the file is a link to nothing, or the file system does not say whether it is there |
+ * | `unreachable` | the file is a dangling link, or the file system cannot report whether it exists |
  * | `writeFailed`, `writeStalled` | a write did not reach the disk; nothing after it was acknowledged |
  * | `closed` | used after `close` |
  * | `tooLarge` | a configured limit would be exceeded |
- * | `noSpace` | the disk has no room for a snapshot; the one before it stays |
- * | `incomplete` | a snapshot's body is not there in full |
+ * | `noSpace` | the disk has no space for a snapshot; the previous one is kept |
+ * | `incomplete` | part of a snapshot's body is missing |
  * | `superseded` | another attempt to receive the same snapshot has taken over |
  * | `removed` | the group was removed from this folder, and only its leader can bring it back |
  */
@@ -49,15 +49,16 @@ export const STORAGE_FAULT_CODES = [
   "removed",
 ] as const;
 
+/** Identifies the kind of a `StorageFault`. docs/storage.md gives the remedy for each code. */
 export type StorageFaultCode = (typeof STORAGE_FAULT_CODES)[number];
 
 export interface StorageFaultDetail {
   readonly file: string;
-  /** The record concerned, if it is one. */
+  /** The affected record, if any. */
   readonly key?: string;
-  /** What is wrong: a clause without a full stop. */
+  /** The problem, as a clause without a full stop. */
   readonly problem: string;
-  /** What to do about it: a clause without a full stop. */
+  /** The recommended action, as a clause without a full stop. */
   readonly remedy: string;
   readonly cause?: unknown;
 }
@@ -66,12 +67,12 @@ export interface StorageFaultDetail {
 export const REBUILD_REMEDY =
   "move the folder away and let the node rejoin as a new member, or restore the folder from a copy made while the node was stopped";
 
-/** A fault of the files or of the disk. The node must not go on with them. */
+/** An error in a node's files or disk. The node must not continue to use them. */
 export class StorageFault extends Error {
   override readonly name = "StorageFault";
   readonly file: string;
   readonly key: string | undefined;
-  /** What is wrong, without place and advice. */
+  /** The problem alone, without the location and the remedy. */
   readonly problem: string;
 
   constructor(
@@ -107,7 +108,7 @@ export function damagedRecord(file: string, key: string): StorageFault {
   });
 }
 
-/** A record that is intact, or its absence, contradicts others. */
+/** Creates the fault for a record that is missing, or is intact but contradicts others. */
 export function inconsistentRecord(file: string, key: string, problem: string): StorageFault {
   return new StorageFault("inconsistent", { file, key, problem, remedy: REBUILD_REMEDY });
 }
@@ -121,7 +122,7 @@ const DAMAGE_CODES: ReadonlySet<string> = new Set([
   "incomplete",
 ]);
 
-/** Whether an error says that stored data is damaged, so that trying again cannot help. */
+/** Whether an error means that stored data is damaged, so that a retry cannot help. */
 export function isDamage(error: unknown): boolean {
   return error instanceof StorageFault && DAMAGE_CODES.has(error.code);
 }

@@ -1,4 +1,4 @@
-// Small file operations that survive a crash: a name is only durable once its folder has been flushed too.
+// Crash-safe file operations. A file's name is durable only once its folder has been flushed too.
 
 import { existsSync, lstatSync, mkdirSync, statSync } from "node:fs";
 import { open, rm } from "node:fs/promises";
@@ -7,18 +7,18 @@ import { messageOf } from "../util/thrown.js";
 import { StorageFault } from "./storage-fault.js";
 
 export const LOG_FILE = "raft.mdb";
-/** A log that is being made is complete before it gets its name. One may be left by a crash: it is of no use. */
+/** Name prefix of a log that is still being written. Such a file left by a crash is useless. */
 export const NEW_LOG_PREFIX = "raft-new";
 export const NEW_LOG_ENDING = ".mdb";
 
 /**
- * Whether a blank file may be begun under this name. Not `existsSync`, which takes every error for "no".
+ * Whether no file has this name, so that a blank one may be created. Unlike `existsSync`, does not treat errors as "missing".
  * @throws StorageFault `unreachable`
  */
 export function isMissing(file: string): boolean {
   try {
     if (lstatSync(file, { throwIfNoEntry: false }) === undefined) return true;
-    // Follows links.
+    // Unlike `lstatSync`, this follows links, so it throws for a dangling one.
     statSync(file);
     return false;
   } catch (cause) {
@@ -31,9 +31,9 @@ export function isMissing(file: string): boolean {
   }
 }
 
-/** Flushes the entries of a folder, so that files created, renamed or removed in it stay so. */
+/** Flushes a folder, so that the creation, renaming or removal of its files is durable. */
 export async function syncFolder(folder: string): Promise<void> {
-  // Windows cannot open folders; its file systems order metadata by themselves.
+  // Windows cannot open folders, and its file systems order metadata writes themselves.
   if (process.platform === "win32") return;
   const handle = await open(folder, "r");
   try {
@@ -44,8 +44,9 @@ export async function syncFolder(folder: string): Promise<void> {
 }
 
 /**
- * Creates a folder and its parents, and returns the first that was missing. Node.js does so itself, but never ends where a
- * file system says that a folder is missing which it cannot have, as in /proc. @throws the error of the file system
+ * Creates a folder and its parents, and returns the first one that was missing. Node's recursive `mkdir` never returns if a file
+ * system reports a folder as missing but cannot create it, as in /proc.
+ * @throws the file system's error
  */
 export function makeFolder(folder: string): string | undefined {
   const parent = dirname(folder);
@@ -59,11 +60,12 @@ export function makeFolder(folder: string): string | undefined {
   }
 }
 
-/** Creates a folder and its parents, each durable in its parent. */
+/** Creates a folder and its parents, and flushes the parent of each. */
 export async function makeFolderDurable(folder: string): Promise<void> {
   const created = makeFolder(resolve(folder));
   if (created === undefined) {
-    // The process that created it may have been killed before it was durable. Not every parent of an old folder can be flushed.
+    // The process that created it may have been killed before flushing. Errors are ignored: not every parent of an existing
+    // folder can be flushed.
     return syncFolder(dirname(resolve(folder))).catch(() => {});
   }
   const top = dirname(resolve(created));
@@ -84,8 +86,8 @@ export async function syncFile(file: string): Promise<void> {
 const SPACE_BYTES = 256 * 1024;
 
 /**
- * Finds out whether a new file can be written at all: lmdb kills the process when it cannot write the first pages of
- * one. @throws the error of the file system
+ * Checks that a new file can be written, because lmdb crashes the process if it cannot write a file's first pages.
+ * @throws the file system's error
  */
 export async function requireSpaceFor(file: string): Promise<void> {
   const handle = await open(file, "w");

@@ -1,4 +1,4 @@
-// Commits one batch to the LMDB file of a state machine, and turns every way in which that can fail into a StorageFault.
+// Commits one batch to the LMDB file of a state machine, and reports every failure as a StorageFault.
 
 import type { RootDatabase } from "lmdb";
 import type { Clock } from "../../node/ports.js";

@@ -1,8 +1,8 @@
-// Why a commit of lmdb has failed.
+// Extracts the cause of a failed lmdb commit.
 
 /**
- * lmdb says no more than "Commit failed"; the reason is in a promise beside the error, which rejects: unwatched, it would end the
- * process. It may never do so.
+ * Returns the cause of a failed commit. lmdb's error says only "Commit failed". The cause is the rejection of its `commitError`
+ * promise, which would end the process if it were not handled. That promise may never settle.
  */
 export async function commitCause(error: unknown): Promise<unknown> {
   if (!(error instanceof Error) || !("commitError" in error)) return error;

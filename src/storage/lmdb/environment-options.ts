@@ -1,15 +1,15 @@
-// What every LMDB environment of a node is opened with, whatever is in it. lmdb takes some of its defaults from the environment
-// of the process and from the platform: none of them is left to it.
+// The options that every LMDB environment of a node is opened with. They are set explicitly, because some of lmdb's defaults
+// depend on environment variables and on the platform.
 
 import { StorageFault } from "../storage-fault.js";
 
 const SHARED = {
   noSubdir: true,
-  // With overlapping sync, what a reader sees may not be on disk, and a failed flush is reported as success.
+  // With overlapping sync, readers may see data that is not on disk, and a failed flush is reported as a success.
   overlappingSync: false,
-  // By default as LMDB_RESTORE says, which would become part of new files.
+  // The default comes from LMDB_RESTORE, and would be stored in new files.
   safeRestore: false,
-  // Batches are formed here; lmdb's own batching makes a failed write reject a promise without a handler.
+  // Writes are batched by the caller. With lmdb's own batching, a failed write causes an unhandled rejection.
   eventTurnBatching: false,
   encoding: "binary",
   keyEncoding: "binary",
@@ -20,7 +20,7 @@ const SHARED = {
 
 const NARROW: ReadonlySet<string> = new Set(["arm", "ia32", "mips", "mipsel", "ppc", "s390"]);
 
-/** @throws StorageFault `platform` where the files could not be mapped into memory */
+/** @throws StorageFault `platform` on 32-bit systems, which cannot map large files into memory */
 export function environmentOptions(file: string) {
   if (NARROW.has(process.arch)) {
     throw new StorageFault("platform", {

@@ -1,4 +1,4 @@
-// The one place that talks to lmdb: opens an environment the safe way, writes one batch at a time, reads entries.
+// The log's only interface to lmdb: opens an environment with safe options, writes one batch at a time, and reads entries.
 
 import { type Database, open, type RootDatabase } from "lmdb";
 import { InvariantViolation } from "../../core/errors.js";
@@ -37,10 +37,10 @@ import { GroupStore, type StoredItem } from "./group-store.js";
 
 const INITIAL_MAP_BYTES = 1024 ** 3;
 const PAGE_BYTES = 4096;
-/** Batches up to this size are put together in memory that is used again. */
+/** Batches up to this size are encoded into a reused buffer. */
 const KEPT_MEMORY_BYTES = 1024 * 1024;
 
-/** The records of entries that follow on one another, as they are on disk. */
+/** The records of consecutive entries, in their on-disk form. */
 export interface EntryRecords {
   readonly first: LogIndex;
   readonly records: readonly Buffer[];
@@ -51,20 +51,20 @@ const BINARY = { encoding: "binary", keyEncoding: "binary", cache: false } as co
 export class LogEnvironment {
   #isClosed = false;
   #lastStats: FileUsage = { fileBytes: 0, usedBytes: 0, freeBytes: 0 };
-  /** Entry records are put together here; undefined while lmdb reads it. */
+  /** The reused buffer for encoding entry records. Undefined while lmdb is reading it. */
   #memory: RecordMemory | undefined;
 
   private constructor(
     readonly file: string,
     private readonly root: RootDatabase<Buffer, Buffer>,
     private readonly entries: Database<Buffer, Buffer>,
-    /** Absent as long as there is only group 0. */
+    /** Undefined while the file holds only group 0. */
     private groups?: GroupStore | undefined,
   ) {}
 
   /**
-   * The file must have been inspected before, or not exist: lmdb kills the process over a damaged one.
-   * @param shared where the entries of other groups are, if the file may have any
+   * Opens the file, which must have been verified or must not exist: lmdb crashes the process on a damaged file.
+   * @param shared the positions of the other groups' entries, if the file may contain any
    */
   static open(file: string, shared?: SharedLog): LogEnvironment {
     const root = open<Buffer, Buffer>({
@@ -85,10 +85,10 @@ export class LogEnvironment {
     );
   }
 
-  /** Makes room for other groups beside group 0. There must be no writes meanwhile. */
+  /** Upgrades the file to hold groups other than group 0. No writes may run concurrently. */
   async prepareForGroups(shared: SharedLog): Promise<void> {
     if (this.groups !== undefined) return;
-    // Programs that know of no groups look at the version when they meet an entry, and at other databases after that.
+    // Versions without group support check the format at the first entry, before any other database; hence the marker entry.
     const format = sealRecord(RECORD_KEYS.format, encodeIndex(BigInt(GROUPS_FORMAT_VERSION)));
     await this.#commit(() => {
       this.root.put(recordKeyBytes(RECORD_KEYS.format), format);
@@ -97,22 +97,22 @@ export class LogEnvironment {
     this.#openGroups(shared);
   }
 
-  /** The data of other groups than group 0, if there is room for any. */
+  /** The store of all groups except group 0. Undefined until the file is prepared for them. */
   get groupStore(): GroupStore | undefined {
     return this.groups;
   }
 
-  /** Dead entries of other groups than group 0 wait to be deleted, even if there are no writes. */
+  /** Whether dead entries of groups other than group 0 are waiting to be deleted, even without new writes. */
   get isCollecting(): boolean {
     return this.groups?.isCollecting ?? false;
   }
 
-  /** Resolves when all changes are on disk, and with them the deletion of up to `garbageLimit` dead entries. */
+  /** Writes the changes and deletes up to `garbageLimit` dead entries in one batch. Resolves when the batch is on disk. */
   async write(changes: readonly GroupChange[], garbageLimit = 0): Promise<void> {
     const memory = this.#takeMemory(changes);
     const first = changes.find(({ groupId }) => groupId === 0n);
     const others = first === undefined ? changes : changes.filter((change) => change !== first);
-    // Everything is encoded before the batch begins: a throw inside of it would not undo what was put before.
+    // Encode everything before the batch begins: throwing inside it would not undo earlier puts.
     const own = first && this.#prepare(first, memory);
     const shared = others.length > 0 ? this.#groups.prepare(others, memory, own?.end ?? 0) : undefined;
     const dead = this.groups?.collect(garbageLimit) ?? [];
@@ -122,11 +122,11 @@ export class LogEnvironment {
       shared?.put();
       for (const key of dead) this.#groups.remove(key);
     });
-    // Not after a failure: lmdb may still be reading it.
+    // The buffer is not reused after a failure, because lmdb may still be reading it.
     if (memory.bytes.length === KEPT_MEMORY_BYTES) this.#memory = memory;
   }
 
-  /** What belongs to group 0. */
+  /** Encodes the change to group 0. */
   #prepare({ records, entries, removals }: GroupChange, memory: RecordMemory): PreparedChange {
     const sealed = [...records].map(([key, payload]) => [key, sealRecord(key, payload)] as const);
     let end = 0;
@@ -167,13 +167,13 @@ export class LogEnvironment {
     return kept;
   }
 
-  /** Writes single records of group 0. */
+  /** Writes metadata records of group 0. */
   putRecords(records: ReadonlyMap<RecordKey, Uint8Array>): Promise<void> {
     const sealed = new Map([...records].map(([key, payload]) => [key, sealRecord(key, payload)] as const));
     return this.writeRecords({ first: 0n, records: [] }, sealed);
   }
 
-  /** As `write`, of records that are sealed already and are given away. */
+  /** Like `write`, but for records that are already sealed. Takes ownership of the buffers. */
   async writeRecords(
     entries: EntryRecords,
     records: ReadonlyMap<RecordKey, Buffer> = new Map(),
@@ -189,7 +189,7 @@ export class LogEnvironment {
     });
   }
 
-  /** Writes records and entries of other groups than group 0, as another file has them. */
+  /** Writes raw records and entries of groups other than group 0, copied from another file. */
   async writeItems(items: readonly StoredItem[]): Promise<void> {
     if (items.length > 0) await this.#commit(() => this.#groups.putItems(items));
   }
@@ -199,7 +199,7 @@ export class LogEnvironment {
     try {
       if (!(await done)) throw new Error("lmdb did not take the batch");
     } catch (error) {
-      // The reason comes in a promise beside the error: unwatched, its rejection would end the process.
+      // The cause is the rejection of `commitError`, which would end the process if it were not handled.
       if (error instanceof Error && "commitError" in error) {
         Promise.resolve(error.commitError).catch(() => {});
       }
@@ -208,8 +208,9 @@ export class LogEnvironment {
   }
 
   /**
-   * The records of the entries `[from, to]` of group 0, up to the first that is missing, and no more than `maxBytes` of them, but
-   * at least one. @throws StorageFault `checksum`
+   * Reads the records of group 0's entries `[from, to]`. Stops at the first missing entry or once `maxBytes` is reached, but
+   * reads at least one record.
+   * @throws StorageFault `checksum`
    */
   readRecords(from: LogIndex, to: LogIndex, maxBytes: number): EntryRecords {
     const records: Buffer[] = [];
@@ -226,7 +227,7 @@ export class LogEnvironment {
     return { first: from, records };
   }
 
-  /** A copy: lmdb reads the next record into the same memory. Small ones share pieces of it, as all small Buffers do. */
+  /** Returns a copy, because lmdb reads the next record into the same memory. Small copies come from Node's Buffer pool. */
   #readRecord(groupId: GroupId, index: LogIndex): Buffer | undefined {
     const read =
       groupId === 0n
@@ -234,12 +235,15 @@ export class LogEnvironment {
         : this.#groups.readTransient(groupId, index);
     if (read === undefined) return undefined;
     const record = Buffer.allocUnsafe(read.length);
-    // Its `length` is the record's, but the array is longer.
+    // lmdb sets `length` to the record's size, but the underlying array is longer.
     record.set(read.subarray(0, read.length));
     return record;
   }
 
-  /** The single records of group 0 as they are on disk. @throws StorageFault `checksum` */
+  /**
+   * Reads the metadata records of group 0 in their on-disk form.
+   * @throws StorageFault `checksum`
+   */
   readAllRecords(): Map<RecordKey, Buffer> {
     const records = new Map<RecordKey, Buffer>();
     for (const key of Object.values(RECORD_KEYS)) {
@@ -251,13 +255,13 @@ export class LogEnvironment {
     return records;
   }
 
-  /** The same environment after its file was given another name. */
+  /** Returns the same environment under the new name of its file. */
   named(file: string): LogEnvironment {
     return new LogEnvironment(file, this.root, this.entries, this.groups);
   }
 
   /**
-   * The entries of `[low, high)`, all of which must be on disk: as many as fit into `maxBytes`, at least one.
+   * Reads the entries `[low, high)`, all of which must be on disk. Returns as many as fit into `maxBytes`, but at least one.
    * @throws StorageFault `gap` or `checksum`
    */
   readEntries(groupId: GroupId, low: LogIndex, high: LogIndex, maxBytes: number): Entry[] {
@@ -278,13 +282,13 @@ export class LogEnvironment {
     return result;
   }
 
-  /** As lmdb told last: it tells nothing any more when it is closed, and maybe after a failed write. */
+  /** Returns the last usage that lmdb reported. lmdb reports none once it is closed, and may not after a failed write. */
   stats(): FileUsage {
     if (!this.#isClosed) {
       try {
         this.#lastStats = this.#readStats();
       } catch {
-        // The writer learns of the failure; looking at the log must stay possible.
+        // The writer reports the failure. Reading the statistics must keep working.
       }
     }
     return this.#lastStats;
@@ -295,7 +299,7 @@ export class LogEnvironment {
     return fileUsage(this.root, databases, PAGE_BYTES);
   }
 
-  /** Waits for the batch under way. */
+  /** Waits for the batch in flight, then closes the file. */
   close(): Promise<void> {
     this.stats();
     this.#isClosed = true;

@@ -1,13 +1,13 @@
-// How much of an LMDB file holds data. What is not used stays in the file, for later writes.
+// Measures how much of an LMDB file holds data. Unused pages stay in the file for later writes.
 
 import { META_PAGES } from "./lmdb-file.js";
 
 export interface FileUsage {
-  /** What the file takes; it only shrinks by being written anew. */
+  /** Size of the file, which shrinks only when the file is rewritten. */
   readonly fileBytes: number;
-  /** Pages that hold data. */
+  /** Bytes in pages that hold data. */
   readonly usedBytes: number;
-  /** Pages inside the file that later writes will use again. */
+  /** Bytes in free pages, which later writes reuse. */
   readonly freeBytes: number;
 }
 
@@ -15,7 +15,7 @@ interface WithStats {
   getStats(): object;
 }
 
-/** @param databases all that the file has, with its root where that has records of its own */
+/** @param databases all databases in the file, including the root if it holds records of its own */
 export function fileUsage(root: WithStats, databases: readonly WithStats[], pageBytes: number): FileUsage {
   const used = databases.reduce((pages, database) => pages + pagesOf(database.getStats()), META_PAGES);
   const total = numberIn(root.getStats(), "lastPageNumber") + 1;

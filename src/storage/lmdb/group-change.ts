@@ -1,4 +1,4 @@
-// What a batch does to one group, before and after it was encoded for lmdb.
+// A batch's changes to one group, before and after they are encoded for lmdb.
 
 import type { GroupId, LogIndex } from "../../core/types.js";
 import type { Entry, HardState } from "../../gen/eraftpb_pb.js";
@@ -7,27 +7,27 @@ import type { LogExtent } from "../log/records/record-values.js";
 
 export interface GroupChange {
   readonly groupId: GroupId;
-  /** Of group 0 all that have changed; of others, what `extent` and `hardState` do not say. */
+  /** The changed records. Except in group 0, these omit the values that `extent` and `hardState` carry. */
   readonly records: ReadonlyMap<RecordKey, Uint8Array>;
   readonly entries: readonly Entry[];
-  /** Entries to be deleted by their index; of group 0 only: for the others, `extent` says it all. */
+  /** Indexes of the entries to delete. Group 0 only: in other groups, `extent` determines them. */
   readonly removals: readonly LogIndex[];
-  /** The entries that belong to the log afterwards. */
+  /** The range of entries in the log after the change. */
   readonly extent: LogExtent;
-  /** In force afterwards. */
+  /** The hard state after the change. */
   readonly hardState: HardState;
-  /** Extent or hard state have changed in a way that the new entries do not tell. Of other groups than group 0. */
+  /** Whether the extent or hard state changed in a way that the new entries do not record. Not used for group 0. */
   readonly hasNewState?: boolean | undefined;
-  /** The group is removed, and this encoded Tombstone takes the place of its records. */
+  /** Set if the group is removed: the encoded Tombstone that replaces its records. */
   readonly tombstone?: Uint8Array | undefined;
-  /** Its tombstone is deleted. */
+  /** Whether the group is readmitted, which deletes its tombstone. */
   readonly hasReturned?: boolean | undefined;
 }
 
-/** Changes that are encoded completely, into memory that is not shared: lmdb reads it while it commits. */
+/** Fully encoded changes. Their memory must not be shared, because lmdb reads it during the commit. */
 export interface PreparedChange {
-  /** Where the encoded entries end. */
+  /** The offset at which the encoded entries end. */
   readonly end: number;
-  /** Hands them to lmdb, in a batch. */
+  /** Passes the changes to lmdb. Must be called inside a batch. */
   readonly put: () => void;
 }

@@ -1,5 +1,4 @@
-// The database that all groups but group 0 share: puts their records and entries where they belong, finds them again, and
-// deletes what is dead.
+// The database shared by all groups except group 0. Stores and reads their records and entries, and deletes dead entries.
 
 import type { GroupId, LogIndex } from "../../core/types.js";
 import { groupRecordKey, transientGroupEntryKey } from "../log/records/group-keys.js";
@@ -16,7 +15,10 @@ export interface StoredItem {
   readonly value: Buffer;
 }
 
-/** What is used of lmdb's. Its own types do not pass a compiler that looks into declarations, and this package's have to. */
+/**
+ * The part of lmdb's `Database` that is used here. lmdb's own declarations fail without `skipLibCheck`, and this package's must
+ * not.
+ */
 interface SharedDatabase {
   put(key: Buffer, value: Buffer): unknown;
   remove(key: Buffer): unknown;
@@ -32,7 +34,7 @@ export class GroupStore {
     private readonly log: SharedLog,
   ) {}
 
-  /** There are keys to be deleted, even if there are no writes. */
+  /** Whether keys are waiting to be deleted, even without new writes. */
   get isCollecting(): boolean {
     return this.log.isCollecting;
   }
@@ -71,7 +73,7 @@ export class GroupStore {
     return { end, put };
   }
 
-  /** Their records lie one behind the other from `start` on. */
+  /** Puts the entries, whose records are contiguous in memory from `start`. */
   #putEntries(
     changes: readonly GroupChange[],
     { bytes }: RecordMemory,
@@ -92,7 +94,7 @@ export class GroupStore {
     }
   }
 
-  /** Up to `limit` keys of entries that belong to no log any more; `remove` deletes them. */
+  /** Returns up to `limit` keys of entries that no longer belong to any log. Pass them to `remove` to delete them. */
   collect(limit: number): Buffer[] {
     return this.log.collect(limit, (start, count) => this.database.getKeys({ start, limit: count }));
   }
@@ -101,7 +103,7 @@ export class GroupStore {
     this.database.remove(key);
   }
 
-  /** As lmdb reads it: only valid until the next read. */
+  /** Reads an entry's record without copying it. The result is valid only until the next read. */
   readTransient(groupId: GroupId, index: LogIndex): Buffer | undefined {
     const sequence = this.log.positionOf(groupId, index);
     if (sequence === undefined) return undefined;
@@ -109,8 +111,8 @@ export class GroupStore {
   }
 
   /**
-   * Items of the database from a key on, as they are on disk; fewer than `limit` only at the end. Those that follow after
-   * `maxBytes` of them are left for the next call, which begins behind the last one.
+   * Reads up to `limit` raw items from the key `start` on, and stops early once it has read `maxBytes`. To continue, call it
+   * again with a key after the last item.
    */
   readItems(start: Buffer, limit: number, maxBytes: number): StoredItem[] {
     const items: StoredItem[] = [];
@@ -123,7 +125,7 @@ export class GroupStore {
     return items;
   }
 
-  /** Hands items to lmdb, in a batch. */
+  /** Passes items to lmdb. Must be called inside a batch. */
   putItems(items: readonly StoredItem[]): void {
     for (const { key, value } of items) this.database.put(key, value);
   }
@@ -139,7 +141,7 @@ export class GroupStore {
   }
 }
 
-/** @param sequence of the entry that is written next */
+/** @param sequence the sequence number of the next entry to be written */
 export function groupRecords(change: GroupChange, sequence: number, checksum: number): StoredItem[] {
   const { groupId, extent, hardState } = change;
   const records: StoredItem[] = [];

@@ -1,5 +1,5 @@
-// Reads the records of one B+tree of an LMDB file and goes on past whatever is damaged in it: for tools that look at
-// a file. A node believes nothing before lmdb-verify.ts has found the whole file intact.
+// Reads the records of one B+tree of an LMDB file and skips damaged parts. Intended for inspection tools: a node uses a file only
+// after lmdb-verify.ts has found all of it intact.
 
 import { messageOf } from "../../util/thrown.js";
 import { type LmdbFile, readPlainTreeInfo, TREE_INFO_BYTES, type TreeInfo } from "./lmdb-file.js";
@@ -22,11 +22,11 @@ import {
 } from "./lmdb-page.js";
 import { PageSet } from "./page-set.js";
 
-/** What was found, in key order. The buffers are views of pages that are not written to again. */
+/** An item found in the tree; items come in key order. The buffers are views of pages that are never overwritten. */
 export type TreeItem =
   | { readonly kind: "value"; readonly key: Buffer; readonly value: Buffer }
   | { readonly kind: "tree"; readonly key: Buffer; readonly info: TreeInfo }
-  /** Something is lost here: a page, a node, or, if there is a key, only its value. */
+  /** A lost page or node. If `key` is set, only that key's value is lost. */
   | {
       readonly kind: "damage";
       readonly place: string;
@@ -34,14 +34,17 @@ export type TreeItem =
       readonly key?: Buffer | undefined;
     };
 
-/** Both ends included; parts of the tree that lie outside are not read, but items outside may still come. */
+/** An inclusive key range. Subtrees outside it are not read, but items outside it may still be returned. */
 export interface KeySpan {
   readonly from: Buffer;
-  /** Absent: to the end. */
+  /** Undefined to read to the end. */
   readonly to?: Buffer | undefined;
 }
 
-/** Never throws over what the file contains. @throws errors of the file system */
+/**
+ * Yields the items of a tree. Damage is reported as an item and never thrown.
+ * @throws file system errors
+ */
 export function* readTreeLeniently(file: LmdbFile, info: TreeInfo, span?: KeySpan): Generator<TreeItem> {
   if (info.root === undefined) return;
   const filePages = Math.floor(file.fileBytes / file.meta.pageBytes);
@@ -49,7 +52,7 @@ export function* readTreeLeniently(file: LmdbFile, info: TreeInfo, span?: KeySpa
   yield* walk({ file, seen, span }, info.root, 0);
 }
 
-/** The database of this name in the file; undefined: there is none, or what leads to it is damaged. */
+/** Finds a database by name. Returns undefined if it does not exist or the path to it is damaged. */
 export function findDatabase(file: LmdbFile, name: string): TreeInfo | undefined {
   for (const item of readTreeLeniently(file, file.meta.mainTree)) {
     if (item.kind === "tree" && databaseName(item.key) === name) return item.info;
@@ -57,7 +60,7 @@ export function findDatabase(file: LmdbFile, name: string): TreeInfo | undefined
   return undefined;
 }
 
-/** lmdb ends the names of databases with a zero. */
+/** Strips the zero byte that lmdb appends to database names. */
 export function databaseName(key: Buffer): string {
   return key.toString("latin1").replace(/\0$/, "");
 }
@@ -92,13 +95,13 @@ function* walk(walking: Walk, number: number, depth: number): Generator<TreeItem
   }
 }
 
-/** The page, or why there is none. */
+/** Returns the page, or a description of why it cannot be read. */
 function readPage({ file, seen }: Walk, number: number, count: number): Buffer | string {
   for (let page = number; page < number + count; page += 1) {
     const problem = seen.add(page);
     if (problem !== undefined) return problem;
   }
-  // A page of its own for each: a branch is still needed when its children have been read.
+  // Each page gets its own buffer, because a branch is still needed after its children have been read.
   const page = Buffer.allocUnsafe(count * file.meta.pageBytes);
   file.readPages(number, count, page);
   const marked = page.readBigUInt64LE(0);
@@ -154,7 +157,7 @@ function nextKey(page: Buffer, at: number, count: number): Buffer | undefined {
   return node === undefined ? undefined : keyAt(page, node);
 }
 
-/** A child holds the keys from `first` on, before `next`; undefined: from the beginning, to the end. */
+/** Whether a child with the keys `[first, next)` overlaps `span`. An undefined bound is open. */
 function isWanted(span: KeySpan | undefined, first: Buffer | undefined, next: Buffer | undefined): boolean {
   if (span === undefined) return true;
   if (first !== undefined && span.to !== undefined && first.compare(span.to) > 0) return false;

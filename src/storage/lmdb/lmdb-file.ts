@@ -1,5 +1,5 @@
-// The outermost layer of an LMDB file: its size, its two meta pages, and its pages one by one. lmdb trusts what a file
-// says about itself and takes the process down when it is wrong; so it is read here before lmdb sees it.
+// Reads the outer structure of an LMDB file: its size, its two meta pages, and single pages. lmdb trusts a file's metadata and
+// crashes the process if it is wrong, so the file is checked here before lmdb opens it.
 
 import { closeSync, fstatSync, openSync, readSync } from "node:fs";
 import { REBUILD_REMEDY, StorageFault } from "../storage-fault.js";
@@ -15,13 +15,13 @@ const LAST_PAGE_AT = FREE_TREE_AT + 2 * TREE_INFO_BYTES;
 const META_END = LAST_PAGE_AT + 24;
 const MIN_PAGE_BYTES = 512;
 const MAX_PAGE_BYTES = 32_768;
-/** Where a page lies in the file must be a number that is exact. */
+/** The byte offset of every page must be a safe integer. */
 const MAX_PAGE_NUMBER = BigInt(Math.floor(Number.MAX_SAFE_INTEGER / MAX_PAGE_BYTES) - 1);
-/** Integer keys in the list of free pages, and a file rather than a folder: what safely opened environments have. */
+/** The flags of a safely opened environment: integer keys in the free list, and a file instead of a folder. */
 const META_FLAGS = 0x4008;
-/** Of files that lmdb made while LMDB_RESTORE was set; it says how to open them, and nothing of what is in them. */
+/** Set in files that lmdb created while LMDB_RESTORE was set. It affects how they are opened, not their contents. */
 const SAFE_RESTORE_FLAG = 0x0800;
-/** A page that is lost to the list of free pages may lie behind the end of the file; a few are no fault. */
+/** Pages that the free list has leaked may lie past the end of the file. A few of them are not a fault. */
 const LOST_PAGES_TOLERATED = 64;
 
 /** One B+tree, as its parent describes it. */
@@ -47,7 +47,7 @@ export function corrupt(file: string, place: string, problem: string): StorageFa
   return new StorageFault("corrupt", { file, key: place, problem, remedy: REBUILD_REMEDY });
 }
 
-/** Reads pages of a file whose meta pages make sense. Must be closed. */
+/** Reads the pages of a file whose meta pages are valid. The caller must close it. */
 export class LmdbFile {
   readonly fileBytes: number;
   readonly meta: MetaPage;
@@ -75,7 +75,7 @@ export class LmdbFile {
     }
   }
 
-  /** The same file as it is by now, whatever has its name. Only one of both is to be closed. */
+  /** Reads the current state of the same file, even if its name now refers to another. Close only one of the two objects. */
   readAgain(): LmdbFile {
     return new LmdbFile(this.file, this.#descriptor);
   }
@@ -84,7 +84,10 @@ export class LmdbFile {
     closeSync(this.#descriptor);
   }
 
-  /** Reads `count` pages from `page` on into `target`. @throws StorageFault `truncated` */
+  /**
+   * Reads `count` pages, starting at `page`, into `target`.
+   * @throws StorageFault `truncated`
+   */
   readPages(page: number, count: number, target: Buffer): void {
     const length = count * this.meta.pageBytes;
     const offset = page * this.meta.pageBytes;
@@ -96,7 +99,7 @@ export class LmdbFile {
     }
   }
 
-  /** The transaction that wrote the page last. */
+  /** Returns the transaction that last wrote the page. */
   pageTransaction(page: number): bigint {
     const header = Buffer.alloc(PAGE_HEADER_BYTES);
     const bytes = readSync(this.#descriptor, header, 0, PAGE_HEADER_BYTES, page * this.meta.pageBytes);
@@ -104,7 +107,7 @@ export class LmdbFile {
     return header.readBigUInt64LE(8);
   }
 
-  /** @throws StorageFault unless what lies behind the end of the file can only be pages that are free */
+  /** @throws StorageFault if more pages lie past the end of the file than can be free pages */
   requireLength(freePages: number): void {
     const filePages = Math.floor(this.fileBytes / this.meta.pageBytes);
     const missing = this.meta.lastPage + 1 - filePages;
@@ -150,7 +153,7 @@ export class LmdbFile {
     if (lastPage < 1n || lastPage > MAX_PAGE_NUMBER) {
       throw corrupt(this.file, place, `its last page cannot be ${lastPage}`);
     }
-    // Transactions write the two meta pages in turn: an older page posing as the newest would undo writes.
+    // Transactions alternate between the two meta pages. An older page mistaken for the newest would undo writes.
     if (transaction !== 0n && Number(transaction & 1n) !== number) {
       throw corrupt(this.file, place, `transaction ${transaction} cannot have written it`);
     }
@@ -189,7 +192,7 @@ export class LmdbFile {
   }
 }
 
-/** The description of a tree without special keys. */
+/** Reads the description of a tree, and checks that the tree has no special key flags. */
 export function readPlainTreeInfo(bytes: Buffer, at: number, file: string, place: string): TreeInfo {
   if (bytes.readUInt32LE(at) !== 0 || bytes.readUInt16LE(at + 4) !== 0) {
     throw corrupt(file, place, "it describes a tree of a kind that this program does not write");

@@ -1,22 +1,22 @@
-// What an LMDB page looks like inside: the marks of its kinds and of its nodes, and where a node keeps what.
+// The layout of an LMDB page: page flags, node flags, and the offsets of a node's fields.
 
 export const PAGE_HEADER_BYTES = 24;
-/** Kinds of pages. */
+/** Page types. */
 export const BRANCH_FLAG = 0x01;
 export const LEAF_FLAG = 0x02;
 export const OVERFLOW_FLAG = 0x04;
 export const META_FLAG = 0x08;
 
 export const NODE_HEADER_BYTES = 8;
-/** Kinds of nodes: the value is on pages of its own, or describes another tree. */
+/** Node types: the value is on overflow pages, or describes another tree. */
 export const BIG_DATA_FLAG = 0x01;
 export const SUB_TREE_FLAG = 0x02;
-/** Page number, transaction, count of pages. */
+/** An overflow reference holds a page number, a transaction and a page count. */
 export const OVERFLOW_REFERENCE_BYTES = 24;
 /** Deeper than any tree of 2^64 pages. */
 export const MAX_TREE_DEPTH = 32;
 
-/** Where node `at` of a page begins. */
+/** Returns the offset of node number `at` in a page. */
 export function nodeOffset(page: Buffer, at: number): number {
   return page.readUInt16LE(PAGE_HEADER_BYTES + 2 * at) + PAGE_HEADER_BYTES;
 }
@@ -25,22 +25,22 @@ export function nodeKeyBytes(page: Buffer, node: number): number {
   return page.readUInt16LE(node + 6);
 }
 
-/** Of a leaf's node. */
+/** Returns the flags of a leaf node. */
 export function nodeFlags(page: Buffer, node: number): number {
   return page.readUInt16LE(node + 4);
 }
 
-/** Of a leaf's node, wherever the value is. */
+/** Returns the size of a leaf node's value, whether it is inline or on overflow pages. */
 export function nodeValueBytes(page: Buffer, node: number): number {
   return page.readUInt16LE(node) + page.readUInt16LE(node + 2) * 0x1_0000;
 }
 
-/** The page that a branch's node leads to. */
+/** Returns the page that a branch node points to. */
 export function childPage(page: Buffer, node: number): number {
   return nodeValueBytes(page, node) + page.readUInt16LE(node + 4) * 0x1_0000_0000;
 }
 
-/** How many pages the value of a node takes that does not fit into a leaf. */
+/** Returns the number of overflow pages for a value that does not fit into a leaf. */
 export function overflowPageCount(valueBytes: number, pageBytes: number): number {
   return Math.floor((PAGE_HEADER_BYTES - 1 + valueBytes) / pageBytes) + 1;
 }

@@ -20,20 +20,20 @@ import {
 } from "./lmdb-page.js";
 import type { PageSet } from "./page-set.js";
 
-/** Other work gets a turn after this many pages. */
+/** The walk yields to the event loop after this many pages. */
 const PAGES_PER_TURN = 256;
 
 export interface TreeVisitor {
-  /** A key and its value, in order. Both are views that are only valid during the call. */
+  /** Called for each key and value, in order. Both are views that are valid only during the call. */
   value(key: Buffer, value: Buffer): void;
-  /** A key whose value describes another tree. */
+  /** Called for a key whose value describes another tree. */
   tree(key: Buffer, info: TreeInfo): void;
 }
 
-/** Compares keys as the tree sorts them. */
+/** The order in which a tree sorts its keys. */
 export type KeyOrder = "bytes" | "integer";
 
-/** Remembers which pages were met, so that no page serves two masters. */
+/** Walks and checks one tree. Tracks the visited pages to detect a page that is used twice. */
 export class TreeWalk {
   readonly #file: LmdbFile;
   readonly #used: PageSet;
@@ -47,7 +47,7 @@ export class TreeWalk {
   #leafPages = 0n;
   #overflowPages = 0n;
   #entries = 0n;
-  /** Read since others had their turn. */
+  /** Pages read since the last yield to the event loop. */
   #pages = 0;
 
   constructor(file: LmdbFile, used: PageSet, name: string, order: KeyOrder, visitor: TreeVisitor) {
@@ -58,7 +58,7 @@ export class TreeWalk {
     this.#visitor = visitor;
   }
 
-  /** @throws StorageFault `corrupt` or `truncated`, and what the visitor throws */
+  /** @throws StorageFault `corrupt` or `truncated`, or any error that the visitor throws */
   async run(info: TreeInfo): Promise<void> {
     if (info.root === undefined) {
       if (info.depth !== 0 || info.entries !== 0n) throw this.#corrupt("it has no root, but is not empty");
@@ -78,7 +78,7 @@ export class TreeWalk {
     }
   }
 
-  /** `separator` is the key in the parent: no key of this page may be smaller, none before it as large. */
+  /** `separator` is the key in the parent. No key in this page may be smaller, and all earlier keys must be. */
   async #walk(number: number, depth: number, separator: Buffer | undefined): Promise<void> {
     if (this.#pages >= PAGES_PER_TURN) {
       this.#pages = 0;
@@ -113,7 +113,7 @@ export class TreeWalk {
   #readPage(number: number, depth: number): Buffer {
     const place = `page ${number}`;
     this.#claim(number, 1, place);
-    // One buffer a level: a branch is still needed when its children have been walked.
+    // One buffer per level, because a branch is still needed after its children have been walked.
     const page = this.#buffers[depth] ?? Buffer.allocUnsafeSlow(this.#file.meta.pageBytes);
     this.#buffers[depth] = page;
     this.#file.readPages(number, 1, page);
@@ -126,7 +126,7 @@ export class TreeWalk {
     return page;
   }
 
-  /** Checks where the nodes of a page lie; returns how many there are. */
+  /** Checks the positions of a page's nodes, and returns their number. */
   #checkLayout(page: Buffer, place: string): number {
     const flags = page.readUInt16LE(18);
     const lower = page.readUInt16LE(20);

@@ -1,5 +1,5 @@
-// Reads a whole LMDB file without lmdb: every page that lmdb would follow is checked before its contents are
-// believed, so that a damaged file is an error and never a crash.
+// Reads a whole LMDB file without lmdb. Every page that lmdb would follow is checked before its contents are used, so that a
+// damaged file causes an error and never a crash.
 
 import { corrupt, LmdbFile, META_PAGES, type TreeInfo } from "./lmdb-file.js";
 import { TreeWalk } from "./lmdb-tree.js";
@@ -13,13 +13,14 @@ export interface LmdbFileReport {
   readonly transaction: bigint;
 }
 
-/** Takes a key and its value; both are views that are only valid during the call. */
+/** Receives a key and its value. Both are views that are valid only during the call. */
 export type LmdbRecordVisitor = (key: Buffer, value: Buffer) => void;
 
 /**
- * Walks the file as its newest transaction left it: the records of the root database first, then each named database, which must
- * all be in `databases`, in key order. Those that are `optional` may be missing. There must be no writes to the file meanwhile.
- * @throws StorageFault naming the page; what a visitor throws ends the walk
+ * Verifies the file as of its newest transaction. Visits the records of the root database, then those of each named database, in
+ * key order. Every named database must be in `databases`; those in `optional` may be missing from the file. The file must not be
+ * written meanwhile.
+ * @throws StorageFault naming the page. An error thrown by a visitor also ends the walk.
  */
 export async function verifyLmdbFile(
   path: string,
@@ -36,8 +37,8 @@ export async function verifyLmdbFile(
 }
 
 /**
- * The same of a file that is open already, as of then. A writer must leave those pages alone, or have another file take its
- * place.
+ * Like `verifyLmdbFile`, but verifies an open file as of the time it was opened. A writer must not change those pages, but may
+ * replace the file.
  */
 export async function verifyOpenFile(
   file: LmdbFile,
@@ -94,7 +95,7 @@ function unexpectedTree(path: string): (key: Buffer) => never {
   };
 }
 
-/** The newest meta page must be the one that its trees belong to. */
+/** Checks that the tree's root is not newer than the newest meta page. */
 function requireTransaction(file: LmdbFile, tree: TreeInfo): void {
   if (tree.root === undefined) return;
   if (file.pageTransaction(tree.root) > file.meta.transaction) {
@@ -102,7 +103,7 @@ function requireTransaction(file: LmdbFile, tree: TreeInfo): void {
   }
 }
 
-/** Collects the pages that lmdb would hand out for new data: were one of them in use, it would be overwritten. */
+/** Collects the pages that lmdb would allocate for new data. If one of them were in use, it would be overwritten. */
 class FreePages {
   readonly #file: LmdbFile;
   readonly #ranges: { readonly first: number; readonly count: number }[] = [];
@@ -112,7 +113,7 @@ class FreePages {
     this.#file = file;
   }
 
-  /** A count, then page numbers; a negative number before one makes it the first of so many pages. */
+  /** A record holds a count, then page numbers. A negative number `-n` means that the next number starts a run of `n` pages. */
   value(_key: Buffer, value: Buffer): void {
     const slots = Math.floor(value.length / 8);
     const count = slots === 0 ? -1n : value.readBigInt64LE(0);
@@ -136,7 +137,7 @@ class FreePages {
     throw this.#corrupt("it holds a tree");
   }
 
-  /** lmdb lists none twice, and does not commit what would: it could hand such a page out twice. */
+  /** Checks that no free page is in use or listed twice. lmdb never commits a duplicate, since it could allocate that page twice. */
   requireApartFrom(used: PageSet): void {
     const listed = new PageSet(this.#file.meta.lastPage);
     let twice: number | undefined;

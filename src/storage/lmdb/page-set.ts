@@ -1,8 +1,8 @@
-// Which pages of a file have been accounted for: one bit a page, and memory only where there are any.
+// A sparse bit set of the pages of a file that have been accounted for.
 
 import { META_PAGES } from "./lmdb-file.js";
 
-/** Pages whose bits lie together: 128 MiB of the file in 4 KiB. */
+/** Pages per bitmap: 4 KiB of memory cover 128 MiB of the file. */
 const GROUP_PAGES = 32_768;
 
 export class PageSet {
@@ -23,7 +23,7 @@ export class PageSet {
     return bits !== undefined && ((bits[(page % GROUP_PAGES) >> 3] ?? 0) & (1 << (page & 7))) !== 0;
   }
 
-  /** Adds a page of which nothing was known yet. Returns what is wrong with it, if anything is. */
+  /** Adds a page. Returns a description of the problem if the page does not exist or was already added. */
   add(page: number): string | undefined {
     if (page < META_PAGES || page > this.#lastPage) return "there is no such page";
     if (this.has(page)) return "it is used twice";

@@ -1,4 +1,4 @@
-// Turns the changes of one group that share a batch into what is to be put and deleted: only the last word on each key.
+// Merges one group's changes in a batch into puts and deletes, keeping only the last write to each key.
 
 import { toBinary } from "@bufbuild/protobuf";
 import { newHardState } from "../../core/messages.js";
@@ -10,45 +10,45 @@ import type { Garbage } from "./garbage.js";
 import { RECORD_KEYS, type RecordKey } from "./records/keys.js";
 import { encodeIndex, encodePosition, type LogExtent, type LogPosition } from "./records/record-values.js";
 
-/** What one call asks to be made durable, atomically and in this order. */
+/** The changes that one call makes durable. They are applied atomically, in the order of these fields. */
 export interface LogChange {
-  /** The log begins anew after this position; `snapshot` describes the one that replaces it, if that is why. */
+  /** Restarts the log after `position`. `snapshot` is set if a snapshot replaces the log. */
   readonly reset?: { readonly position: LogPosition; readonly snapshot?: Uint8Array | undefined } | undefined;
-  /** Replace everything from the first one on. */
+  /** These replace all existing entries from the first one's index on. */
   readonly entries?: readonly Entry[];
   readonly hardState?: HardState | undefined;
   readonly membership?: MembershipRecord | undefined;
   /** The new position before the first entry. */
   readonly compaction?: LogPosition | undefined;
-  /** The group is removed: nothing is left of it but this encoded Tombstone. */
+  /** Set if the group is removed: the encoded Tombstone that replaces all its data. */
   readonly tombstone?: Uint8Array | undefined;
-  /** The first change of a group that has a tombstone. */
+  /** Marks the first change of a readmitted group, which still has a tombstone. */
   readonly hasReturned?: boolean | undefined;
 }
 
-/** What is on disk of a group's log. */
+/** The on-disk state of a group's log. */
 export interface StoredLog {
   readonly groupId: GroupId;
   readonly extent: LogExtent;
   readonly hardState: HardState;
-  /** Entries that wait to be deleted one by one. Of group 0 only: those of other groups are collected together. */
+  /** Entries waiting to be deleted individually. Group 0 only: those of other groups are collected together. */
   readonly garbage?: Garbage | undefined;
 }
 
-/** Of a group that has no records yet: whatever it begins with is new. */
+/** The state of a group that has no records yet. Any initial state differs from it, and so gets written. */
 export const NO_LOG: Pick<StoredLog, "extent" | "hardState"> = Object.freeze({
   extent: Object.freeze({ boundary: { index: -1n, term: -1n }, last: -1n }),
   hardState: newHardState(0n, 0n, 0n),
 });
 
-/** Entries replaced without a successor are deleted in the batch that replaces them, up to this many. */
+/** Maximum number of truncated entries that are deleted in the same batch that truncates them. */
 const MAX_SUFFIX_REMOVALS = 10_000n;
 const NO_RECORDS: GroupChange["records"] = new Map();
 const NO_REMOVALS: readonly LogIndex[] = [];
 
 /**
- * What takes the disk from `log` through `changes`. Entries that fell out of the log are added to its garbage, and up to
- * `garbageLimit` of what waits there is deleted.
+ * Plans the writes that apply `changes` to `log`. Entries that leave the log are added to its garbage, and up to `garbageLimit`
+ * garbage entries are deleted.
  */
 export function planBatch(log: StoredLog, changes: readonly LogChange[], garbageLimit: number): GroupChange {
   const { groupId, extent: before } = log;
@@ -59,7 +59,7 @@ export function planBatch(log: StoredLog, changes: readonly LogChange[], garbage
     const removals = removalsOf(log, extent, garbageLimit);
     return { groupId, records: firstGroupRecords(before, merged), entries, removals, extent, hardState };
   }
-  // Appended entries bring the hard state with them.
+  // Appended entries carry the hard state.
   const isAppended = entries.length > 0 && extent.boundary === before.boundary;
   return {
     groupId,
@@ -74,7 +74,7 @@ export function planBatch(log: StoredLog, changes: readonly LogChange[], garbage
   };
 }
 
-/** Several changes as one. */
+/** Several changes merged into one. */
 interface MergedChange {
   readonly entries: readonly Entry[];
   readonly extent: LogExtent;
@@ -155,14 +155,14 @@ function sharedRecords({
   return records;
 }
 
-/** Planned entries are contiguous; those that a later change replaces are never written. */
+/** Drops the planned entries from `index` on, so that replaced entries are never written. Planned entries are contiguous. */
 function keepBefore(planned: Entry[], index: LogIndex): void {
   const [first] = planned;
   if (first !== undefined)
     planned.length = Math.min(planned.length, Math.max(0, Number(index - first.index)));
 }
 
-/** What was on disk and now lies behind the last entry goes at once; what lies before the first one can wait. */
+/** Returns the indexes to delete. Entries past the end of the log are deleted at once; those before its start can wait. */
 function removalsOf(
   { extent: before, garbage }: StoredLog,
   { boundary, last }: LogExtent,

@@ -1,23 +1,23 @@
-// How much of all logs may stay in memory once it is on disk. What was appended first goes first, whatever log it belongs to: a
-// thousand quiet groups keep nothing. Entries that are still to be applied will be read once more, and stay longer.
+// Limits how many durable entries of all logs stay in memory. Eviction is oldest first across logs, so idle groups keep nothing.
+// Entries that are not yet applied will be read again, so they stay longer.
 
-/** What lives longer than a moment costs the garbage collector dear, however small it is. */
+/** Long-lived objects are expensive for the garbage collector, however small they are. */
 const MAX_CACHED_ENTRIES = 1024;
-/** Times as much may stay until it is read to be applied. */
+/** The limits are multiplied by this for entries that have not yet been read to be applied. */
 const UNREAD_FACTOR = 16;
-/** Turns that were taken are cut off when they are this many. */
+/** Consumed slots are removed from the eviction queue once there are this many. */
 const CUT_AFTER = 1024;
-/** Turns whose entries have gone another way may be this many. */
+/** Maximum length of the eviction queue, which includes slots of entries that were removed in other ways. */
 const MAX_QUEUED = 4 * MAX_CACHED_ENTRIES;
 
 /** A log that keeps entries in memory. */
 export interface CachingLog {
-  /** Lets go of its oldest entry. False: it must stay. Also true if there is none. */
+  /** Evicts the log's oldest entry. Returns false if that entry must stay, and true if it was evicted or there is none. */
   evictOldest(which: "applied" | "durable"): boolean;
 }
 
 export class EntryCache {
-  /** The log of each entry that came into memory, in order; those before `#next` had their turn. */
+  /** The log of each cached entry, in insertion order. Slots before `#next` are consumed. */
   readonly #evictionOrder: CachingLog[] = [];
   #next = 0;
   #bytes = 0;
@@ -25,20 +25,20 @@ export class EntryCache {
 
   constructor(private readonly maxBytes: number) {}
 
-  /** An entry of this log was taken into memory. */
+  /** Records that `log` has cached an entry. */
   added(log: CachingLog, bytes: number): void {
     this.#evictionOrder.push(log);
     this.#bytes += bytes;
     this.#entries += 1;
   }
 
-  /** Entries have left memory, in turn or not. */
+  /** Records that entries have left memory, by eviction or otherwise. */
   removed(bytes: number, entries: number): void {
     this.#bytes -= bytes;
     this.#entries -= entries;
   }
 
-  /** Entries have come to disk, or were read to be applied: what is too much goes. */
+  /** Evicts entries beyond the limits. Called when entries become durable or are read to be applied. */
   trim(): void {
     while (this.#exceeds(1)) {
       const log = this.#evictionOrder[this.#next];

@@ -1,22 +1,22 @@
-// Where the entries of one group lie among those of all groups: one element for each run of entries that were written one
-// after the other, so that a long log that was written alone takes no more memory than a short one.
+// Maps one group's log indexes to sequence numbers in the shared log. Consecutively written entries are stored as one run, so a
+// long log that was written alone takes no more memory than a short one.
 
 import type { LogIndex } from "../../core/types.js";
 
 export class EntryPositions {
-  /** Indexes are kept as their distance from here: small numbers take no memory of their own. */
+  /** Indexes are stored as offsets from this base, because small numbers need no heap allocation. */
   #base: LogIndex = 0n;
-  /** Of each run, where it begins, then the sequence number of its first entry; it ends where the next one begins. */
+  /** Two numbers per run: its start offset and the sequence number of its first entry. A run ends where the next begins. */
   readonly #runs: number[] = [];
   #first = 0;
   #end = 0;
 
-  /** How many entries there are. */
+  /** Number of entries. */
   get size(): number {
     return this.#end - this.#first;
   }
 
-  /** The sequence number of the entry at `index`, or undefined when it is not there. */
+  /** Returns the sequence number of the entry at `index`, or undefined if there is none. */
   at(index: LogIndex): number | undefined {
     const distance = Number(index - this.#base);
     if (distance < this.#first || distance >= this.#end) return undefined;
@@ -30,7 +30,7 @@ export class EntryPositions {
     return this.#expectedAt(distance, low);
   }
 
-  /** Adds entries behind the last one; `index` may be any if there is none. */
+  /** Adds entries after the last one. If there are none, `index` may have any value. */
   append(index: LogIndex, sequence: number, count = 1): void {
     if (this.#end === this.#first) {
       this.#runs.length = 0;
@@ -44,7 +44,7 @@ export class EntryPositions {
     this.#end += count;
   }
 
-  /** Forgets `index` and everything after it. */
+  /** Removes `index` and everything after it. */
   truncateFrom(index: LogIndex): void {
     const end = Math.max(this.#first, Number(index - this.#base));
     if (end >= this.#end) return;
@@ -54,7 +54,7 @@ export class EntryPositions {
     this.#runs.length = runs * 2;
   }
 
-  /** Forgets everything before `index`. */
+  /** Removes everything before `index`. */
   dropBefore(index: LogIndex): void {
     const first = Math.min(this.#end, Number(index - this.#base));
     if (first <= this.#first) return;
@@ -68,7 +68,7 @@ export class EntryPositions {
     return this.#runs[run * 2] ?? 0;
   }
 
-  /** The sequence number that an entry has if it belongs to this run. */
+  /** Returns the sequence number that the entry at `distance` has if it belongs to `run`. */
   #expectedAt(distance: number, run: number): number {
     return (this.#runs[run * 2 + 1] ?? 0) + distance - this.#startOf(run);
   }

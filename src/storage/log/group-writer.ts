@@ -1,4 +1,4 @@
-// One group's part in what is written: the order of its changes, and how much of its log is on disk.
+// Orders the writes of one group, and tracks how much of its log is on disk.
 
 import type { GroupId, LogIndex } from "../../core/types.js";
 import type { HardState } from "../../gen/eraftpb_pb.js";
@@ -12,13 +12,13 @@ const NOTHING_WRITTEN = Promise.resolve();
 
 export class GroupWriter implements StoredLog {
   readonly garbage: Garbage | undefined;
-  /** Told up to which index entries are on disk as they were appended last. */
+  /** Called with the index up to which the latest version of every entry is on disk. */
   onDurable: ((index: LogIndex) => void) | undefined;
   #extent: LogExtent;
   #hardState: HardState;
-  /** Changes that wait for a batch. */
+  /** Changes waiting for a batch. */
   readonly #waiting: LogChange[] = [];
-  /** How many of them go with the batch that is formed now. */
+  /** Number of waiting changes in the batch being formed. */
   #taken = 0;
   /** A hard state that may wait for the next batch. */
   #lazyHardState: HardState | undefined;
@@ -35,7 +35,7 @@ export class GroupWriter implements StoredLog {
     this.garbage = garbage;
   }
 
-  /** What is on disk, as of the last batch. */
+  /** The extent on disk, as of the last batch. */
   get extent(): LogExtent {
     return this.#extent;
   }
@@ -57,8 +57,8 @@ export class GroupWriter implements StoredLog {
   }
 
   /**
-   * Keeps a hard state of which only the commit index is new for the next batch. Resolves when all changes before
-   * it are on disk: losing it in a crash breaks no promise.
+   * Defers a hard state that changes only the commit index to the next batch. Resolves when all earlier changes are on disk,
+   * because it is safe to lose this one in a crash.
    */
   enqueueLazily(hardState: HardState): Promise<void> {
     if (this.writer.failure !== undefined) return Promise.reject(this.writer.failure);
@@ -66,26 +66,26 @@ export class GroupWriter implements StoredLog {
     return this.#tail;
   }
 
-  /** Resolves when all that was handed over is on disk, also what could wait, or when the writer has failed. */
+  /** Resolves when all queued changes, including deferred ones, are on disk, or when the writer has failed. */
   async flush(): Promise<void> {
     const written = this.#lazyHardState === undefined ? this.#tail : this.enqueue({});
     await written.catch(() => {});
   }
 
-  /** Adds a change to the batch that is formed now. True: it is the first of this group. */
+  /** Adds a change to the batch being formed. Returns true if it is this group's first. */
   take(): boolean {
     this.#taken += 1;
     return this.#taken === 1;
   }
 
-  /** What the batch that is formed now does to this group. */
+  /** Plans this group's part of the batch being formed. */
   plan(garbageLimit: number): GroupChange {
     const changes = this.#waiting.splice(0, this.#taken);
     this.#taken = 0;
     return planBatch(this, changes, garbageLimit);
   }
 
-  /** A batch has made this of the log on disk. What a waiting change will replace does not count as durable. */
+  /** Records that a batch is on disk. Entries that a waiting change will replace do not count as durable. */
   written({ extent, hardState }: GroupChange): void {
     this.#extent = extent;
     this.#hardState = hardState;

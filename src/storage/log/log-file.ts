@@ -1,5 +1,4 @@
-// The file that the logs of all groups share, in use: what is written to it, how much room there is, and when it is written
-// anew.
+// The open file that the logs of all groups share. Coordinates writes, free space checks and file compaction.
 
 import type { NodeId } from "../../core/types.js";
 import type { Cancel, Clock, Logger, SpaceState } from "../../node/ports.js";
@@ -19,48 +18,48 @@ import { LogWriter } from "./log-writer.js";
 import type { LogIdentity } from "./records/record-values.js";
 
 export interface LogFileOptions {
-  /** The node's own folder; created when missing. */
+  /** The node's own folder. It is created if it does not exist. */
   readonly dir: string;
   readonly clusterId: string;
   readonly nodeId: NodeId;
   /** A write that takes longer than this stops the node. Default 30,000. */
   readonly watchdogMs?: number | undefined;
   readonly logger?: Logger | undefined;
-  /** Called once, when a write has failed: nothing will be taken in any more, the process should end. */
+  /** Called once if a write fails. The log accepts no more writes after that, and the process should exit. */
   readonly onFatal?: ((error: Error) => void) | undefined;
   /**
-   * Record bytes of recent entries kept in memory, of all groups together, beside those that are not on disk yet: what is
-   * applied soon after it was written is read from here. Default 2 MiB; never more than 1,024 entries. While entries wait to be
-   * applied, 16 times as much.
+   * Size in bytes of the cache of recent entries, shared by all groups. Entries that are applied soon after being written are
+   * read from it. Entries not yet on disk are always kept in memory. Default 2 MiB, and at most 1,024 entries. Both limits are 16
+   * times as high while entries wait to be applied.
    */
   readonly cacheBytes?: number | undefined;
-  /** When new commands are refused for want of space. */
+  /** The limits beyond which new commands are refused for lack of space. */
   readonly space?: Partial<SpaceLimits> | undefined;
-  /** What the file system has left, in bytes. Default: asked of the system. */
+  /** Returns the free space of the file system in bytes. Default: queries the operating system. */
   readonly freeBytes?: (() => Promise<number>) | undefined;
   /**
-   * The file is compacted by itself when this many bytes in it are free, and they are most of it. Default 64 MiB;
-   * Infinity: never.
+   * The file is compacted automatically when this many bytes in it are free and they make up most of it. Default 64 MiB.
+   * `Infinity` disables automatic compaction.
    */
   readonly compactFileBytes?: number | undefined;
-  /** Default: the system's. */
+  /** Default: the system clock. */
   readonly clock?: LogClock | undefined;
 }
 
-/** A look at the file for operators; costs no disk access. */
+/** Statistics of the log file, collected without disk access. */
 export interface LogFileStats extends FileUsage {
-  /** Batches written since the file was opened: each flushed the disk. */
+  /** Batches written since the file was opened. Each batch flushes the disk. */
   readonly batches: number;
-  /** Changes that were asked for since then. */
+  /** Changes requested since the file was opened. */
   readonly changes: number;
-  /** Entries that belong to no log any more and wait to be deleted. */
+  /** Entries that no longer belong to any log and are waiting to be deleted. */
   readonly garbageKeys: number;
-  /** How often the file was compacted since it was opened. */
+  /** Number of file compactions since the file was opened. */
   readonly fileCompactions: number;
   readonly space: SpaceState;
-  /** What `space` is computed from. */
+  /** The limits that `space` is computed from. */
   readonly limits: SpaceLimits;
-  /** What the file system had left at the last look; undefined as long as it does not say. */
+  /** Free space of the file system at the last check. Undefined if it could not be determined. */
   readonly diskFreeBytes: number | undefined;
 }
 
@@ -70,7 +69,7 @@ const DEFAULT_WATCHDOG_MS = 30_000;
 const DEFAULT_CACHE_BYTES = 2 * 1024 * 1024;
 const CLOSE_TIMEOUT_MS = 10_000;
 
-/** Does not keep a process alive that has nothing else to do. */
+/** Sets a timer that does not keep the process alive. */
 function afterIfAlive(delayMs: number, run: () => void): Cancel {
   const timer = setTimeout(run, delayMs).unref();
   return () => clearTimeout(timer);
@@ -92,9 +91,9 @@ export class LogFile {
   readonly loaded: LoadedFile;
   readonly writer: LogWriter;
   readonly guard: SpaceGuard;
-  /** Of group 0, which every file has. */
+  /** The writer of group 0, which every file has. */
   readonly first: GroupWriter;
-  /** What all groups keep in memory. */
+  /** The entry cache that all groups share. */
   readonly cache: EntryCache;
   readonly #lock: FolderLock;
   readonly #clock: LogClock;
@@ -124,15 +123,16 @@ export class LogFile {
     );
     this.#compaction = this.#makeCompaction(freeBytes);
     this.writer.collect(this.first);
-    // There may have been no room for a copy when the log was compacted, and while commands are refused it is not compacted again.
+    // Retry when space is low: there may have been no space for a copy at the last log compaction, and none follows while
+    // commands are refused.
     this.guard.watch((state) => {
       if (state !== "ok") this.#compaction.maybeRun();
     });
   }
 
   /**
-   * Opens the file in a folder, or begins one there. Everything is checked before anything is believed.
-   * @throws StorageFault naming the file, the record, and what to do
+   * Opens or creates the log file in a folder. Stored data is validated before it is used.
+   * @throws StorageFault naming the file, the record and the remedy
    */
   static async open(options: LogFileOptions): Promise<LogFile> {
     const opened = await openLogFolder(options);
@@ -164,7 +164,7 @@ export class LogFile {
     };
   }
 
-  /** Makes room for other groups than group 0, once. */
+  /** Upgrades the file, once, to hold groups other than group 0. */
   prepareForGroups(): Promise<void> {
     this.#prepared ??= this.writer.writeExclusively(() =>
       this.#environment.prepareForGroups(this.loaded.shared),
@@ -172,7 +172,7 @@ export class LogFile {
     return this.#prepared;
   }
 
-  /** A log was compacted: what that leaves free is checked. */
+  /** Reclaims space after entries were dropped from a log, and compacts the file if that is worthwhile. */
   async entriesWereDropped(): Promise<void> {
     if (!this.guard.hasRoom) this.loaded.shared.collectAll();
     await this.writer.garbageCollected();
@@ -180,12 +180,12 @@ export class LogFile {
     this.#compaction.maybeRun();
   }
 
-  /** Writes the file anew without its free pages; see `LmdbStorage.compactFile`. */
+  /** Rewrites the file without its free pages; see `LmdbStorage.compactFile`. */
   compact(): Promise<boolean> {
     return this.#compaction.run();
   }
 
-  /** Why nothing is taken in any more. */
+  /** Returns the reason why writes are rejected, or undefined if they are accepted. */
   whyClosed(): Error | undefined {
     if (this.writer.failure !== undefined || this.#closing === undefined) return this.writer.failure;
     return this.closedFault();
@@ -199,7 +199,7 @@ export class LogFile {
     });
   }
 
-  /** @param groups closes what uses the file; what it still writes is waited for. */
+  /** @param groups closes the logs that use the file. Their remaining writes are awaited. */
   close(groups: () => Promise<void>): Promise<void> {
     this.#closing ??= this.#close(groups);
     return this.#closing;
@@ -212,7 +212,7 @@ export class LogFile {
     await groups();
     await this.writer.stop();
     if (await this.#endsInTime(this.#environment.close())) return this.#lock.release();
-    // The lock stays: the write that is stuck inside lmdb may still come through.
+    // Keep the lock: the write that is stuck inside lmdb may still complete.
     this.options.logger?.error(
       { file: this.#environment.file },
       "LMDB does not close the file: restart the process",
@@ -232,7 +232,7 @@ export class LogFile {
         return this.#environment.write(changes, garbageLimit);
       },
       isCollecting: () => this.#environment.isCollecting,
-      // Not earlier: until the writer knows of the batch, file and extents do not fit together.
+      // Not earlier: the file and the extents disagree until the writer has recorded the batch.
       onBatch: (bytes) => {
         this.#compaction.batchEnded();
         this.guard.wrote(bytes);

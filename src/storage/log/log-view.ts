@@ -1,5 +1,5 @@
-// The log as the core sees it: everything that was appended, on disk or not. Keeps in memory what is not durable
-// yet and, up to a limit, the entries before that; asks the disk for the rest.
+// The log as the core sees it: all appended entries, durable or not. Entries that are not yet durable stay in memory, as does a
+// limited number before them. The rest are read from disk.
 
 import { InvariantViolation, StorageError } from "../../core/errors.js";
 import { entrySize } from "../../core/messages.js";
@@ -10,29 +10,29 @@ import { entryRecordBytes } from "./records/record-codec.js";
 import type { LogPosition } from "./records/record-values.js";
 import type { TermRuns } from "./term-runs.js";
 
-/** Reads entries of `[low, high)` that are on disk: as many as fit into `maxBytes`, at least one. */
+/** Reads the entries `[low, high)` from disk: as many as fit into `maxBytes`, but at least one. */
 export type EntryReader = (low: LogIndex, high: LogIndex, maxBytes: number) => Entry[];
 
-/** Evicted entries at the front of the array are cut off when they are this many, and as many as the others. */
+/** Evicted slots are removed from the front of the array once there are this many, and at least as many as live ones. */
 const CUT_AFTER = 16;
 
 export class LogView implements CachingLog {
   #boundary: LogPosition;
   #last: LogIndex;
   readonly #terms: TermRuns;
-  /** The entries from `#tailFirst` on; the first `#evicted` elements are gone. */
+  /** The entries from `#tailFirst` on, preceded by `#evicted` empty slots. */
   #tail: (Entry | undefined)[] = [];
   #evicted = 0;
   #tailFirst: LogIndex;
   #tailBytes = 0;
-  /** Entries up to here are on disk as they are in memory. */
+  /** Entries up to this index are the same on disk as in memory. */
   #durable: LogIndex;
-  /** Up to here they were read to be applied. */
+  /** Entries up to this index have been read to be applied. */
   #applied: LogIndex = 0n;
   readonly #read: EntryReader;
   readonly #cache: EntryCache;
 
-  /** Begins as what is on disk: entries after `boundary` up to `last`, with these terms. */
+  /** Starts with the entries on disk: those after `boundary` up to `last`, with the given terms. */
   constructor(boundary: LogPosition, last: LogIndex, terms: TermRuns, read: EntryReader, cache: EntryCache) {
     this.#boundary = boundary;
     this.#last = last;
@@ -66,7 +66,7 @@ export class LogView implements CachingLog {
     return this.#tailBytes;
   }
 
-  /** As `Storage.term`. */
+  /** See `Storage.term`. */
   term(index: LogIndex): Term {
     if (index === this.#boundary.index) return this.#boundary.term;
     if (index < this.#boundary.index) throw new StorageError("compacted");
@@ -76,7 +76,7 @@ export class LogView implements CachingLog {
     return term;
   }
 
-  /** As `Storage.entries`. */
+  /** See `Storage.entries`. */
   entries(low: LogIndex, high: LogIndex, maxBytes: number): Entry[] {
     if (low < this.firstIndex) throw new StorageError("compacted");
     if (high > this.#last + 1n) throw new StorageError("unavailable");
@@ -103,9 +103,8 @@ export class LogView implements CachingLog {
   }
 
   /**
-   * Replaces everything from the first given entry on.
-   * @throws InvariantViolation, with nothing changed, unless the entries follow on what is kept, one by one,
-   *   with terms that never fall.
+   * Appends entries, replacing all existing ones from the first entry's index on.
+   * @throws InvariantViolation, without changing the log, if the entries do not continue it consecutively or their terms decrease
    */
   append(entries: readonly Entry[]): void {
     const first = entries[0];
@@ -122,7 +121,7 @@ export class LogView implements CachingLog {
     this.#last += BigInt(entries.length);
   }
 
-  /** Replaces the whole log by a snapshot that ends at this position. */
+  /** Replaces the whole log with a snapshot that ends at this position. */
   reset(index: LogIndex, term: Term): void {
     this.#boundary = { index, term };
     this.#last = index;
@@ -131,7 +130,7 @@ export class LogView implements CachingLog {
     this.#clearTail();
   }
 
-  /** Forgets entries up to and including `index`, which must be in the log, but not the term there. */
+  /** Drops the entries up to and including `index`, which must be in the log. Keeps the term at `index`. */
   compact(index: LogIndex): void {
     this.#boundary = { index, term: this.term(index) };
     this.#terms.dropBefore(index + 1n);
@@ -139,13 +138,13 @@ export class LogView implements CachingLog {
     while (this.#tailFirst <= index && this.#evict());
   }
 
-  /** Entries up to `index` are on disk, unless they were replaced meanwhile: that is the caller's to know. */
+  /** Marks the entries up to `index` as durable. The caller must exclude entries that were replaced meanwhile. */
   markDurable(index: LogIndex): void {
     this.#durable = maxOf(this.#durable, minOf(index, this.#last));
     this.#cache.trim();
   }
 
-  /** Entries up to `index` are being applied: they will hardly be read again. */
+  /** Marks the entries up to `index` as being applied, so they are unlikely to be read again. */
   markApplied(index: LogIndex): void {
     this.#applied = index;
     this.#cache.trim();
@@ -157,7 +156,7 @@ export class LogView implements CachingLog {
     return this.#tailFirst <= last && this.#evict();
   }
 
-  /** Keeps nothing in memory any more: there are no more reads from here. */
+  /** Drops all entries from memory. The view must not be read afterwards. */
   release(): void {
     this.#clearTail();
   }
@@ -204,7 +203,7 @@ export class LogView implements CachingLog {
     this.#tailFirst = this.#last + 1n;
   }
 
-  /** Lets go of the first entry in memory. False: there is none. */
+  /** Evicts the first entry in memory. Returns false if there is none. */
   #evict(): boolean {
     const entry = this.#tail[this.#evicted];
     if (entry === undefined) return false;

@@ -1,5 +1,5 @@
-// Writes the changes of all groups to the environment: one batch at a time, and into each batch everything that waits by
-// then, so that many callers share one flush of the disk. The first failure is final.
+// Writes the changes of all groups to the environment, one batch at a time. Each batch takes the changes that are waiting, so
+// that many callers share one disk flush. The first failure is final.
 
 import type { Clock } from "../../node/ports.js";
 import { endsWithin } from "../../util/delay.js";
@@ -12,24 +12,24 @@ import type { GroupWriter } from "./group-writer.js";
 import { entryRecordBytes } from "./records/record-codec.js";
 import { WriteWatchdog } from "./write-watchdog.js";
 
-/** A batch takes no further change in once it holds this much; one change is never split. */
+/** Size limit of a batch. A single change is never split, even if it is larger. */
 const MAX_BATCH_BYTES = 1024 * 1024;
 const MAX_BATCH_CHANGES = 4096;
-/** Dead keys deleted by a batch that has nothing else to do, and by one that callers wait for. */
+/** Maximum dead keys deleted by an otherwise empty batch, and by a batch that callers are waiting for. */
 const IDLE_GARBAGE_LIMIT = 2000;
 const BUSY_GARBAGE_LIMIT = 256;
-/** How long to wait for lmdb to say why a batch failed. */
+/** How long to wait for lmdb to report why a batch failed. */
 const CAUSE_WAIT_MS = 1000;
 
 export interface LogWriterOptions {
   readonly file: string;
-  /** Resolves when all changes are on disk, and up to so many dead entries that groups share are deleted. */
+  /** Writes the changes and deletes up to `garbageLimit` dead entries of the shared database. Resolves when that is on disk. */
   readonly commit: (changes: readonly GroupChange[], garbageLimit: number) => Promise<void>;
-  /** Dead entries that groups share wait to be deleted. Default: there are none. */
+  /** Whether the shared database has dead entries waiting to be deleted. Default: it has none. */
   readonly isCollecting?: (() => boolean) | undefined;
-  /** A batch of about so many bytes is on disk, and the extents of its groups say so. Not called after one that failed. */
+  /** Called with a batch's approximate size once it is on disk and its groups' extents are updated. Not called for a failed batch. */
   readonly onBatch?: ((bytes: number) => void) | undefined;
-  /** Called once, before the promises of the changes that failed are rejected. */
+  /** Called once, before the promises of the failed changes are rejected. */
   readonly onFatal: (error: Error) => void;
   readonly watchdogMs: number;
   readonly clock: Pick<Clock, "nowMs" | "after" | "soon">;
@@ -50,14 +50,14 @@ interface ExclusiveTask {
 
 export class LogWriter {
   readonly #options: LogWriterOptions;
-  /** The one group whose dead entries are deleted one by one. */
+  /** The only group whose dead entries are deleted individually. */
   #collected: GroupWriter | undefined;
   #queue: QueuedChange[] = [];
   #running = false;
   #failure: Error | undefined;
   #stopping = false;
   #exclusiveTasks: ExclusiveTask[] = [];
-  /** The batch on its way to the disk, or the exclusiveTask that runs. */
+  /** The batch in flight, or the running exclusive task. */
   #underWay: readonly (QueuedChange | ExclusiveTask)[] = [];
   readonly #watchdog: WriteWatchdog;
   #garbageWaiters: (() => void)[] = [];
@@ -78,7 +78,7 @@ export class LogWriter {
     return { batches: this.#batches, changes: this.#changes };
   }
 
-  /** Deletes what waits in this group's garbage, now and from now on. */
+  /** Starts deleting this group's garbage, both current and future. */
   collect(group: GroupWriter): void {
     this.#collected = group;
     if (this.#hasGarbage) this.#wake();
@@ -94,8 +94,8 @@ export class LogWriter {
   }
 
   /**
-   * Runs between two batches; writes wait meanwhile, no longer than the watchdog's time.
-   * @throws what `run` throws, and the failure of the writer
+   * Runs `run` between two batches. Writes wait meanwhile, for at most the watchdog's timeout.
+   * @throws the error of `run`, or the writer's failure
    */
   exclusively<T>(run: () => Promise<T>): Promise<T> {
     if (this.#failure !== undefined) return Promise.reject(this.#failure);
@@ -105,7 +105,7 @@ export class LogWriter {
     });
   }
 
-  /** The same for what writes to the file: when it fails, that is final, as it is for a batch. */
+  /** Like `exclusively`, for a task that writes to the file. Its failure is final, like that of a batch. */
   writeExclusively(run: () => Promise<void>): Promise<void> {
     return this.exclusively(async () => {
       try {
@@ -116,7 +116,7 @@ export class LogWriter {
     });
   }
 
-  /** Resolves when there is nothing to be deleted any more for now, or when the writer is told to stop. */
+  /** Resolves when nothing is left to delete for now, or when the writer is stopped. */
   garbageCollected(): Promise<void> {
     if (!this.#hasGarbage) return Promise.resolve();
     if (this.#failure !== undefined) return Promise.reject(this.#failure);
@@ -124,18 +124,18 @@ export class LogWriter {
     return new Promise((resolve) => this.#garbageWaiters.push(resolve));
   }
 
-  /** Another file has taken the place of the one written to: there may be nothing to be deleted any more. */
+  /** Called after the file was replaced, which may have left nothing to delete. */
   garbageChanged(): void {
     if (!this.#hasGarbage) this.#releaseGarbageWaiters();
   }
 
-  /** Garbage stays for the next start from now on. */
+  /** Stops deleting garbage. The rest is left for the next start. */
   stopCollecting(): void {
     this.#stopping = true;
     this.#releaseGarbageWaiters();
   }
 
-  /** Writes what waits, then stops. Resolves also after a failure. */
+  /** Writes the queued changes, then stops. Resolves even after a failure. */
   async stop(): Promise<void> {
     this.stopCollecting();
     if (this.#running && this.#failure === undefined) {
@@ -143,7 +143,7 @@ export class LogWriter {
     }
   }
 
-  /** Refuses everything from now on, what waits included. Does nothing after the first time. */
+  /** Rejects all pending and future writes. Only the first call has an effect. */
   fail(error: Error): void {
     if (this.#failure !== undefined) return;
     this.#failure = error;
@@ -164,9 +164,9 @@ export class LogWriter {
   #wake(): void {
     if (this.#running) return;
     this.#running = true;
-    // When the callers of this turn have written all; lmdb waits for a turn of the event loop by itself.
+    // Wait only for the current callers to queue their writes. lmdb itself waits for a turn of the event loop.
     queueMicrotask(() => {
-      // Not from the disk, which is looked after below: something in here is broken.
+      // Disk errors are handled in `#writeBatch`, so this is a bug in the writer.
       this.#run().catch((error: Error) => this.fail(error));
     });
   }
@@ -176,7 +176,7 @@ export class LogWriter {
       const exclusiveTask = this.#exclusiveTasks.shift();
       if (exclusiveTask === undefined) await this.#writeBatch();
       else await this.#runExclusiveTask(exclusiveTask);
-      // Callers that were just answered write again at once: without this pause the next batch would go without them.
+      // Callers whose writes just completed write again at once. Without this pause, they would miss the next batch.
       if (this.#failure === undefined)
         await new Promise<void>((resolve) => this.#options.clock.soon(resolve));
     }
@@ -207,7 +207,7 @@ export class LogWriter {
       this.#watchdog.end();
       await this.#failOf(error);
     }
-    // Also when it was given up meanwhile: a write that ends after all must not be reported.
+    // The writer may have failed meanwhile. A write that completes after that must not be acknowledged.
     if (this.#failure !== undefined) return;
     this.#batches += 1;
     for (const [at, change] of changes.entries()) groups[at]?.written(change);
@@ -220,7 +220,7 @@ export class LogWriter {
   #groupsOf(batch: readonly QueuedChange[]): GroupWriter[] {
     const groups: GroupWriter[] = [];
     for (const { group } of batch) if (group.take()) groups.push(group);
-    // Also if it has nothing else to write.
+    // Include the group with garbage even if it has nothing else to write.
     if (this.#collected?.garbage?.isEmpty === false && !groups.includes(this.#collected))
       groups.push(this.#collected);
     return groups;

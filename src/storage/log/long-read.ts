@@ -1,6 +1,6 @@
-// Reads many entries of an open log from its file instead of through lmdb. lmdb maps the file, and what was read once
-// stays part of the process until the system wants the room: a node that reads its whole log, to apply it or for a peer,
-// would seem to grow by it.
+// Reads long runs of entries directly from the file of an open log, bypassing lmdb. lmdb maps the file, and pages stay resident
+// until the system needs the memory. A node that reads its whole log, to apply it or to send it to a peer, would appear to grow
+// by the size of the log.
 
 import { entrySize } from "../../core/messages.js";
 import type { GroupId, LogIndex } from "../../core/types.js";
@@ -12,27 +12,27 @@ import { ENTRIES_DATABASE, entryKey, entryKeyIndex } from "./records/keys.js";
 import { entryRecordProblem, groupChecksum, readEntryRecord } from "./records/record-codec.js";
 import type { SharedLog } from "./shared-log.js";
 
-/** From so many entries on, opening the file costs next to nothing. */
+/** From this many entries on, the cost of opening the file is negligible. */
 export const LONG_READ_ENTRIES = 256n;
-/** So many entries of other groups may lie between two, on average. */
+/** Maximum average distance between a run's entries, which are interleaved with those of other groups. */
 const MAX_SPREAD = 4;
 
-/** Where the entries of a run lie in the file. */
+/** The location of a run's entries in the file. */
 interface RunSource {
   readonly database: string;
   readonly span: { readonly from: Buffer; readonly to: Buffer };
-  /** The index of an entry that belongs to the run. */
+  /** Returns the index for a key, or undefined if the key does not belong to the run. */
   readonly indexOf: (key: Buffer) => LogIndex | undefined;
   readonly checksum: number;
 }
 
-/** The entries `[low, high)` of group 0. */
+/** Locates the entries `[low, high)` of group 0. */
 export function firstGroupRun(low: LogIndex, high: LogIndex): RunSource {
   const span = { from: entryKey(low), to: entryKey(high - 1n) };
   return { database: ENTRIES_DATABASE, span, indexOf: entryKeyIndex, checksum: 0 };
 }
 
-/** The entries `[low, high)` of another group; undefined where they lie too far apart to be read in one go. */
+/** Locates the entries `[low, high)` of another group. Returns undefined if they are too far apart to read in one pass. */
 export function sharedRun(
   log: SharedLog,
   groupId: GroupId,
@@ -55,9 +55,9 @@ export function sharedRun(
 }
 
 /**
- * The entries from `low` on as `Storage.entries` gives them; fewer, or none, where the file does not show them intact: then lmdb
- * has the last word. While a write is under way, this may be the log as it was before the last write: the caller must know the
- * term of the last entry.
+ * Reads entries from `low` on, like `Storage.entries`. Returns fewer or none if the file does not show them intact; the caller
+ * then falls back to lmdb. While a write is in flight, the result may predate the last write, so the caller must check the term
+ * of the last entry.
  */
 export function readLongRun(file: string, source: RunSource, low: LogIndex, maxBytes: number): Entry[] {
   const run: Entry[] = [];
@@ -70,7 +70,7 @@ export function readLongRun(file: string, source: RunSource, low: LogIndex, maxB
     for (const item of readTreeLeniently(lmdb, tree, source.span)) {
       if (item.kind !== "value" || item.key.compare(source.span.to) > 0) break;
       const index = source.indexOf(item.key);
-      // The first page may hold more than was asked for, and those of other groups lie between.
+      // The first page may hold earlier entries, and entries of other groups are interleaved.
       if (index === undefined || index < low) continue;
       if (index !== low + BigInt(run.length)) break;
       if (entryRecordProblem(index, item.value, source.checksum) !== undefined) break;
@@ -80,7 +80,7 @@ export function readLongRun(file: string, source: RunSource, low: LogIndex, maxB
       run.push(entry);
     }
   } catch {
-    // A meta page that is being written, no descriptor to be had: lmdb needs neither.
+    // A meta page is being written, or no file descriptor is available. Neither affects a read through lmdb.
   } finally {
     lmdb?.close();
   }

@@ -1,6 +1,6 @@
-// Knows where the entries of every group but group 0 are. They lie in one database in the order in which they were written,
-// whatever group they belong to. An entry that is replaced, cut off or compacted stays where it is, dead, until so many are
-// dead that it pays to walk over all of them: then each page is written once for many, and not once for each.
+// Tracks the positions of the entries of all groups except group 0. They share one database, in write order. A replaced,
+// truncated or compacted entry stays in place, dead, until enough are dead to justify a scan of all entries. Each page is then
+// rewritten once for many deletions, instead of once for each.
 
 import type { GroupId, LogIndex } from "../../core/types.js";
 import type { GroupChange } from "../lmdb/group-change.js";
@@ -8,35 +8,35 @@ import { EntryPositions } from "./entry-positions.js";
 import { type GroupEntryKey, groupEntryKey, readGroupKey } from "./records/group-keys.js";
 import { groupChecksum } from "./records/record-codec.js";
 
-/** Keys of the database from one on, in order. */
+/** Reads up to `limit` keys of the database in order, starting at `from`. */
 export type KeyReader = (from: Buffer, limit: number) => Iterable<Buffer>;
 
-/** The walk is put off until the dead take up so much, and are this part of the live. */
+/** The scan starts only when dead entries take this many bytes and reach this fraction of the live ones. */
 const MIN_DEAD_BYTES = 1024 ** 2;
 const DEAD_PER_LIVE = 0.5;
-/** Keys that are looked at for each one that may be deleted. */
+/** Keys scanned per allowed deletion. */
 const KEYS_SCANNED_PER_DELETION = 4;
 
-/** What is known of a group whose entries lie here. */
+/** The state of a group whose entries are in the shared database. */
 export interface SharedGroup {
   readonly positions: EntryPositions;
-  /** Of the group's id. */
+  /** The checksum of the group's id. */
   readonly checksum: number;
 }
 
 export class SharedLog {
   readonly #groups = new Map<GroupId, SharedGroup>();
-  /** Groups that were found damaged, and how many entries they have: all of them stay. */
+  /** The number of entries of each damaged group. None of them is deleted. */
   readonly #kept = new Map<GroupId, number>();
   #next = 1;
   #live = 0;
-  /** Entries in the file, dead ones too. */
+  /** Number of entries in the file, including dead ones. */
   #stored = 0;
-  /** What they take. */
+  /** Total size of those entries. */
   #storedBytes = 0;
   #walk: { from: number; readonly end: number } | undefined;
 
-  /** Tells of an entry in the file that was met when it was opened. */
+  /** Records an entry that was found while loading the file. */
   found(sequence: number, bytes: number): void {
     this.#stored += 1;
     this.#storedBytes += bytes;
@@ -44,8 +44,9 @@ export class SharedLog {
   }
 
   /**
-   * The entries of a group that was found sound. @param sequence of its state record. Entries with a lower number count as older than
-   * that, so no new one may have it, even if all that had higher ones are deleted.
+   * Registers the entries of a group that was loaded intact.
+   * @param sequence the sequence number in its state record. Entries with a lower number count as older than the record, so new
+   *   entries must not get one, even if all entries with higher numbers were deleted.
    */
   adopt(groupId: GroupId, positions: EntryPositions, sequence: number): void {
     this.#next = Math.max(this.#next, sequence);
@@ -53,13 +54,13 @@ export class SharedLog {
     this.#live += positions.size;
   }
 
-  /** The entries of a group that was found damaged. */
+  /** Registers the entries of a damaged group, so that they are kept. */
   keep(groupId: GroupId, entries: number): void {
     this.#kept.set(groupId, entries);
     this.#live += entries;
   }
 
-  /** A group that is about to be written to. */
+  /** Returns the state of a group that is about to be written, creating it if necessary. */
   groupOf(groupId: GroupId): SharedGroup {
     let group = this.#groups.get(groupId);
     if (group === undefined) {
@@ -69,13 +70,13 @@ export class SharedLog {
     return group;
   }
 
-  /** What a batch does to a group. Returns the sequence number of the first of its new entries. */
+  /** Applies a batch's changes to a group. Returns the sequence number of its first new entry. */
   write({ positions }: SharedGroup, { entries, extent }: Pick<GroupChange, "entries" | "extent">): number {
     const first = entries[0]?.index;
     const count = entries.length;
     const sequence = this.#next;
     const before = positions.size;
-    // First, because new entries may begin behind a snapshot that reaches beyond the old ones.
+    // Drop first, because the new entries may follow a snapshot that extends past the old ones.
     positions.dropBefore(extent.boundary.index + 1n);
     positions.truncateFrom(first ?? extent.last + 1n);
     if (first !== undefined) positions.append(first, sequence, count);
@@ -85,7 +86,7 @@ export class SharedLog {
     return sequence;
   }
 
-  /** What was written took so much. */
+  /** Adds the size of newly written entries. */
   grew(bytes: number): void {
     this.#storedBytes += bytes;
   }
@@ -100,34 +101,34 @@ export class SharedLog {
     return this.#groups.get(groupId)?.positions.at(index);
   }
 
-  /** Of the entry that is written next. */
+  /** The sequence number of the next entry to be written. */
   get nextSequence(): number {
     return this.#next;
   }
 
-  /** Entries that belong to a log. */
+  /** Number of entries that belong to a log. */
   get size(): number {
     return this.#live;
   }
 
-  /** Dead entries that are still in the file. */
+  /** Number of dead entries still in the file. */
   get dead(): number {
     return this.#stored - this.#live;
   }
 
-  /** There are keys to be deleted now. */
+  /** Whether keys are due to be deleted. */
   get isCollecting(): boolean {
     if (this.#walk !== undefined) return true;
     const { dead } = this;
     return dead * this.#entryBytes >= MIN_DEAD_BYTES && dead >= this.#live * DEAD_PER_LIVE;
   }
 
-  /** There is no room to put it off. */
+  /** Starts a scan regardless of the thresholds, for example when space is low. */
   collectAll(): void {
     if (this.dead > 0) this.#walk ??= { from: 0, end: this.#next };
   }
 
-  /** Up to `limit` keys of dead entries, which the caller deletes. */
+  /** Returns up to `limit` keys of dead entries, which the caller must delete. */
   collect(limit: number, keys: KeyReader): Buffer[] {
     const dead: Buffer[] = [];
     if (!this.isCollecting || limit === 0) return dead;
@@ -147,19 +148,19 @@ export class SharedLog {
     return dead;
   }
 
-  /** Whether what lies under a key still belongs to a log. */
+  /** Whether the entry under a key still belongs to a log. */
   isAlive({ groupId, index, sequence }: GroupEntryKey): boolean {
     return this.#kept.has(groupId) || this.positionOf(groupId, index) === sequence;
   }
 
-  /** Another file has taken the place of the one written to, with so many entries in it. */
+  /** Records that the file was replaced by one with `stored` entries. */
   moved(stored: number): void {
     this.#storedBytes = stored * this.#entryBytes;
     this.#stored = stored;
     this.#walk = undefined;
   }
 
-  /** Of an average entry in the file. */
+  /** Average size of an entry in the file. */
   get #entryBytes(): number {
     return this.#stored === 0 ? 0 : this.#storedBytes / this.#stored;
   }

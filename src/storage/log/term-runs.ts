@@ -1,14 +1,14 @@
-// The term of every entry of the log, in memory: one element per run of entries of the same term, so that asking
-// for a term never reads the disk.
+// Keeps the term of every log entry in memory, one element per run of entries with the same term, so that looking up a term never
+// reads the disk.
 
 import type { LogIndex, Term } from "../../core/types.js";
 
 export class TermRuns {
-  /** Where each run begins, ascending; a run ends where the next one begins. */
+  /** The first index of each run, ascending. A run ends where the next one begins. */
   readonly #starts: LogIndex[] = [];
   readonly #terms: Term[] = [];
 
-  /** The term at `index`, which must lie within what was appended and not removed. */
+  /** Returns the term at `index`, which must have been appended and not removed. */
   at(index: LogIndex): Term | undefined {
     let low = 0;
     let high = this.#starts.length - 1;
@@ -21,7 +21,7 @@ export class TermRuns {
     return this.#terms[high];
   }
 
-  /** The term of the last run, or undefined when there is none. */
+  /** The term of the last run. Undefined if there is none. */
   get last(): Term | undefined {
     return this.#terms[this.#terms.length - 1];
   }
@@ -32,7 +32,7 @@ export class TermRuns {
     this.#terms.push(term);
   }
 
-  /** Forgets `index` and everything after it. */
+  /** Removes `index` and everything after it. */
   truncateFrom(index: LogIndex): void {
     while (this.#starts.length > 0 && (this.#starts[this.#starts.length - 1] ?? index) >= index) {
       this.#starts.pop();
@@ -40,7 +40,7 @@ export class TermRuns {
     }
   }
 
-  /** Forgets everything before `index`. */
+  /** Removes everything before `index`. */
   dropBefore(index: LogIndex): void {
     let runs = 0;
     while (runs + 1 < this.#starts.length && (this.#starts[runs + 1] ?? index) <= index) runs += 1;

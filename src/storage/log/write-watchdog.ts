@@ -1,9 +1,8 @@
-// Notices a write that does not come back. Writes are many and none of them should pay for a timer of its own: one timer
-// looks at the write that is under way when it fires.
+// Detects a stalled write. Writes are too frequent for a timer each, so a single timer checks the write in flight when it fires.
 
 import type { Cancel, Clock } from "../../node/ports.js";
 
-/** A timer that is later by this part of the limit was held up by a process or machine that stood still. */
+/** If a timer is late by more than this fraction of the limit, the process or machine was paused. */
 const MAX_TIMER_DELAY = 0.25;
 
 export class WriteWatchdog {
@@ -13,14 +12,14 @@ export class WriteWatchdog {
   #begunMs: number | undefined;
   #cancel: Cancel | undefined;
 
-  /** `onStalled` is called when a write is under way for `limitMs`. */
+  /** `onStalled` is called when a write has been in flight for `limitMs`. */
   constructor(clock: Pick<Clock, "nowMs" | "after">, limitMs: number, onStalled: () => void) {
     this.#clock = clock;
     this.#limitMs = limitMs;
     this.#onStalled = onStalled;
   }
 
-  /** One write at a time. */
+  /** Starts watching a write. Only one write may be in flight at a time. */
   begin(): void {
     this.#begunMs = this.#clock.nowMs();
     if (this.#cancel === undefined) this.#checkAfter(this.#limitMs);
@@ -30,7 +29,7 @@ export class WriteWatchdog {
     this.#begunMs = undefined;
   }
 
-  /** Whatever is under way is not watched any more. */
+  /** Stops watching, even if a write is in flight. */
   stop(): void {
     this.#begunMs = undefined;
     this.#cancel?.();
@@ -43,10 +42,10 @@ export class WriteWatchdog {
       this.#cancel = undefined;
       if (this.#begunMs === undefined) return;
       const nowMs = this.#clock.nowMs();
-      // Meanwhile the write may have ended, and its callback may still be waiting: it has its whole time again.
+      // The write may have finished during the pause, with its callback still queued, so restart its timeout.
       if (nowMs - dueMs > this.#limitMs * MAX_TIMER_DELAY) this.#begunMs = nowMs;
       const remainingMs = this.#begunMs + this.#limitMs - nowMs;
-      // Timers may fire a little early by the clock.
+      // Timers may fire slightly early according to the clock.
       if (remainingMs >= 1) this.#checkAfter(remainingMs);
       else this.#onStalled();
     });

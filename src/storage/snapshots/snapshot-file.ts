@@ -9,32 +9,32 @@ import { crc32 } from "../checksum.js";
 import { StorageFault } from "../storage-fault.js";
 
 const FOOTER_MAGIC = Buffer.from("RAFTSNP1");
-/** Magic, length of the description, checksum of the description. */
+/** The footer holds the magic bytes, and the length and checksum of the description. */
 const FOOTER_BYTES = FOOTER_MAGIC.length + 8;
 const MAX_DESCRIPTION_BYTES = 16 * 1024 * 1024;
 export const READ_BYTES = 1024 * 1024;
-/** While a body is made or received, the disk is looked at when so much was written. */
+/** Bytes written between free space checks while a body is created or received. */
 export const BYTES_BETWEEN_CHECKS = 16 * 1024 * 1024;
 
 export const COMPLETE = ".snap";
-/** Received in full, not yet accepted by the core. */
+/** Suffix of a body that was received in full but not yet accepted by the core. */
 export const RECEIVED = ".body";
 export const PARTIAL = ".part";
 export const TEMPORARY = ".tmp";
 
-/** Ids come from other nodes and become file names: nothing that could lead out of the folder. */
+/** Ids come from other nodes and become file names, so they must not allow path traversal. */
 const ID_PATTERN = /^[0-9A-Za-z][0-9A-Za-z_-]{0,127}$/;
 
 export function isSnapshotId(id: string): boolean {
   return ID_PATTERN.test(id);
 }
 
-/** The descriptor in a snapshot that some node of the group made. */
+/** Decodes the descriptor of a snapshot created by a node of the group. */
 export function descriptorOf(snapshot: Snapshot): SnapshotDescriptor {
   return fromBinary(SnapshotDescriptorSchema, snapshot.data);
 }
 
-/** What follows the body in the file of this snapshot. */
+/** Encodes the description and footer that follow the body in a snapshot's file. */
 export function encodeTrailer(snapshot: Snapshot): Buffer {
   const description = toBinary(SnapshotSchema, snapshot);
   const footer = Buffer.alloc(FOOTER_BYTES);
@@ -65,7 +65,7 @@ export async function readTrailer(handle: FileHandle, file: string): Promise<Sna
   if (description === undefined || crc32(description) !== footer.readUInt32BE(FOOTER_MAGIC.length + 4)) {
     throw damaged("checksum", file, "the checksum of its description does not match");
   }
-  // A plain array: a snapshot must not contain a Buffer.
+  // Copy into a plain array, because a snapshot must not contain a Buffer.
   const snapshot = fromBinary(SnapshotSchema, new Uint8Array(description));
   if (descriptorOf(snapshot).sizeBytes !== BigInt(bodyBytes)) {
     throw damaged(
@@ -97,7 +97,7 @@ async function readExactly(handle: FileHandle, offset: number, length: number): 
   return bytes;
 }
 
-/** Writes all of it. */
+/** Writes all of `data`, continuing after partial writes. */
 export async function writeFully(handle: FileHandle, data: Uint8Array, offset: number): Promise<void> {
   let written = 0;
   while (written < data.length) {
@@ -106,7 +106,7 @@ export async function writeFully(handle: FileHandle, data: Uint8Array, offset: n
   }
 }
 
-/** The next flush may succeed although the disk has dropped what this one was about: a file whose flush fails is removed. */
+/** Removes the file if its flush fails: a later flush may succeed even though the disk has dropped the data. */
 export async function flushOrRemove(file: string, flushed: Promise<void>): Promise<void> {
   try {
     await flushed;
@@ -116,10 +116,13 @@ export async function flushOrRemove(file: string, flushed: Promise<void>): Promi
   }
 }
 
-/** A large body must not pile up in memory: the log's next flush would wait for all of it, in many file systems. */
+/** A large body must not pile up in the page cache: on many file systems, the log's next flush would wait for all of it. */
 const FLUSH_EVERY_BYTES = 16 * 1024 * 1024;
 
-/** The same for the file of a snapshot, flushed now and then. @throws StorageFault `noSpace`; a part of it may be written then */
+/**
+ * Like `writeFully`, for a snapshot's file, which it flushes periodically.
+ * @throws StorageFault `noSpace`; part of `data` may have been written
+ */
 export async function writeUnlessFull(
   handle: FileHandle,
   file: string,
@@ -149,7 +152,7 @@ export function noDiskSpace(file: string, problem: string, cause?: unknown): Sto
   });
 }
 
-/** The checksum of the first `length` bytes; fewer if the file is shorter. */
+/** Computes the checksum of the first `length` bytes, or of the whole file if it is shorter. */
 export async function checksumOfFile(handle: FileHandle, length: number): Promise<number> {
   const buffer = Buffer.allocUnsafe(Math.max(1, Math.min(READ_BYTES, length)));
   let crc = 0;

@@ -1,4 +1,4 @@
-// The bodies of snapshots, one file each. A file gets the name `<id>.snap` when it is complete and on disk, never before.
+// Stores snapshot bodies, one per file. A file is named `<id>.snap` only once it is complete and on disk.
 
 import { randomBytes } from "node:crypto";
 import { existsSync, statSync } from "node:fs";
@@ -35,40 +35,42 @@ import { FileReader } from "./snapshot-reader.js";
 import { FileReceiver, receivedAlready } from "./snapshot-receiver.js";
 import { type HeldBody, SnapshotSpace, type SnapshotSpaceOptions } from "./snapshot-space.js";
 
+/** Options for `SnapshotFiles.open`. */
 export interface SnapshotFilesOptions extends SnapshotSpaceOptions {
-  /** Larger bodies are refused, own and received. Default 64 GiB. */
+  /** Maximum size of a body, whether created locally or received. Default 64 GiB. */
   readonly maxBytes?: number | undefined;
-  /** Shared by all stores on one disk; decides in place of `keepFreeBytes` and `freeBytes`. Default: one of its own. */
+  /** The space accounting shared by all stores on one disk. Overrides `keepFreeBytes` and `freeBytes`. Default: a private one. */
   readonly space?: SnapshotSpace | undefined;
   /** @deprecated the old name of `space` */
   readonly room?: SnapshotSpace | undefined;
   /**
-   * Whether a received body is restored to a state on the same disk, which takes as much again beside the old one: a body for
-   * which there is no such space is refused. Default: it is not.
+   * Whether a received body is restored to a state on the same disk, which needs the body's size again next to the old state. A
+   * body is refused if that space is not available. Default: false.
    */
   readonly isStateOnDisk?: (() => boolean) | undefined;
   /**
-   * Whether the state can do without the latest snapshot, which is as of `index`: it is removed then when there is no space for
-   * another one. Default: it cannot.
+   * Whether the state can do without the latest snapshot, taken at `index`. If so, that snapshot is removed when there is no
+   * space for a new one. Default: false.
    */
   readonly canDropLatest?: ((index: LogIndex) => boolean) | undefined;
   /** @deprecated the old name of `canDropLatest` */
   readonly mayGiveWay?: ((index: LogIndex) => boolean) | undefined;
-  /** Creates the folder with the first snapshot: most of many groups have none. Default: at once. */
+  /** Defers creating the folder until the first snapshot, since most groups in a large process have none. Default: false. */
   readonly createFolderLater?: boolean | undefined;
   /** Makes `open` skip damaged files and report them here. They are deleted once there is a new snapshot. Default: `open` throws. */
   readonly onDamaged?: ((fault: StorageFault) => void) | undefined;
 }
 
-/** The snapshot asked for is not here, or not any more. */
+/** Thrown when the requested snapshot does not exist, or no longer does. */
 export class SnapshotNotFound extends Error {
   override readonly name = "SnapshotNotFound";
 }
 
 const DEFAULT_MAX_BYTES = 64 * 1024 ** 3;
-/** Bodies that wait to be resumed; beyond that the oldest goes. */
+/** Maximum number of bodies kept for resuming. Beyond that, the oldest is removed. */
 const MAX_IDLE = 2;
 
+/** A snapshot store that keeps each snapshot in its own file in a folder. */
 export class SnapshotFiles implements SnapshotStore {
   readonly #dir: string;
   readonly #maxBytes: number;
@@ -81,11 +83,11 @@ export class SnapshotFiles implements SnapshotStore {
   readonly #skipped = new Set<string>();
   readonly #readers = new Map<string, number>();
   readonly #receivers = new Map<string, FileReceiver>();
-  /** Received in full and announced to the core, which may have them installed; in this order. */
+  /** Bodies received in full and announced to the core, which may install them. In order of announcement. */
   readonly #announced = new Map<string, HeldBody>();
   #lastReceiver: FileReceiver | undefined;
   #latest: Snapshot | undefined;
-  /** The latest one, when a reader has found its file damaged. The file stays until there is another: it may be all that there is. */
+  /** The latest snapshot, if a reader found its file damaged. The file is kept until there is a new one: it may be the only copy. */
   #unreadable: Snapshot | undefined;
   #cleaningUp: Promise<void> = Promise.resolve();
   #turns: Promise<void> = Promise.resolve();
@@ -101,10 +103,10 @@ export class SnapshotFiles implements SnapshotStore {
   }
 
   /**
-   * Opens the folder, creating it if need be. What a crash has left half done is removed with the first change, not
-   * here: another process may still be at work in the folder, until the node's log has been opened and thereby
-   * locked. Partial bodies stay: they can be resumed.
-   * @throws StorageFault when a complete snapshot's file is damaged
+   * Opens the folder, creating it if necessary. Temporary files left by a crash are removed at the first change rather than here,
+   * because another process may use the folder until the node's log is opened and locked. Partial bodies are kept so that their
+   * transfer can resume.
+   * @throws StorageFault if the file of a complete snapshot is damaged
    */
   static async open(dir: string, options: SnapshotFilesOptions = {}): Promise<SnapshotFiles> {
     if (options.createFolderLater !== true) await makeFolderDurable(dir);
@@ -160,7 +162,7 @@ export class SnapshotFiles implements SnapshotStore {
       await rename(temporary, complete);
       await syncFolder(this.#dir);
     } catch (error) {
-      // It is not listed under either name: it would take up its room until the next start.
+      // The file is not tracked under either name, so it would take up space until the next start.
       for (const file of [temporary, complete]) await rm(file, { force: true });
       throw error;
     }
@@ -197,7 +199,7 @@ export class SnapshotFiles implements SnapshotStore {
     return this.#inTurn(() => this.#install(snapshot));
   }
 
-  /** Two calls that receive or install the same body must not meet on its way from one name to the next. */
+  /** Serializes calls, so that two that receive or install the same body do not race while it is renamed. */
   #inTurn<T>(run: () => Promise<T>): Promise<T> {
     const result = this.#turns.then(run);
     this.#turns = result.then(
@@ -224,7 +226,7 @@ export class SnapshotFiles implements SnapshotStore {
       if (existsSync(files.body)) {
         const missingBytes = (): number => stateBytes;
         const promise = () => this.#space.promise(held, files.body, missingBytes);
-        // Once announced, it has its room: asked for again, that would count twice.
+        // An announced body has its reservation already. Reserving again would count it twice.
         if (this.#announced.has(snapshotId)) held.missingBytes = missingBytes;
         else if (stateBytes > 0) await this.#withSpace(promise);
         return receivedAlready(Number(sizeBytes), end);
@@ -274,7 +276,7 @@ export class SnapshotFiles implements SnapshotStore {
       }
       const handle = await open(body, "r+");
       try {
-        // An attempt that a crash cut short may have left a part of the description behind the body.
+        // An attempt interrupted by a crash may have left part of the description after the body.
         await handle.truncate(Number(sizeBytes));
         await writeUnlessFull(handle, body, encodeTrailer(snapshot), Number(sizeBytes));
         await handle.sync();
@@ -286,7 +288,7 @@ export class SnapshotFiles implements SnapshotStore {
       await syncFolder(this.#dir);
     }
     this.#adopt(snapshotId, snapshot);
-    // The core takes them in the order in which they came: it has passed over the earlier ones.
+    // The core handles snapshots in order of arrival, so it has skipped the earlier ones.
     const announced = [...this.#announced.keys()];
     for (const id of announced.slice(0, announced.indexOf(snapshotId) + 1)) this.release(id);
     await this.#space.trim(this.#dir, 0);
@@ -320,7 +322,7 @@ export class SnapshotFiles implements SnapshotStore {
       queue.catch(() => {});
       return queue;
     });
-    // Also when it gave up: chunks that it did not wait for may still be on their way into the file.
+    // Wait even if the writer failed: chunks that it did not await may still be in flight.
     await written.finally(() => queue);
     return { sizeBytes, crc };
   }
@@ -397,7 +399,10 @@ export class SnapshotFiles implements SnapshotStore {
     await this.#cleanUp();
   }
 
-  /** Reserves space, and tries once more without the latest snapshot if that may go. @throws what `reserve` throws */
+  /**
+   * Reserves space. If that fails and the latest snapshot may be dropped, drops it and retries.
+   * @throws the error of `reserve`
+   */
   async #withSpace(reserve: () => Promise<void>): Promise<void> {
     try {
       await reserve();
@@ -411,7 +416,10 @@ export class SnapshotFiles implements SnapshotStore {
     }
   }
 
-  /** Removes older snapshots without a reader. Never rejects: what cannot be deleted, as while it is being copied, goes later. */
+  /**
+   * Removes older snapshots that have no reader. Never rejects: a file that cannot be deleted, for example while it is being
+   * copied, is retried later.
+   */
   #cleanUp(): Promise<void> {
     this.#cleaningUp = this.#cleaningUp.then(() => this.#removeUnneeded());
     return this.#cleaningUp;
@@ -437,7 +445,7 @@ export class SnapshotFiles implements SnapshotStore {
   }
 }
 
-/** What cannot be deleted does no harm, and goes with a later start. */
+/** A file that cannot be deleted is harmless, and is removed at a later start. */
 async function removeTemporaryFiles(dir: string): Promise<void> {
   for (const name of await readdir(dir)) {
     if (name.endsWith(TEMPORARY)) await rm(join(dir, name), { force: true }).catch(() => {});

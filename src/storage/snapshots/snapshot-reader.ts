@@ -1,4 +1,4 @@
-// Reads the body of one snapshot; a reader that reads all of it learns whether it is intact.
+// Reads the body of one snapshot, and verifies its checksum if it is read in full and in order.
 
 import { type FileHandle, open } from "node:fs/promises";
 import type { SnapshotDescriptor } from "../../gen/records_pb.js";
@@ -14,7 +14,7 @@ export class FileReader implements SnapshotReader {
   readonly #expectedCrc: number;
   readonly #release: () => Promise<void>;
   readonly #onUnreadable: () => void;
-  /** Up to here the body was read without a break, with this checksum. */
+  /** The length of the prefix that was read contiguously. `#crc` is its checksum. */
   #checkedBytes = 0;
   #crc = 0;
   #closing: Promise<void> | undefined;
@@ -34,7 +34,7 @@ export class FileReader implements SnapshotReader {
     this.#onUnreadable = onUnreadable;
   }
 
-  /** @param onUnreadable is told when the file turns out to be gone or damaged */
+  /** @param onUnreadable called if the file turns out to be missing or damaged */
   static async open(
     file: string,
     descriptor: SnapshotDescriptor,
@@ -49,12 +49,12 @@ export class FileReader implements SnapshotReader {
     }
   }
 
-  /** @throws StorageFault `checksum` with the last piece of a body that was read in order and is not intact */
+  /** @throws StorageFault `checksum` on the last chunk of a damaged body that was read in order */
   async read(offset: number, maxBytes: number, memory?: Uint8Array): Promise<Uint8Array> {
     try {
       return await this.#read(offset, maxBytes, memory);
     } catch (error) {
-      // A reader that was closed says nothing about the file.
+      // An error after the reader was closed says nothing about the file.
       if (this.#closing === undefined && isAboutFile(error)) this.#onUnreadable();
       throw error;
     }
@@ -89,7 +89,7 @@ export class FileReader implements SnapshotReader {
   }
 }
 
-/** Not that this process has too many files open, for one: that passes. */
+/** Whether the error is a fault of the file itself, rather than a transient one such as too many open files. */
 function isAboutFile(error: unknown): boolean {
   if (error instanceof StorageFault) return true;
   return error instanceof Error && "code" in error && (error.code === "ENOENT" || error.code === "EIO");

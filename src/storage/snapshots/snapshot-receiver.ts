@@ -17,7 +17,10 @@ import {
 
 interface ReceiverEvents {
   readonly onClosed: () => void;
-  /** Asked now and then. @throws StorageFault `noSpace` when the rest has no room any more */
+  /**
+   * Called periodically.
+   * @throws StorageFault `noSpace` if there is no longer space for the rest of the body
+   */
   readonly checkSpace: () => Promise<void>;
 }
 
@@ -30,7 +33,7 @@ export class FileReceiver implements SnapshotReceiver {
   #received: number;
   #crc: number;
   #nextSpaceCheckAt: number;
-  /** Calls run one after the other, whatever the caller does. */
+  /** Serializes calls, even if the caller does not await them. */
   #queue: Promise<void> = Promise.resolve();
   #ended: "finished" | "suspended" | "superseded" | "failed" | undefined;
 
@@ -53,8 +56,8 @@ export class FileReceiver implements SnapshotReceiver {
   }
 
   /**
-   * Goes on with the partial file if there is one that can belong to this descriptor. Reading gigabytes for their checksum takes
-   * longer than a sender waits, so an attempt learns it from the one before, `previous`, if that knows it.
+   * Opens the partial file, resuming it if it can belong to this descriptor. Reuses the checksum of the `previous` attempt if
+   * possible, because reading gigabytes to compute it takes longer than a sender waits.
    */
   static async open(
     descriptor: SnapshotDescriptor,
@@ -79,7 +82,10 @@ export class FileReceiver implements SnapshotReceiver {
     return this.#received;
   }
 
-  /** Undefined: only reading tells, after a body that could not be renamed, or a chunk of which a part was written. */
+  /**
+   * Returns the checksum of the partial file. Undefined if the file must be read for it, as after a failed rename or a partially
+   * written chunk.
+   */
   checksumOf(partFile: string, size: number): number | undefined {
     const isKept = this.#ended === "suspended" || this.#ended === "superseded";
     return isKept && partFile === this.#partFile && size === this.#received ? this.#crc : undefined;
@@ -126,7 +132,7 @@ export class FileReceiver implements SnapshotReceiver {
         await rename(this.#partFile, this.#bodyFile);
         await syncFolder(dirname(this.#bodyFile));
       } finally {
-        // Not earlier: the next attempt waits for this one, and must find the body under its new name.
+        // End only now: the next attempt waits for this one, and must find the body under its new name.
         await this.#end("finished");
       }
     });
@@ -136,7 +142,7 @@ export class FileReceiver implements SnapshotReceiver {
     await this.#close("suspended");
   }
 
-  /** Ends this attempt because another one begins; its later calls fail. */
+  /** Ends this attempt because another one is starting. Later calls to this receiver fail. */
   async supersede(): Promise<void> {
     await this.#close("superseded");
   }
@@ -177,7 +183,10 @@ export class FileReceiver implements SnapshotReceiver {
   }
 }
 
-/** For a body that is here already, complete: nothing is missing, nothing is done. `onEnded` is told once whether it was finished. */
+/**
+ * Returns a no-op receiver for a body that is already complete. `onEnded` is called once, with true if the receiver was finished
+ * and false if it was suspended.
+ */
 export function receivedAlready(
   sizeBytes: number,
   onEnded: (isFinished: boolean) => void = () => {},

@@ -1,5 +1,5 @@
-// The room that the snapshots of all groups of a process may take on its disk: the log lives on it too. What is on its way counts
-// in full from the beginning. Bodies that are not being received or installed are evicted when space is needed.
+// Accounts for the disk space of the snapshots of all groups of a process, which share the disk with the log. An incoming body
+// counts in full from the start. Bodies that are not being received or installed are evicted when space is needed.
 
 import { existsSync, renameSync, statSync } from "node:fs";
 import { readdir, rm } from "node:fs/promises";
@@ -7,26 +7,27 @@ import { dirname, join } from "node:path";
 import { DEFAULT_SPACE_LIMITS, freeBytesOf } from "../space-guard.js";
 import { BYTES_BETWEEN_CHECKS, noDiskSpace, PARTIAL, RECEIVED, TEMPORARY } from "./snapshot-file.js";
 
+/** Options that control how much disk space snapshots must leave free. */
 export interface SnapshotSpaceOptions {
   /**
-   * What snapshots must leave free in the file system, in bytes: the log lives on it. Default 128 MiB, as much as the
-   * log may write beyond its own limits.
+   * Bytes that snapshots must leave free in the file system, for the log. Default 128 MiB, which is as much as the log may write
+   * beyond its own limits.
    */
   readonly keepFreeBytes?: number | undefined;
   /**
-   * With less free than this, new commands are refused: a snapshot that is made here stops before that, unless it has come to
-   * that already. Default: `keepFreeBytes`.
+   * The free space below which new commands are refused. Creating a local snapshot fails before it would cross this limit, unless
+   * the limit was already crossed. Default: `keepFreeBytes`.
    */
   readonly minFreeBytes?: number | undefined;
-  /** What the file system has left, in bytes. Default: asked of the system. */
+  /** Returns the free space of the file system in bytes. Default: queries the operating system. */
   readonly freeBytes?: (() => Promise<number>) | undefined;
 }
 
-/** A body that is being received, or waits to be installed: nothing of it is removed. */
+/** A body that is being received or is waiting to be installed. Its files are never evicted. */
 export interface HeldBody {
-  /** Its file without the ending. */
+  /** The path of its file, without the suffix. */
   readonly path: string;
-  /** What has yet to be written: what is still to arrive, and the state that it is restored to. */
+  /** Returns the bytes still to be written: the rest of the body, and the state that it is restored to. */
   missingBytes: () => number;
 }
 
@@ -36,18 +37,19 @@ interface IdleBody extends Pick<HeldBody, "path"> {
   readonly changedMs: number;
 }
 
+/** Reserves disk space for the snapshots of all stores on one disk, so that they leave enough free for the log. */
 export class SnapshotSpace {
   readonly #keepFreeBytes: number;
-  /** Beyond that, for commands. */
+  /** Bytes needed in addition to `#keepFreeBytes` for commands to be accepted. */
   readonly #commandBytes: number;
   readonly #freeBytes: () => Promise<number>;
   readonly #held = new Set<HeldBody>();
-  /** In which there may be unused bodies. */
+  /** Folders that may contain unused bodies. */
   readonly #folders = new Set<string>();
-  /** Each is checked together with what was promised before it. */
+  /** Serializes reservations, so that each is checked together with all earlier ones. */
   #turns: Promise<void> = Promise.resolve();
 
-  /** @param folder on the disk that it is about */
+  /** @param folder any folder on the disk to account for */
   constructor(folder: string, options: SnapshotSpaceOptions = {}) {
     const { keepFreeBytes = DEFAULT_SPACE_LIMITS.reserveBytes, freeBytes = () => freeBytesOf(folder) } =
       options;
@@ -68,13 +70,16 @@ export class SnapshotSpace {
     this.#folders.add(dirname(held.path));
   }
 
-  /** A store begins with this folder: no other process uses it any more. */
+  /** Registers the folder of a newly opened store, and releases old holds in it. No other process uses the folder any more. */
   enter(folder: string): void {
     for (const held of this.#held) if (dirname(held.path) === folder) this.#held.delete(held);
     this.#folders.add(folder);
   }
 
-  /** Promises a body the room for what has yet to be written. @throws StorageFault `noSpace` */
+  /**
+   * Reserves space for the bytes of a body that are still to be written.
+   * @throws StorageFault `noSpace`
+   */
   promise(held: HeldBody, file: string, missingBytes: () => number): Promise<void> {
     return this.#inTurn(async () => {
       await this.#require(file, missingBytes());
@@ -82,12 +87,18 @@ export class SnapshotSpace {
     });
   }
 
-  /** Whether there is still room for all that was promised, and for so much more. @throws StorageFault `noSpace` */
+  /**
+   * Checks that there is still space for all reservations, plus `moreBytes`.
+   * @throws StorageFault `noSpace`
+   */
   check(file: string, moreBytes = 0): Promise<void> {
     return this.#inTurn(() => this.#require(file, moreBytes));
   }
 
-  /** What a body that is made here must find free at each look, so that no commands are refused because of it. */
+  /**
+   * Returns the extra bytes that must be free at each check while a local snapshot is written, so that it does not cause commands
+   * to be refused.
+   */
   async bytesForCommands(): Promise<number> {
     const { free, needed } = await this.#refresh(this.#commandBytes);
     return this.#commandBytes === 0 || free < needed ? 0 : this.#commandBytes + BYTES_BETWEEN_CHECKS;
@@ -99,12 +110,12 @@ export class SnapshotSpace {
     return result;
   }
 
-  /** Makes room, if need be. */
+  /** Ensures that `bytes` are available, evicting unused bodies if necessary. */
   async #require(file: string, bytes: number): Promise<void> {
     let { free, needed } = await this.#refresh(bytes);
     if (free >= needed) return;
     const idle = await this.#allIdle();
-    // Nothing is given up for what does not fit all the same.
+    // Evict only if that would free enough space.
     if (free + idle.reduce((sum, each) => sum + each.bytes, 0) >= needed) {
       for (const each of idle.sort((a, b) => a.changedMs - b.changedMs)) {
         await this.#remove(each);
@@ -115,16 +126,16 @@ export class SnapshotSpace {
     throw noDiskSpace(file, `the disk has ${free} bytes left, and ${needed} are needed`);
   }
 
-  /** What cannot be found out counts as room. */
+  /** Returns the free and the needed bytes. Unknown free space counts as unlimited. */
   async #refresh(bytes: number): Promise<{ free: number; needed: number }> {
     const free = await this.#freeBytes().catch(() => Number.POSITIVE_INFINITY);
-    // Not before: what arrives meanwhile would count twice.
+    // Sum up after reading the free space. Otherwise bytes that arrive in between would count twice.
     let needed = bytes + this.#keepFreeBytes;
     for (const { missingBytes } of this.#held) needed += missingBytes();
     return { free, needed };
   }
 
-  /** Removes the unused bodies in a folder, but for the newest. */
+  /** Removes the unused bodies in a folder, except for the newest `keep`. */
   async trim(folder: string, keep: number): Promise<void> {
     const idle = await this.#idleIn(folder);
     for (const each of idle.sort((a, b) => b.changedMs - a.changedMs).slice(keep)) await this.#remove(each);
@@ -133,7 +144,7 @@ export class SnapshotSpace {
   async #allIdle(): Promise<IdleBody[]> {
     const all: IdleBody[] = [];
     for (const folder of [...this.#folders]) {
-      // Most of many groups have none: their folders are not looked into again.
+      // Most groups have no unused bodies, so their folders are not scanned again.
       this.#folders.delete(folder);
       const idle = await this.#idleIn(folder);
       if (idle.length > 0) this.#folders.add(folder);
@@ -148,7 +159,7 @@ export class SnapshotSpace {
       if (!name.endsWith(PARTIAL) && !name.endsWith(RECEIVED)) continue;
       const file = join(folder, name);
       const path = file.slice(0, file.lastIndexOf("."));
-      // It may have got its next name meanwhile.
+      // The file may have been renamed meanwhile.
       const found = statSync(file, { throwIfNoEntry: false });
       if (found === undefined || this.#isHeld(path)) continue;
       idle.push({ path, file, bytes: found.size, changedMs: found.mtimeMs });
@@ -156,11 +167,11 @@ export class SnapshotSpace {
     return idle;
   }
 
-  /** What cannot be removed stays until later: only its space is waited for, and that is checked again. */
+  /** Removes a body. A failure is ignored: only the free space matters, and the caller checks that again. */
   async #remove({ path, file }: IdleBody): Promise<void> {
     if (this.#isHeld(path) || !existsSync(file)) return;
     try {
-      // At once, so that a body that is about to be removed is not used again.
+      // Rename synchronously, so that a body that is about to be removed is not reused.
       const evicted = file + TEMPORARY;
       renameSync(file, evicted);
       await rm(evicted, { force: true });

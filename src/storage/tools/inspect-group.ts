@@ -1,4 +1,4 @@
-// What a file holds of the groups beside group 0, for tools: goes on past what is damaged.
+// Reads the data of groups other than group 0 for inspection tools, skipping damaged parts.
 
 import { fromBinary } from "@bufbuild/protobuf";
 import type { GroupId } from "../../core/types.js";
@@ -21,10 +21,10 @@ import { decodeGroupState } from "../log/records/record-values.js";
 import { type LogProblem, type LogRecords, readSealed } from "./log-items.js";
 
 export interface GroupList {
-  /** In the file, and not removed. */
+  /** The groups in the file that were not removed. */
   readonly groupIds: readonly GroupId[];
   readonly removed: readonly GroupId[];
-  /** False: there may be others, in what is damaged. */
+  /** False if damaged parts of the file may hide more groups. */
   readonly isComplete: boolean;
 }
 
@@ -35,15 +35,15 @@ export type GroupRecords = Pick<
 
 const NO_RECORD = Buffer.alloc(0);
 
-/** An entry as it lies in the file. */
+/** An entry in its on-disk form. */
 export interface StoredEntry {
   readonly key: GroupEntryKey;
   readonly record: Buffer;
-  /** Undefined: what would tell is damaged. */
+  /** Whether the entry belongs to the log. Undefined if the data needed to decide is damaged. */
   readonly isAlive: boolean | undefined;
 }
 
-/** All groups but group 0 of which there is a record. */
+/** Lists all groups except group 0 that have a record. */
 export function listGroups(file: LmdbFile, tree: TreeInfo | undefined): GroupList {
   const groupIds = new Set<GroupId>();
   const removed = new Set<GroupId>();
@@ -59,7 +59,7 @@ export function listGroups(file: LmdbFile, tree: TreeInfo | undefined): GroupLis
   return { groupIds: [...groupIds], removed: [...removed], isComplete };
 }
 
-/** One group beside group 0. */
+/** Inspects one group other than group 0. */
 export class GroupInspection {
   readonly problems: LogProblem[] = [];
   readonly records: GroupRecords;
@@ -69,7 +69,7 @@ export class GroupInspection {
     private readonly file: LmdbFile,
     private readonly tree: TreeInfo,
     private readonly groupId: GroupId,
-    /** All that the file holds. */
+    /** All groups in the file. */
     private readonly groupIds: readonly GroupId[],
   ) {
     const state = this.#read(GROUP_RECORD_KEYS.state, decodeGroupState);
@@ -88,7 +88,7 @@ export class GroupInspection {
     };
   }
 
-  /** The entries in the order in which they were written, dead ones too, with what is damaged between. */
+  /** Yields the entries in write order, including dead ones, and any damage between them. */
   *entries(): Generator<StoredEntry | LogProblem> {
     const positions = this.#replay?.positions;
     for (const { key, record, problem } of this.#storedEntries()) {
@@ -99,7 +99,7 @@ export class GroupInspection {
     }
   }
 
-  /** False when an entry is lost with its key: it may have replaced any that came before it. */
+  /** Replays all entries. Returns false if an entry's key is lost, because that entry may have replaced any earlier one. */
   #takeAll(replay: EntryReplay): boolean {
     const checksum = groupChecksum(this.groupId);
     let isComplete = true;
@@ -119,14 +119,14 @@ export class GroupInspection {
     return isComplete;
   }
 
-  /** Then its key is damaged, and nothing of this group was replaced by it. */
+  /** Whether the record belongs to another group. If so, its key is damaged, and it replaced nothing in this group. */
   #isOfAnother(record: Buffer): boolean {
     const index = entryRecordIndex(record);
     if (index === undefined) return false;
     return this.groupIds.some((id) => entryRecordProblem(index, record, groupChecksum(id)) === undefined);
   }
 
-  /** Of all groups. Without a key, more than one entry may be lost; without a record, only that is. */
+  /** Yields the entries of all groups. A missing key may mean several lost entries; a missing record means only that one. */
   *#storedEntries(): Generator<{
     readonly key: GroupEntryKey | undefined;
     readonly record: Buffer;

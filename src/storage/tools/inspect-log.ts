@@ -1,5 +1,5 @@
-// Looks into the log of a node that is stopped, or running, or damaged: takes no lock, changes nothing, and goes on
-// past what it cannot read. For tools; a node itself opens its log with open-log.ts, which believes nothing unchecked.
+// Inspects the log of a node, whether it is stopped, running or damaged. Takes no lock, changes nothing, and skips unreadable
+// parts. Intended for tools: a node opens its log with open-log.ts, which verifies everything.
 
 import { existsSync, statSync } from "node:fs";
 import { basename, dirname, join } from "node:path";
@@ -35,55 +35,55 @@ import {
   readSealed,
 } from "./log-items.js";
 
-/** Both ends included. */
+/** An inclusive range of indexes. */
 export interface IndexRange {
   readonly from?: LogIndex | undefined;
   readonly to?: LogIndex | undefined;
 }
 
 export interface InspectOptions {
-  /** Whose log. Default: group 0. */
+  /** The group whose log to inspect. Default: group 0. */
   readonly group?: GroupId | undefined;
-  /** The caller keeps the folder locked: there are no writes. */
+  /** Whether the caller holds the folder's lock, so that there are no writes. */
   readonly exclusive?: boolean | undefined;
 }
 
 const MAX_INDEX = 2n ** 64n - 1n;
-/** A running node writes the two meta pages in turn; between two looks at them they may not fit together. */
+/** A running node alternates between the two meta pages, so they may not match if it writes between the two reads. */
 const META_ATTEMPTS = 50;
 const MAX_NAMED_GROUPS = 10;
 
-/** What a file holds of one group. */
+/** One group's data in a file. */
 interface GroupContents {
   readonly records: LogRecords;
   readonly problems: readonly LogProblem[];
   readonly entries: TreeInfo | GroupInspection | undefined;
 }
 
-/** Must be closed: while a node runs, it keeps pages from being used again, and the file may grow. */
+/** A read-only view of a log. Must be closed: it stops a running node from reusing pages, so the file may grow. */
 export class LogInspector {
   private constructor(
-    /** As of the moment of the look, whatever is written since. */
+    /** The file as of the time it was opened, regardless of later writes. */
     readonly file: LmdbFile,
     readonly groupId: GroupId,
     private readonly contents: GroupContents,
-    /** All groups that the file holds, group 0 aside. */
+    /** All groups in the file except group 0. */
     readonly groups: GroupList,
-    /** The process that has the log open at the moment. */
+    /** The process that currently has the log open. */
     readonly holderPid: number | undefined,
     private readonly unpin: () => Promise<void>,
   ) {}
 
   /**
-   * @param path the data folder of a node, the folder of its log, or the log's file.
-   * @throws StorageFault when the file is missing or its first pages make no sense: then nothing can be read; and when it
-   *   has no such group.
+   * Opens a log for inspection.
+   * @param path a node's data folder, its log folder, or the log file
+   * @throws StorageFault if the file is missing, its first pages are invalid, or it has no such group
    */
   static async open(path: string, options: InspectOptions = {}): Promise<LogInspector> {
     const file = findLogFile(path);
     const holder = options.exclusive === true ? undefined : await findHolder(dirname(file));
     const isRunning = holder !== undefined;
-    // Before its pages are pinned: if another file replaces it meanwhile, this one is not written to any more.
+    // Open the file before pinning its pages: if another file replaces it meanwhile, this one is no longer written.
     let lmdb = lookBetweenWrites(() => LmdbFile.open(file), isRunning);
     let unpin = async (): Promise<void> => {};
     try {
@@ -111,7 +111,7 @@ export class LogInspector {
     return this.contents.records;
   }
 
-  /** What is wrong with the single records and the pages that hold them. */
+  /** Problems with the metadata records and the pages that hold them. */
   get problems(): readonly LogProblem[] {
     return this.contents.problems;
   }
@@ -120,7 +120,7 @@ export class LogInspector {
     return this.file.fileBytes;
   }
 
-  /** What is stored under keys of entries in the range, in the order of the keys, with what is damaged between. */
+  /** Yields the entries in `range` in key order, and any damage between them. */
   *items(range: IndexRange = {}): Generator<LogItem> {
     const { entries } = this.contents;
     if (entries === undefined) return;
@@ -172,7 +172,7 @@ export class LogInspector {
   }
 }
 
-/** @throws StorageFault when there is no such group */
+/** @throws StorageFault if there is no such group */
 function readGroup(
   file: LmdbFile,
   groupId: GroupId,
@@ -180,7 +180,7 @@ function readGroup(
   tree: TreeInfo | undefined,
   groups: GroupList,
 ): GroupContents {
-  // What leads to the groups may itself be lost.
+  // The pages that lead to the groups may be lost too.
   const isWhole = tree === undefined ? problems.length === 0 : groups.isComplete;
   const isThere = groups.groupIds.includes(groupId) || (!isWhole && !groups.removed.includes(groupId));
   if (tree === undefined || !isThere) throw noSuchGroup(file.file, groupId, groups, isWhole);
@@ -210,12 +210,15 @@ function noSuchGroup(
   });
 }
 
-/** The file of the log in a data folder, in the log's own folder, or itself. @throws StorageFault */
+/**
+ * Finds the log file, given a data folder, a log folder, or the file itself.
+ * @throws StorageFault
+ */
 export function findLogFile(path: string): string {
   const candidates =
     basename(path) === LOG_FILE ? [path] : [join(path, "log", LOG_FILE), join(path, LOG_FILE)];
   for (const candidate of candidates) {
-    // Not with `throwIfNoEntry`: it does throw where a file stands instead of a folder.
+    // `throwIfNoEntry: false` is not enough: `statSync` still throws if a parent in the path is a file.
     if (existsSync(candidate) && statSync(candidate).isFile()) return candidate;
   }
   throw new StorageFault("notLmdb", {
@@ -225,9 +228,9 @@ export function findLogFile(path: string): string {
   });
 }
 
-/** A read transaction of lmdb: the pages that are in use now are not written to before it ends. */
+/** Opens an lmdb read transaction, so that the pages now in use are not overwritten. Returns a function that ends it. */
 function pinPages(file: string): () => Promise<void> {
-  // The meta pages first: lmdb would take the process down over a file that is none of its own.
+  // Check the meta pages first: lmdb would crash the process on a file that is not an LMDB file.
   lookBetweenWrites(() => LmdbFile.open(file), true).close();
   const root = open<Buffer, Buffer>({ ...environmentOptions(file), readOnly: true });
   const transaction = root.useReadTransaction();
@@ -247,7 +250,7 @@ function lookBetweenWrites(look: () => LmdbFile, isRunning: boolean): LmdbFile {
   }
 }
 
-/** Of group 0, and where the others are. */
+/** Reads the records of group 0, and locates the tree of the other groups. */
 function readRecords(file: LmdbFile): GroupContents & { readonly groupTree: TreeInfo | undefined } {
   const problems: LogProblem[] = [];
   const sealed = new Map<string, Buffer>();

@@ -1,4 +1,4 @@
-// What tools find in a log.
+// The items that inspection tools find in a log.
 
 import type { GroupId, LogIndex } from "../../core/types.js";
 import type { Entry, HardState, Snapshot } from "../../gen/eraftpb_pb.js";
@@ -13,32 +13,33 @@ import {
 } from "../log/records/record-codec.js";
 import type { LogIdentity, LogPosition } from "../log/records/record-values.js";
 
-/** Something in the file that is not as it must be. */
+/** A defect in the file. */
 export interface LogProblem {
   /** A key, a page, or a range of keys. */
   readonly place: string;
   readonly problem: string;
 }
 
-/** The single records; those that are missing or damaged are undefined, and named in `problems`. */
+/** The metadata records. Missing or damaged ones are undefined, and are listed in `problems`. */
 export interface LogRecords {
   readonly formatVersion: bigint | undefined;
   readonly identity: LogIdentity | undefined;
-  /** The last position that was compacted or covered by a snapshot: the log begins after it. */
+  /** The last position that was compacted or covered by a snapshot. The log begins after it. */
   readonly boundary: LogPosition | undefined;
   readonly firstIndex: LogIndex | undefined;
   readonly lastIndex: LogIndex | undefined;
   readonly hardState: HardState | undefined;
   readonly membership: MembershipRecord | undefined;
-  /** The snapshot that the log was last replaced by; undefined too when it never was. */
+  /** The snapshot that last replaced the log. Also undefined if there never was one. */
   readonly snapshot: Snapshot | undefined;
 }
 
 /**
- * - `committed`: up to the commit index that is on disk.
- * - `uncommitted`: after it. It may well be committed: the commit index on disk is written with other things.
- * - `leftover`: outside of the log, waiting to be deleted; means nothing.
- * - `unknown`: the records that would tell are damaged.
+ * The status of an entry in the file.
+ * - `committed`: at or before the commit index on disk.
+ * - `uncommitted`: after it. The entry may still be committed, because the commit index is only written along with other changes.
+ * - `leftover`: outside the log and waiting to be deleted; it has no meaning.
+ * - `unknown`: the records needed to decide are damaged.
  */
 export type EntryStanding = "committed" | "uncommitted" | "leftover" | "unknown";
 
@@ -51,7 +52,7 @@ export type LogItem =
     }
   | ({ readonly kind: "damage" } & LogProblem);
 
-/** An entry as it lies in the file, or what is wrong with it. */
+/** Decodes an entry's record, or describes its damage. */
 export function readEntry(
   groupId: GroupId,
   index: LogIndex,
@@ -71,7 +72,7 @@ export function damage(place: string, problem: string): LogItem {
   return { kind: "damage", place, problem };
 }
 
-/** What a single record says; if it cannot be read, that is added to `problems`. */
+/** Decodes a metadata record. If it cannot be read, adds the reason to `problems`. */
 export function readSealed<T>(
   groupId: GroupId,
   key: RecordKey | GroupRecordKey,

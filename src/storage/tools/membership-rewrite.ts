@@ -1,5 +1,5 @@
-// Gives a stopped node's log another membership by hand: for a cluster whose quorum is lost for good. Everything else
-// stays: entries, votes that were given, what is committed.
+// Overwrites the membership in a stopped node's log, to recover a cluster that has permanently lost its quorum. The entries and
+// the commit index are kept, and the node moves to a new term.
 
 import { dirname } from "node:path";
 import { create, toBinary } from "@bufbuild/protobuf";
@@ -17,7 +17,7 @@ import type { SharedLog } from "../log/shared-log.js";
 import { StorageFault } from "../storage-fault.js";
 import { findLogFile, LogInspector } from "./inspect-log.js";
 
-/** What the log says before it is changed. */
+/** The state of the log before the rewrite. */
 export interface RewriteFacts {
   readonly file: string;
   readonly groupId: GroupId;
@@ -26,39 +26,39 @@ export interface RewriteFacts {
   readonly membership: MembershipRecord;
   readonly boundary: LogIndex;
   readonly lastIndex: LogIndex;
-  /** Entries in the log that change the membership, or did. */
+  /** Indexes of the membership changes in the log, applied or not. */
   readonly membershipEntries: readonly LogIndex[];
 }
 
 export interface RewriteTarget {
-  /** Every one a voter, with its address; this node among them. */
+  /** The new voters and their addresses. Must include this node. */
   readonly members: ReadonlyMap<NodeId, string>;
-  /** Nodes of the cluster as it was are refused from then on. Default: as it was. */
+  /** A new cluster id, so that nodes of the old cluster are refused. Default: unchanged. */
   readonly clusterId?: string | undefined;
 }
 
-/** What the log will say. */
+/** The state of the log after the rewrite. */
 export interface Rewritten {
   readonly identity: LogIdentity;
   readonly hardState: HardState;
   readonly membership: MembershipRecord;
 }
 
-/** Keeps the log's folder locked until it is closed. */
+/** Rewrites the membership of one group. Holds the lock on the log's folder until it is closed. */
 export class MembershipRewrite {
   private constructor(
     readonly facts: RewriteFacts,
     private readonly loaded: LoadedLog,
-    /** Undefined: the file has no other group than group 0. */
+    /** Undefined if the file holds only group 0. */
     private readonly shared: SharedLog | undefined,
     private readonly lock: FolderLock,
   ) {}
 
   /**
-   * Checks the whole log, as a node does that is started with it.
-   * @param path the data folder of a node.
-   * @param groupId whose membership it is about; every group has its own.
-   * @throws StorageFault `locked` when the node runs; others when the log is damaged
+   * Locks the folder and verifies the whole log, as a starting node does.
+   * @param path a node's data folder
+   * @param groupId the group whose membership to rewrite
+   * @throws StorageFault `locked` if the node is running, or another code if the log is damaged
    */
   static async open(path: string, groupId: GroupId = 0n): Promise<MembershipRewrite> {
     const file = findLogFile(path);
@@ -77,8 +77,8 @@ export class MembershipRewrite {
   }
 
   /**
-   * What `apply` would write.
-   * @throws StorageFault `inconsistent` for a target that cannot be reached safely
+   * Computes the state for `apply` to write.
+   * @throws StorageFault `inconsistent` if the target cannot be reached safely
    */
   plan({ members, clusterId }: RewriteTarget): Rewritten {
     const { groupId, identity, hardState, lastIndex, membership, membershipEntries } = this.facts;
@@ -90,18 +90,18 @@ export class MembershipRewrite {
     const voters = sortedIds(members.keys());
     const alone = voters.length === 1;
     if (!alone && membershipEntries.length > 0) {
-      // Survivors whose logs end at different places would carry them out differently.
+      // Survivors whose logs end at different indexes would apply these changes differently.
       throw this.#refused(
         `its log still holds changes of the membership (entries ${membershipEntries.join(", ")}), which several survivors could not carry out alike; recover one node alone and let the others rejoin under new ids`,
       );
     }
     return {
       identity: { ...identity, clusterId: clusterId ?? identity.clusterId },
-      // A new term: whatever the old majority may still say is older than this.
+      // Start a new term, so that messages from the old majority are stale.
       hardState: newHardState(hardState.term + 1n, 0n, hardState.commit),
       membership: create(MembershipRecordSchema, {
         confState: newConfState({ voters: [...voters] }),
-        // Alone, no change of the old membership that the log still holds may be carried out any more.
+        // A sole survivor must not apply any membership change that is still in its log.
         index: alone ? lastIndex : membership.index,
         addresses: voters.map((id) => ({ id, address: members.get(id) ?? "" })),
         bootstrapId: membership.bootstrapId,
@@ -109,7 +109,7 @@ export class MembershipRewrite {
     };
   }
 
-  /** One atomic write: after a crash either all of it is on disk, or nothing. */
+  /** Writes the new state atomically: after a crash, either all of it is on disk or none. */
   async apply({ identity, hardState, membership }: Rewritten): Promise<void> {
     const { file, groupId } = this.facts;
     const environment = LogEnvironment.open(file, this.shared);

@@ -1,5 +1,4 @@
-// Checks everything in a log that a node would check when it opens it, and more, but does not stop at the first
-// fault: for tools.
+// Verifies a log for inspection tools. Runs all the checks of a starting node and more, but does not stop at the first fault.
 
 import { setImmediate as nextTurn } from "node:timers/promises";
 import type { LogIndex, Term } from "../../core/types.js";
@@ -22,23 +21,23 @@ export interface TermSpan {
 }
 
 export interface LogReport {
-  /** Undefined when the structure of the file is damaged. */
+  /** Undefined if the structure of the file is damaged. */
   readonly pages: LmdbFileReport | undefined;
-  /** At most {@link MAX_PROBLEMS} of `problemCount`. */
+  /** The first {@link MAX_PROBLEMS} problems. `problemCount` has the total. */
   readonly problems: readonly LogProblem[];
   readonly problemCount: number;
   /** Intact entries that belong to the log. */
   readonly entries: number;
   readonly committed: number;
   readonly uncommitted: number;
-  /** Intact entries outside of the log that wait to be deleted. */
+  /** Intact entries outside the log that are waiting to be deleted. */
   readonly leftovers: number;
   readonly byType: { readonly normal: number; readonly empty: number; readonly membership: number };
-  /** Of the records of entries in the log. */
+  /** Sizes of the records of the log's entries. */
   readonly recordBytes: { readonly total: number; readonly smallest: number; readonly largest: number };
-  /** At most {@link MAX_TERM_SPANS}, the newest. */
+  /** The newest {@link MAX_TERM_SPANS} runs of terms. */
   readonly terms: readonly TermSpan[];
-  /** Other groups whose logs were checked as well, the damaged ones among `problems`. Only with the log of group 0. */
+  /** Number of other groups that were also checked, which happens only for group 0. Damaged ones are listed in `problems`. */
   readonly otherGroups: number;
 }
 
@@ -47,8 +46,8 @@ export const MAX_TERM_SPANS = 1_000;
 const ITEMS_PER_TURN = 4_096;
 
 /**
- * Reads the whole log. Never throws over what it contains.
- * @param progress is told how many items were read, now and then.
+ * Reads and verifies the whole log. Damage is reported and never thrown.
+ * @param progress called periodically with the number of items read
  */
 export async function verifyLog(
   inspector: LogInspector,
@@ -86,7 +85,7 @@ class LogScan {
   #last: LogPosition | undefined;
   #damagedKeys = new Set<string>();
   #otherGroups = 0;
-  /** Why a node believes nothing in the file. */
+  /** The fault for which a node would reject the whole file. */
   #refusal: StorageFault | undefined;
 
   constructor(inspector: LogInspector) {
@@ -95,7 +94,7 @@ class LogScan {
     for (const problem of inspector.problems) this.#add(problem);
   }
 
-  /** The pages, as strictly as a node checks them when it opens its log. */
+  /** Checks the pages as strictly as a node does when it opens its log. */
   async checkStructure(): Promise<LmdbFileReport | undefined> {
     try {
       const databases = [ENTRIES_DATABASE, GROUPS_DATABASE].map((name) => [name, () => {}] as const);
@@ -108,7 +107,7 @@ class LogScan {
     }
   }
 
-  /** As a node checks them: the first problem of each is named. */
+  /** Checks the other groups as a node does, and reports the first problem of each. */
   async checkOtherGroups(): Promise<void> {
     const { path, file, groupId, groups } = this.#inspector;
     if (groupId !== 0n || (groups.groupIds.length === 0 && groups.isComplete)) return;
@@ -130,7 +129,7 @@ class LogScan {
     const unknown = records.formatVersion === undefined ? undefined : unknownFormat(records.formatVersion);
     if (unknown !== undefined) this.#add({ place: RECORD_KEYS.format, problem: unknown });
     for (const { key, problem } of contradictions(records)) this.#add({ place: key, problem });
-    // A node does not refuse this: a crash while a snapshot was taken over leaves it so, and the next start mends it.
+    // A node accepts this: it results from a crash during a snapshot installation, and the next start fixes it.
     const { lastIndex, membership } = records;
     if (lastIndex !== undefined && membership !== undefined && membership.index > lastIndex) {
       const problem = `the membership is as of index ${membership.index}, but the log ends at ${lastIndex}`;
@@ -199,7 +198,7 @@ class LogScan {
     }
   }
 
-  /** A gap whose only entry is named as damaged already is not named again. */
+  /** Reports a gap, unless it is a single entry that was already reported as damaged. */
   #checkGap(before: LogIndex, after: LogIndex): void {
     const from = before + 1n;
     const to = after - 1n;
@@ -210,7 +209,7 @@ class LogScan {
     this.#add({ place, problem: from === to ? problem : `${to - from + 1n} entries are ${problem}` });
   }
 
-  /** Mostly it was named before, with what else is wrong. */
+  /** Reports `#refusal`, unless a problem at the same place was already reported, as it usually is. */
   #addRefusal(): void {
     if (this.#refusal === undefined) return;
     const { key: place = this.#inspector.path, problem } = this.#refusal;

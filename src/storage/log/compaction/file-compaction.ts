@@ -1,4 +1,4 @@
-// Decides when the log's file is written anew without its free pages, and sees to it that this happens once at a time.
+// Decides when to rewrite the log file without its free pages, and ensures that only one rewrite runs at a time.
 
 import type { Logger } from "../../../node/ports.js";
 import type { LogEnvironment } from "../../lmdb/environment.js";
@@ -8,33 +8,33 @@ import { LogRewrite, type LogRewriteOptions } from "./log-rewrite.js";
 
 export interface FileCompactionOptions extends Omit<LogRewriteOptions, "environment"> {
   readonly environment: () => LogEnvironment;
-  /** What the file system has left. */
+  /** Returns the free space of the file system. */
   readonly freeBytes: () => Promise<number>;
-  /** Space is short: less is worth the work. */
+  /** Whether space is low, which lowers the thresholds for compaction. */
   readonly isShort: () => boolean;
-  /** Fewer free bytes in the file are not worth it. */
+  /** Minimum free bytes in the file for an automatic compaction. */
   readonly thresholdBytes: number;
   readonly logger: Logger | undefined;
-  /** Nothing may be written any more. */
+  /** Called on a failure after which nothing may be written. */
   readonly fail: (error: Error) => void;
 }
 
 export const DEFAULT_COMPACT_FILE_BYTES = 64 * 1024 ** 2;
-/** A log that is cut again and again has as much free as used: only what is far beyond that is given back. */
+/** A regularly compacted log has about as much free space as used space, so only a much higher ratio triggers a rewrite. */
 const FREE_PER_USED = 3;
 const FREE_PER_USED_WHEN_SHORT = 0.5;
 const THRESHOLD_WHEN_SHORT = 0.25;
-/** What the file system must have left beside the copy. */
+/** Free space that the file system must have in addition to the copy. */
 const MARGIN_BYTES = 16 * 1024 ** 2;
 
 export class FileCompaction {
   readonly #options: FileCompactionOptions;
   #rewrite: LogRewrite | undefined;
-  /** Under way to the disk. */
+  /** The batch in flight. */
   #batch: readonly GroupChange[] | undefined;
   #running: Promise<boolean> | undefined;
   #stopped = false;
-  /** Was said, and need not be said at every attempt. */
+  /** Set once the warning is logged, so that it is not repeated on every attempt. */
   #lacksSpace = false;
   #count = 0;
 
@@ -42,7 +42,7 @@ export class FileCompaction {
     this.#options = options;
   }
 
-  /** How often it was done. */
+  /** Number of completed compactions. */
   get count(): number {
     return this.#count;
   }
@@ -57,7 +57,7 @@ export class FileCompaction {
     this.#rewrite?.batchEnded();
   }
 
-  /** Begins if it is worth it. What goes wrong is logged: the log in use is not touched by it. */
+  /** Starts a compaction if it is worthwhile. Errors are logged, and do not affect the log in use. */
   maybeRun(): void {
     if (this.#running !== undefined || this.#stopped || !this.#isWorthIt()) return;
     this.run().catch((error: unknown) => {
@@ -65,7 +65,7 @@ export class FileCompaction {
     });
   }
 
-  /** Joins what is under way. */
+  /** Starts a compaction, or joins the one in progress. */
   run(): Promise<boolean> {
     this.#running ??= this.#run().finally(() => {
       this.#rewrite = undefined;
@@ -74,7 +74,7 @@ export class FileCompaction {
     return this.#running;
   }
 
-  /** Resolves when nothing is under way any more. */
+  /** Cancels any compaction in progress, and resolves when it has ended. */
   async stop(): Promise<void> {
     this.#stopped = true;
     this.#rewrite?.abandon();
@@ -86,7 +86,7 @@ export class FileCompaction {
     const before = environment().stats();
     if (process.platform === "win32" || this.#stopped) return false;
     const neededBytes = before.usedBytes + MARGIN_BYTES;
-    // What cannot be found out counts as room.
+    // If the free space cannot be determined, assume that there is enough.
     if ((await freeBytes().catch(() => neededBytes)) < neededBytes) {
       if (!this.#lacksSpace)
         logger?.warn(

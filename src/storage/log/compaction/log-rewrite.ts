@@ -1,6 +1,6 @@
-// Writes the log anew into a second file while the first one is in use, and puts it in the first one's place. lmdb never
-// gives space back to the file system; a new file without the free pages does. Appends go on meanwhile; they wait only
-// while the last few entries are copied and the file gets its name, so that a crash finds one complete log or the other.
+// Copies the log into a new file while the old one is in use, then swaps the files. lmdb never returns space to the file system,
+// but the copy has no free pages. Appends continue meanwhile. They wait only while the last few entries are copied and the file
+// is renamed, so that a crash always leaves one complete log.
 
 import { link, open, rename, rm } from "node:fs/promises";
 import { join } from "node:path";
@@ -20,34 +20,34 @@ export interface LogRewriteOptions {
   readonly dir: string;
   /** The file in use, which the new one replaces. */
   readonly environment: LogEnvironment;
-  /** What is on disk of group 0's log, as of the last batch. */
+  /** Returns the extent of group 0's log on disk, as of the last batch. */
   readonly extent: () => LogExtent;
-  /** Where the entries of the other groups are. */
+  /** The positions of the other groups' entries. */
   readonly shared: SharedLog;
-  /** Runs between two batches; writes wait meanwhile. */
+  /** Runs a function between two batches. Writes wait until it finishes. */
   readonly exclusively: <T>(run: () => Promise<T>) => Promise<T>;
-  /** Takes the new file into use. Called while writes wait. */
+  /** Switches to the new file. Called while writes are paused. */
   readonly replace: (rewritten: RewrittenLog) => void;
 }
 
 export interface RewrittenLog {
   readonly environment: LogEnvironment;
-  /** Ranges of group 0's entries in the new file that have fallen out of the log since they were copied, ends included. */
+  /** Inclusive ranges of group 0's entries in the new file that have left the log since they were copied. */
   readonly garbage: readonly { readonly from: LogIndex; readonly to: LogIndex }[];
-  /** How many entries of the other groups are in the new file. */
+  /** Number of entries of the other groups in the new file. */
   readonly sharedEntries: number;
 }
 
-/** Copied at a time: little, so that appends hardly wait, and more as long as they are faster than the copy. */
+/** Entries copied per slice. Slices start small so that appends barely wait, and grow while appends outpace the copy. */
 const MIN_SLICE_ENTRIES = 128;
 const MAX_SLICE_ENTRIES = 1_024;
 const SLICE_BYTES_PER_ENTRY = 512;
-/** At most so many entries are copied while writes wait; mostly none, for they may be large. */
+/** Maximum entries copied while writes are paused. Usually none are left, which matters because entries may be large. */
 const LAST_ENTRIES = 128n;
-/** They go into as few writes as this allows. */
+/** Slice size for those last entries, large so that they take few writes. */
 const LAST_SLICE_BYTES = 16 * 1024 ** 2;
 const LAST_SHARED_ENTRIES = 1_024;
-/** Gives up when this many times as much was copied as there is: appends are faster than the copy. */
+/** The rewrite is cancelled after copying this multiple of the log's size, because appends are outpacing it. */
 const MAX_COPIES = 4n;
 
 let generation = 0;
@@ -56,12 +56,12 @@ export class LogRewrite {
   readonly #options: LogRewriteOptions;
   readonly #file: string;
   #abandoned = false;
-  /** The first index that was ever copied, and the last. */
+  /** The lowest and highest index ever copied. */
   #lowest: LogIndex | undefined;
   #highest: LogIndex = 0n;
-  /** Up to here the copy is as the file in use is; from the beginning of the log, or from what is left of it. */
+  /** The copy matches the file in use from the current start of the log up to this index. */
   #copied: LogIndex = 0n;
-  /** The batch under way writes from here on. */
+  /** The first index that the batch in flight writes. */
   #changing: LogIndex | undefined;
   #batchIsUnderWay = false;
   #wake: () => void = () => {};
@@ -73,7 +73,7 @@ export class LogRewrite {
     this.#file = join(options.dir, `${NEW_LOG_PREFIX}-${generation}${NEW_LOG_ENDING}`);
   }
 
-  /** Must be told of every batch before it is written. */
+  /** Must be called before every batch is written. */
   batchBegins(changes: readonly GroupChange[]): void {
     const first = changes.find(({ groupId }) => groupId === 0n)?.entries[0]?.index;
     this.#batchIsUnderWay = true;
@@ -87,20 +87,20 @@ export class LogRewrite {
     this.#wake();
   }
 
-  /** Ends the copy at the next occasion. */
+  /** Cancels the copy at the next opportunity. */
   abandon(): void {
     this.#abandoned = true;
     this.#wake();
   }
 
   /**
-   * Resolves with whether the new file took the place of the old one, which is closed by then; if not, nothing has
-   * changed.
-   * @throws StorageFault `writeFailed`: nothing may be written any more; others when the log turns out to be damaged.
-   *   Errors of the file system, with nothing changed.
+   * Runs the rewrite. Resolves with true once the new file has replaced the old one and the old one is closed, or with false if
+   * nothing has changed.
+   * @throws StorageFault `writeFailed`, after which nothing may be written, or another code if the log is damaged. File system
+   *   errors are also thrown, and leave the log unchanged.
    */
   async run(): Promise<boolean> {
-    // The last close of a file without a name frees its blocks, which takes long: not the event loop.
+    // The last close of an unlinked file frees its blocks, which is slow. This handle moves that work off the event loop.
     const old = await open(this.#options.environment.file, "r");
     try {
       return await this.#rewrite();
@@ -116,7 +116,7 @@ export class LogRewrite {
     const others = new SharedCopy(this.#options.environment, copy, this.#options.shared);
     let replaced = false;
     try {
-      // Twice: copying the one may take long, and what is written of the other meanwhile may be large.
+      // Two passes: while one part is copied, a lot may be written to the other.
       while (
         !replaced &&
         (await this.#copyOthers(copy, others)) &&
@@ -127,7 +127,7 @@ export class LogRewrite {
         replaced = await this.#options.exclusively(() => this.#finish(copy, others));
       }
     } catch (error) {
-      // Not waited for: after a write that failed lmdb may never finish closing.
+      // Not awaited: after a failed write, lmdb may never finish closing.
       copy.close().catch(() => {});
       await this.#remove();
       throw error;
@@ -135,12 +135,12 @@ export class LogRewrite {
     const leftOver = replaced ? this.#options.environment : copy;
     await leftOver.close();
     const removed = this.#remove();
-    // It is done all the same: what cannot be removed goes with the next start.
+    // The rewrite has succeeded even if this fails. The next start removes any leftovers.
     await (replaced ? removed.catch(() => {}) : removed);
     return replaced;
   }
 
-  /** Copies the entries of all groups but group 0, as far as they are on disk. False: it is to be given up. */
+  /** Copies the on-disk entries of all groups except group 0. Returns false if the rewrite must be cancelled. */
   async #copyOthers(copy: LogEnvironment, others: SharedCopy): Promise<boolean> {
     const { environment, shared } = this.#options;
     if (environment.groupStore === undefined) return !this.#abandoned;
@@ -150,7 +150,7 @@ export class LogRewrite {
     return !this.#abandoned && others.stored <= most;
   }
 
-  /** Copies until few entries are left, and appends are as fast as the copy. False: it is to be given up. */
+  /** Copies until few entries are left and the copy no longer gains on appends. Returns false if the rewrite must be cancelled. */
   async #copyMost(copy: LogEnvironment): Promise<boolean> {
     const { boundary, last } = this.#options.extent();
     let allowance = (last - boundary.index) * MAX_COPIES + LAST_ENTRIES * MAX_COPIES;
@@ -161,7 +161,7 @@ export class LogRewrite {
       const slice = this.#readSlice(this.#sliceEntries * SLICE_BYTES_PER_ENTRY);
       if (slice.records.length === 0) {
         if (missing <= LAST_ENTRIES) break;
-        // What the batch under way changes or deletes can only be copied after it.
+        // Entries that the batch in flight changes or deletes can be copied only after it.
         await this.#batchIsDone();
         continue;
       }
@@ -176,7 +176,10 @@ export class LogRewrite {
     return !this.#abandoned;
   }
 
-  /** @throws StorageFault `gap`, at once, when there is no batch that could be the reason */
+  /**
+   * Waits for the batch in flight.
+   * @throws StorageFault `gap`, synchronously, if no batch is in flight to explain the missing entry
+   */
   #batchIsDone(): Promise<void> {
     if (!this.#batchIsUnderWay) throw this.#gap();
     return new Promise((resolve) => {
@@ -190,14 +193,14 @@ export class LogRewrite {
     return missingEntry(environment.file, entryKeyName(next));
   }
 
-  /** The rest, and the single records, while nothing else is written. False: there is more left than was thought. */
+  /** Copies the remaining entries and the metadata records while writes are paused. Returns false if too much is left. */
   async #finish(copy: LogEnvironment, others: SharedCopy): Promise<boolean> {
     const { environment, extent, replace, dir } = this.#options;
     const { boundary, last } = extent();
     if (this.#missing() > LAST_ENTRIES) return false;
     if (environment.groupStore !== undefined) {
       others.skipDeleted();
-      // Meanwhile the first other group may have come.
+      // The first group other than group 0 may have been created meanwhile.
       if (copy.groupStore === undefined || others.missing > LAST_SHARED_ENTRIES) return false;
       while (await others.copyEntries());
       await others.copyRecords();
@@ -213,7 +216,7 @@ export class LogRewrite {
     try {
       await syncFolder(dir);
     } catch (error) {
-      // It is unknown which file a crash would leave under the name: nothing may be written to either.
+      // It is unknown which file would have the name after a crash, so neither may be written.
       throw new StorageFault("writeFailed", {
         file: environment.file,
         problem: "the compacted log could not be made durable under its name",
@@ -229,17 +232,20 @@ export class LogRewrite {
     return true;
   }
 
-  /** @throws the error of the file system, with the file before in its place */
+  /**
+   * Renames the copy to `name`.
+   * @throws the file system's error, with the old file still in place
+   */
   async #takeName(name: string): Promise<void> {
     const [readers, readersBefore] = [`${name}-lock`, this.#readersBefore];
-    // Where a file cannot have two names, it goes without.
+    // Keep a hard link for rollback. File systems without hard links do without it.
     await link(readers, readersBefore).catch(() => {});
-    // First the list of readers: processes that open the log from now on must be known to the file that will be written to.
+    // Rename the reader table first: processes that open the log from now on must register with the file that will be written.
     await rename(`${this.#file}-lock`, readers);
     try {
       await rename(this.#file, name);
     } catch (error) {
-      // That is the file before.
+      // Restore the reader table of the old file.
       await rename(readersBefore, readers).catch(() => {});
       throw error;
     }
@@ -254,7 +260,7 @@ export class LogRewrite {
     return last - maxOf(this.#copied, boundary.index);
   }
 
-  /** The next entries to be copied, as far as the batch under way leaves them alone. */
+  /** Reads the next entries to copy, stopping before those that the batch in flight changes. */
   #readSlice(maxBytes: number): EntryRecords {
     const { boundary, last } = this.#options.extent();
     const from = maxOf(this.#copied, boundary.index) + 1n;

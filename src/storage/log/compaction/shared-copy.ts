@@ -1,5 +1,5 @@
-// Copies the data of all groups but group 0 into another file. An entry never changes its place, so those that have been
-// copied need no second look however much is written meanwhile; the records, which do change, come last.
+// Copies the data of all groups except group 0 into another file. An entry's key never changes, so copied entries need no second
+// check, whatever is written meanwhile. Records do change, so they are copied last.
 
 import type { LogEnvironment } from "../../lmdb/environment.js";
 import type { StoredItem } from "../../lmdb/group-store.js";
@@ -9,14 +9,14 @@ import { entryKeyName } from "../records/keys.js";
 import { entryRecordProblem, groupChecksum } from "../records/record-codec.js";
 import type { SharedLog } from "../shared-log.js";
 
-/** Copied at a time. */
+/** Items copied per slice. */
 const SLICE_ITEMS = 512;
 const SLICE_BYTES = 1024 ** 2;
-/** The last byte of no key. */
+/** Appended to a key to get the smallest key after it. No real key ends with this byte. */
 const AFTER = Buffer.from([0]);
 
 export class SharedCopy {
-  /** Entries from this sequence number on have not been looked at. */
+  /** The sequence number of the first entry that has not been checked. */
   #next = 0;
   #stored = 0;
 
@@ -26,18 +26,18 @@ export class SharedCopy {
     private readonly log: SharedLog,
   ) {}
 
-  /** How many entries the other file has by now. */
+  /** Number of entries copied so far. */
   get stored(): number {
     return this.#stored;
   }
 
-  /** At most so many entries have not been looked at. */
+  /** An upper bound on the number of entries left to check. */
   get missing(): number {
     return this.log.nextSequence - this.#next;
   }
 
   /**
-   * Copies the next entries that still belong to a log. False: there were no more.
+   * Copies the next entries that still belong to a log. Returns false if there were none left.
    * @throws StorageFault `checksum`
    */
   async copyEntries(): Promise<boolean> {
@@ -55,16 +55,14 @@ export class SharedCopy {
     return true;
   }
 
-  /**
-   * Takes note of what is not there any more: the newest entries may all have been deleted. There must be no writes meanwhile.
-   */
+  /** Skips deleted entries, which may include all of the newest ones. No writes may run concurrently. */
   skipDeleted(): void {
     const [next] = this.from.groupStore?.readItems(groupEntryKey(this.#next, 0n, 0n), 1, 1) ?? [];
     const entry = next && readGroupKey(next.key);
     this.#next = entry?.kind === "entry" ? entry.sequence : this.log.nextSequence;
   }
 
-  /** There must be no writes meanwhile. */
+  /** Copies the records of all groups. No writes may run concurrently. */
   async copyRecords(): Promise<void> {
     let start = FIRST_RECORD;
     for (;;) {
@@ -82,7 +80,7 @@ export class SharedCopy {
     if (entry?.kind !== "entry") return false;
     const { groupId, index } = entry;
     if (!this.log.isAlive(entry)) return false;
-    // Of a group that is refused, everything stays as it is.
+    // The entries of a group that failed to load are kept unchanged.
     if (this.log.positionOf(groupId, index) === undefined) return true;
     if (entryRecordProblem(index, value, groupChecksum(groupId)) === undefined) return true;
     throw damagedRecord(this.from.file, groupKeyName(groupId, entryKeyName(index)));

@@ -1,5 +1,5 @@
-// Finds out which entries of a group belong to its log. The state record says what the log was at some moment; the entries that
-// were appended since say what has become of it. They come in the order in which they were written, dead ones among them.
+// Determines which of a group's entries belong to its log. The state record describes the log at one moment, and the entries
+// appended since then update it. Entries arrive in write order and include dead ones.
 
 import type { GroupId, LogIndex } from "../../../core/types.js";
 import type { HardState } from "../../../gen/eraftpb_pb.js";
@@ -15,7 +15,7 @@ export class EntryReplay {
   readonly #chain: EntryChain;
   #hardState: HardState;
   #isSince = false;
-  /** An entry has come whose predecessor has not: it is dead, or the predecessor is lost. */
+  /** An entry has arrived without its predecessor: either the entry is dead, or the predecessor is lost. */
   #isGapOpen = false;
 
   constructor(
@@ -27,7 +27,7 @@ export class EntryReplay {
     this.#chain = new EntryChain(file, groupId, state.extent.boundary);
   }
 
-  /** As of the entries that have come. */
+  /** The hard state as of the entries replayed so far. */
   get hardState(): HardState {
     return this.#hardState;
   }
@@ -40,7 +40,7 @@ export class EntryReplay {
     return this.#chain.terms;
   }
 
-  /** Takes an entry, whose record is intact or not. It has replaced everything from its index on that came before. */
+  /** Replays an entry, intact or not. It replaces all earlier entries from its index on. */
   take({ sequence, index }: GroupEntryKey, record: Buffer, isIntact: boolean): void {
     const { boundary, last } = this.state.extent;
     if (sequence >= this.state.sequence) this.#begin();
@@ -60,13 +60,16 @@ export class EntryReplay {
     if (this.#isSince && isIntact) this.#hardState = entryRecordHardState(record) ?? this.#hardState;
   }
 
-  /** All entries have come. @throws StorageFault naming the first that is not as it must be */
+  /**
+   * Checks the log after the last entry was replayed.
+   * @throws StorageFault naming the first missing or invalid entry
+   */
   requireComplete(): void {
     this.#begin();
     this.#chain.requireComplete(this.#isGapOpen ? this.last + 1n : this.last);
   }
 
-  /** All entries have come that the state record knows of. */
+  /** Marks the end of the entries that the state record covers. */
   #begin(): void {
     if (this.#isSince) return;
     this.#isSince = true;

@@ -1,4 +1,4 @@
-// Reads the log of group 0, whose entries lie in the order of their indexes, and holds them against what its records say.
+// Loads the log of group 0, whose entries are stored in index order, and checks them against its records.
 
 import { fromBinary } from "@bufbuild/protobuf";
 import type { LogIndex } from "../../../core/types.js";
@@ -18,7 +18,7 @@ export class FirstGroupLoader {
   readonly #garbage = new Garbage();
   readonly #chain: EntryChain;
 
-  /** @throws StorageFault naming the record that is not as it must be */
+  /** @throws StorageFault naming the invalid record */
   constructor(file: string, records: SealedRecords) {
     this.#records = readRecords(records);
     this.#chain = new EntryChain(file, 0n, this.#records.extent.boundary);
@@ -28,13 +28,13 @@ export class FirstGroupLoader {
     const { boundary, last } = this.#records.extent;
     if (index === GROUPS_MARK) return;
     if (index <= boundary.index || index > last) this.#garbage.add(index, index);
-    // After a gap nothing follows any more.
+    // Entries after a gap are ignored.
     else if (index === this.#chain.next) {
       this.#chain.append(record, entryRecordProblem(index, record) === undefined);
     }
   }
 
-  /** @throws StorageFault naming the first entry that is not as it must be */
+  /** @throws StorageFault naming the first missing or invalid entry */
   finish(): LoadedLog {
     this.#chain.requireComplete(this.#records.extent.last);
     return { ...this.#records, terms: this.#chain.terms, garbage: this.#garbage };

@@ -1,4 +1,4 @@
-// Reads the log of any other group than group 0 and believes none of it before it has been checked.
+// Loads and validates the log of a group other than group 0.
 
 import { fromBinary } from "@bufbuild/protobuf";
 import type { GroupId, LogIndex } from "../../../core/types.js";
@@ -20,14 +20,14 @@ export class GroupLoader {
   readonly #records: SealedRecords;
   readonly #checksum: number;
   readonly #boundary: LogPosition;
-  /** Of the state record. */
+  /** The sequence number in the state record. */
   readonly sequence: number;
   readonly #replay: EntryReplay;
   readonly #rest: Pick<LoadedLog, "membership" | "snapshot">;
   #refused: StorageFault | undefined;
   #found = 0;
 
-  /** @throws StorageFault naming the record that is not as it must be */
+  /** @throws StorageFault naming the invalid record */
   constructor(file: string, groupId: GroupId, records: SealedRecords) {
     records.requireOnly(KNOWN_KEYS);
     this.#records = records;
@@ -50,17 +50,17 @@ export class GroupLoader {
     return this.#replay.positions;
   }
 
-  /** How many entries of this group are in the file, dead ones too. */
+  /** Number of this group's entries in the file, including dead ones. */
   get found(): number {
     return this.#found;
   }
 
-  /** Whether this record was written to this group, for the entry at `index`. */
+  /** Whether `record` was written for this group's entry at `index`. */
   owns(index: LogIndex, record: Buffer): boolean {
     return entryRecordProblem(index, record, this.#checksum) === undefined;
   }
 
-  /** The whole group is refused. */
+  /** Marks the whole group as damaged, so that `finish` throws. */
   refuse(fault: StorageFault): void {
     this.#refused ??= fault;
   }
@@ -70,7 +70,7 @@ export class GroupLoader {
     this.#replay.take(key, record, isIntact);
   }
 
-  /** @throws StorageFault naming the first entry that is not as it must be */
+  /** @throws StorageFault naming the first missing or invalid entry */
   finish(): LoadedLog {
     if (this.#refused !== undefined) throw this.#refused;
     this.#replay.requireComplete();

@@ -1,5 +1,5 @@
-// Reads everything that a node must not forget, of all its groups, in one pass over the file. What is wrong with the file
-// as a whole is thrown; a group whose own data is damaged is refused by itself.
+// Loads the durable state of all groups in one pass over the file. A fault in the file as a whole is thrown. A fault in one
+// group's data rejects only that group.
 
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { newHardState } from "../../../core/messages.js";
@@ -36,18 +36,19 @@ import { GroupLoader } from "./group-loader.js";
 import { type LoadedLog, SealedRecords } from "./loaded-log.js";
 
 export interface LoadedFile {
-  /** What was found of each group, or why it is refused. Group 0 is always there. */
+  /** Each group's loaded log, or the fault that rejects it. Always includes group 0. */
   readonly groups: Map<GroupId, LoadedLog | StorageFault>;
   readonly removed: Map<GroupId, Tombstone>;
-  /** Where the entries of all groups but group 0 are. */
+  /** The positions of the entries of all groups except group 0. */
   readonly shared: SharedLog;
-  /** There is room for other groups in the file. */
+  /** Whether the file's format allows groups other than group 0. */
   readonly isShared: boolean;
 }
 
 /**
- * @param identity whose file it must be. Default: any
- * @throws StorageFault naming the page or the record that is not as it must be
+ * Loads and verifies a log file.
+ * @param identity the cluster and node that the file must belong to. Default: any
+ * @throws StorageFault naming the invalid page or record
  */
 export async function loadLogFile(file: string, identity?: LogIdentity): Promise<LoadedFile> {
   const lmdb = LmdbFile.open(file);
@@ -58,7 +59,7 @@ export async function loadLogFile(file: string, identity?: LogIdentity): Promise
   }
 }
 
-/** The same of a file that is open already, as of then: see `verifyOpenFile`. */
+/** Like `loadLogFile`, but loads an open file as of the time it was opened; see `verifyOpenFile`. */
 export async function loadOpenLog(lmdb: LmdbFile, identity?: LogIdentity): Promise<LoadedFile> {
   const loader = new FileLoader(lmdb.file, identity);
   await verifyOpenFile(
@@ -79,7 +80,7 @@ class FileLoader {
   readonly #groups = new Map<GroupId, GroupLoader | StorageFault>();
   readonly #removed = new Map<GroupId, Tombstone>();
   readonly #shared = new SharedLog();
-  /** Entries of groups that are refused already. */
+  /** Number of entries of each group that is already rejected. */
   readonly #refusedEntries = new Map<GroupId, number>();
   /** The group whose records are being collected. */
   #current: { readonly groupId: GroupId; readonly records: Map<string, Buffer> } | undefined;
@@ -108,7 +109,7 @@ class FileLoader {
     if (this.#first instanceof FirstGroupLoader) this.#first.take(index, value);
   }
 
-  /** Of the other groups, all records come before all entries. */
+  /** In the shared database, all records come before all entries. */
   groupItem(key: Buffer, value: Buffer): void {
     this.#begin();
     const item = readGroupKey(key);
@@ -142,7 +143,7 @@ class FileLoader {
     }
   }
 
-  /** Whose entry it is although its key says something else: then the key is damaged, and the owner lacks the entry. */
+  /** Finds the group that a record was written for, despite its key. The key is then damaged, and that group lacks the entry. */
   #ownerOf(record: Buffer): GroupLoader | undefined {
     const index = entryRecordIndex(record);
     if (index === undefined) return undefined;
@@ -169,7 +170,7 @@ class FileLoader {
     return { groups, removed: this.#removed, shared: this.#shared, isShared: this.#isShared };
   }
 
-  /** Entries are only looked at in a file that is this node's own. */
+  /** Checks the file's version and identity before any entry is read. */
   #begin(): void {
     if (this.#first !== undefined) return;
     const records = new SealedRecords(this.file, 0n, this.#records);
@@ -203,7 +204,7 @@ class FileLoader {
   }
 }
 
-/** A damaged one still says that the group was removed. */
+/** A damaged tombstone still means that the group was removed. */
 function readTombstone(records: SealedRecords): Tombstone {
   const read = faultOr(() =>
     records.read(GROUP_RECORD_KEYS.removed, (payload) => fromBinary(TombstoneSchema, payload)),
@@ -211,7 +212,7 @@ function readTombstone(records: SealedRecords): Tombstone {
   return read instanceof StorageFault ? create(TombstoneSchema) : read;
 }
 
-/** @throws what is no StorageFault */
+/** Returns the result of `run`, or the StorageFault that it throws. Other errors are rethrown. */
 function faultOr<T>(run: () => T): T | StorageFault {
   try {
     return run();
@@ -221,7 +222,7 @@ function faultOr<T>(run: () => T): T | StorageFault {
   }
 }
 
-/** What a new file holds: group 0, which has no members yet. */
+/** Returns the records of a new file: group 0, without members. */
 export function initialRecords(identity: LogIdentity): Map<RecordKey, Uint8Array> {
   return new Map<RecordKey, Uint8Array>([
     [RECORD_KEYS.format, encodeIndex(BigInt(FORMAT_VERSION))],

@@ -1,5 +1,5 @@
-// What is read of a group's log when its file is opened, and what must hold for every log: its records are as they were
-// written, and its entries follow on one another.
+// The state of a group's log as loaded from its file, and the checks that apply to every log: records are intact, and entries are
+// consecutive.
 
 import type { GroupId, LogIndex, Term } from "../../../core/types.js";
 import type { HardState, Snapshot } from "../../../gen/eraftpb_pb.js";
@@ -17,13 +17,13 @@ export interface LoadedLog {
   readonly terms: TermRuns;
   readonly hardState: HardState;
   readonly membership: MembershipRecord;
-  /** The snapshot that the log was last replaced by. */
+  /** The snapshot that last replaced the log. */
   readonly snapshot: Snapshot | undefined;
-  /** Entries outside of the log that a crash has left behind; of group 0 only. */
+  /** Entries outside the log that a crash left behind. Group 0 only. */
   readonly garbage: Garbage | undefined;
 }
 
-/** The single records of a group, as they are in the file. */
+/** The metadata records of a group, in their on-disk form. */
 export class SealedRecords {
   constructor(
     private readonly file: string,
@@ -35,7 +35,10 @@ export class SealedRecords {
     return this.records.has(key);
   }
 
-  /** What a record says. @throws StorageFault when it is missing, damaged, or cannot be decoded */
+  /**
+   * Verifies and decodes a record.
+   * @throws StorageFault if it is missing, damaged, or cannot be decoded
+   */
   read<T>(key: RecordKey | GroupRecordKey, decode: (payload: Uint8Array) => T): T {
     const record = this.records.get(key);
     if (record === undefined) throw this.fault(key, "the record is missing");
@@ -48,7 +51,7 @@ export class SealedRecords {
     }
   }
 
-  /** @throws StorageFault when there is a record that is none of this program */
+  /** @throws StorageFault if a record has an unknown key */
   requireOnly(known: ReadonlySet<string>): void {
     for (const key of this.records.keys()) {
       if (known.has(key)) continue;
@@ -57,18 +60,18 @@ export class SealedRecords {
     }
   }
 
-  /** What an intact record, or its absence, contradicts. */
+  /** Creates the fault for a record that is missing, or intact but inconsistent. */
   fault(key: string, problem: string): StorageFault {
     return inconsistentRecord(this.file, groupKeyName(this.groupId, key), problem);
   }
 }
 
-/** The entries of a log as they are found, one after the other. */
+/** Checks the entries of a log one by one as they are read. */
 export class EntryChain {
   readonly terms = new TermRuns();
   readonly #boundary: LogPosition;
   #next: LogIndex;
-  /** The first entry that is not as it must be. */
+  /** The first invalid entry. */
   #fault: { readonly index: LogIndex; readonly error: StorageFault } | undefined;
 
   constructor(
@@ -85,7 +88,7 @@ export class EntryChain {
     return this.#next;
   }
 
-  /** Takes the next entry, whose record is intact or not. */
+  /** Adds the next entry, intact or not. */
   append(record: Buffer, isIntact: boolean): void {
     const before: Term = this.terms.last ?? this.#boundary.term;
     const term = isIntact ? entryRecordTerm(record) : before;
@@ -99,14 +102,14 @@ export class EntryChain {
     this.#next += 1n;
   }
 
-  /** Everything from `index` on was replaced. */
+  /** Discards the entries from `index` on, which were replaced. */
   truncateFrom(index: LogIndex): void {
     this.terms.truncateFrom(index);
     this.#next = index;
     if (this.#fault !== undefined && this.#fault.index >= index) this.#fault = undefined;
   }
 
-  /** @throws StorageFault naming the first entry that is missing up to `last`, or is not as it must be */
+  /** @throws StorageFault naming the first entry up to `last` that is missing or invalid */
   requireComplete(last: LogIndex): void {
     if (this.#fault !== undefined) throw this.#fault.error;
     if (this.#next <= last) throw missingEntry(this.file, this.#nameOf(this.#next));

@@ -1,4 +1,4 @@
-// Opens the folder of a log: takes its lock, begins a log where there is none, checks the one that is there.
+// Opens a log folder: takes its lock, creates the log if there is none, and verifies it.
 
 import { readdir, rename, rm } from "node:fs/promises";
 import { join } from "node:path";
@@ -35,7 +35,10 @@ const NEW_LOG_FILE = `${NEW_LOG_PREFIX}${NEW_LOG_ENDING}`;
 const MAX_CLUSTER_ID_BYTES = 256;
 const MAX_NODE_ID = 2n ** 64n - 1n;
 
-/** @throws StorageFault, with the lock released; RangeError for an identity that cannot be */
+/**
+ * @throws StorageFault, after releasing the lock
+ * @throws RangeError if the cluster id or node id is invalid
+ */
 export async function openLogFolder(folder: LogFolder): Promise<OpenedLog> {
   requireIdentity(folder);
   await makeFolderDurable(folder.dir);
@@ -58,14 +61,14 @@ async function openLocked(folder: LogFolder, lock: FolderLock): Promise<OpenedLo
   return { identity, environment, lock, loaded };
 }
 
-/** A crash while a log was made or compacted leaves a file that never got its name. */
+/** Removes the temporary files left by a crash during the creation or compaction of a log. */
 async function removeUnfinished(dir: string): Promise<void> {
   for (const name of await readdir(dir)) {
     if (name.startsWith(NEW_LOG_PREFIX)) await rm(join(dir, name), { force: true });
   }
 }
 
-/** Under another name until it is complete: a file by the right name is never half made. */
+/** Creates the log under a temporary name, so that a file with the final name is always complete. */
 async function createLog(dir: string, identity: LogIdentity): Promise<void> {
   const file = join(dir, NEW_LOG_FILE);
   await requireSpaceFor(file);

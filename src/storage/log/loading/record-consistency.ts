@@ -1,11 +1,11 @@
-// What the single records of a log must agree on: first ≤ commit ≤ last, and a log that begins where it was cut.
+// Checks that a log's metadata records agree: the commit index lies within the log, and the log starts where it was compacted.
 
 import type { LogIndex } from "../../../core/types.js";
 import type { HardState } from "../../../gen/eraftpb_pb.js";
 import { RECORD_KEYS, type RecordKey } from "../records/keys.js";
 import type { LogPosition } from "../records/record-values.js";
 
-/** Undefined: the record is damaged or missing, and nothing is held against it. */
+/** A field is undefined if its record is damaged or missing. Checks that need it are skipped. */
 export interface PositionRecords {
   readonly boundary: LogPosition | undefined;
   readonly firstIndex: LogIndex | undefined;
@@ -13,7 +13,7 @@ export interface PositionRecords {
   readonly hardState: HardState | undefined;
 }
 
-/** The records that contradict others, each with what is wrong with it. */
+/** Returns the records that contradict others, each with a description of the problem. */
 export function contradictions({
   boundary,
   firstIndex,

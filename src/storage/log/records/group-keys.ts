@@ -1,5 +1,5 @@
-// Where the groups beside group 0 have their data: in one database, first the single records of each group, then the
-// entries of all groups in the order in which they were written, so that writes of many groups fill the same few pages.
+// The keys of all groups except group 0, which share one database. Each group's metadata records come first. The entries of all
+// groups follow in write order, so that writes to many groups fill the same few pages.
 
 import type { GroupId, LogIndex } from "../../../core/types.js";
 import { type GroupRecordKey, recordKeyBytes } from "./keys.js";
@@ -11,7 +11,7 @@ const ENTRY_MARK = 0x6c; // l
 const RECORD_NAME_AT = 9;
 const ENTRY_KEY_BYTES = 25;
 
-/** The key of a group's record: `g`, the group's id, the record's name. */
+/** Returns the key of a group's record: `g`, the group's id, and the record's name. */
 export function groupRecordKey(groupId: GroupId, key: GroupRecordKey): Buffer {
   const name = recordKeyBytes(key);
   const bytes = Buffer.allocUnsafeSlow(RECORD_NAME_AT + name.length);
@@ -21,13 +21,11 @@ export function groupRecordKey(groupId: GroupId, key: GroupRecordKey): Buffer {
   return bytes;
 }
 
-/** Where the records of all groups begin, and after them the entries. */
+/** The start keys of the records of all groups, and of the entries that follow them. */
 export const FIRST_RECORD = Buffer.from([RECORD_MARK]);
 export const FIRST_ENTRY = Buffer.from([ENTRY_MARK]);
 
-/**
- * The key of an entry: `l`, its sequence number among the entries of all groups, the group's id, its index. A fresh one.
- */
+/** Returns a new buffer with an entry's key: `l`, its sequence number across all groups, the group's id, and its index. */
 export function groupEntryKey(sequence: number, groupId: GroupId, index: LogIndex): Buffer {
   return Buffer.from(transientGroupEntryKey(sequence, groupId, index));
 }
@@ -36,7 +34,7 @@ const scratch = Buffer.allocUnsafeSlow(ENTRY_KEY_BYTES);
 scratch[0] = ENTRY_MARK;
 const scratchView = new DataView(scratch.buffer, scratch.byteOffset, scratch.byteLength);
 
-/** The same bytes in a buffer that the next call overwrites: for callees that copy the key before they return. */
+/** Like `groupEntryKey`, but the next call overwrites the buffer. Pass it only to functions that copy the key before they return. */
 export function transientGroupEntryKey(sequence: number, groupId: GroupId, index: LogIndex): Buffer {
   scratchView.setUint32(1, sequence / 0x1_0000_0000);
   scratchView.setUint32(5, sequence % 0x1_0000_0000);
@@ -56,7 +54,7 @@ export type GroupKey =
   | { readonly kind: "record"; readonly groupId: GroupId; readonly name: string }
   | GroupEntryKey;
 
-/** What a key of the database stands for, or undefined when it is none of this program. */
+/** Parses a key of the database. Returns undefined if it has no known format. */
 export function readGroupKey(key: Uint8Array): GroupKey | undefined {
   const bytes = Buffer.from(key.buffer, key.byteOffset, key.byteLength);
   if (bytes[0] === RECORD_MARK && bytes.length > RECORD_NAME_AT) {
@@ -69,7 +67,7 @@ export function readGroupKey(key: Uint8Array): GroupKey | undefined {
   return { kind: "entry", sequence, groupId: bytes.readBigUInt64BE(9), index: bytes.readBigUInt64BE(17) };
 }
 
-/** How a person reads where a record or an entry of a group is. */
+/** Returns the human-readable name of a group's record or entry. */
 export function groupKeyName(groupId: GroupId, name: string): string {
   return groupId === 0n ? name : `/group/${groupId}${name}`;
 }

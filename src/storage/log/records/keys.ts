@@ -1,22 +1,22 @@
-// The keys of the log's environment, and how an index becomes a key that sorts like the index.
+// The keys of the log's environment. Entry keys sort in index order.
 
 import type { LogIndex } from "../../../core/types.js";
 
-/** Raised when a program could no longer read, or would misread, what the version before it wrote. */
+/** Incremented when a program could no longer read, or would misread, the files of the previous version. */
 export const FORMAT_VERSION = 1;
-/** Of files that hold other groups beside group 0. */
+/** The format version of files that hold groups other than group 0. */
 export const GROUPS_FORMAT_VERSION = 2;
 
-/** Where no entry can be: holds nothing, in files of that version. */
+/** An index that no entry can have. Files of `GROUPS_FORMAT_VERSION` store an empty marker there. */
 export const GROUPS_MARK: LogIndex = 0n;
 
-/** Why this program cannot read a log of this version, or undefined when it can. */
+/** Returns why this program cannot read a log of this version, or undefined if it can. */
 export function unknownFormat(version: bigint): string | undefined {
   if (version === BigInt(FORMAT_VERSION) || version === BigInt(GROUPS_FORMAT_VERSION)) return undefined;
   return `the log has format version ${version}, this program reads versions ${FORMAT_VERSION} and ${GROUPS_FORMAT_VERSION}`;
 }
 
-/** The single records. They live in the root database of the environment. */
+/** The keys of the metadata records, which are stored in the environment's root database. */
 export const RECORD_KEYS = Object.freeze({
   format: "/raft/format",
   identity: "/raft/identity",
@@ -30,13 +30,13 @@ export const RECORD_KEYS = Object.freeze({
 
 export type RecordKey = (typeof RECORD_KEYS)[keyof typeof RECORD_KEYS];
 
-/** The single records of every other group than group 0. */
+/** The keys of the metadata records of all groups except group 0. */
 export const GROUP_RECORD_KEYS = Object.freeze({
-  /** Positions and hard state, as of a moment; entries that were appended since tell the rest. */
+  /** The positions and hard state at one moment. Entries appended since then supply the rest. */
   state: "/raft/state",
   confState: RECORD_KEYS.confState,
   snapshot: RECORD_KEYS.snapshot,
-  /** Stands alone for a group that was removed from this folder. */
+  /** The tombstone: the only record of a group that was removed from this folder. */
   removed: "/raft/removed",
 });
 
@@ -46,21 +46,21 @@ const RECORD_KEY_BYTES = new Map<string, Buffer>(
   [...Object.values(RECORD_KEYS), ...Object.values(GROUP_RECORD_KEYS)].map((key) => [key, Buffer.from(key)]),
 );
 
-/** The bytes of a key; never to be changed. */
+/** Returns the bytes of a key. The caller must not modify them. */
 export function recordKeyBytes(key: RecordKey | GroupRecordKey): Buffer {
   return RECORD_KEY_BYTES.get(key) ?? Buffer.from(key);
 }
 
 /**
- * Entries live in a named database of their own: they are then always appended at the right end of a tree, and
- * pages fill up instead of being split in half before the single records.
+ * Entries have their own named database, so they are always appended at the right edge of a tree. Pages then fill up, instead of
+ * being split in half in front of the metadata records.
  */
 export const ENTRIES_DATABASE = "entries";
 
 const ENTRY_PREFIX = Buffer.from("/raft/entry/");
 export const ENTRY_KEY_BYTES = ENTRY_PREFIX.length + 8;
 
-/** A fresh key: `/raft/entry/` and the index, 8 bytes big-endian. */
+/** Returns a new buffer with an entry's key: `/raft/entry/` and the index as 8 big-endian bytes. */
 export function entryKey(index: LogIndex): Buffer {
   const key = Buffer.allocUnsafeSlow(ENTRY_KEY_BYTES);
   ENTRY_PREFIX.copy(key);
@@ -71,13 +71,13 @@ export function entryKey(index: LogIndex): Buffer {
 const scratch = entryKey(0n);
 const scratchView = new DataView(scratch.buffer, scratch.byteOffset, scratch.byteLength);
 
-/** The same bytes in a buffer that the next call overwrites: for callees that copy the key before they return. */
+/** Like `entryKey`, but the next call overwrites the buffer. Pass it only to functions that copy the key before they return. */
 export function transientEntryKey(index: LogIndex): Buffer {
   scratchView.setBigUint64(ENTRY_PREFIX.length, index);
   return scratch;
 }
 
-/** The index in a key, or undefined when the bytes are no entry's key. */
+/** Returns the index in an entry's key, or undefined if the bytes are not such a key. */
 export function entryKeyIndex(key: Uint8Array): LogIndex | undefined {
   if (key.length !== ENTRY_KEY_BYTES) return undefined;
   const bytes = Buffer.from(key.buffer, key.byteOffset, key.byteLength);
@@ -85,7 +85,7 @@ export function entryKeyIndex(key: Uint8Array): LogIndex | undefined {
   return bytes.readBigUInt64BE(ENTRY_PREFIX.length);
 }
 
-/** How a person reads an entry's key. */
+/** Returns the human-readable form of an entry's key. */
 export function entryKeyName(index: LogIndex): string {
   return `/raft/entry/${index}`;
 }

@@ -1,5 +1,5 @@
-// How records look on disk. Each begins with a CRC-32 that also covers its place, so that a record that turns up
-// under another key is noticed as surely as a flipped bit.
+// The on-disk format of records. Each starts with a CRC-32 that also covers its location, so that a record under the wrong key is
+// detected just like a flipped bit.
 
 import { NO_BYTES, newHardState } from "../../../core/messages.js";
 import type { GroupId, LogIndex } from "../../../core/types.js";
@@ -12,12 +12,12 @@ const CRC_BYTES = 4;
 
 type RecordName = RecordKey | GroupRecordKey;
 
-/** What the checksum of a record goes on from. */
+/** The checksum of each key, which seeds the checksum of its record. */
 const KEY_CHECKSUMS: ReadonlyMap<string, number> = new Map(
   Object.values(RECORD_KEYS).map((key) => [key, crc32(recordKeyBytes(key))]),
 );
 
-/** What the checksums of a group's records and entries go on from; those of group 0 begin anew. */
+/** Returns the seed for the checksums of a group's records and entries. The seed of group 0 is 0. */
 export function groupChecksum(groupId: GroupId): number {
   if (groupId === 0n) return 0;
   groupIdView.setBigUint64(0, groupId);
@@ -32,7 +32,7 @@ function keyChecksum(key: RecordName, group: number): number {
 }
 
 /**
- * A single record: the checksum of key and payload, then the payload. The result is never changed again.
+ * Encodes a metadata record: the checksum of key and payload, then the payload. The result is never modified.
  * @param group the {@link groupChecksum} of the record's group
  */
 export function sealRecord(key: RecordName, payload: Uint8Array, group = 0): Buffer {
@@ -42,7 +42,7 @@ export function sealRecord(key: RecordName, payload: Uint8Array, group = 0): Buf
   return record;
 }
 
-/** The payload of a single record, or undefined when it is not what was sealed under this key. */
+/** Returns the payload of a metadata record, or undefined if it is damaged or was sealed under another key. */
 export function unsealRecord(key: RecordName, record: Uint8Array, group = 0): Uint8Array | undefined {
   if (record.length < CRC_BYTES) return undefined;
   const payload = record.subarray(CRC_BYTES);
@@ -50,9 +50,9 @@ export function unsealRecord(key: RecordName, record: Uint8Array, group = 0): Ui
   return stored === crc32(payload, keyChecksum(key, group)) ? payload : undefined;
 }
 
-// An entry: checksum of all that follows, index, term, type, flags, length of the context; context; data. In other groups than
-// group 0, the last entry of a write has the hard state behind it, which so needs no record of its own.
-// The type takes four bytes because protobuf keeps types that this program does not know yet.
+// Entry layout: checksum of the rest, index, term, type, flags, context length, context, data. Except in group 0, the last entry
+// of a write is followed by the hard state, which then needs no record of its own. The type takes four bytes because protobuf
+// preserves enum values that this program does not know yet.
 const INDEX_AT = 4;
 const TERM_AT = 12;
 const TYPE_AT = 20;
@@ -69,8 +69,8 @@ export function entryRecordBytes(entry: Entry): number {
 }
 
 /**
- * Writes the record of `entry` at `offset`: {@link entryRecordBytes} bytes, and {@link HARD_STATE_BYTES} more with a hard state.
- * Returns where it ends.
+ * Writes the record of `entry` at `offset`, and returns its end offset. The record takes {@link entryRecordBytes} bytes, plus
+ * {@link HARD_STATE_BYTES} if it has a hard state.
  */
 export function writeEntryRecord(
   entry: Entry,
@@ -101,10 +101,10 @@ export function writeEntryRecord(
   return end;
 }
 
-/** What makes an entry's record unusable: "checksum" covers a record under another entry's key. */
+/** The reason why an entry's record is unusable. "checksum" includes a record stored under another entry's key. */
 export type EntryRecordProblem = "checksum" | "malformed";
 
-/** Why the record is not the entry at `index`, or undefined when it is. */
+/** Returns why the record is not a valid entry at `index`, or undefined if it is. */
 export function entryRecordProblem(
   index: LogIndex,
   record: Buffer,
@@ -123,7 +123,7 @@ function trailerBytes(record: Buffer): number {
   return (record.readUInt8(FLAGS_AT) & HARD_STATE_FLAG) === 0 ? 0 : HARD_STATE_BYTES;
 }
 
-/** The hard state that was written with an entry, if one was. */
+/** Returns the hard state that was written with an entry, if any. */
 export function entryRecordHardState(record: Buffer): HardState | undefined {
   if (trailerBytes(record) === 0) return undefined;
   const at = record.length - HARD_STATE_BYTES;
@@ -134,17 +134,17 @@ export function entryRecordHardState(record: Buffer): HardState | undefined {
   );
 }
 
-/** The index that a record claims, intact or not. */
+/** Returns the index stored in a record, without checking that the record is intact. */
 export function entryRecordIndex(record: Buffer): LogIndex | undefined {
   return record.length < ENTRY_HEADER_BYTES ? undefined : record.readBigUInt64BE(INDEX_AT);
 }
 
-/** The term in a record that {@link entryRecordProblem} found no fault with. */
+/** Returns the term in a record that has passed {@link entryRecordProblem}. */
 export function entryRecordTerm(record: Buffer): bigint {
   return record.readBigUInt64BE(TERM_AT);
 }
 
-/** The entry in a record without a problem. Its bytes are views of the record: the caller gives it away. */
+/** Decodes a valid entry record. The entry's bytes are views of the record, so the caller must not reuse it. */
 export function readEntryRecord(record: Buffer): Entry {
   const contextLength = record.readUInt32BE(CONTEXT_LENGTH_AT);
   const contextAt = record.byteOffset + ENTRY_HEADER_BYTES;

@@ -1,7 +1,7 @@
-// Memory in which the records of a batch are put together.
+// A buffer into which the records of a batch are encoded.
 
 export interface RecordMemory {
-  /** Given to lmdb as a value, they stand for those from `start` on, before `end`: a view for each record costs more. */
+  /** When given this as a value, lmdb stores only `[start, end)`. That is cheaper than creating a view for each record. */
   readonly bytes: Buffer & { start: number; end: number };
   readonly view: DataView;
 }

@@ -1,4 +1,4 @@
-// What the single records hold that are no protobuf messages: an index, a position, an identity.
+// Encodes the metadata values that are not protobuf messages: indexes, positions, identities and group states.
 
 import { newHardState } from "../../../core/messages.js";
 import type { LogIndex, NodeId, Term } from "../../../core/types.js";
@@ -11,13 +11,13 @@ export interface LogPosition {
   readonly term: Term;
 }
 
-/** Which entries are on disk and belong to the log: those after `boundary`, up to `last`. */
+/** The range of entries on disk that belong to the log: those after `boundary`, up to `last`. */
 export interface LogExtent {
   readonly boundary: LogPosition;
   readonly last: LogIndex;
 }
 
-/** Whose data a folder holds. */
+/** The cluster and node that a folder belongs to. */
 export interface LogIdentity {
   readonly clusterId: string;
   readonly nodeId: NodeId;
@@ -52,9 +52,9 @@ export function decodePosition(payload: Uint8Array): LogPosition {
   return { index: decodeIndex(payload.subarray(0, 8)), term: decodeIndex(payload.subarray(8, 16)) };
 }
 
-/** What the state record of a group holds. */
+/** The contents of a group's state record. */
 export interface GroupState {
-  /** Entries from this sequence number on were appended since. */
+  /** Entries from this sequence number on were appended after the record was written. */
   readonly sequence: number;
   readonly extent: LogExtent;
   readonly hardState: HardState;
