@@ -1,24 +1,26 @@
-// What a caller of RaftNode may meet. The code says what may be concluded about a proposal that failed.
+// The errors of RaftNode. The code tells the caller whether a failed proposal may still be applied.
 
 import type { DropReason, LogIndex, NodeId } from "../core/types.js";
 
 /**
- * | code | what is certain about a proposal | what to do |
+ * The reason why a call of a `RaftNode` failed.
+ *
+ * | code | outcome of a proposal | what to do |
  * | --- | --- | --- |
- * | `notLeader` | not applied, never will be | go to `leaderHint` |
- * | `proposalDropped` | not applied, never will be | see `reason`; mostly: retry shortly |
- * | `outcomeUnknown` | may or may not be applied, now or later | read before writing again, unless repeating is harmless |
- * | `deadlineExceeded` | as `outcomeUnknown` | likewise |
- * | `aborted` | as `outcomeUnknown` | the caller's own signal fired |
- * | `nodeStopped` | as `outcomeUnknown` if it was already taken in | use another node |
- * | `inboxFull` | not applied, never will be | slow down, then retry |
- * | `noSpace` | not applied, never will be | make room: delete, wait for compaction, enlarge disk or quota |
- * | `tooLarge` | not applied, never will be | send less |
- * | `invalidArgument` | not applied, never will be | mend the request |
- * | `membershipRefused` | not applied, never will be | the message says why; some have a `force` |
- * | `notMember` | not applied, never will be | use another node: this one was removed, or waits to be added |
- * | `noLeader` | (reads) not served | retry until there is one |
- * | `readDropped` | (reads) not served: the state was being replaced, or the node failed | retry, if need be elsewhere |
+ * | `notLeader` | never applied | send it to `leaderHint` |
+ * | `proposalDropped` | never applied | see `reason`; usually, retry shortly |
+ * | `outcomeUnknown` | may be applied, now or later | read before writing again, unless the write is idempotent |
+ * | `deadlineExceeded` | unknown | same as for `outcomeUnknown` |
+ * | `aborted` | unknown | the caller's own signal was aborted |
+ * | `nodeStopped` | unknown if the node had accepted it | use another node |
+ * | `inboxFull` | never applied | slow down, then retry |
+ * | `noSpace` | never applied | free space: delete data, wait for compaction, or enlarge the disk or quota |
+ * | `tooLarge` | never applied | send less data |
+ * | `invalidArgument` | never applied | fix the request |
+ * | `membershipRefused` | never applied | see the message; `force` overrides some checks |
+ * | `notMember` | never applied | use another node: this one was removed or has not been added yet |
+ * | `noLeader` | (reads) not served | retry until a leader is elected |
+ * | `readDropped` | (reads) not served: the state was being replaced, or the node failed | retry, on another node if necessary |
  */
 export type RaftNodeErrorCode =
   | "notLeader"
@@ -36,13 +38,13 @@ export type RaftNodeErrorCode =
   | "noLeader"
   | "readDropped";
 
-/** Why a node cannot start: it was removed from its group, which its own disk remembers. */
+/** Thrown when a node cannot start because its disk records that it was removed from its group. */
 export class NodeRemoved extends Error {
   override readonly name = "NodeRemoved";
 
   constructor(
     readonly id: NodeId,
-    /** Of the membership change. */
+    /** The index of the membership change that removed the node. */
     readonly index: LogIndex,
   ) {
     super(
@@ -53,14 +55,14 @@ export class NodeRemoved extends Error {
   }
 }
 
-/** Why a node stops whose data folder lacks votes or log entries that it has acknowledged to its group. */
+/** The error that stops a node whose data folder lacks votes or log entries that it has acknowledged to its group. */
 export class DataLossDetected extends Error {
-  /** The old name of the class: programs and searches of logs know it. */
+  /** Keeps the old class name, because programs and log searches depend on it. */
   override readonly name = "MemoryLost";
 
   constructor(
     readonly id: NodeId,
-    /** How that was noticed: a clause without a full stop. */
+    /** How the loss was detected, as a clause without a full stop. */
     problem: string,
   ) {
     super(
@@ -72,7 +74,10 @@ export class DataLossDetected extends Error {
   }
 }
 
-/** Why a node stops that began with other members or another state than most of its group, and has data that it must not discard. */
+/**
+ * The error that stops a node that was bootstrapped with different members or a different state than most of its group, and has
+ * data that it must not discard.
+ */
 export class BootstrapMismatch extends Error {
   override readonly name = "BootstrapMismatch";
 
@@ -95,12 +100,13 @@ export const MemoryLost = DataLossDetected;
 /** @deprecated the old name of `DataLossDetected` */
 export type MemoryLost = DataLossDetected;
 
+/** Optional details of a `RaftNodeError`. */
 export interface RaftNodeErrorDetail {
-  /** `notLeader`: who leads, if known. */
+  /** The current leader, if known. Set for `notLeader`. */
   readonly leaderHint?: NodeId | undefined;
-  /** `proposalDropped`: why. */
+  /** Why the proposal was dropped. Set for `proposalDropped`. */
   readonly reason?: DropReason | undefined;
-  /** Where more is known than the code says. */
+  /** Overrides the value that the code implies, when more is known about the outcome. */
   readonly mayBeApplied?: boolean | undefined;
   readonly cause?: unknown;
 }
@@ -112,11 +118,12 @@ const UNCERTAIN: ReadonlySet<RaftNodeErrorCode> = new Set([
   "nodeStopped",
 ]);
 
+/** The error of a failed `RaftNode` call. `code` gives the reason, and `mayBeApplied` tells whether a write may still take effect. */
 export class RaftNodeError extends Error {
   override readonly name = "RaftNodeError";
   readonly leaderHint: NodeId | undefined;
   readonly reason: DropReason | undefined;
-  /** Of a write: false when it is certain that it was not applied and never will be, so that it may be sent again. */
+  /** False if the write was not applied and never will be, so it is safe to retry. */
   readonly mayBeApplied: boolean;
 
   constructor(

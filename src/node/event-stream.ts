@@ -1,29 +1,29 @@
-// The events of a node as an async iterable: for consumers that take one event after the other at their own pace,
-// where a listener would have to be quick.
+// A node's events as an async iterable. Unlike a listener, which must return quickly, a consumer reads at its own pace.
 
 import { onAbortOf } from "../util/shared-signal.js";
 import { RaftNodeError } from "./errors.js";
 import type { Cancel } from "./ports.js";
 
+/** Options for an `EventStream`. */
 export interface EventStreamOptions {
-  /** Ends the iteration, without an error, when it fires. */
+  /** Ends the iteration without an error when aborted. */
   readonly signal?: AbortSignal | undefined;
-  /** Events that may wait to be taken, in [1, 65,536]. Default 64. */
+  /** Maximum number of buffered events, in [1, 65,536]. Default 64. */
   readonly capacity?: number | undefined;
 }
 
 const DEFAULT_CAPACITY = 64;
 const MAX_CAPACITY = 65_536;
-/** Calls of `next` that may wait for an event; a `for await` never has more than one. */
+/** Maximum number of pending `next` calls. A `for await` loop never has more than one. */
 const MAX_WAITING = 64;
 
 /**
- * Events from the moment at which the stream was made, in order. When more than `capacity` wait, the oldest give way,
- * because the newest says what holds now; `dropped` counts them. Ends when the node has stopped or failed, after what
- * waits was taken, or when its signal fires or its loop is left, and then at once.
+ * An async iterable of the events emitted since the stream was created, in order. When more than `capacity` events are buffered,
+ * the oldest are dropped, because the newest describes the current state. If the node stops or fails, the stream ends after the
+ * buffered events. If the signal is aborted or the loop exits, it ends immediately.
  */
 export interface EventStream<T> extends AsyncIterableIterator<T, undefined, undefined> {
-  /** Events that gave way so far. */
+  /** The number of events dropped so far. */
   readonly dropped: number;
 }
 
@@ -41,7 +41,7 @@ export class BufferedEvents<T> implements EventStream<T> {
   #ended = false;
 
   /**
-   * `closed` is told once, when nothing more is wanted.
+   * `closed` is called once, when the stream accepts no more events.
    * @throws RaftNodeError `invalidArgument` for a capacity out of range.
    */
   constructor(
@@ -78,7 +78,7 @@ export class BufferedEvents<T> implements EventStream<T> {
     this.#dropped += 1;
   }
 
-  /** Nothing more will come; what waits can still be taken. */
+  /** Ends the stream. Buffered events can still be read. */
   end(): void {
     if (this.#ended) return;
     this.#ended = true;
@@ -87,7 +87,7 @@ export class BufferedEvents<T> implements EventStream<T> {
     this.closed(this);
   }
 
-  /** @throws RaftNodeError `inboxFull` when too many calls wait. */
+  /** @throws RaftNodeError `inboxFull` if too many calls are pending. */
   async next(): Promise<Step<T>> {
     const event = this.#buffer.shift();
     if (event !== undefined) return { done: false, value: event };
@@ -103,7 +103,7 @@ export class BufferedEvents<T> implements EventStream<T> {
     });
   }
 
-  /** What leaving a `for await` loop calls. */
+  /** Called when a `for await` loop exits early. */
   async return(): Promise<Step<T>> {
     this.#finish();
     return END;

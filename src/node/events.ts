@@ -1,5 +1,5 @@
-// Events of a node, for listeners and streams. Listeners run inside the node's own turn: they must be quick, and what they throw
-// is logged and goes no further. Streams are read at leisure.
+// Delivers a node's events to listeners and streams. Listeners run inside the node's turn, so they must return quickly. Their
+// errors are logged and not rethrown. Streams can be read at any pace.
 
 import { withJson } from "../core/json-view.js";
 import type { LogIndex, NodeId, Term } from "../core/types.js";
@@ -8,25 +8,26 @@ import type { Membership } from "./membership/membership.js";
 import type { Cancel, Logger, SpaceState } from "./ports.js";
 import type { NodeRole } from "./status.js";
 
+/** The events that a node emits, with their payloads. */
 export interface NodeEvents {
-  /** Another leader, or none (`undefined`), as this node sees it. */
+  /** The leader known to this node changed. `leaderId` is undefined if there is none. */
   readonly leader: { readonly leaderId: NodeId | undefined; readonly term: Term };
   readonly role: { readonly role: NodeRole; readonly term: Term };
   /** This node, the leader, is about to transfer leadership. Commands that a listener proposes precede the transfer. */
   readonly transfer: { readonly to: NodeId };
-  /** A membership was applied here. `removed`: this node was in the one before and is not in this one. */
+  /** This node applied a membership. `removed` is true if the node was in the previous membership but is not in this one. */
   readonly membership: { readonly membership: Membership; readonly removed: boolean };
-  /** This node made a snapshot for a peer, or replaced its own state by a peer's. */
+  /** This node created a snapshot for a peer, or installed a peer's snapshot. */
   readonly snapshot: {
     readonly kind: "created" | "installed";
     readonly index: LogIndex;
     readonly term: Term;
   };
-  /** The event loop did not run for `stalledMs`; time that raft did not count is in `skippedTicks`. */
+  /** The event loop was blocked for `stalledMs`. `skippedTicks` is the number of ticks that Raft did not count. */
   readonly stall: { readonly stalledMs: number; readonly skippedTicks: number };
-  /** New commands are refused from now on for want of space, or taken again. */
+  /** The node started or stopped rejecting new commands for lack of space. */
   readonly space: { readonly state: SpaceState };
-  /** The node has stopped working. Nothing was acknowledged after this. */
+  /** The node has failed. It acknowledges nothing after this event. */
   readonly fatal: { readonly error: Error };
 }
 
@@ -45,7 +46,7 @@ export class EventHub {
     fatal: new Set(),
   };
 
-  /** How to end each stream that is open. */
+  /** One function per open stream, which ends it. */
   readonly #streams = new Set<() => void>();
   #ended = false;
 
@@ -53,7 +54,7 @@ export class EventHub {
 
   on<K extends keyof NodeEvents>(name: K, listener: Listener<K>): Cancel {
     const listeners: Set<Listener<K>> = this.#listeners[name];
-    // A wrapper, so that the same function may listen twice and each cancel undoes only its own.
+    // The wrapper lets the same function be registered twice, and each registration be cancelled separately.
     const own: Listener<K> = (event) => listener(event);
     listeners.add(own);
     return () => {
@@ -74,7 +75,7 @@ export class EventHub {
     return stream;
   }
 
-  /** Nothing more will happen: ends all streams, those that are opened later at once. */
+  /** Ends all streams. Streams that are opened later end immediately. */
   end(): void {
     this.#ended = true;
     for (const end of [...this.#streams]) end();

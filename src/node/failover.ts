@@ -1,10 +1,10 @@
-// Decides when a follower has evidence that its leader is gone, and tells the core, which then holds an early election.
+// Decides when a follower has evidence that its leader is gone, and notifies the core, which then holds an early election.
 //
-// | evidence | counts |
+// | evidence | takes effect |
 // | --- | --- |
-// | the transport reports the leader's process as down | at once; with lease reads, when the lease has ended |
+// | the transport reports the leader's process as down | immediately; with lease reads, after the lease |
 // | the leader of a group that has slept is silent | an election timeout after its last message |
-// | the leader of such a group says that it has stopped | at once |
+// | the leader of such a group says that it has stopped | immediately |
 
 import { leaderOf } from "../core/raft/state.js";
 import type { RawNode } from "../core/raw-node.js";
@@ -13,7 +13,7 @@ import type { Message } from "../gen/eraftpb_pb.js";
 import { isLeaderMessage } from "./message-kinds.js";
 import type { Clock, PeerLiveness } from "./ports.js";
 
-/** A lease is waited out with this factor, as a margin for clocks that run at different rates. */
+/** A follower waits this multiple of the lease, to allow for clocks that run at different rates. */
 const LEASE_MARGIN = 1.2;
 
 export interface FailoverParts {
@@ -49,12 +49,12 @@ export class Failover {
     this.#isLeaderSilent = false;
   }
 
-  /** `PeerLiveness` has lost the leader's process. */
+  /** Called when `PeerLiveness` has lost contact with the leader's process. */
   leaderLost(): void {
     this.#isLeaderSilent = true;
   }
 
-  /** The leader says that it has stopped, which also ends its lease. */
+  /** Called when the leader reports that it has stopped, which also ends its lease. */
   leaderResigned(): void {
     if (this.#namedSuccessor !== undefined) this.#report();
   }

@@ -1,4 +1,4 @@
-// Who leads, in which term, and what this node is itself, as far as it knows; and the parts that have to hear of a change.
+// Tracks the leader, the term and this node's role, and notifies the parts that depend on them.
 
 import type { RawNode } from "../core/raw-node.js";
 import { NO_NODE, type NodeId, type SoftState, type Term } from "../core/types.js";
@@ -50,12 +50,12 @@ export class Leadership {
     return raftState === "follower" && isLearner(peers.membership, options.id) ? "learner" : raftState;
   }
 
-  /** How long this node has led without a break; 0: it does not. */
+  /** How long this node has been the leader without interruption, or 0 if it is not the leader. */
   get ledForMs(): number {
     return this.#ledSinceMs === undefined ? 0 : this.context.clock.nowMs() - this.#ledSinceMs;
   }
 
-  /** What a Ready says of it; undefined: as before. */
+  /** Applies the states of a Ready. An undefined state is unchanged. */
   changed(softState: SoftState | undefined, hardState: HardState | undefined): void {
     const { clock, events, logger, metrics, peers, requests } = this.context;
     const isNewTerm = hardState !== undefined && hardState.term !== this.#term;
@@ -69,7 +69,7 @@ export class Leadership {
       requests.reads.failUnconfirmed();
     if (softState.leaderId !== before.leaderId) {
       if (leaderId !== undefined) peers.reportedRemoved = false;
-      // Between two leaders there is none: that is no change of its own.
+      // The leaderless period between two leaders does not count as a change.
       if (leaderId !== undefined) metrics.count("leaderChanges");
       logger.info({ leaderId: leaderId?.toString(), term: term.toString() }, "the leader changed");
       requests.leaderChanged();
@@ -80,7 +80,7 @@ export class Leadership {
     if (softState.raftState !== before.raftState) events.emit("role", { role: this.role, term });
   }
 
-  /** A node that has ended does not lead, and knows no leader. */
+  /** Resets the state when the node ends: it is no longer the leader and knows no leader. */
   end(): void {
     const { events } = this.context;
     const { role, leaderId, term } = this;

@@ -16,7 +16,7 @@ export interface MemoryState {
   apply(command: Buffer): Uint8Array | string | undefined;
   /** Returns the whole state. The node does nothing else meanwhile. */
   snapshot(): Uint8Array | string;
-  /** Replaces the state with what `snapshot` returned on this or another node. */
+  /** Replaces the state with the result of `snapshot` on this or another node. */
   restore(snapshot: Buffer): void;
   /** Serves `RaftClientService.Read` without changing the state. */
   query?(query: Buffer): Uint8Array | string | undefined;
@@ -28,9 +28,10 @@ export interface MemoryState {
 
 const CHUNK_BYTES = 1024 * 1024;
 
-/** States that belong to a node, or did: what they hold is not blank. */
+/** States that were already given to a node, and so are no longer blank. */
 const taken = new WeakSet<MemoryState>();
 
+/** A `StateMachine` that wraps a `MemoryState`. It tracks the applied index, and writes and restores snapshots. */
 export class MemoryStateMachine<S extends MemoryState = MemoryState> implements StateMachine {
   readonly inMemory = true;
   readonly durableIndex = 0n;
@@ -38,7 +39,7 @@ export class MemoryStateMachine<S extends MemoryState = MemoryState> implements 
   readonly commandFormats: CommandFormats | undefined;
   #appliedIndex: LogIndex = 0n;
 
-  /** @throws TypeError for a state that was given to another one before, or lacks a function */
+  /** @throws TypeError if the state was already given to another machine or lacks a required function */
   constructor(readonly state: S) {
     for (const name of ["apply", "snapshot", "restore"] as const) {
       if (typeof state[name] !== "function")
@@ -72,7 +73,7 @@ export class MemoryStateMachine<S extends MemoryState = MemoryState> implements 
 
   async snapshot(): Promise<StateMachineSnapshot> {
     const state = this.state.snapshot();
-    // Not an empty state: a forgotten `return` would have the log compacted without a state.
+    // Do not treat this as an empty state: after a forgotten `return`, compaction would lose the data.
     if (state === undefined) throw new TypeError("snapshot must return the whole state, not undefined");
     const bytes = ownBytes(state, "snapshot");
     return {
@@ -90,7 +91,7 @@ export class MemoryStateMachine<S extends MemoryState = MemoryState> implements 
     const chunks: Uint8Array[] = [];
     for await (const chunk of body) chunks.push(chunk);
     const restored: unknown = this.state.restore(Buffer.concat(chunks));
-    // An async function passes for one that returns nothing. Commands must not be applied to the old state meanwhile.
+    // An async function type-checks as returning void. Wait for it, so that no command is applied to the old state.
     if (restored instanceof Promise) await restored;
     this.#appliedIndex = appliedIndex;
   }
@@ -99,7 +100,7 @@ export class MemoryStateMachine<S extends MemoryState = MemoryState> implements 
 
   #applyOne({ data, index }: Command): Uint8Array {
     try {
-      // A copy: entries share memory, and a machine that kept a few bytes of it would keep all.
+      // Copy the data: entries share a buffer, and keeping a few bytes of it would retain all of it.
       return ownBytes(this.state.apply(Buffer.from(data)), "apply");
     } catch (error) {
       const why = messageOf(error);
@@ -124,7 +125,7 @@ function liveFormats(state: MemoryState): CommandFormats | undefined {
   };
 }
 
-/** A copy, so that the state may go on changing what it returned. */
+/** Copies the value, so that the state may modify it later. */
 function ownBytes(value: unknown, from: string): Uint8Array {
   if (value === undefined) return new Uint8Array();
   if (typeof value === "string" || value instanceof Uint8Array) return Buffer.from(value);

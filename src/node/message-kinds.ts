@@ -16,7 +16,7 @@ export function isLeaderMessage({ msgType }: Message): boolean {
   );
 }
 
-/** Makes a term known, and promises nothing. */
+/** Builds a message that announces a term and promises nothing. */
 export function termNotice(from: NodeId, to: NodeId, term: Term): Message {
   return newMessage(MessageType.MsgRequestVoteResponse, to, { from, term, reject: true });
 }

@@ -1,11 +1,12 @@
-// What a node counts. Counters only grow; a histogram counts how many values fell at or below each bound.
+// The metrics of a node. Counters only increase, and histograms count values per bucket.
 
-/** Bounds in milliseconds, doubling as etcd's fsync histogram does, so that its dashboards fit. */
+/** Bucket bounds in milliseconds. They double like those of etcd's fsync histogram, so that etcd's dashboards work. */
 const DURATION_BOUNDS_MS: readonly number[] = Array.from({ length: 14 }, (_, power) => 2 ** power);
 
+/** A copy of a histogram of durations in milliseconds. */
 export interface HistogramView {
   readonly boundsMs: readonly number[];
-  /** One more than bounds: the last counts what lies above all of them. Not cumulative. */
+  /** The count per bucket, not cumulative. The extra last bucket counts the values above all bounds. */
   readonly counts: readonly number[];
   readonly count: number;
   readonly sumMs: number;
@@ -39,59 +40,60 @@ export class Histogram {
 }
 
 const COUNTERS = {
-  /** Proposals that were answered with the state machine's result. */
+  /** Proposals that resolved with the state machine's result. */
   proposalsApplied: 0,
-  /** Proposals that were taken in and ended in an error, whatever was known of their outcome. */
+  /** Accepted proposals that ended in an error, whether or not they were applied. */
   proposalsFailed: 0,
-  /** Calls of `proposeBatch`: proposalsApplied / proposalBatches is how many shared one. */
+  /** Calls of `proposeBatch`. proposalsApplied / proposalBatches is the average batch size. */
   proposalBatches: 0,
   messagesReceived: 0,
   messagesSent: 0,
-  /** Received and refused by the core: stale responses, unknown senders, local types. */
+  /** Received messages that were rejected, such as stale responses, unknown senders and local message types. */
   messagesDropped: 0,
   inboxRejections: 0,
   readys: 0,
-  /** Writes handed to the log. */
+  /** Writes submitted to the log. */
   appends: 0,
   slowAppends: 0,
   applyCalls: 0,
   entriesApplied: 0,
   slowApplies: 0,
   readsServed: 0,
-  /** Of those served: without a round, by a lease or because some staleness was allowed. */
+  /** Reads served without a ReadIndex round, because of a lease or allowed staleness. */
   readsWithoutRound: 0,
-  /** Reads that were taken in and ended in an error. */
+  /** Accepted reads that ended in an error. */
   readsFailed: 0,
-  /** ReadIndex rounds asked for; readsServed / readRounds is how many reads shared one. */
+  /** ReadIndex rounds requested. readsServed / readRounds is the average number of reads per round. */
   readRounds: 0,
-  /** Rounds without an answer for an election timeout: asked again. */
+  /** Rounds that were retried after an election timeout without a response. */
   slowReadRounds: 0,
   membershipChanges: 0,
   membershipRefusals: 0,
   leaderChanges: 0,
   ticks: 0,
-  /** Ticks that were due and not counted because too many came at once. */
+  /** Ticks that were skipped because too many became due at once. */
   skippedTicks: 0,
   stalls: 0,
   snapshotsCreated: 0,
-  /** That could not be made, as for want of room. */
+  /** Snapshots that could not be created, for example for lack of space. */
   snapshotFailures: 0,
   snapshotsInstalled: 0,
   compactions: 0,
 };
 
+/** The name of a counter in `NodeMetricsView`. */
 export type CounterName = keyof typeof COUNTERS;
 
-/** A copy of everything that a node counted since it started. */
+/** A copy of a node's metrics since it started. */
 export interface NodeMetricsView {
   readonly counters: Readonly<Record<CounterName, number>>;
-  /** From handing a write to the log until it is durable. */
+  /** The time from submitting a write to the log until it is durable. */
   readonly appendDuration: HistogramView;
-  /** One call of the state machine's `apply`. */
+  /** The duration of one call of the state machine's `apply`. */
   readonly applyDuration: HistogramView;
-  /** From `propose` to the answer, for those that were applied. */
+  /** The latency of `propose`, for applied proposals. */
   readonly proposalDuration: HistogramView;
-  /** From `readIndex` to the answer, for those that were served. */
+  /** The latency of `readIndex`, for served reads. */
   readonly readDuration: HistogramView;
 }
 

@@ -1,4 +1,4 @@
-// What the parts of a node know of the whole: how it stands now, how to have it take its next turn, and how to end it.
+// The interface that a node offers to its parts: its current state, and ways to schedule a turn or fail the node.
 
 import type { NodeId, Term } from "../core/types.js";
 import type { NodeMetrics } from "./metrics.js";
@@ -12,11 +12,11 @@ export interface NodeContext {
   readonly metrics: NodeMetrics;
   readonly term: Term;
   readonly isLeader: boolean;
-  /** Undefined while none is known. */
+  /** Undefined if no leader is known. */
   readonly leaderId: NodeId | undefined;
   readonly space: SpaceState;
-  /** The node takes its next turn when the events that wait now have been handled. */
+  /** Schedules a turn after the pending events have been handled. */
   wake(): void;
-  /** Something is broken. Nothing is acknowledged after this; the node only waits to be stopped. */
+  /** Fails the node. It acknowledges nothing afterwards and only waits to be stopped. */
   fail(cause: unknown): void;
 }

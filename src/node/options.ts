@@ -1,4 +1,4 @@
-// What a node is started with, the limits it keeps, and their defaults.
+// The options and limits of a node, and their defaults.
 
 import { type Config, type ConfigInput, DEFAULT_CONFIG, validateConfig } from "../core/config.js";
 import { defined } from "../core/defined.js";
@@ -18,30 +18,33 @@ import type {
 import type { CompactionOptions } from "./snapshots/snapshotting.js";
 import type { TraceProposal } from "./tracing.js";
 
-/** Nothing in a node grows beyond these. */
+/** Limits on the queues, batches and timeouts of a node. */
 export interface NodeLimits {
-  /** Messages from peers that may wait for the node's next turn. */
+  /** Maximum number of peer messages queued for the node's next turn. */
   readonly inboxCapacityMessages: number;
   readonly inboxCapacityBytes: number;
-  /** Proposals that may be queued or waiting for their result; more are refused with `inboxFull`. */
+  /** Maximum number of proposals that are queued or waiting for their result. Further ones are rejected with `inboxFull`. */
   readonly maxPendingProposals: number;
-  /** Of all of them. A single command that is larger is refused with `tooLarge`. */
+  /** Maximum total size of the pending proposals. A single command that is larger is rejected with `tooLarge`. */
   readonly maxPendingProposalBytes: number;
-  /** Of one command; larger ones are refused with `tooLarge`, as is what fits into no message to the other members (`maxMessageBytes`). */
+  /**
+   * Maximum size of one command. A larger command, or one that does not fit in a peer message (`maxMessageBytes`), is rejected
+   * with `tooLarge`.
+   */
   readonly maxProposalBytes: number;
-  /** Reads that may wait; more are refused with `inboxFull`. */
+  /** Maximum number of pending reads. Further ones are rejected with `inboxFull`. */
   readonly maxPendingReads: number;
-  /** Command bytes that are proposed together. */
+  /** Maximum total size of the commands that are proposed as one batch. */
   readonly proposalBatchBytes: number;
-  /** Entries handed to one call of the state machine. */
+  /** Maximum number of entries per call of the state machine. */
   readonly maxApplyBatchEntries: number;
-  /** Readys that may be on their way to the disk at once; while leadership is transferred, twice as many. */
+  /** Maximum number of Readys being written to disk at once. The limit doubles during a leadership transfer. */
   readonly maxReadysInFlight: number;
   /** A learner that lacks more entries than this is not promoted without `force`. */
   readonly maxPromoteLagEntries: number;
-  /** For calls that name no deadline. */
+  /** The deadline of calls that do not specify one. */
   readonly defaultDeadlineMs: number;
-  /** What takes as long is logged, while it lasts and when it has ended, and counted once. */
+  /** An operation that takes at least this long is counted once, and logged both while it runs and when it ends. */
   readonly slowAppendMs: number;
   readonly slowApplyMs: number;
   /**
@@ -76,7 +79,7 @@ export const DEFAULT_COMPACTION: CompactionOptions = Object.freeze({
   snapshots: "onDemand",
 });
 
-/** What of the core's configuration is the runtime's business; see `raftConfig`. */
+/** The fields of the core's configuration that the runtime sets itself; see `raftConfig`. */
 type OwnConfig =
   | "id"
   | "applied"
@@ -85,59 +88,60 @@ type OwnConfig =
   | "readOnlyOption"
   | "maxApplyUnpersistedLogLimit";
 
-/** What may be chosen. */
+/** The fields of the core's `Config` that users of `RaftNode` may set. */
 export type RaftOptions = Partial<Omit<Config, OwnConfig>>;
 
+/** Options for `RaftNode.start`. */
 export interface RaftNodeOptions {
-  /** In [1, 2^64 - 1]; never another node's, never one that a lost node had. */
+  /** The node's id, in [1, 2^64 - 1]. It must be unique, and the id of a lost node must never be reused. */
   readonly id: NodeId;
   readonly clusterId: string;
   readonly log: DurableLog;
   readonly snapshots: SnapshotStore;
   readonly stateMachine: StateMachine;
-  /** Called once; what it returns is closed by the node. */
+  /** Creates the transport. It is called once, and the node closes the result. */
   readonly transport: (inbox: PeerInbox) => PeerTransport;
-  /** Default: real time. */
+  /** Default: `systemClock`. */
   readonly clock?: Clock | undefined;
-  /** Default: silent. */
+  /** Default: no logging. */
   readonly logger?: Logger | undefined;
-  /** A uniform random integer in `[min, max)`. Default: `crypto.randomInt`. */
+  /** Returns a uniform random integer in `[min, max)`. Default: `crypto.randomInt`. */
   readonly randomInt?: ((min: number, max: number) => number) | undefined;
   /**
-   * Default 100. The election timeout is `raft.electionTick` of these, 10 by default; an election begins at random
-   * after one to one and a half of it without a leader, unless `raft.maxElectionTick` says otherwise.
+   * The duration of a tick. Default 100. The election timeout is `raft.electionTick` ticks, 10 by default. An election starts
+   * after a random time of 1 to 1.5 election timeouts without a leader, unless `raft.maxElectionTick` is set.
    */
   readonly tickIntervalMs?: number | undefined;
   readonly raft?: RaftOptions | undefined;
   /**
-   * Lets the leader answer reads that ask for it (`readIndex({ lease: true })`) without asking a majority again, for
-   * about half an election timeout after a majority has followed it. On all nodes or none: a node of such a group
-   * withholds its vote for one election timeout after a restart, because it may have helped to grant a lease before.
-   * Safe as long as no clock runs more than a tenth faster than another. Needs `raft.checkQuorum`. Default false: such
-   * reads are answered as all others. On followers they always are: only the leader holds a lease.
+   * Lets the leader serve `readIndex({ lease: true })` without contacting a majority, for about half an election timeout after a
+   * majority last confirmed it. Enable it on all nodes or on none: with this option, a node withholds its vote for one election
+   * timeout after a restart, because it may have helped to grant a lease. Leases are safe as long as no clock runs more than 10%
+   * faster than another. Requires `raft.checkQuorum`. Default false: lease reads are served like other reads, as they always are
+   * on followers, which hold no lease.
    */
   readonly leaseReads?: boolean | undefined;
   /**
-   * Elects a new leader at once when a majority of the voters sees that the leader's process has ended, without waiting for the
-   * election timeout. Needs `raft.preVote`, `raft.checkQuorum` and a transport with `isDown`. Default true.
+   * Elects a new leader without waiting for the election timeout when a majority of the voters sees that the leader's process has
+   * ended. Requires `raft.preVote`, `raft.checkQuorum` and a transport with `isDown`. Default true.
    */
   readonly fastFailover?: boolean | undefined;
   /**
-   * Chooses the voter that campaigns first in a fast failover. It must choose alike on all nodes. Default: the lowest id. Processes
-   * with many groups use it to spread the groups of a lost process.
+   * Chooses the voter that campaigns first in a fast failover. It must return the same result on all nodes. Default: the lowest
+   * id. Processes with many groups use it to spread the groups of a lost process.
    */
   readonly preferredLeader?: ((candidates: readonly NodeId[]) => NodeId | undefined) | undefined;
   /**
-   * Whether a caller waits for what is applied on this node. Where none does, a leader tells it of a commit with the next
-   * entries, or some milliseconds later: writes that come one by one take half as many messages. Default: always.
+   * Whether a caller is waiting for entries to be applied on this node. If not, the leader reports a commit with the next entries
+   * or after a short delay, which halves the messages of sequential writes. Default: always true.
    */
   readonly isAwaited?: (() => boolean) | undefined;
   /**
-   * Has the group sleep while nothing happens in it: no ticks, no heartbeats, no timers. It wakes at once when something does. For
-   * processes with many groups. Members without this option are never slept beside. Default: the group never sleeps.
+   * Lets the group sleep while it is idle, without ticks, heartbeats or timers. Any activity wakes it immediately. Intended for
+   * processes with many groups. A group does not sleep if a member lacks this option. Default: the group never sleeps.
    */
   readonly liveness?: PeerLiveness | undefined;
-  /** Follows each proposal, for tracing. `embedRaftNode` connects it to OpenTelemetry. Default: none. */
+  /** Traces each proposal. `embedRaftNode` connects it to OpenTelemetry. Default: none. */
   readonly traceProposal?: TraceProposal | undefined;
   readonly limits?: Partial<NodeLimits> | undefined;
   readonly compaction?: Partial<CompactionOptions> | undefined;
@@ -163,7 +167,7 @@ export function completeLimits(input: Partial<NodeLimits> = {}): NodeLimits {
 }
 
 /**
- * @param inMemory the state is lost with the process
+ * @param inMemory whether the state is lost when the process ends
  * @throws RaftNodeError `invalidArgument` naming the option.
  */
 export function completeCompaction(
@@ -199,9 +203,9 @@ export function completeCompaction(
 }
 
 /**
- * The core's configuration under this runtime. Commands are not forwarded: their result has to come back to the proposer. Leases
- * are the runtime's business, which has a clock: to the core, a process that stood still would seem to hold a lease that is over
- * (decision 0010). Nothing is applied ahead of this node's disk: after a crash the state would contain what the log does not.
+ * Builds the core's configuration. Proposals are not forwarded, because the proposer needs the result. The runtime manages leases
+ * because it has a clock: after a process pause, the core would trust an expired lease (decision 0010). Entries are not applied
+ * before they are durable on this node, or a crash could leave the state ahead of the log.
  * @throws RaftNodeError `invalidArgument` naming the field.
  */
 export function raftConfig(
@@ -228,9 +232,9 @@ export function raftConfig(
 }
 
 /**
- * Where random election timeouts end: half an election timeout after they begin, and not one, as in raft-rs. What is
- * random has to be long beside the few milliseconds in which a candidate is elected, no longer: it is time without a
- * leader (thesis §9.3).
+ * The upper bound of the randomized election timeout: half a timeout above the lower bound, where raft-rs adds a whole one. The
+ * range only needs to be long compared with the few milliseconds of an election. Anything more is time without a leader (thesis
+ * §9.3).
  */
 function defaultMaxElectionTick(raft: RaftOptions = {}): number {
   const { electionTick, minElectionTick } = { ...DEFAULT_CONFIG, ...defined(raft) };
@@ -238,17 +242,17 @@ function defaultMaxElectionTick(raft: RaftOptions = {}): number {
 }
 
 /**
- * How long a lease lasts from the moment at which its round was asked, in real time (decision 0010). A follower refuses
- * its vote for `electionTick` ticks after it has taken in the leader's heartbeat. Of these, `maxTicksAtOnce` may have
- * been due already, and as many again may become due at once after it stood still; half a tick goes to the rounding of
- * timers, and half a tick, a tenth of the usual lease, to clocks that do not run at the same rate.
+ * The lease duration in real time, measured from the start of its round (decision 0010). A follower withholds its vote for
+ * `electionTick` ticks after it steps the leader's heartbeat. Of these, `maxTicksAtOnce` may already have been due, and as many
+ * again may become due at once after a stall. Half a tick is reserved for timer rounding, and half a tick (a tenth of the default
+ * lease) for clock drift.
  */
 export function leaseMs(config: Config, tickIntervalMs: number, leaseReads: boolean | undefined): number {
   if (leaseReads !== true || !config.checkQuorum) return 0;
   return Math.max(config.electionTick - 2 * maxTicksAtOnce(config) - 1, 0) * tickIntervalMs;
 }
 
-/** So few that no stall alone makes up an election timeout. */
+/** Small enough that a single stall cannot add up to an election timeout. */
 export function maxTicksAtOnce({ electionTick }: Config): number {
   return Math.max(Math.floor(electionTick / 4), 1);
 }

@@ -1,5 +1,5 @@
-// What the runtime needs from the world, and what the world may ask of the runtime. Types only: the disk, the
-// network and the clock stand behind these, real in production and simulated in tests.
+// The interfaces between the runtime and its environment. This file has types only. The disk, network and clock behind them are
+// real in production and simulated in tests.
 
 import type { Storage } from "../core/log/storage.js";
 import type { LogIndex, NodeId, Term } from "../core/types.js";
@@ -7,8 +7,8 @@ import type { Entry, HardState, Message, Snapshot, SnapshotMetadata } from "../g
 import type { MembershipRecord, SnapshotDescriptor } from "../gen/records_pb.js";
 
 /**
- * Structured logs; `pino` fits as it is. Fields may hold bigints, and an Error under `error`. What a logger throws harms nothing: the
- * line is given once more with plain JSON as its fields, and then lost.
+ * A structured logger, compatible with `pino`. Fields may contain bigints, and an Error under `error`. If the logger throws, the
+ * line is retried once with plain JSON fields and then dropped.
  */
 export interface Logger {
   debug(fields: object, message: string): void;
@@ -17,112 +17,120 @@ export interface Logger {
   error(fields: object, message: string): void;
 }
 
-/** Undoes what it was returned for. Calling it twice is harmless. */
+/** A function that cancels the timer or subscription for which it was returned. Calling it twice is harmless. */
 export type Cancel = () => void;
 
-/** Tells that a call was given up. Says what an AbortSignal says, at a fraction of its price. */
+/** Signals that a call was cancelled, like an AbortSignal but much cheaper. */
 export interface CallEnding {
   readonly hasEnded: boolean;
-  /** Calls `listener` once, when it ends; never when it has ended already. */
+  /** Calls `listener` once when the call ends. Does nothing if it has already ended. */
   onEnd(listener: () => void): Cancel;
 }
 
-/** What the context of a handler may offer beside connect-es's own parts, so that a small call need not pay for those. */
+/** Cheap alternatives that a handler's context may offer, so that small calls avoid the cost of connect-es's own fields. */
 export interface LazyCallContext {
   readonly ending: CallEnding;
   hasRequestHeader(name: string): boolean;
 }
 
-/** The only source of time in the runtime. */
+/** The runtime's only source of time and timers. */
 export interface Clock {
-  /** Milliseconds of a clock that never goes back; the origin means nothing. */
+  /** Returns a monotonic time in milliseconds, from an arbitrary origin. */
   nowMs(): number;
   after(delayMs: number, run: () => void): Cancel;
   every(periodMs: number, run: () => void): Cancel;
-  /** Runs once the events that are waiting now have been handled: `setImmediate`. */
+  /** Calls `run` after the pending events have been handled, like `setImmediate`. */
   soon(run: () => void): void;
 }
 
-/** What one Ready asks to be made durable, as one atomic write: snapshot first, then entries, then hard state. */
+/** The data of one Ready, to be persisted as one atomic write: the snapshot first, then the entries, then the hard state. */
 export interface LogWrite {
   readonly snapshot: Snapshot | undefined;
   readonly entries: readonly Entry[];
   readonly hardState: HardState | undefined;
-  /** False: may be written whenever something else is. */
+  /** If false, the write may be deferred until the next one. */
   readonly mustSync: boolean;
 }
 
 /**
- * - `ok`: there is room for everything.
- * - `full`: new commands are refused. What makes room, what changes the membership, and what a leader sends still
- *   goes, out of a reserve.
- * - `exhausted`: the reserve is used up too: entries that a leader sends count as lost on their way.
+ * The state of a node's disk space.
+ *
+ * - `ok`: there is enough free space.
+ * - `full`: new commands are rejected. Operations that free space, membership changes and entries from the leader are still
+ *   written, using a reserve.
+ * - `exhausted`: the reserve is used up too, and entries from the leader are dropped as if lost in transit.
  */
 export type SpaceState = "ok" | "full" | "exhausted";
 
-/** Keeps an eye on the room that is left for the log, so that the disk is never really full. */
+/** Monitors the free space for the log, so that the disk never fills up completely. */
 export interface SpaceWatch {
   readonly state: SpaceState;
-  /** The log takes up so much of the room that it should be compacted, whatever its length, before `state` changes. Absent: never. */
+  /**
+   * True if the log uses so much space that it should be compacted, regardless of its length, before `state` changes. Default
+   * false.
+   */
   readonly isLogLarge?: boolean | undefined;
   /**
-   * A large log is about to have new commands refused: it should be compacted even where a peer that is catching up needs it.
-   * Absent: never.
+   * True if a large log is about to cause new commands to be rejected. It should then be compacted even if a peer that is
+   * catching up needs it. Default false.
    */
   readonly isLogNearLimit?: boolean | undefined;
-  /** What `state` follows from, for the node's log: sizes and limits by name. Absent: it only names the state. */
+  /** The sizes and limits that determine `state`, by name, for logging. If absent, only the state is logged. */
   readonly figures?: Readonly<Record<string, number | undefined>> | undefined;
-  /** Calls `listener` when either has changed, and after every further look while there is something to be done. */
+  /** Calls `listener` when `state` or the flags change, and after every further check while action is needed. */
   watch(listener: (state: SpaceState) => void): Cancel;
 }
 
-/** The Raft log and everything else that a node must not forget. */
+/** Persistent storage for the Raft log, the hard state and the membership. */
 export interface DurableLog {
-  /** Absent: there is always room. */
+  /** If absent, space is assumed to be unlimited. */
   readonly space?: SpaceWatch | undefined;
-  /** What the core reads. Serves a write from the moment `append` was called, durable or not. */
+  /** The core's view of the log. It includes a write as soon as `append` is called, durable or not. */
   readonly storage: Storage;
-  /** The membership that was saved last, with the index as of which it holds. */
+  /** The last saved membership, with the index at which it took effect. */
   readonly membership: MembershipRecord;
   /** The snapshot that last replaced the log. It shows whether a group started from an initial state. */
   readonly installedSnapshot?: Snapshot | undefined;
 
   /**
-   * Takes a write in, in call order. Resolves when it, and every write before it, is on disk. Writes that arrive
-   * while the disk is busy share the next fsync. Rejects for good after the first failure: the node must stop.
+   * Queues a write, in call order. Resolves when it and all earlier writes are on disk. Writes that arrive while the disk is busy
+   * share the next fsync. After the first failure every call rejects, and the node must stop.
    */
   append(write: LogWrite): Promise<void>;
 
   /** Resolves when the membership is on disk. Must be awaited before the entry that caused it counts as applied. */
   saveMembership(record: MembershipRecord): Promise<void>;
 
-  /** Forgets entries up to and including `index`, which the state machine must hold durably; keeps its term. */
+  /**
+   * Discards the entries up to and including `index`, but keeps that entry's term. The state machine must already hold them
+   * durably.
+   */
   compact(index: LogIndex): Promise<void>;
 
   /**
-   * Gives what is free in its file back to the file system. Resolves with whether that was done: it may be impossible
-   * for now. Absent: there is no such file.
+   * Returns the free space in the log's file to the file system. Resolves with false if that is not possible now. Absent if the
+   * log has no file.
    */
   compactFile?(): Promise<boolean>;
 
-  /** Of its file. Never waits. */
+  /** Returns the size and free space of the log's file, without blocking. */
   stats?(): { readonly fileBytes: number; readonly freeBytes: number };
 
   /** @deprecated A node makes the snapshots that its peers need without asking its log. */
   onSnapshotWanted?: (index: LogIndex, to: NodeId) => void;
 
-  /** Waits for what was appended, then lets go of the files. */
+  /** Waits for pending writes, then closes the files. */
   close(): Promise<void>;
 }
 
-/** Where the bytes of a snapshot go, in order. Resolves when it can take more. */
+/** Receives the bytes of a snapshot in order. Resolves when it is ready for the next chunk. */
 export type SnapshotSink = (chunk: Uint8Array) => Promise<void>;
 
-/** Bodies of snapshots, as files with a checksum. A name stands for a complete and durable file, always. */
+/** Stores snapshot bodies as checksummed files. A snapshot id always refers to a complete, durable file. */
 export interface SnapshotStore {
   /**
-   * The newest complete snapshot; its `data` is an encoded SnapshotDescriptor. Undefined once a reader has found that its
-   * body cannot be read: peers are sent what this names, and a node makes a new one when there is none.
+   * Returns the newest complete snapshot, whose `data` is an encoded SnapshotDescriptor. Returns undefined once a reader has
+   * found the body unreadable, so that the node creates a new snapshot instead of sending this one to peers.
    */
   latest(): Snapshot | undefined;
 
@@ -136,12 +144,15 @@ export interface SnapshotStore {
     write: (sink: SnapshotSink) => Promise<void>,
   ): Promise<Snapshot>;
 
-  /** Opens a complete body. @throws SnapshotNotFound when it was replaced meanwhile. */
+  /**
+   * Opens a complete body.
+   * @throws SnapshotNotFound if it has been replaced.
+   */
   openRead(snapshotId: string): Promise<SnapshotReader>;
 
   /**
-   * Begins or resumes receiving a body. A sender waits for this no longer than `snapshotStallMs`, and then asks again: what was
-   * found out about a large part by reading it must be remembered.
+   * Begins or resumes receiving a body. The sender waits at most `snapshotStallMs` for this call and then retries, so the result
+   * of reading a large partial body must be cached.
    */
   receive(descriptor: SnapshotDescriptor): Promise<SnapshotReceiver>;
 
@@ -149,68 +160,75 @@ export interface SnapshotStore {
   install(snapshot: Snapshot): Promise<void>;
 
   /**
-   * The core has not accepted this one, whose body was received in full: it will not be installed unless it is received again,
-   * and may be removed. Absent: the store finds out by itself what is not needed any more.
+   * Called when the core has not accepted a fully received snapshot. The body may be removed, because it is installed only if it
+   * is received again. If this method is absent, the store must detect unused bodies itself.
    */
   release?(snapshotId: string): void;
 
   /**
-   * The log begins behind `index`, and the state holds durably what came before: a snapshot of an earlier state is of no use any
-   * more, and is removed when no reader holds it. Absent: it stays until there is another.
+   * Called when the log begins after `index` and the state holds all earlier entries durably. Removes a snapshot of an earlier
+   * state once no reader holds it. If this method is absent, the snapshot stays until it is replaced.
    */
   removeBefore?(index: LogIndex): Promise<void>;
 }
 
+/** Reads the body of a stored snapshot. */
 export interface SnapshotReader {
   readonly sizeBytes: number;
   /**
-   * Up to `maxBytes` from `offset`; empty at the end. A caller that needs them only until the next call gives memory for them,
-   * which may be used: new memory for each piece of a large body is garbage that V8 collects late.
+   * Reads up to `maxBytes` at `offset`. Returns an empty array at the end. A caller that needs the bytes only until its next call
+   * can pass `memory`, which the reader may fill. This avoids allocating a buffer per chunk, which V8 collects late.
    */
   read(offset: number, maxBytes: number, memory?: Uint8Array): Promise<Uint8Array>;
   close(): Promise<void>;
 }
 
+/** Writes the body of a snapshot that is being received from a peer. */
 export interface SnapshotReceiver {
-  /** What is already on disk from an earlier attempt: the offset to go on from. */
+  /** The number of bytes already on disk, including those of an earlier attempt. The transfer resumes at this offset. */
   readonly receivedBytes: number;
   /** @throws if `offset` is not `receivedBytes` or the announced size would be exceeded. */
   write(offset: number, data: Uint8Array): Promise<void>;
-  /** Checks size and checksum and makes the body durable. @throws, and forgets the body, when they differ or its flush fails. */
+  /**
+   * Verifies the size and checksum and makes the body durable.
+   * @throws if they do not match or the flush fails. The body is then discarded.
+   */
   finish(): Promise<void>;
-  /** Keeps what was received for a later attempt. */
+  /** Keeps the received bytes for a later attempt. */
   suspend(): Promise<void>;
 }
 
-/** One committed command. */
+/** A committed command, as passed to `StateMachine.apply`. */
 export interface Command {
   readonly index: LogIndex;
   readonly term: Term;
-  /** Shared with the log, which sends it to followers: never change it, and copy what you keep. */
+  /** Shared with the log, which sends it to followers. Never modify it, and copy any part that you keep. */
   readonly data: Uint8Array;
 }
 
 /**
- * What the log is for. Calls never overlap, with two exceptions: `snapshot().write` may run beside `apply`, and `query` and the reads of
- * the program come whenever `apply` or `restore` awaits something. So let the state change at once, after the last `await`, or have
- * reads wait until it is whole.
- * It keeps its own applied index together with its state, so that a restart goes on from where the state is.
+ * The replicated application state, to which a node applies committed commands. It stores its applied index together with its
+ * state, so that a restart resumes from there.
+ *
+ * Calls never overlap, with two exceptions: `snapshot().write` may run concurrently with `apply`, and `query` and the program's
+ * own reads can run whenever `apply` or `restore` awaits. So either change the state in one step after the last `await`, or make
+ * reads wait until it is consistent.
  */
 export interface StateMachine {
-  /** The last index that the state contains. 0 when blank. */
+  /** The last index that the state contains, or 0 if it is blank. */
   readonly appliedIndex: LogIndex;
-  /** The last index that the state would still contain after a crash. The log is kept beyond it. */
+  /** The last index that the state would still contain after a crash. The log keeps all later entries. */
   readonly durableIndex: LogIndex;
 
   /**
-   * Applies commands in order and moves to `appliedIndex`, which is at least the last command's index (entries
-   * without a command move it too). Returns one result per command: what its proposer gets, not to be changed any more.
-   * It must be deterministic, and a throw stops the node: a command that makes no sense returns a result that says so.
+   * Applies the commands in order and advances to `appliedIndex`, which is at least the last command's index (entries without a
+   * command advance it too). Returns one result per command for its proposer; do not modify a result afterwards. It must be
+   * deterministic. Throwing stops the node, so return an error result for an invalid command.
    *
-   * While it computes, nothing else goes on in this process: heartbeats wait too, and after an election timeout of silence the
-   * others elect another leader. A command should take a millisecond or less, and never more than a tick. Work that takes longer
-   * belongs in a worker thread that `apply` awaits. Where commands are slow, calls bring few of them, so that others have their
-   * turn in between, and what would be applied after its deadline is refused (`inboxFull`).
+   * Synchronous work blocks the whole process, including heartbeats, and after an election timeout of silence the others elect a
+   * new leader. A command should take a millisecond or less, and never more than a tick. Move longer work to a worker thread that
+   * `apply` awaits. If commands are slow, the node passes smaller batches so that other work can run in between, and rejects
+   * proposals that would be applied after their deadline (`inboxFull`).
    */
   apply(
     commands: readonly Command[],
@@ -218,141 +236,152 @@ export interface StateMachine {
   ): readonly Uint8Array[] | Promise<readonly Uint8Array[]>;
 
   /**
-   * Answers a question about the state as it is now, and changes nothing. What `RaftClientService.Read` calls; a state machine
-   * without it can only be written to there. A throw is answered to the caller.
+   * Runs a read-only query against the current state, for `RaftClientService.Read`. Without this method, that service supports
+   * only writes. A thrown error is returned to the caller.
    */
   query?(query: Uint8Array): Uint8Array | Promise<Uint8Array>;
 
-  /** Pins the state as it is now. */
+  /** Pins the current state, so that it can be written as a snapshot. */
   snapshot(): Promise<StateMachineSnapshot>;
 
   /**
-   * Replaces the state by a snapshot's body. After a crash half way, it is called again with the same body. Reading on throws when the
-   * node stops: pass that on, and the next start is as after a crash.
+   * Replaces the state with a snapshot's body. After a crash during the restore, it is called again with the same body. Reading
+   * the body throws when the node stops: let that error propagate, and the next start recovers as after a crash.
    */
   restore(appliedIndex: LogIndex, body: AsyncIterable<Uint8Array>): Promise<void>;
 
   /**
-   * Forgets the state and gives its room on the disk back. Called at a start only, when the log goes on behind the state, and a
-   * snapshot is restored next. Absent: the disk must have room for the old state and the new one.
+   * Deletes the state and frees its disk space. Called only at startup, when the log begins beyond the state and a snapshot is
+   * about to be restored. If this method is absent, the disk needs space for both the old and the new state.
    */
   clear?(): Promise<void>;
 
   /**
-   * True: `restore` is done with a chunk when it asks for the next one, so that all can be read into the same buffer. For
-   * large states: V8 collects the memory of used chunks late, tens of megabytes of it. Default false.
+   * Set it to true if `restore` is done with each chunk when it requests the next, so that all chunks can share one buffer. This
+   * helps with large states, because V8 lets tens of megabytes of used chunks accumulate. Default false.
    */
   readonly reuseRestoreBuffer?: boolean | undefined;
   /** @deprecated the old name of `reuseRestoreBuffer` */
   readonly restoreKeepsNoChunks?: boolean | undefined;
 
   /**
-   * For commands that change over releases: a group is upgraded node by node, and a member that does not know a command
-   * would go another way than the others. Absent: whatever is proposed, all members can read.
+   * Versions the commands for rolling upgrades, in which a member that does not understand a command would diverge from the
+   * others. If absent, all members are assumed to understand every command.
    */
   readonly commandFormats?: CommandFormats | undefined;
 
   /**
-   * Of a state that was restored from a backup: a number that says with what it began. Members that name different ones have different
-   * data, and never agree again. 0n, or absent: nothing is known.
+   * Identifies the initial contents of a state that was restored from a backup. Members with different origins have different
+   * data and never converge. 0n or absent if unknown.
    */
   readonly origin?: bigint | undefined;
 
   /**
-   * False: no client is told of what is applied on this node, as by a watch, so that a follower without calls need not hear of a
-   * commit at once; see `RaftNodeOptions.isAwaited`. Default true.
+   * Set it to false if no client observes applied commands on this node, for example through a watch. An idle follower can then
+   * learn of commits later; see `RaftNodeOptions.isAwaited`. Default true.
    */
   readonly isWatched?: boolean | undefined;
 
   /**
-   * True: nothing of the state outlives the process. The log is then compacted only up to snapshots, which are made when it is time
-   * to (`compaction.snapshots` is `always`). Default false.
+   * Set it to true if the state does not outlive the process. Snapshots are then taken regularly (`compaction.snapshots` is
+   * `always`), and the log is compacted only up to a snapshot. Default false.
    */
   readonly inMemory?: boolean | undefined;
 
   /**
-   * Gives what is free in its files back to the file system, if that is worth it. Called beside the others, when an operator asks
-   * for it, and now and then while space is short. Absent: there is nothing to give back.
+   * Returns the free space in the state's files to the file system, if worthwhile. Called concurrently with the other methods, on
+   * an operator's request and periodically while space is low. Omit it if there is nothing to free.
    */
   compactFile?(): Promise<void>;
 
-  /** Makes everything applied durable and lets go of the files. */
+  /** Makes all applied commands durable and closes the files. */
   close(): Promise<void>;
 }
 
-/** Numbers from 1 on; a node that reads one reads all that are lower. */
+/**
+ * The versions of a state machine's command format, for rolling upgrades. Formats are numbered from 1, and a node that reads one
+ * format reads all lower ones.
+ */
 export interface CommandFormats {
-  /** That this program reads. */
+  /** The newest format that this program reads. */
   readonly newest: number;
-  /** That may be proposed, as the state says. It depends on the log alone, and never goes down. */
+  /** The newest format that may be proposed. It is part of the state, depends only on the log and never decreases. */
   readonly allowed: number;
-  /** The command that raises `allowed`. The leader proposes it when all members can read that format. */
+  /** Returns the command that raises `allowed`. The leader proposes it when all members can read that format. */
   allow(format: number): Uint8Array;
 }
 
+/** A pinned, point-in-time view of a state machine's state. */
 export interface StateMachineSnapshot {
   readonly appliedIndex: LogIndex;
-  /** Writes the pinned state; commands applied meanwhile are not in it. */
+  /** Writes the pinned state, without any commands applied since. */
   write(sink: SnapshotSink): Promise<void>;
   release(): void;
 }
 
-/** Sends messages to peers. Best effort: Raft repeats what matters. */
+/** Sends messages to peers. Delivery is best effort, because Raft retries when necessary. */
 export interface PeerTransport {
-  /** A larger command would reach no peer, and hold up all behind it. Absent: any does. */
+  /**
+   * The largest command that can be sent. A larger one would reach no peer and block all later entries. If absent, there is no
+   * limit.
+   */
   readonly maxCommandBytes?: number | undefined;
   /**
-   * What keeps a text from being the address of a member, as words that begin with the text; undefined: nothing. Members are let in
-   * only at addresses that pass. Absent: all do.
+   * Validates a member's address. Returns a description of the problem that begins with the address, or undefined if it is valid.
+   * Members can be added only at valid addresses. If this method is absent, all addresses are valid.
    */
   addressProblem?(address: string): string | undefined;
   /**
-   * Whether the peer's process has evidently ended: it has no connection to this one, and refuses new ones. Silence is no such
-   * evidence. A transport that implements this calls `PeerInbox.reportDown`. Absent: elections always wait for the timeout.
+   * Whether the peer's process has evidently ended: it has no connection to this one and refuses new ones. Silence is not enough.
+   * A transport that implements this calls `PeerInbox.reportDown`. If this method is absent, elections always wait for the
+   * timeout.
    */
   isDown?(id: NodeId): boolean;
-  /** Queues messages by their `to`. Never waits, never throws; what does not fit is dropped and reported. */
+  /** Queues each message for its `to`. Never blocks or throws. Messages that do not fit are dropped and reported. */
   send(messages: readonly Message[]): void;
-  /** Where each member is reached. Takes effect at once; peers that are gone are disconnected. */
+  /** Sets the members' addresses. Takes effect immediately, and disconnects peers that are no longer listed. */
   setMembers(addresses: ReadonlyMap<NodeId, string>): void;
   close(): Promise<void>;
 }
 
 /**
- * Whether the processes of other members live, known without a message of this group: a group may sleep while they do. Listeners
- * are told of one process at a time, and never within `watch` or `isAlive`.
+ * Reports whether the other members' processes are alive, without using this group's messages, so that the group can sleep while
+ * they are. Listeners are notified about one process at a time, and never from within `watch` or `isAlive`.
  */
 export interface PeerLiveness {
-  /** Messages got through in both directions within the last election timeout. False too while nothing is known of it. */
+  /** Whether messages got through in both directions within the last election timeout. False if the peer is unknown. */
   isAlive(id: NodeId): boolean;
-  /** Tells of every change. A process that has restarted, however fast, is told to be lost, and then to live. */
+  /** Calls `listener` on every change. A restarted process is reported as lost and then as alive, however fast it restarted. */
   watch(listener: (id: NodeId, isAlive: boolean) => void): Cancel;
 }
 
-/** What the transport asks of the runtime. */
+/** The interface through which a transport delivers messages and reports to a node. */
 export interface PeerInbox {
   readonly id: NodeId;
   /**
-   * Whether a message from this node is welcome: every node's, but for those that are known to have been removed. A node that was
-   * away may be led by one that joined meanwhile, and must listen to it to learn so.
+   * Whether messages from this node are accepted. Only nodes known to be removed are rejected: after downtime, the leader may be
+   * a node that joined meanwhile, and this node can learn that only from its messages.
    */
   admits(from: NodeId): boolean;
-  /** True: no message is accepted any more, because this node has stopped or failed. */
+  /** True if this node has stopped or failed and accepts no more messages. */
   readonly isClosed?: boolean | undefined;
-  /** Whether it is turned away because it was removed, and is to be told so. Absent: that is not known. */
+  /**
+   * Whether the node is rejected because it was removed, in which case it should be notified. If this method is absent, the
+   * reason is unknown.
+   */
   hasRemoved?(id: NodeId): boolean;
   /**
-   * Takes messages in, all or none.
-   * @throws RaftNodeError `inboxFull` when there is no room, `nodeStopped` after a stop.
+   * Queues all of the messages or none.
+   * @throws RaftNodeError `inboxFull` if they do not fit, `nodeStopped` after a stop.
    */
   step(messages: readonly Message[]): void;
-  /** A message to this peer could not be delivered. */
+  /** Reports that a message to this peer could not be delivered. */
   reportUnreachable(id: NodeId): void;
-  /** `PeerTransport.isDown` has become true for this peer. */
+  /** Reports that `PeerTransport.isDown` has become true for this peer. */
   reportDown?(id: NodeId): void;
-  /** The snapshot announced by a MsgSnapshot was delivered, or not. */
+  /** Reports whether the snapshot announced by a MsgSnapshot was delivered. */
   reportSnapshot(id: NodeId, delivered: boolean): void;
-  /** A member has answered that this node was removed. Absent: it is ignored. */
+  /** Reports that a member has responded that this node was removed. If this method is absent, such responses are ignored. */
   reportRemoved?(): void;
 }
 

@@ -1,4 +1,4 @@
-// A node of a Raft group, as an embedder uses it: propose commands, read linearizably, change the membership.
+// The public interface of a node.
 
 import { fromBinary, toBinary } from "@bufbuild/protobuf";
 import { withJson } from "../core/json-view.js";
@@ -46,12 +46,16 @@ import { drain, handOver, type StopOptions, stopInOrder } from "./stopping.js";
 const MAX_NODE_ID = 2n ** 64n - 1n;
 const RECOVERY_WARNING_MS = 30_000;
 
+/**
+ * A running member of a Raft group. It proposes commands, serves linearizable reads and changes the membership. Create one with
+ * `RaftNode.start`.
+ */
 export class RaftNode implements AsyncDisposable {
-  /** Resolves when `stop` has closed everything, whether or not all of it closed well. */
+  /** Resolves when `stop` has finished, even if some part failed to close. */
   readonly stopped: Promise<void>;
   /**
-   * Resolves if the node breaks: a disk write failed, the state machine threw, an invariant was violated; `DataLossDetected`: the
-   * data folder is not, or no longer, the one that the group counts on.
+   * Resolves with the error if the node fails: a disk write failed, the state machine threw or an invariant was violated.
+   * `DataLossDetected` means that the data folder is not, or no longer, the one that the group relies on.
    */
   readonly fatal: Promise<Error>;
   readonly #runtime: Runtime;
@@ -67,11 +71,11 @@ export class RaftNode implements AsyncDisposable {
   }
 
   /**
-   * Brings state machine and log together and starts the node, which owns both from now on, and the transport. When
-   * this rejects, they are still open and the caller's.
+   * Recovers the state machine from the snapshot and log, and starts the node. The node then owns the state machine, the log and
+   * the transport. If this rejects, the caller still owns them and they remain open.
    * @throws RaftNodeError `invalidArgument` naming the option.
-   * @throws NodeRemoved when this node was removed from its group before it stopped.
-   * @throws InvariantViolation when log, state and snapshots do not fit together.
+   * @throws NodeRemoved if this node was removed from its group before it stopped.
+   * @throws InvariantViolation if the log, the state and the snapshots are inconsistent.
    */
   static async start(options: RaftNodeOptions): Promise<RaftNode> {
     if (options.id <= 0n || options.id > MAX_NODE_ID) {
@@ -101,17 +105,17 @@ export class RaftNode implements AsyncDisposable {
     return this.#runtime.isLeader;
   }
 
-  /** As this node sees it. */
+  /** The current term, as known to this node. */
   get term(): Term {
     return this.#runtime.term;
   }
 
-  /** The term that this node would still know after a crash. Whatever it promised, it promised in this one or before. */
+  /** The term that this node would still know after a crash. All its promises were made in this term or an earlier one. */
   get durableTerm(): Term {
     return this.#runtime.durableTerm;
   }
 
-  /** What calls are answered with since the node has failed or stopped; undefined: it has not. */
+  /** The error with which calls are rejected after the node has failed or stopped. Undefined until then. */
   get failure(): RaftNodeError | undefined {
     return this.#runtime.failure;
   }
@@ -121,12 +125,12 @@ export class RaftNode implements AsyncDisposable {
     return this.#runtime.impairment;
   }
 
-  /** The state was lost before this start, and no snapshot from the leader has replaced it yet: it must not be read. */
+  /** True if the state was lost before this start and no snapshot from the leader has replaced it yet. It must not be read then. */
   get isStateLost(): boolean {
     return this.#runtime.isStateLost;
   }
 
-  /** As this node sees it; it may be behind. */
+  /** The leader known to this node, which may be out of date. */
   get leaderId(): NodeId | undefined {
     return this.#runtime.leaderId;
   }
@@ -136,37 +140,37 @@ export class RaftNode implements AsyncDisposable {
     return leaderId === undefined ? undefined : this.membership.addresses.get(leaderId);
   }
 
-  /** The last index that is committed, as this node knows it. */
+  /** The highest index that this node knows to be committed. */
   get commit(): LogIndex {
     return this.#runtime.commit;
   }
 
-  /** The last index that is applied here. */
+  /** The last index applied on this node. */
   get applied(): LogIndex {
     return this.#runtime.applied;
   }
 
-  /** The members that this node, as their leader, brings up by a snapshot. */
+  /** The members to which this leader is sending a snapshot. */
   get snapshotReceivers(): readonly NodeId[] {
     return this.#runtime.snapshotReceivers;
   }
 
-  /** Of a leader: whether this member could take writes in its place, as far as it has told. */
+  /** On a leader, returns whether the member has the disk space to take over writes, according to its last report. */
   hasRoom(id: NodeId): boolean {
     return this.#runtime.peers.hasRoom(id);
   }
 
-  /** Nothing happens in the group, and nothing is sent until something does; see `RaftNodeOptions.liveness`. */
+  /** Whether the group is asleep. A sleeping group sends nothing until there is activity; see `RaftNodeOptions.liveness`. */
   get isAsleep(): boolean {
     return this.#runtime.isAsleep;
   }
 
-  /** Voter or learner of a cluster, as of what is applied here, unless the others have said that it was removed since. */
+  /** Whether this node is a voter or learner in the applied membership, and no peer has reported its removal since. */
   get isMember(): boolean {
     return isMember(this.membership, this.id) && !this.#runtime.isRemoved;
   }
 
-  /** As of what is applied here. */
+  /** The membership applied on this node. */
   get membership(): Membership {
     return this.#runtime.peers.membership;
   }
@@ -181,14 +185,14 @@ export class RaftNode implements AsyncDisposable {
   }
 
   /**
-   * Puts a command into the log and returns what the state machine made of it. Only on the leader.
-   * `data` is 1 to `limits.maxProposalBytes` bytes, and must not be changed before the call has ended.
-   * @throws RaftNodeError: `notLeader`, `proposalDropped`, `inboxFull`, `noSpace`, `tooLarge`, `invalidArgument`, `notMember`: not
-   *   applied.
-   *   `outcomeUnknown`, `deadlineExceeded`, `aborted`, `nodeStopped`: may or may not be applied, now or later.
+   * Appends a command to the log and resolves with the state machine's result. Works only on the leader. `data` must be 1 to
+   * `limits.maxProposalBytes` bytes long, and must not be modified until the call has ended.
+   * @throws RaftNodeError `notLeader`, `proposalDropped`, `inboxFull`, `noSpace`, `tooLarge`, `invalidArgument` or `notMember` if
+   *   the command was not applied; `outcomeUnknown`, `deadlineExceeded`, `aborted` or `nodeStopped` if it may be applied, now or
+   *   later.
    */
   propose(data: Uint8Array, options?: ProposeOptions): Promise<ProposeResult> {
-    // Not async: that would cost two promises more for each.
+    // An async method would cost two more promises per call.
     try {
       this.#runtime.requireRunning();
       if (this.#runtime.isStateLost && this.isLeader) throw stateLost("noLeader");
@@ -199,12 +203,11 @@ export class RaftNode implements AsyncDisposable {
   }
 
   /**
-   * Resolves when the state machine here contains every write that was acknowledged anywhere before this call; the
-   * state may then be read directly. On any member. Returns the index that this took. (Thesis §6.4.) With
-   * `maxStalenessMs` or `lease` it may resolve at once; see there. Asked again of the next leader if there is a new one
-   * meanwhile.
-   * @throws RaftNodeError: `noLeader` at the deadline, and at once on a leader that is deposed because it is cut off;
-   * `deadlineExceeded`, `inboxFull`, `aborted`, `nodeStopped`, `readDropped`.
+   * Waits until the local state machine contains every write that was acknowledged anywhere before this call (thesis §6.4), and
+   * returns the read index. The state can then be read directly. Works on any member. With `maxStalenessMs` or `lease`, it may
+   * resolve immediately. If the leader changes, the request is retried on the new one.
+   * @throws RaftNodeError `noLeader` at the deadline, or immediately on a leader that steps down because it is cut off;
+   *   `deadlineExceeded`, `inboxFull`, `aborted`, `nodeStopped`, `readDropped`.
    */
   async readIndex(options?: ReadIndexOptions): Promise<LogIndex> {
     this.#runtime.requireRunning();
@@ -223,14 +226,15 @@ export class RaftNode implements AsyncDisposable {
   }
 
   /**
-   * Begins a group: this node, which waits with an empty log, becomes a voter of these members, as if it had been started
-   * with them. When this resolves, the node will remember it. It is enough to ask one node: it wins the votes of the
-   * others while they wait, and brings them in. Asking each of them with the same members, in any order and as often
-   * as one likes, leads to the same group; with different members, it could lead to two, which never mix. Not for a node of a living group
-   * that has lost its disk: it forgot its votes.
-   * @throws RaftNodeError `invalidArgument` for members that make no sense; `membershipRefused` when the node belongs to
-   *   a group of other members already: nothing has changed. `deadlineExceeded` and `aborted`: it may or may not
-   *   have begun; asking again tells. `nodeStopped`.
+   * Creates a group. This node, whose log must be empty, becomes a voter with these members as if it had been started with them.
+   * The membership is durable when the call resolves.
+   *
+   * Calling one node is enough: it wins the votes of the other waiting nodes and brings them in. Calling several nodes with the
+   * same members, in any order and any number of times, creates the same group. Different members can create two groups, which
+   * never merge. Do not call it on a member of a running group that has lost its disk, because that node has forgotten its votes.
+   * @throws RaftNodeError `invalidArgument` for invalid members; `membershipRefused` if the node already belongs to a group with
+   *   other members, in which case nothing changes; `deadlineExceeded` or `aborted` if the outcome is unknown (call again to find
+   *   out); `nodeStopped`.
    */
   async initialize(
     members: readonly WithGivenId<InitialMember>[],
@@ -242,11 +246,11 @@ export class RaftNode implements AsyncDisposable {
   }
 
   /**
-   * Changes who belongs to the group. One step is taken directly, several at once through joint consensus, which
-   * raft leaves by itself; resolves when it has. Only on the leader. One that has just been elected first waits until
-   * it has applied an entry of its own term: before that it cannot know whether another change is under way.
-   * @throws RaftNodeError `membershipRefused`: nothing has changed, the message says why; `noLeader` and `readDropped`
-   *   when a new leader was deposed meanwhile; else as `propose`.
+   * Changes the group's membership. A single step is applied directly. Several steps go through joint consensus, and the call
+   * resolves when Raft has left it. Works only on the leader. A newly elected leader first waits until it has applied an entry of
+   * its own term, because it cannot know before then whether another change is pending.
+   * @throws RaftNodeError `membershipRefused` if nothing was changed (see the message); `noLeader` or `readDropped` if a new
+   *   leader was deposed while it waited; otherwise the same errors as `propose`.
    */
   async changeMembership(
     steps: readonly WithGivenId<MembershipStep>[],
@@ -257,10 +261,10 @@ export class RaftNode implements AsyncDisposable {
   }
 
   /**
-   * Changes the membership to this one, in one change; changes nothing when it is this one already, so that repeating
-   * the call is harmless. Members that are not named are removed. Only on the leader.
-   * @throws RaftNodeError as `changeMembership`; `membershipRefused` without `force` also for new voters that were no
-   *   learners before.
+   * Changes the membership to `members` in a single change. Members that are not listed are removed. Does nothing if the
+   * membership already matches, so the call is idempotent. Works only on the leader.
+   * @throws RaftNodeError the same errors as `changeMembership`; without `force`, also `membershipRefused` for a new voter that
+   *   was not a learner before.
    */
   async changeMembershipTo(
     members: readonly WithGivenId<TargetMember>[],
@@ -274,7 +278,7 @@ export class RaftNode implements AsyncDisposable {
     );
   }
 
-  /** Adds a node that receives the log and has no vote. Changes nothing when it is there already, at this address. */
+  /** Adds a node that receives the log but has no vote. Does nothing if it is already a learner at this address. */
   async addLearner(id: NodeId | number, address: string, options?: MembershipOptions): Promise<Membership> {
     const step = { type: "addLearner", id: readNodeId(id), address } as const;
     const isThere = (membership: Membership) =>
@@ -282,18 +286,18 @@ export class RaftNode implements AsyncDisposable {
     return changeWhatIsMissing(this.#runtime, (membership) => (isThere(membership) ? [] : [step]), options);
   }
 
-  /** Makes a learner that has caught up a voter; with `force` also one that lags. Changes nothing when it is one already. */
+  /** Promotes a learner that has caught up to voter. With `force`, the learner may lag. Does nothing if it is already a voter. */
   async promote(id: NodeId | number, options?: MembershipOptions): Promise<Membership> {
     const step = { type: "promote", id: readNodeId(id) } as const;
     return changeWhatIsMissing(
       this.#runtime,
-      // Not an outgoing one: that is about to lose its vote.
+      // An outgoing voter does not count, because it is about to lose its vote.
       ({ voters }) => (voters.includes(step.id) ? [] : [step]),
       options,
     );
   }
 
-  /** Removes a member; with `force` also if the remaining voters that answer now are no majority. */
+  /** Removes a member. With `force`, does so even if the active voters would no longer be a majority. */
   removeNode(id: NodeId | number, options?: MembershipOptions): Promise<Membership> {
     return this.changeMembership([{ type: "remove", id }], options);
   }
@@ -304,9 +308,9 @@ export class RaftNode implements AsyncDisposable {
   }
 
   /**
-   * Proposes an encoded ConfChangeV2 as it is, without the checks of `changeMembership`; its context is an encoded
-   * MembershipContext. Returns the encoded ConfState that holds when it has been applied here. Only on the leader.
-   * @throws RaftNodeError as `changeMembership`.
+   * Proposes an encoded ConfChangeV2 without the checks of `changeMembership`. Its context is an encoded MembershipContext.
+   * Returns the encoded ConfState after the change is applied on this node. Works only on the leader.
+   * @throws RaftNodeError the same errors as `changeMembership`.
    */
   async proposeConfChange(encoded: Uint8Array, options?: CallOptions): Promise<Uint8Array> {
     const { confChanges } = this.#runtime.requireLeading().requests;
@@ -321,10 +325,10 @@ export class RaftNode implements AsyncDisposable {
   }
 
   /**
-   * Transfers leadership to a voter; without a name, to the one that has most of the log. Resolves when it leads, as
-   * this node sees it. Works on any node if `to` is named: followers pass the wish on.
-   * @throws RaftNodeError `invalidArgument` when `to` is no voter, `proposalDropped` while another transfer is under
-   *   way, `notLeader` without `to` on a follower, `deadlineExceeded`: it may still happen.
+   * Transfers leadership to the voter `to`, by default the most up-to-date one. Resolves when this node sees it as the leader.
+   * With `to`, it works on any node, because followers forward the request.
+   * @throws RaftNodeError `invalidArgument` if `to` is not a voter; `proposalDropped` while another transfer is in progress;
+   *   `notLeader` on a follower without `to`; `deadlineExceeded`, after which the transfer may still happen.
    */
   async transferLeadership(to?: NodeId | number, options?: CallOptions): Promise<NodeId> {
     this.#runtime.requireRunning();
@@ -332,9 +336,9 @@ export class RaftNode implements AsyncDisposable {
   }
 
   /**
-   * For side effects of commands, from inside the state machine's `apply`: starts `task`. Until it has finished, the commands get no
-   * response, no others are applied and no snapshot is taken. If it rejects, the node fails, as if `apply` had thrown.
-   * @throws RaftNodeError `invalidArgument`, at once, outside of `apply`.
+   * Starts `task` as a side effect of a command, from inside the state machine's `apply`. Until it has finished, the commands get
+   * no response, no others are applied and no snapshot is taken. If it rejects, the node fails as if `apply` had thrown.
+   * @throws RaftNodeError `invalidArgument`, synchronously, if called outside of `apply`.
    */
   extendApply(task: () => Promise<void>): Promise<void> {
     const extension = this.#runtime.extendApply(task);
@@ -346,8 +350,8 @@ export class RaftNode implements AsyncDisposable {
   }
 
   /**
-   * Asks the leader for a snapshot in place of the log; resolves when the wish is on its way. Only on a follower.
-   * @throws RaftNodeError `proposalDropped` when it cannot be asked for now.
+   * Asks the leader to send a snapshot instead of log entries. Resolves when the request is queued. Works only on a follower.
+   * @throws RaftNodeError `proposalDropped` if a snapshot cannot be requested now.
    */
   async requestSnapshot(): Promise<void> {
     this.#runtime.requireRunning();
@@ -356,10 +360,10 @@ export class RaftNode implements AsyncDisposable {
   }
 
   /**
-   * Makes a snapshot of the state machine here; it contains everything that was applied here before this call, and its
-   * body is durable. On any node that has a state.
-   * @throws RaftNodeError `deadlineExceeded` and `aborted`: it is made all the same; `readDropped` on a node that waits
-   *   to be added to a cluster; `nodeStopped`. What the state machine or the disk throws.
+   * Takes a durable snapshot of the local state machine, containing everything applied on this node before the call. Works on any
+   * node that has a state.
+   * @throws RaftNodeError `deadlineExceeded` or `aborted`, in which case the snapshot is still taken; `readDropped` on a node
+   *   that waits to be added to a cluster; `nodeStopped`. Errors of the state machine or the disk are passed on.
    */
   async takeSnapshot(options?: CallOptions): Promise<Snapshot> {
     this.#runtime.requireRunning();
@@ -367,9 +371,9 @@ export class RaftNode implements AsyncDisposable {
   }
 
   /**
-   * Opens the newest snapshot here, or a new one; see the options. A caller that reads the body from one end to the other learns
-   * whether it is intact. The reader keeps the file on the disk until it is closed.
-   * @throws as `takeSnapshot`.
+   * Opens this node's newest snapshot or takes a new one, depending on the options. Reading the body from start to end verifies
+   * its integrity. The file stays on disk until the reader is closed.
+   * @throws the same errors as `takeSnapshot`.
    */
   async openSnapshot(options: OpenSnapshotOptions = {}): Promise<OpenSnapshot> {
     this.#runtime.requireRunning();
@@ -377,16 +381,16 @@ export class RaftNode implements AsyncDisposable {
   }
 
   /**
-   * Compacts the log here, never beyond what could be brought back without it: what the state machine holds durably or, where
-   * snapshots are always made, the newest of them. Peers that need compacted entries are sent a snapshot.
-   * @throws RaftNodeError `deadlineExceeded` and `aborted`: what was begun goes on; `nodeStopped`.
+   * Compacts this node's log, but never beyond the recoverable state: the state machine's durable index or, if snapshots are
+   * always taken, the newest snapshot. Peers that need compacted entries are sent a snapshot.
+   * @throws RaftNodeError `deadlineExceeded` or `aborted`, in which case work already started continues; `nodeStopped`.
    */
   async compact(options: CompactLogOptions = {}): Promise<CompactedLog> {
     this.#runtime.requireRunning();
     return compactLog(this.#runtime, options);
   }
 
-  /** What this node knows now, fit for `JSON.stringify` as all views are. Never waits. */
+  /** Returns this node's current status without waiting. Like all views, it can be passed to `JSON.stringify`. */
   status(): NodeStatus {
     const runtime = this.#runtime;
     const { options, peers } = runtime;
@@ -423,14 +427,18 @@ export class RaftNode implements AsyncDisposable {
     });
   }
 
-  /** `listener` runs inside the node's own turn: it must be quick, and what it throws is only logged. */
+  /**
+   * Adds an event listener and returns a function that removes it. The listener runs inside the node's turn, so it must return
+   * quickly. Its errors are only logged.
+   */
   on<K extends keyof NodeEvents>(event: K, listener: (event: NodeEvents[K]) => void): Cancel {
     return this.#runtime.events.on(event, listener);
   }
 
   /**
-   * The events from now on, to be read at leisure: `for await (const { leaderId } of node.events("leader", { signal }))`.
-   * When more than `capacity` wait, the oldest give way. Ends when the node has stopped or failed, or `signal` fires.
+   * Returns future events as an async iterable: `for await (const { leaderId } of node.events("leader", { signal }))`. When more
+   * than `capacity` events are buffered, the oldest are dropped. The stream ends when the node stops or fails, or `signal` is
+   * aborted.
    * @throws RaftNodeError `invalidArgument` for a capacity out of range.
    */
   events<K extends keyof NodeEvents>(event: K, options: EventStreamOptions = {}): EventStream<NodeEvents[K]> {
@@ -438,10 +446,9 @@ export class RaftNode implements AsyncDisposable {
   }
 
   /**
-   * What a leader does before it stops: transfers leadership to the voter that has most of the log, and lets what was
-   * proposed here before end. Until this node leads again, other leaders prefer other nodes. Never rejects: what
-   * could not be done in time is logged, and then the others hold an election. `deadlineMs` is for either part; default:
-   * one election timeout.
+   * Prepares a leader to stop: transfers leadership to the most up-to-date voter and waits for this node's pending proposals.
+   * Until this node leads again, other leaders prefer other successors. Never rejects: a step that times out is logged, and the
+   * others then hold an election. `deadlineMs` applies to each of the two steps, and defaults to one election timeout.
    */
   async handOver(options?: { readonly deadlineMs?: number | undefined }): Promise<void> {
     const runtime = this.#runtime;
@@ -452,22 +459,22 @@ export class RaftNode implements AsyncDisposable {
   }
 
   /**
-   * Ends the node for good, as a failed write does, for a reason that only its embedder can know: `fatal` resolves with
-   * it, and nothing is acknowledged any more. It still has to be stopped.
+   * Fails the node permanently, as a failed write does, for a reason that only the application can detect. `fatal` resolves with
+   * `reason`, and the node acknowledges nothing more. It must still be stopped.
    */
   fail(reason: Error): void {
     this.#runtime.fail(reason);
   }
 
   /**
-   * Transfers leadership if this node leads, ends what is pending with `nodeStopped`, and closes transport, log and
-   * state machine, in that order. Calling it again returns the same promise.
-   * @throws AggregateError of what did not close in time; `stopped` resolves all the same.
+   * Stops the node: transfers leadership if it is the leader, rejects pending calls with `nodeStopped`, and closes the transport,
+   * log and state machine, in that order. Repeated calls return the same promise.
+   * @throws AggregateError for the parts that did not close in time. `stopped` still resolves.
    */
   stop(options?: StopOptions): Promise<void> {
     if (this.#stopping !== undefined) return this.#stopping;
     let follow: (stop: Promise<void>) => void = () => {};
-    // Set first: the stop may tell listeners at once, and they may call this again.
+    // Set before stopping, because listeners may be notified synchronously and call `stop` again.
     this.#stopping = new Promise((resolve) => {
       follow = resolve;
     });

@@ -1,5 +1,5 @@
-// The inside of a node: its parts and its turns. Everything from outside only queues up and wakes the node; in its
-// next turn the node gives it all to the core at once, and the Ready loop deals with what comes out.
+// Wires a node's parts together and runs its turns. Outside input is only queued, and wakes the node. In its next turn the node
+// passes all of it to the core, and the Ready loop processes the output.
 
 import type { Storage } from "../core/log/storage.js";
 import { RawNode } from "../core/raw-node.js";
@@ -55,7 +55,7 @@ export class Runtime implements NodeContext {
   readonly snapshotting: Snapshotting;
   readonly fatal: Promise<Error>;
   state: NodeState = "running";
-  /** This node is about to stop: until it leads again, leaders are asked to transfer leadership to another one. */
+  /** True if this node is about to stop. Until it leads again, it asks leaders to choose other transfer targets. */
   isLeaving = false;
 
   readonly #node: RawNode;
@@ -77,7 +77,7 @@ export class Runtime implements NodeContext {
   #error: Error | undefined;
   #scheduled = false;
   readonly #startedWithoutState: boolean;
-  /** Nothing is taken in, sent or acknowledged any more. */
+  /** True once the node no longer accepts, sends or acknowledges anything. */
   #ended = false;
 
   constructor(
@@ -126,7 +126,7 @@ export class Runtime implements NodeContext {
       hangTimeoutMs: limits.hangTimeoutMs,
     });
     this.#ticker = this.#makeTicker();
-    // Before anything is watched: if it throws, the log is the caller's again.
+    // Create the transport before subscribing to anything: if it throws, the caller owns the log again.
     this.#transport = options.transport(this.#makePeerInbox());
     this.bootstrapGuard = new BootstrapGuard(this, {
       id: options.id,
@@ -211,36 +211,39 @@ export class Runtime implements NodeContext {
   }
 
   get snapshotReceivers(): readonly NodeId[] {
-    // A group sleeps only when every member that lives has everything.
+    // A group sleeps only when every live member has the whole log.
     if (!this.isLeader || this.isAsleep) return [];
     const { tracker } = this.#node.raft;
     return tracker.ids().filter((id) => tracker.get(id)?.state === "Snapshot");
   }
 
-  /** Of a leader: it knows of every membership change that was begun before it led. */
+  /** Whether an entry of the current term is applied. A leader then knows every membership change that began before its term. */
   hasAppliedInTerm(): boolean {
     const { log, term } = this.#node.raft;
     return log.maybeTerm(log.applied) === term;
   }
 
-  /** Its own log says so, or a member did and no leader has come forward since. */
+  /** Whether this node's log records its removal, or a member reported it and no leader has appeared since. */
   get isRemoved(): boolean {
     const { membership, reportedRemoved } = this.peers;
     return wasRemoved(membership, this.options.id) || (reportedRemoved && this.leaderId === undefined);
   }
 
-  /** Nothing happens in the group, and the node waits for something to happen. */
+  /** Whether the group is asleep, waiting for activity. */
   get isAsleep(): boolean {
     return this.#sleep?.isAsleep === true;
   }
 
-  /** For calls that come after the node has failed or stopped. */
+  /** The error for calls made after the node has failed or stopped. */
   get failure(): RaftNodeError | undefined {
     if (this.#error !== undefined) return alreadyStopped(`it failed before: ${this.#error.message}; `);
     return this.state === "running" ? undefined : alreadyStopped();
   }
 
-  /** Of every call. @throws RaftNodeError `nodeStopped` or `notMember`, unless the node takes calls. */
+  /**
+   * The precondition of every call.
+   * @throws RaftNodeError `nodeStopped` or `notMember` if the node accepts no calls.
+   */
   requireRunning(): void {
     this.interruptSleep();
     switch (this.state) {
@@ -254,14 +257,17 @@ export class Runtime implements NodeContext {
     }
   }
 
-  /** Of a call that only the leader can do. @throws RaftNodeError as `requireRunning`, and `notLeader` */
+  /**
+   * The precondition of leader-only calls.
+   * @throws RaftNodeError `notLeader`, or the same errors as `requireRunning`
+   */
   requireLeading(): this {
     this.requireRunning();
     if (!this.isLeader) throw notLeader(this.leaderId);
     return this;
   }
 
-  /** What keeps a text from being the address of a member; undefined: nothing that the transport knows of. */
+  /** See `PeerTransport.addressProblem`. */
   addressProblem(address: string): string | undefined {
     return this.#transport.addressProblem?.(address);
   }
@@ -276,7 +282,7 @@ export class Runtime implements NodeContext {
     return outcome;
   }
 
-  /** Takes over the snapshot that a group begins with, unless this node has heard of a group. Returns whether it did. */
+  /** Installs a group's bootstrap snapshot, unless this node has already heard from a group. Returns whether it did. */
   bootstrap(snapshot: Snapshot): boolean {
     const { hardState, lastIndex } = this.#node.status();
     if (hardState.term > 0n || lastIndex > 0n || !this.#node.restore(snapshot)) return false;
@@ -306,7 +312,7 @@ export class Runtime implements NodeContext {
       const code = kind === "read" ? "readDropped" : "outcomeUnknown";
       return new RaftNodeError(code, `the node failed: ${error.message}`, { cause: error });
     });
-    // What was sent last leaves first: it may say that this node leads no more.
+    // Let the last messages leave first. They may announce that this node is no longer the leader.
     this.clock.soon(() => {
       this.closeTransport().catch((failure: unknown) => {
         this.logger.warn({ error: failure }, "the transport did not close after the node failed");
@@ -317,7 +323,7 @@ export class Runtime implements NodeContext {
     this.#resolveFatal(error);
   }
 
-  /** Ends what is pending and resolves when the disk and the state machine are left alone. */
+  /** Rejects pending calls, and resolves when the disk and the state machine are no longer in use. */
   async shutDown(): Promise<void> {
     this.#leadership.end();
     await this.#end((_, isNotApplied) =>
@@ -345,7 +351,7 @@ export class Runtime implements NodeContext {
     await snapshotsHalted;
   }
 
-  /** The log answers the core, but for snapshots: those are made when they are needed. */
+  /** The core reads from the log, except for snapshots, which are created on demand. */
   #coreStorage(): Storage {
     const { storage } = this.options.log;
     return {

@@ -1,4 +1,4 @@
-// A program's logger as the node uses it: whatever it does, the node goes on, and errors are more than `{}` in JSON.
+// Wraps the application's logger so that its failures cannot harm the node, and errors do not serialize to `{}` in JSON.
 
 import { toJson } from "../core/json-view.js";
 import type { Logger } from "./ports.js";
@@ -17,16 +17,19 @@ export function safeLogger(logger: Logger): Logger {
   return { debug: log("debug"), info: log("info"), warn: log("warn"), error: log("error") };
 }
 
-/** Once more, for loggers that cannot write a bigint, and errors whose properties only the original can tell (DOMException). */
+/**
+ * Retries with plain JSON, for loggers that cannot write a bigint and for errors whose getters work only on the original object
+ * (DOMException).
+ */
 function logPlain(logger: Logger, level: keyof Logger, fields: object, message: string): void {
   try {
     logger[level](Object(toJson(fields)), message);
   } catch {
-    // The logger is broken: there is nowhere to report it.
+    // The logger is broken, so there is nowhere to report this.
   }
 }
 
-/** The same error, and with all that it says for `JSON.stringify`, which knows no errors. `type` is its class, as pino calls it. */
+/** Gives the error a `toJSON`, because `JSON.stringify` omits an error's message and stack. `type` is its class name, as in pino. */
 function printable(error: unknown): unknown {
   if (!(error instanceof Error) || "toJSON" in error) return error;
   const { name, message, stack, cause } = error;

@@ -1,4 +1,4 @@
-// What a node runs by: its options, checked and completed.
+// A node's options after validation, with the defaults filled in.
 
 import { randomInt as cryptoRandomInt } from "node:crypto";
 import type { Config } from "../core/config.js";
@@ -21,11 +21,11 @@ export interface NodeSettings {
   readonly clock: Clock;
   readonly logger: Logger;
   readonly randomInt: (min: number, max: number) => number;
-  /** Of the core. */
+  /** The core's configuration. */
   readonly config: Config;
   readonly tickIntervalMs: number;
   readonly electionTimeoutMs: number;
-  /** How long after asking a round that was confirmed no other node can lead; 0: no read is answered by a lease. */
+  /** How long after the start of a confirmed round no other node can lead. 0 without lease reads. */
   readonly leaseMs: number;
   readonly traceProposal?: RaftNodeOptions["traceProposal"];
 }
@@ -35,8 +35,8 @@ export function nodeSettings(options: RaftNodeOptions): NodeSettings {
   const { log, stateMachine, clock = systemClock, randomInt = cryptoRandomInt } = options;
   const limits = completeLimits(options.limits);
   const tickIntervalMs = completeTickInterval(options.tickIntervalMs);
-  // A crash may lose the newest commit index, which is written lazily: then the state is ahead of it, and what
-  // lies between is handed out again.
+  // The commit index is written lazily, so a crash can leave the state ahead of it. The core then delivers the entries in between
+  // again.
   const applied = minOf(stateMachine.appliedIndex, log.storage.initialState().hardState.commit);
   const config = raftConfig(options, applied, randomInt);
   return {

@@ -1,4 +1,4 @@
-// What a node does when disk space runs out, or is free again: it leaves leadership to others, makes room, and says so.
+// Reacts to changes in free disk space: transfers leadership, frees space and reports the change.
 
 import type { EventHub } from "./events.js";
 import type { NodeContext } from "./node-context.js";
@@ -7,7 +7,7 @@ import type { Cancel, SpaceState } from "./ports.js";
 import type { AutomaticTransfer } from "./requests/automatic-transfer.js";
 import type { Snapshotting } from "./snapshots/snapshotting.js";
 
-/** While space is short. */
+/** How often the state's files are compacted while space is low. */
 const COMPACT_STATE_EVERY_MS = 60_000;
 
 export interface SpaceContext extends Pick<NodeContext, "clock" | "logger"> {
@@ -54,7 +54,7 @@ export class SpaceMonitor {
     events.emit("space", { state });
   }
 
-  /** What was deleted from the state is free in its own files only: without this, the disk would stay full. */
+  /** Deleting data frees space only inside the state's files. Without compacting them, the disk would stay full. */
   #compactState(): void {
     const { clock, logger, options } = this.context;
     const nowMs = clock.nowMs();

@@ -1,4 +1,4 @@
-// The report of what a node knows about itself and, when it leads, about its peers.
+// The types that describe a node's status and, on a leader, its peers' progress.
 
 import type { ProgressStatus } from "../core/status.js";
 import type { LogIndex, NodeId, StateRole, Term } from "../core/types.js";
@@ -6,18 +6,20 @@ import type { Impairment } from "./health/impairment.js";
 import type { Membership } from "./membership/membership.js";
 import type { SpaceState } from "./ports.js";
 
-/** What a node is at the moment; `learner` is a follower that has no vote. */
+/** The current role of a node. A `learner` is a follower without a vote. */
 export type NodeRole = StateRole | "learner";
 
 /**
- * - `running`: working.
- * - `stopping`: transferring leadership; takes nothing new.
- * - `stopped`: the files are closed.
- * - `failed`: a disk write failed, the state machine threw or an invariant broke; see `fatal`.
+ * The lifecycle state of a node.
+ *
+ * - `running`: the node is working.
+ * - `stopping`: it is transferring leadership and accepts no new calls.
+ * - `stopped`: its files are closed.
+ * - `failed`: a disk write failed, the state machine threw or an invariant was violated; see `fatal`.
  */
 export type NodeState = "running" | "stopping" | "stopped" | "failed";
 
-/** A copy: keeping it never shows a later state. */
+/** A point-in-time copy of a node's status, as returned by `RaftNode.status`. */
 export interface NodeStatus {
   readonly id: NodeId;
   readonly clusterId: string;
@@ -30,33 +32,33 @@ export interface NodeStatus {
   readonly vote: NodeId | undefined;
   readonly leaderId: NodeId | undefined;
   readonly leaderAddress: string | undefined;
-  /** Nothing happens in the group, and nothing is sent until something does; see `RaftNodeOptions.liveness`. */
+  /** Whether the group is asleep. A sleeping group sends nothing until there is activity; see `RaftNodeOptions.liveness`. */
   readonly asleep: boolean;
   readonly firstIndex: LogIndex;
   readonly lastIndex: LogIndex;
-  /** The last index that is durable here. */
+  /** The last index that is durable on this node. */
   readonly persisted: LogIndex;
   readonly commit: LogIndex;
   /** The last index that the state machine contains. */
   readonly applied: LogIndex;
-  /** Of the newest snapshot body that is kept here; 0 when there is none. */
+  /** The index of this node's newest snapshot, or 0 if there is none. */
   readonly snapshotIndex: LogIndex;
   readonly membership: Membership;
-  /** This node is a member of `membership`. */
+  /** Whether this node is in `membership`. */
   readonly member: boolean;
   /** Nodes that were bootstrapped with other members or another initial state. */
   readonly mismatchedPeers: readonly NodeId[];
-  /** This node has a vote and may campaign. */
+  /** Whether this node has a vote and may campaign. */
   readonly promotable: boolean;
-  /** The target of a leadership transfer under way. */
+  /** The target of the leadership transfer in progress, if any. */
   readonly transferringTo: NodeId | undefined;
-  /** One per peer and one for the leader itself, in id order; empty on other nodes. */
+  /** The replication progress of each member, including the leader, in id order. Empty unless this node is the leader. */
   readonly progress: readonly ProgressStatus[];
   readonly pendingProposals: number;
   readonly pendingReads: number;
   readonly inboxMessages: number;
-  /** Readys that were handed to the disk and are not durable yet. */
+  /** The number of Readys that are being written and are not durable yet. */
   readonly readysInFlight: number;
-  /** Whether there is room for more in the log. */
+  /** The state of the disk space for the log. */
   readonly space: SpaceState;
 }

@@ -1,4 +1,4 @@
-// How a node ends: leadership first, then its calls, then what it holds open. Every step has a limit.
+// Stops a node: transfers leadership, ends its calls, then closes its resources. Every step has a timeout.
 
 import type { NodeId } from "../core/types.js";
 import { delay, endsWithin } from "../util/delay.js";
@@ -10,13 +10,14 @@ import { canTakeOver, mostUpToDate, type TransferContext, transferLeadership } f
 import type { NodeSettings } from "./settings.js";
 import type { NodeState } from "./status.js";
 
+/** Options for `RaftNode.stop`. */
 export interface StopOptions {
   /**
-   * How long the transfer of leadership may take, and then pending proposals to end. 0: not at all. Default: one
-   * election timeout.
+   * The timeout for transferring leadership, and again for pending proposals to end. 0 skips both steps. Default: one election
+   * timeout.
    */
   readonly handOverMs?: number | undefined;
-  /** How long each of transport, log and state machine may take to close. Default 30,000. */
+  /** The timeout for closing each of the transport, the log and the state machine. Default 30,000. */
   readonly closeMs?: number | undefined;
 }
 
@@ -33,7 +34,7 @@ export interface StopContext extends TransferContext, Pick<NodeContext, "clock" 
 const DEFAULT_CLOSE_MS = 30_000;
 const DRAIN_POLL_MS = 10;
 
-/** @throws AggregateError of what did not close. */
+/** @throws AggregateError for the parts that did not close. */
 export async function stopInOrder(context: StopContext, options: StopOptions = {}): Promise<void> {
   const { clock, logger, state } = context;
   const closeMs = options.closeMs ?? DEFAULT_CLOSE_MS;
@@ -66,7 +67,10 @@ export async function stopInOrder(context: StopContext, options: StopOptions = {
   if (failures.length > 0) throw new AggregateError(failures, "the node stopped, but not everything closed");
 }
 
-/** Resolves with whether there was leadership to transfer, and a node to transfer it to. From now on leaders prefer other nodes. */
+/**
+ * Transfers leadership, and resolves with whether this node was the leader and had another voter. Leaders prefer other nodes from
+ * now on.
+ */
 export async function handOver(context: StopContext, deadlineMs: number): Promise<boolean> {
   const { peers, options } = context;
   context.isLeaving = true;
@@ -83,7 +87,7 @@ export async function handOver(context: StopContext, deadlineMs: number): Promis
   return true;
 }
 
-/** The target of the transfer that is under way; if that node cannot lead yet, the best one now. */
+/** Returns the target of the transfer in progress or, if that node cannot lead yet, the best candidate now. */
 function chooseSuccessor(context: StopContext): NodeId | undefined {
   const { options, peers, requests } = context;
   const { transfers } = requests;
@@ -95,7 +99,7 @@ function chooseSuccessor(context: StopContext): NodeId | undefined {
   return best;
 }
 
-/** What was proposed before the handover is mostly committed by the new leader shortly after. */
+/** Waits for pending proposals, most of which the new leader commits shortly after the transfer. */
 export async function drain(context: StopContext, deadlineMs: number): Promise<void> {
   const { clock, requests, state } = context;
   const untilMs = clock.nowMs() + deadlineMs;

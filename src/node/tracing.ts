@@ -2,7 +2,7 @@
 
 import type { EntryId } from "../core/log/raft-log.js";
 
-/** Follows one command on the leader. `appended` and `committed` are skipped if it fails before them. */
+/** Traces one command on the leader. `appended` and `committed` are skipped if it fails before them. */
 export interface ProposalTrace {
   /** The command is in the log, and is being sent to the disk and to the followers. */
   appended(entry: EntryId): void;
@@ -12,7 +12,7 @@ export interface ProposalTrace {
   ended(error?: unknown): void;
 }
 
-/** Is called in the context of the caller of `propose`. Returns undefined if the command is not sampled. */
+/** Starts the trace of a proposal, in the context of the caller of `propose`. Returns undefined if the command is not sampled. */
 export type TraceProposal = (commandBytes: number) => ProposalTrace | undefined;
 
 /** Carries a trace from one node to the next. */

@@ -4,6 +4,7 @@ import type { PeerInbox, PeerTransport, SnapshotStore } from "../node/ports.js";
 import { addressProblem } from "./headers.js";
 import { createHostTransport, type HostTransport, type HostTransportOptions } from "./host-transport.js";
 
+/** Options for `createConnectTransport`. */
 export interface ConnectTransportOptions extends HostTransportOptions {
   readonly inbox: PeerInbox;
   readonly snapshots: SnapshotStore;
@@ -11,6 +12,7 @@ export interface ConnectTransportOptions extends HostTransportOptions {
   readonly introduction?: (() => string) | undefined;
 }
 
+/** The `PeerTransport` of a process with one group, with its metrics and the hooks that the receiving side calls. */
 export interface ConnectPeerTransport
   extends PeerTransport,
     Pick<HostTransport, "metrics" | "learnAddress" | "observeIncarnation" | "observeConnection"> {}

@@ -19,7 +19,7 @@ import { ReceivedMetrics } from "./transport-metrics.js";
 export interface GroupRoutesOptions extends SenderChecksOptions {
   readonly inbox: PeerInbox;
   readonly limits?: Partial<TransportLimits> | undefined;
-  /** Counts the senders that were rejected. */
+  /** Counts rejected senders. */
   readonly received?: ReceivedMetrics | undefined;
   /**
    * Proposes an encoded ConfChangeV2, and resolves with the encoded ConfState once it is applied. The caller gets any

@@ -34,7 +34,7 @@ export interface HostServiceOptions extends SenderChecksOptions {
   readonly received?: ReceivedMetrics | undefined;
   /** The open groups of the sending side. */
   readonly groups: OpenGroups;
-  /** Is called when a peer sends messages to a group that is not open here. Default: they are dropped. */
+  /** Called when a peer sends messages to a group that is not open here. Default: the messages are dropped. */
   readonly onUnknownGroup?: OpenUnknownGroup | undefined;
 }
 

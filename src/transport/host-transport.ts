@@ -58,7 +58,10 @@ export interface HostTransport {
   learnAddress(id: NodeId, address: string): void;
   /** Records the incarnation of a sender. If it has changed, the sessions with the previous process are closed at once. */
   observeIncarnation(id: NodeId, incarnation: string): void;
-  /** An admitted request of a peer has arrived on this connection. Without these calls, no peer is ever reported as down. */
+  /**
+   * Records that an admitted request from a peer has arrived on this connection. Without these calls, no peer is ever reported as
+   * down.
+   */
   observeConnection(id: NodeId, connection: InboundConnection): void;
   /** Closes all groups: sends what is queued, within `closeGraceMs`, then disconnects. */
   close(): Promise<void>;
@@ -78,7 +81,7 @@ export function createHostTransport(options: HostTransportOptions): HostTranspor
 }
 
 const DEFAULT_ELECTION_TIMEOUT_MS = 1_000;
-/** The maximum size of a message beside its command. */
+/** The maximum size of a message, excluding its command. */
 const MESSAGE_OVERHEAD_BYTES = 1024;
 
 class SharedTransport implements HostTransport, GroupServices {

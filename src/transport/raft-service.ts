@@ -8,6 +8,7 @@ import { type HostServiceOptions, hostRoutes } from "./host-service.js";
 import type { OpenGroup } from "./peers/open-groups.js";
 import { ReceivedMetrics } from "./transport-metrics.js";
 
+/** Options for `raftRoutes`. */
 export interface RaftServiceOptions
   extends Omit<HostServiceOptions, "groups" | "onUnknownGroup">,
     GroupRoutesOptions {

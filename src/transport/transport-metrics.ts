@@ -92,7 +92,7 @@ export interface ReceivedMetricsView {
 }
 
 /**
- * A copy of all current metrics. They correspond to those of etcd:
+ * A copy of the transport's current metrics. They correspond to those of etcd:
  *
  * | etcd | here |
  * | --- | --- |

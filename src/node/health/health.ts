@@ -46,7 +46,7 @@ export class Health {
     return this.context.space === "ok" && !this.#isSlow && this.#impairment === undefined;
   }
 
-  /** Must be called at the start of every turn, and so at least once per tick. */
+  /** Must be called at the start of every turn, and therefore at least once per tick. */
   check(): void {
     const { node, automaticTransfer } = this.parts;
     this.#update(this.#findHang() ?? (this.parts.isStateLost() ? "stateLost" : undefined));

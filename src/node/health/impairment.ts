@@ -1,15 +1,17 @@
 // The conditions in which a node runs and takes part in Raft, but cannot serve its clients.
 
 /**
+ * The condition that prevents a running node from serving.
+ *
  * - `applyHangs`: a call of the state machine's `apply` does not return.
  * - `snapshotHangs`: a call of its `snapshot` does not return, or writing the snapshot makes no progress.
  * - `restoreHangs`: its `restore` makes no progress.
  * - `logWriteHangs`: a write to the log does not complete.
- * - `stateLost`: the state could not be rebuilt at the start, and the node waits for a snapshot from its leader.
+ * - `stateLost`: the state could not be rebuilt at startup, and the node waits for a snapshot from its leader.
  */
 export type ImpairmentKind = "applyHangs" | "snapshotHangs" | "restoreHangs" | "logWriteHangs" | "stateLost";
 
-/** Why a running node cannot serve. An impaired leader transfers leadership, and an impaired follower lets others lead. */
+/** Describes why a running node cannot serve. An impaired leader transfers leadership, and an impaired follower lets others lead. */
 export interface Impairment {
   readonly kind: ImpairmentKind;
   /** Describes the condition for operators. */
@@ -33,6 +35,6 @@ export interface Operation {
   readonly hangsAs: ImpairmentKind;
   /** When it started, or last made progress. */
   readonly progressMs: number;
-  /** It moves the whole state, so long pauses are normal, for example for a final flush. */
+  /** True if the operation moves the whole state. Long pauses are then normal, for example for a final flush. */
   readonly isBulk: boolean;
 }

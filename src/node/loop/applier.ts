@@ -1,5 +1,5 @@
-// Takes committed entries into the state machine, in order, one call at a time, beside the disk and the network.
-// A membership change is a barrier: nothing after it is applied before the new membership is durable and in force.
+// Applies committed entries to the state machine in order, one call at a time, concurrently with disk and network I/O. A
+// membership change is a barrier: no later entry is applied until the new membership is durable and in effect.
 
 import { decodeConfChange } from "../../core/confchange/conf-change.js";
 import { assertNever, ConfChangeError, InvariantViolation, invariant } from "../../core/errors.js";
@@ -14,20 +14,20 @@ import type { SlownessMonitor } from "./slowness-monitor.js";
 
 export type ConfChangeOutcome =
   | { readonly kind: "changed"; readonly membership: Membership }
-  /** It did not fit the membership, on this node and on every other alike; nothing has changed. */
+  /** The change is invalid for the current membership. Every node rejects it alike, and nothing changes. */
   | { readonly kind: "refused"; readonly error: ConfChangeError };
 
-/** What happens to entries, told in the order of the log. */
+/** Receives the outcome of applied entries, in log order. */
 export interface ApplyObserver {
-  /** `result` is undefined for an entry without a command, and for one that the state contained already. */
+  /** `result` is undefined if the entry has no command or the state already contained it. */
   entryApplied(entry: Entry, result: Uint8Array | undefined): void;
-  /** A new membership is durable: it comes into force here, before anything that follows it is applied. */
+  /** A new membership is durable. It takes effect in this call, before any later entry is applied. */
   membershipApplied(membership: Membership): void;
-  /** The membership change is done with, and the core takes the next one. */
+  /** The membership change is complete, and the core accepts the next one. */
   confChangeApplied(entry: Entry, outcome: ConfChangeOutcome): void;
   /** The state machine and the membership were replaced by the snapshot's. */
   snapshotApplied(snapshot: Snapshot, membership: Membership): void;
-  /** The core knows that `index` is applied: there may be a new Ready. */
+  /** The core now knows that `index` is applied, so there may be a new Ready. */
   progressed(index: LogIndex): void;
 }
 
@@ -37,18 +37,18 @@ export interface ApplierParts {
   readonly stateMachine: StateMachine;
   readonly membership: () => Membership;
   readonly openBody: (snapshot: Snapshot) => Promise<SnapshotReader>;
-  /** Replaces the state machine's state by the body; returns the membership that came with it. */
+  /** Restores the state machine from the body and returns the snapshot's membership. */
   readonly restore: (snapshot: Snapshot, body: SnapshotReader) => Promise<Membership>;
   readonly observer: ApplyObserver;
   readonly maxBatchEntries: number;
   readonly applyMonitor: SlownessMonitor;
 }
 
-/** How long commands may be applied, one batch after the other, before the event loop gets a turn. */
+/** How long to apply consecutive batches before yielding to the event loop. */
 const MAX_MS_WITHOUT_YIELD = 10;
-/** Calls of the state machine of which the quickest tells how slow it is at the least. */
+/** The number of recent `apply` calls whose minimum gives `commandMs`. */
 const RECENT_CALLS = 8;
-/** As long as nothing is known, a call may bring so many commands. */
+/** The batch size until the state machine's speed has been measured. */
 const FIRST_BATCH_ENTRIES = 16;
 
 type Task =
@@ -61,16 +61,16 @@ export class Applier {
   #busy = false;
   #working: Promise<void> = Promise.resolve();
   #halted = false;
-  /** When the event loop had its last turn, as far as is known. */
+  /** When the event loop was last known to have run. */
   #yieldedAtMs = 0;
-  /** The index of the last snapshot taken in. */
+  /** The index of the last queued snapshot. */
   #snapshotIndex: LogIndex = 0n;
-  /** What a command took in the last calls of the state machine. */
+  /** The time per command in recent `apply` calls. */
   readonly #recentCommandMs: number[] = [];
   #commandMs = 0;
   #batchEntries: number;
   #operation: Operation | undefined;
-  /** What the call of `apply` that is in progress has to wait for. */
+  /** Tasks that the `apply` call in flight must wait for. */
   #extensions: Promise<void>[] | undefined;
 
   constructor(
@@ -80,16 +80,16 @@ export class Applier {
     this.#batchEntries = Math.min(FIRST_BATCH_ENTRIES, parts.maxBatchEntries);
   }
 
-  /** Committed entries of a Ready. How many may wait here is limited by `maxCommittedSizePerReady` of the core. */
+  /** Queues the committed entries of a Ready. The core's `maxCommittedSizePerReady` bounds the queue. */
   apply(entries: readonly Entry[]): void {
     if (entries.length === 0) return;
     const last = this.#tasks.at(-1);
-    // While the state machine is busy, what queues up behind it becomes one batch.
+    // Entries that arrive while the state machine is busy are merged into one batch.
     if (last?.kind === "entries") for (const entry of entries) last.entries.push(entry);
     else this.#take({ kind: "entries", entries: [...entries] });
   }
 
-  /** How long the state machine takes for one command at the least, in milliseconds, as it was lately. */
+  /** The state machine's minimum time per command in recent calls, in milliseconds. */
   get commandMs(): number {
     return this.#commandMs;
   }
@@ -99,13 +99,13 @@ export class Applier {
     return this.#operation;
   }
 
-  /** The snapshot of a Ready. Nothing is touched before `durable`: the state must not get ahead of the log. */
+  /** Queues the snapshot of a Ready. The restore waits for `durable`, because the state must not get ahead of the log. */
   restore(snapshot: Snapshot, durable: Promise<void>): void {
     this.#snapshotIndex = snapshot.metadata?.index ?? 0n;
     this.#take({ kind: "snapshot", snapshot, durable });
   }
 
-  /** Starts `task`, and has the call of `apply` that is in progress wait for it. Undefined: there is no such call. */
+  /** Starts `task` and makes the `apply` call in flight wait for it. Returns undefined if there is no such call. */
   extend(task: () => Promise<void>): Promise<void> | undefined {
     if (this.#operation?.hangsAs !== "applyHangs") return undefined;
     const extension = task();
@@ -115,15 +115,15 @@ export class Applier {
     return extension;
   }
 
-  /** Runs between two calls of the state machine, after everything that was taken in before; or is abandoned. */
+  /** Calls `run` between two state machine calls, after all queued work. Calls `abandon` instead if the applier halts first. */
   between(run: () => Promise<void>, abandon: () => void): void {
     if (this.#halted) abandon();
     else this.#take({ kind: "between", run, abandon });
   }
 
   /**
-   * Begins nothing more and acknowledges nothing more; resolves when the call under way has ended. A snapshot that is being restored
-   * is given up.
+   * Stops starting and acknowledging work, and resolves when the call in flight has ended. A snapshot restore in progress is
+   * cancelled.
    */
   async halt(): Promise<void> {
     this.#halted = true;
@@ -182,7 +182,7 @@ export class Applier {
     }
   }
 
-  /** A state machine that answers without waiting must not keep the network waiting, least of all in a long replay. */
+  /** A synchronous state machine must not starve network I/O, especially during a long replay. */
   async #yieldToEventLoop(): Promise<void> {
     const { clock } = this.context;
     if (clock.nowMs() - this.#yieldedAtMs < MAX_MS_WITHOUT_YIELD) return;
@@ -193,7 +193,7 @@ export class Applier {
   async #applyCommands(batch: readonly Entry[]): Promise<void> {
     const { observer } = this.parts;
     const upTo = lastOf(batch).index;
-    // After a restart the core may hand out again what the state has already.
+    // After a restart, the core may deliver entries that the state already contains.
     const contained = this.parts.stateMachine.appliedIndex;
     const commands = batch.filter((entry) => entry.data.length > 0 && entry.index > contained);
     const results = await this.#callStateMachine(commands, upTo);
@@ -224,7 +224,7 @@ export class Applier {
     metrics.count("applyCalls");
     const durationMs = applyMonitor.end(measurement);
     metrics.applyDuration.record(durationMs);
-    // A small call tells what a call takes, not what a command does; but that a command takes no longer.
+    // A small batch mostly measures the overhead of a call, so it only gives an upper bound for the time per command.
     if (isFull || durationMs < this.#commandMs * commands.length)
       this.#recordCommandMs(commands.length, durationMs);
     invariant(
@@ -236,7 +236,7 @@ export class Applier {
     return results;
   }
 
-  /** Nothing else goes on in this process while the state machine computes: a call is to bring what fits into its time. */
+  /** Sizes batches to fit `MAX_MS_WITHOUT_YIELD`, because the process is blocked while the state machine computes. */
   #limitBatch(commands: number, blockedMs: number): void {
     if (blockedMs > MAX_MS_WITHOUT_YIELD) {
       this.#batchEntries = Math.max(1, Math.floor((commands * MAX_MS_WITHOUT_YIELD) / blockedMs));
@@ -254,7 +254,7 @@ export class Applier {
 
   async #applyConfChange(entry: Entry): Promise<void> {
     const { observer, membership } = this.parts;
-    // What a restart brought along already is only counted as applied.
+    // A change that the recovered membership already contains is only counted as applied.
     const isNew = entry.index > membership().index && !this.#isSuperseded(entry.index);
     const outcome = isNew ? await this.#changeMembership(entry) : undefined;
     if (this.#halted) return;
@@ -282,8 +282,8 @@ export class Applier {
   }
 
   /**
-   * The core has accepted a snapshot that contains this entry, and the membership that comes with it: changes that
-   * are still on their way here must not be put on top of that.
+   * Whether the core has accepted a snapshot that contains this entry. Queued changes must not be applied on top of that
+   * snapshot's membership.
    */
   #isSuperseded(index: LogIndex): boolean {
     return index <= this.#newestSnapshotIndex();
@@ -298,16 +298,17 @@ export class Applier {
     const index = snapshot.metadata?.index ?? 0n;
     await durable;
     const body = await this.#openUnlessSuperseded(snapshot, index);
-    // Nothing that follows it is waiting here: the core hands that out only when a snapshot is applied.
+    // No later entries are queued: the core delivers them only after a snapshot is applied.
     if (body === undefined) return;
     if (this.#halted) return body.close();
-    // One that the node asked for although its state is as far would not be missed at the next start.
+    // If the node requested a snapshot although its state had reached that index, the next start would not redo a cancelled
+    // restore.
     const isMissedLater = stateMachine.appliedIndex < index;
     this.#restoreProgressed();
     const membership = await restore(snapshot, this.#observed(body, isMissedLater));
     this.#operation = undefined;
     if (this.#halted) return;
-    // The log has the membership of a newer one already, and after a crash the state may be that one's.
+    // If a newer snapshot exists, the log already has its membership, and after a crash the state may come from it.
     if (!this.#isSuperseded(index + 1n)) await log.saveMembership(toRecord(membership));
     if (this.#halted) return;
     observer.snapshotApplied(snapshot, membership);
@@ -318,7 +319,10 @@ export class Applier {
     this.#operation = { hangsAs: "restoreHangs", progressMs: this.context.clock.nowMs(), isBulk: true };
   }
 
-  /** A large state takes long to restore. If that is cancelled half way, it starts over at the next start, as after a crash. */
+  /**
+   * Wraps the body to track progress and allow cancelling a long restore. A cancelled restore is redone at the next start, as
+   * after a crash.
+   */
   #observed(body: SnapshotReader, isCancellable: boolean): SnapshotReader {
     return {
       sizeBytes: body.sizeBytes,
@@ -331,7 +335,7 @@ export class Applier {
     };
   }
 
-  /** The body of a snapshot goes when a newer one is installed, which may be before its turn has come here. */
+  /** Installing a newer snapshot deletes the body, which can happen while this one is still queued. */
   async #openUnlessSuperseded(snapshot: Snapshot, index: LogIndex): Promise<SnapshotReader | undefined> {
     if (this.#isSuperseded(index + 1n)) return undefined;
     try {
@@ -349,7 +353,7 @@ export class Applier {
   }
 }
 
-/** The entries from `from` on that can be applied in one call: up to a membership change or the limit. */
+/** Returns the entries starting at `from` that fit in one call: at most `limit`, and none from the next membership change on. */
 function leadingCommands(entries: readonly Entry[], from: number, limit: number): readonly Entry[] {
   let to = from;
   while (to < entries.length && to - from < limit && entries[to]?.entryType === EntryType.EntryNormal)

@@ -1,5 +1,4 @@
-// What follows from what is applied: callers get their answers, a membership comes into force, and a node that is in it no more takes
-// no part any more.
+// Reacts to applied entries: responds to callers, puts new memberships into effect, and retires a node that was removed.
 
 import type { LogIndex } from "../../core/types.js";
 import type { Entry, Snapshot } from "../../gen/eraftpb_pb.js";
@@ -28,7 +27,7 @@ export interface ApplyContext extends Pick<NodeContext, "calls" | "logger" | "me
 export class ApplyHandler implements ApplyObserver {
   constructor(
     private readonly context: ApplyContext,
-    /** There may be a new Ready. */
+    /** Called when there may be a new Ready. */
     private readonly scheduleTurn: () => void,
   ) {}
 
@@ -86,7 +85,10 @@ export class ApplyHandler implements ApplyObserver {
     this.scheduleTurn();
   }
 
-  /** A member turned this node away: it was removed while it was down, and its own log will never say so. */
+  /**
+   * Called when a member rejects this node as removed. The node was down at the time, so its own log will never record the
+   * removal.
+   */
   reportedRemoved(): void {
     const { logger, options, peers } = this.context;
     if (peers.reportedRemoved || !isMember(peers.membership, options.id)) return;
@@ -95,7 +97,7 @@ export class ApplyHandler implements ApplyObserver {
     this.#failCallsIfRemoved();
   }
 
-  /** Whatever waits here would wait in vain: no leader tells this node anything any more. */
+  /** Pending calls would never complete, because no leader sends anything to a removed node. */
   #failCallsIfRemoved(): void {
     const { calls, isRemoved } = this.context;
     if (!isRemoved) return;

@@ -1,17 +1,17 @@
-// Appends that carry no entry, only a newer commit index, wait for one turn of the node. Under load the answer to one
-// batch brings the next batch in at once, and its append says the same and more: then the notice is not sent, nor
-// stored, nor answered, which is half of all messages of a busy group. Leaving one out is what losing one would be.
+// Delays commit notices (appends with no entries, only a newer commit index) by one turn. Under load, the response to one batch
+// triggers the next batch, whose append supersedes the notice. The notice is then never sent, stored or acknowledged, which saves
+// half of a busy group's messages. Omitting a notice is as safe as losing one.
 //
-// Writes that come one by one are further apart than a turn. A follower without callers that wait for what is applied says so
-// with its acknowledgements, and its notices wait for the next append or heartbeat, which says the same. It is an agreement
-// between two runtimes: the core knows nothing of it, and a peer that does not say so is told at once.
+// Sequential writes are more than a turn apart. A follower with no callers waiting for applied entries marks its acknowledgements
+// as deferrable, and its notices then wait for the next append or heartbeat. The core knows nothing of this agreement between
+// runtimes. A peer that does not send the mark is notified without the extra delay.
 
 import type { NodeId } from "../../core/types.js";
 import { type Message, MessageType } from "../../gen/eraftpb_pb.js";
 import type { Cancel, Clock } from "../ports.js";
 import { isMarkedDeferrable } from "../signals.js";
 
-/** How long a notice waits at most: a little longer than it usually takes until the next heartbeat. */
+/** The maximum delay of a notice: slightly longer than the usual time until the next heartbeat. */
 export const COMMIT_NOTICE_DELAY_MS = 150;
 
 interface Waiting {
@@ -21,18 +21,18 @@ interface Waiting {
 
 export interface CommitNoticesOptions {
   readonly clock: Pick<Clock, "nowMs" | "after">;
-  /** The node has to take a turn, or its notices wait for ever. */
+  /** Schedules a turn. Without one, held notices would never be sent. */
   readonly wake: () => void;
-  /** Whether a peer has to be told at once, even if it has time. */
+  /** Whether a peer must be notified promptly even if it allows deferral. */
   readonly isUrgent: (to: NodeId) => boolean;
 }
 
 export class CommitNotices {
   readonly #options: CommitNoticesOptions;
-  /** By receiver; the newest is all that matters. */
+  /** The newest notice for each receiver. */
   #held = new Map<NodeId, Message>();
   #due = new Map<NodeId, Message>();
-  /** The same for what is not urgent. */
+  /** The newest deferrable notice for each receiver. */
   readonly #later = new Map<NodeId, Waiting>();
   readonly #deferrable = new Set<NodeId>();
   #cancelTimer: Cancel | undefined;
@@ -41,7 +41,7 @@ export class CommitNotices {
     this.#options = options;
   }
 
-  /** A message from a peer: an acknowledgement says whether the peer has time, and a read never has. */
+  /** Records whether the peer allows deferral. An acknowledgement may allow it; a read request never does. */
   onReceived(message: Message): void {
     const { msgType, from } = message;
     if (msgType !== MessageType.MsgAppendResponse && msgType !== MessageType.MsgReadIndex) return;
@@ -53,7 +53,7 @@ export class CommitNotices {
     this.#releaseNow(from);
   }
 
-  /** What is to be sent now; the rest waits. */
+  /** Holds back the notices and returns the messages to send now. */
   deferNotices(messages: readonly Message[]): readonly Message[] {
     const now: Message[] = [];
     for (const message of messages) {
@@ -69,7 +69,7 @@ export class CommitNotices {
     return now;
   }
 
-  /** What waits from before this turn is due at its end. */
+  /** Makes the notices of earlier turns due at the end of this one. */
   beginTurn(): void {
     if (this.#held.size === 0) return;
     const again = this.#due;
@@ -77,7 +77,7 @@ export class CommitNotices {
     this.#held = again;
   }
 
-  /** What no other append has made superfluous in this turn. */
+  /** Returns the due notices that no append superseded in this turn. */
   endTurn(): readonly Message[] {
     if (this.#due.size === 0) return [];
     const due = [...this.#due.values()];
@@ -100,12 +100,12 @@ export class CommitNotices {
       return;
     }
     this.#later.delete(to);
-    // One that is due is not put off again: else a stream of them would hold the last one up for ever.
+    // A due notice is not deferred again, or a stream of notices could delay the last one forever.
     const waiting = this.#due.has(to) ? this.#due : this.#held;
     waiting.set(to, notice);
   }
 
-  /** An append that stands at the same place of the log or behind it says all that the notice does. */
+  /** Drops the notices that an append at the same or a later log position makes redundant. */
   #supersede(append: Message): void {
     const { to } = append;
     for (const waiting of [this.#held, this.#due]) {
@@ -116,14 +116,17 @@ export class CommitNotices {
     if (later !== undefined && supersedes(append, later.notice)) this.#later.delete(to);
   }
 
-  /** A heartbeat tells as much of the commit as the peer has acknowledged. While something is still under way, the notice asks for it. */
+  /**
+   * A heartbeat carries the commit index only as far as the peer has acknowledged. While entries are in flight, the notice is
+   * kept to ask for their acknowledgement.
+   */
   #supersedeLater({ to, commit }: Message): void {
     const later = this.#later.get(to);
     if (later !== undefined && commit >= later.notice.commit && commit >= later.notice.index)
       this.#later.delete(to);
   }
 
-  /** It leaves in the next turn. */
+  /** Schedules the deferred notice for the next turn. */
   #releaseNow(to: NodeId): void {
     const later = this.#later.get(to);
     if (later === undefined) return;
@@ -132,7 +135,7 @@ export class CommitNotices {
     this.#options.wake();
   }
 
-  /** One timer for all: where writes follow on one another it finds nothing that has waited long. */
+  /** Uses one timer for all peers. Under steady writes it finds no overdue notice. */
   #watch(delayMs: number): void {
     this.#cancelTimer ??= this.#options.clock.after(delayMs, () => {
       this.#cancelTimer = undefined;
@@ -140,7 +143,7 @@ export class CommitNotices {
       let nextMs = Number.POSITIVE_INFINITY;
       for (const [to, { sinceMs }] of this.#later) {
         const remainingMs = sinceMs + COMMIT_NOTICE_DELAY_MS - nowMs;
-        // Timers may fire a little early by the clock.
+        // Timers may fire slightly early relative to the clock.
         if (remainingMs < 1) this.#releaseNow(to);
         else nextMs = Math.min(nextMs, remainingMs);
       }

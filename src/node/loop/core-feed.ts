@@ -1,5 +1,5 @@
-// What has come from outside since the node's last turn, in the order in which the core is to have it: messages before ticks, since a
-// heartbeat that waits here must count before the time that passed meanwhile does; then what callers want.
+// Feeds the core the input that arrived since the last turn: messages, then ticks, then callers' requests. Messages come first
+// because a queued heartbeat must count before the time that passed while it waited.
 
 import type { RawNode } from "../../core/raw-node.js";
 import type { Failover } from "../failover.js";
@@ -13,7 +13,7 @@ import type { MessageGate } from "./message-gate.js";
 import type { ReadyLoop } from "./ready-loop.js";
 import type { Ticker } from "./ticker.js";
 
-/** Given to the core in one turn: a peer that catches up is sent megabytes at once, and others wait. */
+/** Maximum message bytes per turn. A peer that is catching up receives megabytes at once, which would delay other work. */
 const MAX_TURN_BYTES = 256 * 1024;
 
 export interface CoreFeedParts {
@@ -25,12 +25,12 @@ export interface CoreFeedParts {
   readonly ticker: Ticker;
   readonly requests: Requests;
   readonly snapshots: SnapshotStore;
-  /** Undefined: the node never sleeps. */
+  /** Undefined if the node never sleeps. */
   readonly sleep: Sleep | undefined;
 }
 
 export class CoreFeed {
-  /** Messages that were there before the ticks that are due, and have not been taken. */
+  /** The number of queued messages that arrived before the due ticks. */
   #beforeTicks = 0;
 
   constructor(

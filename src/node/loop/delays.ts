@@ -1,4 +1,4 @@
-// What holds a node up: a slow disk, a slow state machine, a blocked event loop. Each is counted and logged.
+// Counts and logs the delays of a node: a slow disk, a slow state machine or a blocked event loop.
 
 import type { EventHub } from "../events.js";
 import type { Operation } from "../health/impairment.js";
@@ -31,11 +31,11 @@ export class Delays {
     return oldest && { hangsAs: "logWriteHangs", progressMs: oldest.startedMs, isBulk: false };
   }
 
-  /** To be called at least once a tick. */
+  /** Must be called at least once per tick. */
   check(): void {
     const appendingForMs = this.appends.check();
     this.applies.check();
-    // A leader that is gone would be replaced after as long.
+    // A crashed leader would be replaced after the same time.
     if (appendingForMs >= this.context.settings.electionTimeoutMs)
       this.automaticTransfer.consider("logWriteHangs");
   }
@@ -44,7 +44,7 @@ export class Delays {
     const { events, logger, metrics } = this.context;
     metrics.count("stalls");
     metrics.count("skippedTicks", skippedTicks);
-    // A short one is nothing to tell an operator about.
+    // Short stalls are not worth a warning.
     if (skippedTicks > 0)
       logger.warn({ stalledMs, skippedTicks }, "the event loop was blocked, and ticks were skipped");
     events.emit("stall", { stalledMs, skippedTicks });

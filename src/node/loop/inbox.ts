@@ -1,11 +1,11 @@
-// What the network has for the node until the node's next turn. Bounded by count and by bytes: what does not fit
-// is refused, and the sender repeats what matters.
+// Queues incoming messages until the node's next turn. The queue is bounded by count and by bytes. Messages that do not fit are
+// rejected, and the sender retries the ones that matter.
 
 import type { NodeId } from "../../core/types.js";
 import type { Message } from "../../gen/eraftpb_pb.js";
 import { RaftNodeError } from "../errors.js";
 
-/** What an entry and a message weigh beside their payload; about what they take in memory. */
+/** The approximate memory overhead of an entry and of a message, excluding the payload. */
 const ENTRY_OVERHEAD_BYTES = 48;
 const MESSAGE_OVERHEAD_BYTES = 160;
 
@@ -14,7 +14,7 @@ export interface InboxOptions {
   readonly capacityBytes: number;
 }
 
-/** What the transport said about a delivery. */
+/** The transport's report on a delivery. */
 export type DeliveryReport =
   | { readonly kind: "unreachable"; readonly id: NodeId }
   | { readonly kind: "snapshot"; readonly id: NodeId; readonly delivered: boolean };
@@ -22,7 +22,7 @@ export type DeliveryReport =
 export class Inbox {
   #messages: Message[] = [];
   #bytes = 0;
-  /** By kind and peer, so that repeating a report takes no room. */
+  /** Keyed by kind and peer, so that repeated reports use no extra memory. */
   #reports = new Map<string, DeliveryReport>();
 
   constructor(private readonly options: InboxOptions) {}
@@ -32,8 +32,8 @@ export class Inbox {
   }
 
   /**
-   * Takes messages in, all or none. An empty inbox takes any batch: otherwise one larger than the capacity could
-   * never be delivered.
+   * Queues all of the messages or none. An empty inbox accepts any batch, or a batch larger than the capacity could never be
+   * delivered.
    * @throws RaftNodeError `inboxFull`.
    */
   offer(messages: readonly Message[]): void {
@@ -55,7 +55,7 @@ export class Inbox {
     this.#reports.set(`${report.kind} ${report.id}`, report);
   }
 
-  /** What came first, up to `maxBytes`, but at least one message; the rest waits. */
+  /** Removes and returns the oldest messages, up to `maxBytes` but at least one. */
   takeMessages(maxBytes: number): readonly Message[] {
     const taken = this.#messages;
     let bytes = 0;

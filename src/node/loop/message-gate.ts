@@ -1,4 +1,4 @@
-// Decides which messages of peers the core gets to see: the core knows no descriptors, no disk that fills up, and no time.
+// Filters peer messages before they reach the core, which knows nothing about snapshot descriptors, disk space or time.
 
 import type { LogIndex, NodeId } from "../../core/types.js";
 import { type Message, MessageType } from "../../gen/eraftpb_pb.js";
@@ -11,19 +11,19 @@ import type { Reads } from "../requests/reads.js";
 import { acceptsLeadership } from "../signals.js";
 import { isComplete } from "../snapshots/snapshot-bodies.js";
 
-/** A leader repeats what is ignored with its heartbeats, until an operator has solved the problem. */
+/** Limits warnings: a leader resends an ignored message with its heartbeats until an operator fixes the problem. */
 const WARN_EVERY_MS = 10_000;
 
 export interface MessageGateOptions {
   readonly id: NodeId;
   readonly peers: Pick<Peers, "recordContact" | "membership" | "refuse" | "spaceReported">;
-  /** Decide first whether sender and receiver are the replicas that they take each other for. */
+  /** Run first, to check that the sender and the receiver are the replicas that each expects. */
   readonly guards: readonly { accepts(message: Message): boolean }[];
   readonly reads: Pick<Reads, "forfeitLease">;
-  /** Of what the log has taken in: everything that was acknowledged. */
+  /** The last index that the log has accepted. It covers every acknowledged entry. */
   readonly lastIndex: () => LogIndex;
   readonly appliedIndex: () => LogIndex;
-  /** Before this time no vote is given: before it was restarted this node may have granted a lease. */
+  /** The node does not vote before this time, because it may have granted a lease before it restarted. */
   readonly votesFromMs: number;
 }
 
@@ -36,8 +36,9 @@ export class MessageGate {
   ) {}
 
   /**
-   * Whether the core may have it. What is turned away counts as lost on its way: Raft repeats what matters.
-   * @throws DataLossDetected when it shows that this node has acknowledged more than it has; BootstrapMismatch
+   * Whether the core may step the message. A rejected message is treated as lost, and Raft retries if necessary.
+   * @throws DataLossDetected if the message shows that this node has acknowledged more than it has
+   * @throws BootstrapMismatch
    */
   accepts(message: Message): boolean {
     const { metrics } = this.context;
@@ -45,7 +46,7 @@ export class MessageGate {
     metrics.count("messagesReceived");
     for (const guard of this.options.guards) if (!guard.accepts(message)) return false;
     const { msgType, from } = message;
-    // Requests that are passed on name the node that asked, not the one that sent them.
+    // A forwarded request names the node that made it, not the node that sent it.
     if (message.term !== 0n && msgType !== MessageType.MsgTransferLeader) peers.recordContact(from);
     const hasRoom = acceptsLeadership(message);
     if (hasRoom !== undefined) peers.spaceReported(from, hasRoom);
@@ -64,7 +65,7 @@ export class MessageGate {
     return !this.#withholdsVote(message) && this.#hasRoomFor(message);
   }
 
-  /** A leader tells no follower to commit more than the follower has acknowledged to that very leader. */
+  /** A leader never sends a commit index beyond the entries that the follower has acknowledged to that leader. */
   #commitsBeyondLog({ from, term, commit }: Message): boolean {
     const { id, lastIndex, peers } = this.options;
     const last = lastIndex();
@@ -73,7 +74,7 @@ export class MessageGate {
       const problem = `node ${from} sent commit index ${commit}, but this node's log ends at ${last}`;
       throw new DataLossDetected(id, problem);
     }
-    // Only a member can end a node: this sender may be any process with a peer's certificate.
+    // Only a member may stop a node. This sender could be any process with a peer certificate.
     this.#warn(
       "ignored a heartbeat from a node that is not a member: it sent a commit index beyond this node's log",
       { from: from.toString(), commit: commit.toString(), lastIndex: last.toString() },
@@ -90,13 +91,13 @@ export class MessageGate {
   }
 
   /**
-   * A candidate is a member as of its own log. Where that ends before what is applied here, this node knows better: the candidate
-   * was removed while it was away. Otherwise it would ask for ever, once all nodes that remember the removal are gone.
+   * Detects a candidate that was removed while it was offline: its log ends within the entries applied here, and it is not a
+   * member here. Without this check it would campaign forever once all nodes that remember the removal are gone.
    */
   #isFromRemoved(message: Message): boolean {
     const { membership } = this.options.peers;
     if (!asksForVote(message) || membership.voters.length === 0) return false;
-    // Its initial members may be wrong, and about to be replaced by those of the candidate's group.
+    // This node's initial members may be wrong, and about to be replaced by those of the candidate's group.
     if (this.options.lastIndex() === BOOTSTRAP_INDEX) return false;
     return message.index <= this.options.appliedIndex() && !isMember(membership, message.from);
   }
@@ -105,7 +106,7 @@ export class MessageGate {
     return asksForVote(message) && this.context.clock.nowMs() < this.options.votesFromMs;
   }
 
-  /** The leader sends entries again until they fit: better than a write that fails, which would end the node. */
+  /** The leader resends dropped entries until they fit. That is better than a failed write, which would stop the node. */
   #hasRoomFor({ msgType, entries }: Message): boolean {
     const bringsEntries = msgType === MessageType.MsgAppend && entries.length > 0;
     return !bringsEntries || this.context.space !== "exhausted";

@@ -1,4 +1,4 @@
-// What the transport calls to deliver messages to a node: they wait for the node's next turn.
+// The interface through which the transport delivers messages to a node. They are queued until the node's next turn.
 
 import type { NodeId } from "../../core/types.js";
 import type { Peers } from "../membership/peers.js";

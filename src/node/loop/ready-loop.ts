@@ -1,5 +1,5 @@
-// Deals with what the core hands out, in the order that core/ready.ts asks for, and without waiting: while one
-// Ready is on its way to the disk, the next ones are taken, sent and applied.
+// Processes the core's Readys in the order that core/ready.ts requires. The loop is pipelined: while one Ready is being written
+// to disk, the next ones are taken, sent and applied.
 
 import { hasPendingConfChange } from "../../core/raft/membership/proposed-changes.js";
 import type { RawNode } from "../../core/raw-node.js";
@@ -21,22 +21,22 @@ export interface ReadyLoopParts {
   readonly installBody: (snapshot: Snapshot) => Promise<void>;
   readonly applier: Applier;
   readonly reads: Reads;
-  /** Readys that may be on their way to the disk; beyond it the node waits until one is durable. */
+  /** Maximum number of Readys being written to disk. At the limit, the node waits until one is durable. */
   readonly maxInFlight: number;
-  /** A leadership transfer is under way. */
+  /** Whether a leadership transfer is in progress. */
   readonly isTransferringLeadership: () => boolean;
   /** Whether leaders may transfer leadership to this node. */
   readonly isEligibleAsLeader: () => boolean;
   readonly appendMonitor: SlownessMonitor;
-  /** Whether callers wait for what is applied here. */
+  /** Whether callers are waiting for entries to be applied on this node. */
   readonly isAwaited: () => boolean;
-  /** Writes into messages that are about to leave what the runtimes of the group tell each other. */
+  /** Adds the signals that the group's runtimes exchange to outgoing messages. */
   readonly mark: (messages: readonly Message[]) => void;
-  /** Role, leader or term may be others now. */
+  /** Called when the role, leader or term may have changed. */
   readonly stateChanged: (softState: SoftState | undefined, hardState: HardState | undefined) => void;
 }
 
-/** What is left to do of a Ready. Not the Ready itself: its messages may hold thousands of entries. */
+/** The remaining work of a Ready. The Ready itself is not kept, because its messages may hold thousands of entries. */
 interface InFlight extends Pick<Ready, "number" | "persistedMessages"> {
   readonly term: Term | undefined;
   durable: boolean;
@@ -49,7 +49,7 @@ export class ReadyLoop {
   #running = false;
   #again = false;
   #halted = false;
-  /** The snapshot whose body is being, or has been, made the latest one. */
+  /** The snapshot whose body is being installed, or was installed last. */
   #installing: Snapshot | undefined;
   #installed = true;
 
@@ -65,7 +65,7 @@ export class ReadyLoop {
     });
   }
 
-  /** What the disk holds; the core may be ahead. */
+  /** The term on disk. The core's term may be higher. */
   get durableTerm(): Term {
     return this.#durableTerm;
   }
@@ -74,11 +74,11 @@ export class ReadyLoop {
     return this.#inFlight.length;
   }
 
-  /** Whether the node may be given more to do. */
+  /** Whether the loop has capacity for more work. */
   get hasRoom(): boolean {
     const { maxInFlight, isTransferringLeadership } = this.parts;
     const isFull = this.#inFlight.length >= maxInFlight;
-    // A node whose disk hangs can still transfer leadership, and hear of the next leader. Its core takes no commands meanwhile.
+    // A node whose disk hangs can still transfer leadership and learn of the next leader. Its core accepts no commands meanwhile.
     return (
       this.#installed && (!isFull || (isTransferringLeadership() && this.#inFlight.length < 2 * maxInFlight))
     );
@@ -89,12 +89,12 @@ export class ReadyLoop {
     this.#notices.halt();
   }
 
-  /** A message from a peer that the core is about to be given. */
+  /** Must be called before the core steps a peer's message. */
   received(message: Message): void {
     this.#notices.onReceived(message);
   }
 
-  /** Before the node takes in what came from outside. */
+  /** Must be called before the core is fed new input. */
   beginTurn(): void {
     this.#notices.beginTurn();
   }
@@ -104,7 +104,7 @@ export class ReadyLoop {
     this.#send(this.#notices.endTurn());
   }
 
-  /** Takes every Ready there is. Called from inside of itself, by an applier that answers at once, it goes round again. */
+  /** Processes all pending Readys. A reentrant call, such as from a synchronous applier, makes the outer call loop again. */
   run(): void {
     this.#again = true;
     if (this.#running) return;
@@ -125,7 +125,7 @@ export class ReadyLoop {
 
   readonly #fail = (error: unknown): void => this.context.fail(error);
 
-  /** One Ready: the contract of core/ready.ts, line by line. */
+  /** Processes one Ready, following the contract in core/ready.ts step by step. */
   #take(): void {
     const { node, applier, reads, stateChanged } = this.parts;
     const ready = node.ready();
@@ -133,15 +133,15 @@ export class ReadyLoop {
     const flight: InFlight = { number, persistedMessages, term: hardState?.term, durable: false };
     this.#inFlight.push(flight);
 
-    // 1. What promises nothing goes out before the disk is even asked.
+    // 1. Send the messages that do not depend on durability, before the write starts.
     this.#send(this.#notices.deferNotices(ready.messages));
-    // 2. Snapshot, entries and hard state, as one write. The log serves them from here on.
+    // 2. Write the snapshot, entries and hard state together. The log serves them from now on.
     const durable = this.#write(ready);
     node.advanceAppendAsync(ready);
-    // 3. Votes and acknowledgements: once this Ready, and every earlier one, is durable.
+    // 3. Send votes and acknowledgements once this Ready and all earlier ones are durable.
     if (durable === undefined) this.#persisted(flight);
     else durable.then(() => this.#persistedLater(flight), this.#fail);
-    // 4. Apply what is committed, beside the disk; the applier calls advanceApplyTo.
+    // 4. Apply committed entries concurrently with the write. The applier calls advanceApplyTo.
     if (ready.snapshot !== undefined) applier.restore(ready.snapshot, durable ?? Promise.resolve());
     applier.apply(ready.committedEntries);
 
@@ -150,7 +150,7 @@ export class ReadyLoop {
     this.context.metrics.count("readys");
   }
 
-  /** Undefined: there is nothing to wait for. A write that need not be synced goes along with the next one. */
+  /** Returns undefined if there is nothing to wait for. A write that needs no sync becomes durable with the next one. */
   #write(ready: Ready): Promise<void> | undefined {
     const { snapshot, entries, hardState, mustSync } = ready;
     if (snapshot === undefined && entries.length === 0 && hardState === undefined) return undefined;
@@ -175,7 +175,7 @@ export class ReadyLoop {
       this.context.fail(error);
       return;
     }
-    // There is room again for what waited meanwhile.
+    // Capacity is free again for the input that queued up.
     if (wasFull) this.context.wake();
     this.run();
   }
@@ -203,8 +203,8 @@ export class ReadyLoop {
   }
 
   /**
-   * Before a Ready with a snapshot is taken, its body becomes the latest one: if it did so only after the log was
-   * replaced, a crash in between would leave a log that begins behind every state there is.
+   * Installs a snapshot's body before its Ready is taken. If the log were replaced first, a crash in between would leave a gap
+   * between every available state and the start of the log.
    */
   #bodyIsInstalled(): boolean {
     const { node, installBody } = this.parts;
@@ -222,12 +222,12 @@ export class ReadyLoop {
   }
 }
 
-/** A member that is being removed is told so at once, or never: soon it is sent nothing any more. */
+/** A member that is being removed must be notified promptly, because the leader soon stops sending to it. */
 function isChangingMembership({ raft }: RawNode): boolean {
   return raft.role.kind === "leader" && hasPendingConfChange(raft, raft.role);
 }
 
-/** The answer to an append is what ends the probing, whatever the append says. */
+/** Probing ends only with the response to an append, even an empty one. */
 function isProbed({ raft }: RawNode, id: NodeId): boolean {
   return raft.tracker.get(id)?.state !== "Replicate";
 }

@@ -1,24 +1,24 @@
-// Tells what takes too long, once while it does and once when it has ended: a disk that hangs for good would otherwise
-// never be told of.
+// Reports a slow operation once while it runs and once when it ends. Without the first report, a disk that hangs forever would go
+// unnoticed.
 
 import type { Clock } from "../ports.js";
 
 export interface SlownessMonitorOptions {
   readonly clock: Clock;
-  /** What takes as long is slow. */
+  /** An operation that takes at least this long is slow. */
   readonly slowMs: number;
-  /** Called once for whatever is slow. */
+  /** Called once per slow operation. */
   readonly count: () => void;
   readonly report: (durationMs: number, state: "is still running" | "has ended") => void;
 }
 
-/** Something that was begun. */
+/** An operation that is being timed. */
 export interface Measurement {
   readonly startedMs: number;
 }
 
 export class SlownessMonitor {
-  /** In the order in which they began. */
+  /** In start order. */
   readonly #running = new Set<Measurement>();
   readonly #reported = new WeakSet<Measurement>();
 
@@ -35,7 +35,7 @@ export class SlownessMonitor {
     return this.#running.size === 0 ? undefined : this.#running.values().next().value;
   }
 
-  /** Returns how long it took, in milliseconds. */
+  /** Returns the duration in milliseconds. */
   end(measurement: Measurement): number {
     const { clock, slowMs, report } = this.options;
     this.#running.delete(measurement);
@@ -48,8 +48,8 @@ export class SlownessMonitor {
   }
 
   /**
-   * To be called from time to time. Tells of the oldest only: those behind it wait for it. Returns for how long that has
-   * gone on, in milliseconds; 0: nothing does.
+   * Must be called periodically. Reports only the oldest operation, because the others are waiting for it. Returns how long it
+   * has been running in milliseconds, or 0 if there is none.
    */
   check(): number {
     const { clock, slowMs, report } = this.options;

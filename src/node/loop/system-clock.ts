@@ -1,10 +1,11 @@
-// Real time. The only file of the runtime that touches timers.
+// The real clock. This is the only file of the runtime that uses timers directly.
 
 import type { Cancel, Clock } from "../ports.js";
 
-/** Node fires a timer with a longer delay at once, so longer waits are cut to this (24.8 days). */
+/** Node.js fires a timer with a longer delay immediately, so delays are capped at this value (24.8 days). */
 export const MAX_DELAY_MS = 2 ** 31 - 1;
 
+/** The default `Clock`, based on `performance.now()` and the timers of Node.js. */
 export const systemClock: Clock = {
   nowMs: () => performance.now(),
 
@@ -14,7 +15,7 @@ export const systemClock: Clock = {
   },
 
   every(periodMs: number, run: () => void): Cancel {
-    // As often as never.
+    // A period out of range never fires.
     if (!(periodMs > 0 && periodMs <= MAX_DELAY_MS)) return () => {};
     const timer = setInterval(run, periodMs);
     return () => clearInterval(timer);

@@ -1,20 +1,19 @@
-// Turns real time into raft's ticks. When the event loop stood still, the ticks that are due do not all come at
-// once: the heartbeats that arrived meanwhile are still unread, and a burst of ticks would elect a new leader for
-// no reason. Time that was skipped makes elections later, never earlier.
+// Converts real time into Raft ticks. After the event loop stalls, most overdue ticks are skipped: the heartbeats that arrived
+// meanwhile are still unread, and a burst of ticks would cause a needless election. Skipping ticks can only delay an election.
 
 import type { Cancel, Clock } from "../ports.js";
 
 export interface TickerOptions {
   readonly clock: Clock;
   readonly tickIntervalMs: number;
-  /** Ticks that may be counted at once after a stall; the rest is forgotten. */
+  /** Maximum number of ticks counted at once after a stall. The rest are skipped. */
   readonly maxTicksAtOnce: number;
-  /** Ticks are due; `take` them in the node's own turn. */
+  /** Called when ticks are due. The node must `take` them in its own turn. */
   readonly wake: () => void;
   readonly stalled: (stalledMs: number, skippedTicks: number) => void;
 }
 
-/** What comes earlier than this part of an interval after the start is no tick: it only tells when the ticks will be. */
+/** If the timer first fires before this fraction of an interval, it only sets the phase and does not count as a tick. */
 const FIRST_TICK = 0.9;
 
 export class Ticker {
@@ -42,7 +41,7 @@ export class Ticker {
     return this.#due > 0;
   }
 
-  /** How many ticks to count now. Ticks that were not taken, because the disk held the node up, do not pile up. */
+  /** Returns the number of ticks to count now. Ticks missed while the disk blocked the node do not accumulate. */
   take(): number {
     const due = Math.min(this.#due, this.options.maxTicksAtOnce);
     this.#due = 0;
@@ -58,7 +57,7 @@ export class Ticker {
       this.#lastMs = nowMs;
       return;
     }
-    // Timers jitter around their period: rounding keeps an early one from losing a tick and a late one from two.
+    // Timers jitter. Rounding keeps an early timer from losing a tick and a late one from counting two.
     const elapsed = Math.max(Math.round((nowMs - this.#lastMs) / tickIntervalMs), 0);
     if (elapsed === 0) return;
     const skipped = Math.max(elapsed - maxTicksAtOnce, 0);

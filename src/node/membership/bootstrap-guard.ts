@@ -20,9 +20,9 @@ import {
 import { BOOTSTRAP_INDEX, BOOTSTRAP_TERM, isMember, memberIds } from "./membership.js";
 import type { Peers } from "./peers.js";
 
-/** For how many election timeouts a peer's message counts. Peers that disagree repeat themselves with every campaign or heartbeat. */
+/** How many election timeouts a peer's message stays valid. Mismatched peers repeat it with every campaign or heartbeat. */
 const VALID_ELECTION_TIMEOUTS = 5;
-/** Ids of senders come from outside. */
+/** Bounds the map, because sender ids are untrusted input. */
 const MAX_MISMATCHES = 128;
 
 export interface BootstrapGuardParts {
@@ -34,7 +34,7 @@ export interface BootstrapGuardParts {
   readonly electionTimeoutMs: number;
 }
 
-/** What a peer with another bootstrap id last said. */
+/** The latest report from a peer with a different bootstrap id. */
 interface Mismatch {
   readonly bootstrapId: BootstrapId;
   /** Its log has entries, so its group has had a leader. */
@@ -45,7 +45,7 @@ interface Mismatch {
 export class BootstrapGuard {
   /** Created with the first mismatch: a process may have thousands of groups. */
   #mismatches: Map<NodeId, Mismatch> | undefined;
-  /** The group that this replica votes in and follows until its leader has sent a snapshot. Nothing is lost before that. */
+  /** The group that this replica votes in and follows until its leader sends a snapshot. No data is discarded before then. */
   #adopting: Mismatch | undefined;
 
   constructor(
@@ -60,7 +60,7 @@ export class BootstrapGuard {
     return sortedIds(this.#mismatches.keys()).filter((id) => !this.parts.peers.hasRemoved(id));
   }
 
-  /** A new replica introduces itself an election timeout before it campaigns, so that it can hear of an existing group first. */
+  /** A new replica introduces itself an election timeout before it campaigns, so that it can discover an existing group first. */
   start(): void {
     if (this.#isPristine && this.#ownId !== NO_BOOTSTRAP_ID) this.#introduceToMembers();
   }
@@ -69,7 +69,7 @@ export class BootstrapGuard {
   send(messages: readonly Message[]): void {
     const adopted = this.#adopted();
     if (adopted !== undefined) {
-      // With the log that it has, it must not be elected. Its campaigns only check that the other group is still there.
+      // This replica must not be elected with its current log. Its campaigns only check that the other group still exists.
       this.parts.transport.send(
         messages.map((message) =>
           asksForVote(message)
@@ -88,8 +88,8 @@ export class BootstrapGuard {
   }
 
   /**
-   * Whether the core may have the message.
-   * @throws BootstrapMismatch when most voters belong to another group, and this replica cannot adopt it
+   * Whether the core may step the message.
+   * @throws BootstrapMismatch if most voters belong to another group and this replica cannot adopt it
    */
   accepts(message: Message): boolean {
     const { bootstrapId = NO_BOOTSTRAP_ID, from } = message;
@@ -121,7 +121,7 @@ export class BootstrapGuard {
     return false;
   }
 
-  /** Of the log as the core has it: a snapshot counts from the moment it is accepted. */
+  /** The bootstrap id of the core's log. A snapshot counts as soon as the core accepts it. */
   get #ownId(): BootstrapId {
     const snapshot = this.parts.node.snap();
     const record = snapshot === undefined ? this.parts.log.membership : descriptorOf(snapshot).membership;
@@ -203,7 +203,7 @@ export class BootstrapGuard {
     return mismatch;
   }
 
-  /** A leader hears from each member once that is fixed, so it keeps reporting one that has stopped. */
+  /** A leader hears from a member again once the mismatch is fixed, so it keeps reporting a member that has gone silent. */
   #forgetExpired(): void {
     const { node, peers } = this.parts;
     const nowMs = this.context.clock.nowMs();
@@ -213,7 +213,7 @@ export class BootstrapGuard {
     }
   }
 
-  /** Only a majority of this replica's own voters can stop it: its group can never commit again then. */
+  /** Only a majority of this replica's own voters can stop it, because its group can then never commit again. */
   #stopIfOutvoted(other: BootstrapId): void {
     const nowMs = this.context.clock.nowMs();
     const others = [...(this.#mismatches ?? [])]
@@ -246,7 +246,7 @@ function introduces(message: Message): boolean {
   return says(message, INTRODUCTION) || says(message, INTRODUCTION_RESPONSE);
 }
 
-/** The append with which a follower would take the leader's bootstrap for its own. */
+/** Whether this append would make a follower treat the leader's bootstrap entry as its own. */
 function buildsOnBootstrap({ msgType, index }: Message): boolean {
   return msgType === MessageType.MsgAppend && index === BOOTSTRAP_INDEX;
 }

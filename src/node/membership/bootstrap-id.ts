@@ -1,5 +1,5 @@
-// Names what a group began with: its first members and its initial state. Every log begins at the same index and term, so Raft
-// alone takes any two of them for the same. Members compare this id before they trust each other's logs.
+// Identifies a group's initial members and initial state. Every log begins at the same index and term, so Raft alone cannot tell
+// two groups apart. Members compare this id before they trust each other's logs.
 
 import { createHash } from "node:crypto";
 import { type LogIndex, sortedIds } from "../../core/types.js";
@@ -9,18 +9,18 @@ import { BOOTSTRAP_INDEX } from "./membership.js";
 /** 48 bits of a digest, then a bit that is set if there was an initial state. */
 export type BootstrapId = bigint;
 
-/** Of a replica that waits to be added, or whose group was bootstrapped by an older version or another implementation. */
+/** The id of a replica that waits to be added, or whose group was bootstrapped by an older version or another implementation. */
 export const NO_BOOTSTRAP_ID: BootstrapId = 0n;
-/** In a message: the sender would compare ids, but its group is older than they are. */
+/** Sent by a node that supports bootstrap ids, but whose group predates them. */
 export const UNRECORDED_BOOTSTRAP_ID: BootstrapId = 1n;
 
 const DIGEST_BYTES = 6;
-/** Keeps every id apart from the two constants. */
+/** Keeps every real id distinct from the two constants. */
 const LEADING_BIT = 1n << BigInt(8 * DIGEST_BYTES + 1);
 
 /**
- * Addresses are left out: members may spell them differently.
- * @param state identifies the initial state, such as its digest. Undefined: the state is empty
+ * Computes a bootstrap id. Addresses are excluded, because members may spell them differently.
+ * @param state identifies the initial state, such as its digest. Undefined if the state is empty
  */
 export function bootstrapIdOf(
   { voters, learners }: Pick<ConfState, "voters" | "learners">,

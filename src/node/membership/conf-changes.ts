@@ -1,5 +1,5 @@
-// Membership changes on their way: proposed one by one, and answered when their entry is applied here. Raft lets
-// one pass at a time; the place of another is taken by an empty entry, and that is how its proposer learns of it.
+// Tracks pending membership changes. Each resolves when its entry is applied on this node. Raft allows one change at a time and
+// replaces any other with an empty entry, which is how its proposer learns of the rejection.
 
 import { ConfChangeError } from "../../core/errors.js";
 import type { EntryId } from "../../core/log/raft-log.js";
@@ -13,21 +13,21 @@ import { EntryCalls } from "../requests/entry-calls.js";
 import { droppedBy, tooManyWaiting } from "../requests/request-errors.js";
 import { isJoint, type Membership } from "./membership.js";
 
-/** Changes that wait at most; one is carried out at a time anyway. */
+/** Maximum number of pending changes. Only one runs at a time anyway. */
 const MAX_PENDING = 64;
 const NO_CONTEXT = new Uint8Array(0);
 
 interface PendingChange {
   readonly change: ConfChangeV2;
   readonly call: Call<Membership>;
-  /** Answer only when the joint configuration that it begins has been left again. */
+  /** Whether to resolve only after the group has left the joint configuration that this change enters. */
   readonly untilLeft: boolean;
   entryId: EntryId | undefined;
 }
 
 export class ConfChanges {
   readonly #entries: EntryCalls<PendingChange>;
-  /** Applied; those of them that stay wait for the joint configuration to be left. */
+  /** Applied changes that are waiting for the group to leave the joint configuration. */
   #joint: PendingChange[] = [];
 
   constructor(private readonly context: NodeContext) {
@@ -56,8 +56,8 @@ export class ConfChanges {
   }
 
   /**
-   * Changes that are still queued were checked and encoded for the membership before. Raft would let them pass now: a new address
-   * for a node that has just been removed would add it again.
+   * Rejects queued changes, because they were checked and encoded against the previous membership. Raft would accept them: an
+   * address update for a node that was just removed would add it again.
    */
   membershipChanged(): void {
     for (const { call } of this.#entries.takeQueued()) {
@@ -66,7 +66,7 @@ export class ConfChanges {
     }
   }
 
-  /** An entry that changes no membership was applied: a change that waited at its place has lost it. */
+  /** Called for an applied entry that is not a membership change. Rejects the change that was waiting at its position. */
   passed(entry: Entry): void {
     const own = this.#entries.takeApplied(entry);
     if (own === undefined) return;
@@ -91,7 +91,7 @@ export class ConfChanges {
     this.settle(outcome.membership);
   }
 
-  /** Answers those whose change is in force for good. */
+  /** Resolves the calls whose change is complete. */
   settle(membership: Membership): void {
     const joint = isJoint(membership);
     for (const { call, untilLeft } of [...this.#joint]) {

@@ -1,5 +1,5 @@
-// Begins a group while the node runs: what it would have been started with comes to it as a snapshot without a body, by
-// the same way as a leader's, so that a crash leaves the old or the new.
+// Bootstraps a group on a running node. The initial membership is installed as a snapshot without a body, by the same path as a
+// leader's snapshot, so a crash leaves either the old state or the new one.
 
 import { create, toBinary } from "@bufbuild/protobuf";
 import type { Status } from "../../core/status.js";
@@ -34,17 +34,21 @@ export interface InitializeContext extends Pick<NodeContext, "calls" | "term"> {
   coreStatus(): Status;
 }
 
+/** A member of a new group, as passed to `RaftNode.initialize`. */
 export interface InitialMember {
   readonly id: NodeId;
   /** `host:port` */
   readonly address: string;
-  /** Default: a voter. */
+  /** Whether the member is a learner. Default false. */
   readonly learner?: boolean | undefined;
 }
 
 const MAX_MEMBERS = 100;
 
-/** What a node is bootstrapped with; the same on every member. @throws RaftNodeError `invalidArgument` */
+/**
+ * Builds the bootstrap record, which is the same on every member.
+ * @throws RaftNodeError `invalidArgument`
+ */
 export function bootstrapRecord(members: readonly InitialMember[]): MembershipRecord {
   if (members.length > MAX_MEMBERS)
     throw invalid(`${members.length} members, at most ${MAX_MEMBERS} are allowed`);
@@ -83,14 +87,15 @@ export async function initialize(
   }
   const { membership } = context.peers;
   if (membership.voters.length > 0) return requireSame(membership, wanted);
-  // Not before: a group that began with an earlier version may have other addresses, and asking again changes nothing.
+  // Validate only now: a group created by an earlier version may have addresses that are now invalid, and repeating the call must
+  // still succeed.
   for (const member of members)
     requireAddress(member.id, member.address, (address) => context.addressProblem(address));
-  // First, because it throws when the call cannot even begin: then nothing is done.
+  // Open the call first, so that nothing changes if it cannot start.
   const answer = nextMembership(context, wanted, options);
-  // If the next step throws, no caller has heard of it.
+  // If the next step throws, no caller holds this promise.
   answer.catch(() => {});
-  // A node that has heard of a group, or was asked twice, waits for the membership that is on its way.
+  // A node that has already heard from a group, or was initialized twice, waits for the pending membership.
   context.bootstrap(bootstrapSnapshot(record));
   return answer;
 }
@@ -102,7 +107,7 @@ function nextMembership(
 ): Promise<Membership> {
   let cancel: Cancel = () => {};
   const call = context.calls.open<Membership>("membership", options, {
-    // With a log, the membership is only on its way to the disk.
+    // If the log is not empty, the membership is just still being written to disk.
     expired: () => (context.coreStatus().lastIndex > 0n ? undefined : waitsForLeader(context.term)),
     outcome: () => "the group may have been created",
     ended: () => cancel(),
@@ -125,7 +130,7 @@ function waitsForLeader(term: Term): RaftNodeError {
   );
 }
 
-/** As raft takes it over. */
+/** Wraps the bootstrap record in a snapshot for the core. */
 export function bootstrapSnapshot(record: MembershipRecord): Snapshot {
   const { confState } = record;
   const descriptor = create(SnapshotDescriptorSchema, { membership: record });
@@ -139,7 +144,7 @@ export function bootstrapSnapshot(record: MembershipRecord): Snapshot {
   });
 }
 
-/** A group of just these members is what was asked for, whichever call began it. */
+/** Accepts an existing group with exactly the requested members, whichever call created it. */
 function requireSame(membership: Membership, wanted: Membership): Membership {
   const ids = memberIds(membership);
   const isSame =

@@ -1,4 +1,4 @@
-// Changes of membership as callers say them: what is refused before it is proposed, and what is proposed.
+// Validates a caller's membership change and encodes it as a proposal.
 
 import { create, toBinary } from "@bufbuild/protobuf";
 import { assertNever } from "../../core/errors.js";
@@ -16,32 +16,34 @@ import { RaftNodeError } from "../errors.js";
 import type { CallOptions } from "../requests/calls.js";
 import { addressList, isJoint, isLearner, isMember, isVoter, type Membership } from "./membership.js";
 
+/** One step of a membership change: adds, promotes, demotes or removes a member, or changes its address. */
 export type MembershipStep =
   | { readonly type: "addVoter"; readonly id: NodeId; readonly address: string }
   | { readonly type: "addLearner"; readonly id: NodeId; readonly address: string }
-  /** Makes a learner a voter; with an address, it is reached there from then on. */
+  /** Makes a learner a voter. If `address` is given, it replaces the member's address. */
   | { readonly type: "promote"; readonly id: NodeId; readonly address?: string | undefined }
-  /** Makes a voter a learner; likewise. */
+  /** Makes a voter a learner. If `address` is given, it replaces the member's address. */
   | { readonly type: "demote"; readonly id: NodeId; readonly address?: string | undefined }
   | { readonly type: "remove"; readonly id: NodeId }
-  /** The member is reached elsewhere from now on. */
+  /** Changes the member's address. */
   | { readonly type: "updateAddress"; readonly id: NodeId; readonly address: string };
 
-/** One step is taken directly, several at once through joint consensus. */
+/** A list of membership steps. A single step is applied directly; several are applied together through joint consensus. */
 export type MembershipChange = readonly MembershipStep[];
 
-/** What names a node, with its id as programs write it: a number will do as long as it has no more digits than numbers keep. */
+/** `T` with an `id` that may be a positive bigint or safe integer. */
 export type WithGivenId<T extends { readonly id: NodeId }> = T extends unknown
   ? Omit<T, "id"> & { readonly id: NodeId | number }
   : never;
 
+/** Options for a membership change. */
 export interface MembershipOptions extends CallOptions {
-  /** Also change what would leave too few reachable voters, or promote a learner that lags. */
+  /** Allows a change that leaves too few reachable voters or promotes a lagging learner. */
   readonly force?: boolean | undefined;
   /**
-   * Where the change takes the vote of this node, which leads: transfer leadership first, and reject with `notLeader`. The next
-   * leader is to be asked then, and the group is never without one. Default false: the node makes the change, and the
-   * others elect a leader after an election timeout.
+   * If the change removes the vote of this leader, transfers leadership first and rejects with `notLeader`. The caller then
+   * retries on the new leader, and the group is never leaderless. Default false: this node makes the change, and the others elect
+   * a leader after an election timeout.
    */
   readonly handOver?: boolean | undefined;
 }
@@ -56,12 +58,12 @@ export function readNodeId(given: NodeId | number): NodeId {
   throw invalid(`${String(given)} is not a node id: ids are whole numbers in [1, ${MAX_ID}]`);
 }
 
-/** What the leader knows when it checks a change. */
+/** The leader's state against which a change is checked. */
 export interface MembershipFacts {
   readonly membership: Membership;
   readonly lastIndex: LogIndex;
   readonly progress: readonly ProgressStatus[];
-  /** Whether a member was heard from lately. */
+  /** Whether a member has been in contact recently. */
   readonly isActive: (id: NodeId) => boolean;
   /** See `PeerTransport`. */
   readonly addressProblem: (address: string) => string | undefined;
@@ -70,7 +72,7 @@ export interface MembershipFacts {
   readonly force: boolean;
 }
 
-/** @throws RaftNodeError `invalidArgument` for what makes no sense, `membershipRefused` for what must not be now. */
+/** @throws RaftNodeError `invalidArgument` for a malformed change, `membershipRefused` for one that is not allowed now. */
 export function checkMembershipChange(change: MembershipChange, facts: MembershipFacts): void {
   if (change.length === 0) throw invalid("a membership change needs at least one step");
   if (change.length > MAX_STEPS) throw invalid(`a membership change may have ${MAX_STEPS} steps`);
@@ -142,7 +144,7 @@ export function requireAddress(
   if (problem !== undefined) throw invalid(`the address of node ${id}, ${problem}`);
 }
 
-/** The owner leaves, or is reached elsewhere from then on. */
+/** Whether the change removes the address's owner or moves it to another address. */
 function releasesAddress(owner: NodeId, address: string, change: MembershipChange): boolean {
   const step = change.find(({ id }) => id === owner);
   if (step === undefined) return false;
@@ -166,7 +168,7 @@ function checkCaughtUp(id: NodeId, facts: MembershipFacts): void {
   }
 }
 
-/** After the change, those that answer now must be a majority: otherwise nothing could be committed any more. */
+/** The active voters must be a majority after the change, or the group could no longer commit. */
 function checkQuorum(change: MembershipChange, facts: MembershipFacts): void {
   const voters = votersAfter(change, facts.membership);
   if (voters.size === 0) throw refused("a group needs at least one voter");
@@ -191,7 +193,7 @@ export function votersAfter(change: MembershipChange, membership: Membership): R
   return voters;
 }
 
-/** What is proposed. The context carries the new addresses, and the id that makes this request different from any other. */
+/** Builds the proposal. Its context carries the new addresses and a unique request id. */
 export function encodeMembershipChange(
   change: MembershipChange,
   membership: Membership,
@@ -213,7 +215,7 @@ export function encodeMembershipChange(
   });
 }
 
-/** Addresses travel in the context: they need no step of raft's, which would only make a change a joint one. */
+/** Addresses travel in the context and need no Raft step. An extra step would only force joint consensus. */
 function changesOf(change: MembershipChange): MembershipChange {
   const changing = change.filter(({ type }) => type !== "updateAddress");
   return changing.length > 0 ? changing : change.slice(0, 1);
@@ -230,7 +232,7 @@ function confChangeTypeOf(step: MembershipStep, membership: Membership): ConfCha
     case "remove":
       return ConfChangeType.RemoveNode;
     case "updateAddress":
-      // Adding a member as what it is already changes nothing but its address.
+      // Adding a member in its current role changes only its address.
       return isLearner(membership, step.id) ? ConfChangeType.AddLearnerNode : ConfChangeType.AddNode;
     default:
       return assertNever(step);

@@ -1,5 +1,5 @@
-// How a leader changes the membership for a caller: checks the change, transfers leadership first if it is to lose its
-// vote, and proposes the change.
+// Runs a membership change on the leader: checks it, optionally transfers leadership first if the leader would lose its vote, and
+// proposes it.
 
 import type { NodeId } from "../../core/types.js";
 import { RaftNodeError } from "../errors.js";
@@ -22,13 +22,13 @@ export interface MembershipRequestContext extends TransferContext, Pick<NodeCont
   readonly settings: Pick<NodeSettings, "electionTimeoutMs" | "limits" | "randomInt">;
   addressProblem(address: string): string | undefined;
   hasAppliedInTerm(): boolean;
-  /** @throws RaftNodeError unless this node runs and leads */
+  /** @throws RaftNodeError unless this node is running and is the leader */
   requireLeading(): this;
 }
 
 type OptionsWithDeadline = MembershipOptions & { readonly deadlineMs: number };
 
-/** @throws as `RaftNode.changeMembership` */
+/** @throws the same errors as `RaftNode.changeMembership` */
 export async function changeMembership(
   context: MembershipRequestContext,
   change: MembershipChange,
@@ -41,16 +41,16 @@ export async function changeMembership(
     const voters = votersAfter(change, checkChange(context, change, options));
     await transferBeforeRemoval(context, voters, remaining(context, options, begunMs));
   }
-  // After the last wait: a member may have fallen silent meanwhile, which is why handovers fail.
+  // Check again after the last wait. A member may have gone silent meanwhile, which is also why transfers fail.
   const membership = checkChange(context, change, options);
   const { requests, settings } = context;
-  // 16 random bytes: no two requests have the same.
+  // 16 random bytes make the request unique.
   const requestId = Uint8Array.from({ length: 16 }, () => settings.randomInt(0, 256));
   const encoded = encodeMembershipChange(change, membership, requestId);
   return requests.confChanges.submit(encoded, true, remaining(context, options, begunMs));
 }
 
-/** Changes what is missing; when nothing is, answers with the membership as it is. */
+/** Applies the steps that `missing` returns. If there are none, returns the current membership. */
 export async function changeWhatIsMissing(
   context: MembershipRequestContext,
   missing: (membership: Membership) => MembershipChange,
@@ -65,7 +65,7 @@ export async function changeWhatIsMissing(
     : changeMembership(context, steps, remaining(context, options, begunMs));
 }
 
-/** A new leader cannot know whether another change is under way before it has applied an entry of its own term. */
+/** A new leader cannot know whether another change is pending until it has applied an entry of its own term. */
 async function knowEarlierChanges(
   context: MembershipRequestContext,
   options: MembershipOptions | undefined,
@@ -73,7 +73,10 @@ async function knowEarlierChanges(
   if (!context.hasAppliedInTerm()) await context.requests.reads.submit(options);
 }
 
-/** The membership that the change was checked against. @throws RaftNodeError `membershipRefused`, `notLeader` */
+/**
+ * Checks the change and returns the membership that it was checked against.
+ * @throws RaftNodeError `membershipRefused`, `notLeader`
+ */
 function checkChange(
   context: MembershipRequestContext,
   change: MembershipChange,
@@ -94,7 +97,7 @@ function checkChange(
   return membership;
 }
 
-/** @throws RaftNodeError `notLeader` when another of these voters leads now */
+/** @throws RaftNodeError `notLeader` if leadership has moved to another of these voters */
 async function transferBeforeRemoval(
   context: MembershipRequestContext,
   voters: ReadonlySet<NodeId>,
@@ -119,8 +122,8 @@ async function transferBeforeRemoval(
 }
 
 /**
- * The options of a call that began then, with what is left of its deadline.
- * @throws RaftNodeError `deadlineExceeded`: nothing is left
+ * Returns `options` with the deadline reduced by the time since `begunMs`.
+ * @throws RaftNodeError `deadlineExceeded` if no time is left
  */
 function remaining(
   { clock, settings }: MembershipRequestContext,
@@ -128,7 +131,7 @@ function remaining(
   begunMs: number,
 ): OptionsWithDeadline {
   const { deadlineMs = settings.limits.defaultDeadlineMs } = options;
-  // One that is none is refused by name.
+  // Pass an invalid deadline through, so that it is rejected with a specific error.
   if (!(deadlineMs > 0)) return { ...options, deadlineMs };
   const remainingMs = deadlineMs - (clock.nowMs() - begunMs);
   if (remainingMs > 0) return { ...options, deadlineMs: remainingMs };

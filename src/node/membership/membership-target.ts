@@ -1,22 +1,23 @@
-// A membership as it is wanted, and the steps that lead there from the one that is.
+// Computes the steps from the current membership to a target membership.
 
 import type { NodeId } from "../../core/types.js";
 import { isSameAddress } from "../../util/same-address.js";
 import { isJoint, isMember, isVoter, type Membership, memberIds } from "./membership.js";
 import { invalid, type MembershipChange, type MembershipStep, refused } from "./membership-change.js";
 
+/** A member of the target membership, as passed to `RaftNode.changeMembershipTo`. */
 export interface TargetMember {
   readonly id: NodeId;
-  /** Absent or empty: where it is reached now. New members need one. */
+  /** Required for a new member. If absent or empty, an existing member keeps its address. */
   readonly address?: string | undefined;
-  /** Default: a voter. */
+  /** Whether the member is a learner. Default false. */
   readonly learner?: boolean | undefined;
 }
 
 /**
- * All differences as one change; none when there is nothing to change. Members that are not named are removed.
- * @throws RaftNodeError `invalidArgument` for a target that makes no sense; `membershipRefused` while joint consensus is
- *   under way, and without `force` for a new voter that is no learner yet: it has nothing of the log.
+ * Returns all differences as one change, which is empty if there are none. Members that are not listed are removed.
+ * @throws RaftNodeError `invalidArgument` for an invalid target; `membershipRefused` during joint consensus and, without `force`,
+ *   for a new voter that is not a learner yet, because its log is empty.
  */
 export function stepsTo(
   target: readonly TargetMember[],

@@ -1,5 +1,4 @@
-// Who belongs to the group, in which part, and where each is reached: the ConfState of raft together with the
-// addresses that raft does not know.
+// The members of a group with their roles and addresses: Raft's ConfState plus the addresses, which Raft does not track.
 
 import { create, fromBinary } from "@bufbuild/protobuf";
 import { withJson } from "../../core/json-view.js";
@@ -13,34 +12,34 @@ import {
   MembershipRecordSchema,
 } from "../../gen/records_pb.js";
 
-/** A membership that was applied. Never changes: a change makes another one. */
+/** The applied membership of a group. It is immutable: each change creates a new one. */
 export interface Membership {
-  /** The entry or the snapshot that brought it about. */
+  /** The index of the entry or snapshot that produced this membership. */
   readonly index: LogIndex;
-  /** In id order, as all lists here. */
+  /** The voters, sorted by id like all lists in this object. */
   readonly voters: readonly NodeId[];
-  /** The voters of the configuration that is being left. Not empty: joint consensus is under way. */
+  /** The voters of the outgoing configuration. Non-empty only during joint consensus. */
   readonly votersOutgoing: readonly NodeId[];
   readonly learners: readonly NodeId[];
-  /** Voters of the outgoing configuration that become learners when it is left. */
+  /** Outgoing voters that become learners when the group leaves the joint configuration. */
   readonly learnersNext: readonly NodeId[];
-  /** Raft leaves the joint configuration by itself. */
+  /** Whether Raft leaves the joint configuration automatically. */
   readonly autoLeave: boolean;
-  /** `host:port` of each member; a member without a known address is not in here. */
+  /** The `host:port` of each member whose address is known. */
   readonly addresses: ReadonlyMap<NodeId, string>;
-  /** Identifies the members and the state that the group began with. Absent: an older version bootstrapped it. */
+  /** Identifies the group's initial members and state. Absent if an older version bootstrapped the group. */
   readonly bootstrapId?: bigint;
 }
 
-/** Where the log of a new cluster begins; there is no snapshot of it, and no state in it. */
+/** The index at which the log of a new cluster begins. It has no snapshot and no state. */
 export const BOOTSTRAP_INDEX: LogIndex = 1n;
-/** Of the log that every member begins with. */
+/** The term of the initial log on every member. */
 export const BOOTSTRAP_TERM = 1n;
 
-/** Of a node that has not been told of any member yet. */
+/** The membership of a node that knows no members yet. */
 export const NO_MEMBERSHIP: Membership = membershipOf(create(ConfStateSchema), 0n, new Map());
 
-/** Puts together what raft and the proposer of a change each know. Addresses of other nodes are left out. */
+/** Combines a ConfState with addresses. Addresses of non-members are dropped. */
 export function membershipOf(
   confState: ConfState,
   index: LogIndex,
@@ -64,7 +63,10 @@ export function membershipOf(
   return withJson({ ...membership, addresses: known, ...(bootstrapId !== undefined && { bootstrapId }) });
 }
 
-/** The membership that the change at `index` leads to. @param context of the change */
+/**
+ * Returns the membership that results from the change at `index`.
+ * @param context the context of the change
+ */
 export function membershipAfter(
   before: Membership,
   confState: ConfState,
@@ -75,7 +77,7 @@ export function membershipAfter(
   return membershipOf(confState, index, addresses, before.bootstrapId);
 }
 
-/** A change that another program proposed may carry a context of its own; then it names no addresses. */
+/** A change proposed by another program may carry a different kind of context, which yields no addresses. */
 function addressesIn(context: Uint8Array): ReadonlyMap<NodeId, string> {
   try {
     return addressMap(fromBinary(MembershipContextSchema, context).addresses);
@@ -124,7 +126,7 @@ export function isMember(membership: Membership, id: NodeId): boolean {
   return isVoter(membership, id) || isLearner(membership, id);
 }
 
-/** A voter of the new or of the outgoing configuration. */
+/** Whether the node is a voter of the incoming or the outgoing configuration. */
 export function isVoter(membership: Membership, id: NodeId): boolean {
   return membership.voters.includes(id) || membership.votersOutgoing.includes(id);
 }
@@ -134,8 +136,8 @@ export function isLearner(membership: Membership, id: NodeId): boolean {
 }
 
 /**
- * This node was a member once. What a node saves last before it leaves is a membership without it: that is its tombstone. One
- * that waits to be added has none, and the one that a cluster is bootstrapped with removes no node.
+ * Whether the node is a former member. The last membership that a removed node saves excludes it, and serves as its tombstone. A
+ * node that waits to be added has no such record, and the bootstrap membership removes no node.
  */
 export function wasRemoved(membership: Membership, id: NodeId): boolean {
   return membership.index > BOOTSTRAP_INDEX && !isMember(membership, id);

@@ -4,7 +4,7 @@ import { type NodeId, sortedIds } from "../../core/types.js";
 import type { Cancel, Clock, PeerLiveness, PeerTransport } from "../ports.js";
 import { isMember, type Membership, memberIds } from "./membership.js";
 
-/** Removed nodes that are remembered, so that their messages are rejected. The oldest are forgotten first. */
+/** How many removed nodes are remembered so that their messages can be rejected. The oldest are forgotten first. */
 const MAX_REMEMBERED = 1024;
 
 export interface PeersOptions {
@@ -13,7 +13,7 @@ export interface PeersOptions {
   readonly membership: Membership;
   /** A peer that was heard from within this time counts as active. */
   readonly activeMs: number;
-  /** How long a removed peer is still sent to, so that it learns of its own removal. */
+  /** How long to keep sending to a removed peer, so that it learns of its removal. */
   readonly notifyRemovedMs: number;
   readonly liveness?: Pick<PeerLiveness, "isAlive"> | undefined;
 }
@@ -29,11 +29,11 @@ export class Peers {
   readonly #lastContactMs = new Map<NodeId, number>();
   readonly #outOfSpace = new Set<NodeId>();
   readonly #removed = new Set<NodeId>();
-  /** Removed, and still sent to. */
+  /** Removed peers that still receive messages. */
   readonly #notifying = new Map<NodeId, RemovedPeer>();
-  /** When the group fell asleep; no peer is heard from then, and that means nothing. */
+  /** When the group fell asleep. Peers are expected to be silent during sleep. */
   #pausedMs: number | undefined;
-  /** How long it has slept in all. */
+  /** The total time that the group has slept. */
   #sleptMs = 0;
   /** A member said that this node was removed, and no leader has said otherwise since. */
   reportedRemoved = false;
@@ -42,7 +42,7 @@ export class Peers {
     this.#membership = options.membership;
   }
 
-  /** As of what is applied here. */
+  /** The membership applied on this node. */
   get membership(): Membership {
     return this.#membership;
   }
@@ -56,7 +56,7 @@ export class Peers {
     for (const id of [...this.#notifying.keys()]) this.#stopNotifying(id);
   }
 
-  /** Puts an applied membership into force. Returns whether it removed this node. */
+  /** Puts an applied membership into effect. Returns whether it removed this node. */
   adopt(membership: Membership): boolean {
     const before = this.#membership;
     this.#membership = membership;
@@ -71,8 +71,8 @@ export class Peers {
   }
 
   /**
-   * All nodes but those that are known to have been removed: a node that has been away may be led by one that joined meanwhile,
-   * and must listen to it to learn so.
+   * Admits every node that is not known to be removed. After downtime, the leader may be a node that joined meanwhile, and this
+   * node can learn that only by accepting its messages.
    */
   admits(from: NodeId): boolean {
     return from !== this.options.id && !this.#removed.has(from);
@@ -82,7 +82,7 @@ export class Peers {
     return this.#removed.has(id);
   }
 
-  /** Refuses a node from now on that does not know yet that it was removed: that tells it. */
+  /** Rejects a removed node from now on. The rejection notifies it of its removal. */
   refuse(id: NodeId): void {
     this.#removed.add(id);
     if (this.#removed.size > MAX_REMEMBERED) this.#removed.delete(oldestOf(this.#removed) ?? id);
@@ -97,7 +97,7 @@ export class Peers {
     else if (isMember(this.#membership, id)) this.#outOfSpace.add(id);
   }
 
-  /** It has not told this node, as its leader, that its log has no room for more. */
+  /** False if the peer has reported to this leader that its log is out of space. */
   hasRoom(id: NodeId): boolean {
     return !this.#outOfSpace.has(id);
   }
@@ -110,7 +110,7 @@ export class Peers {
     return this.#awakeMs() - lastContactMs <= activeMs;
   }
 
-  /** The group falls asleep: a peer that is active now stays so while its process lives. */
+  /** Called when the group falls asleep. An active peer stays active while its process is alive. */
   pause(): void {
     this.#pausedMs = this.options.clock.nowMs();
   }
@@ -120,7 +120,7 @@ export class Peers {
     this.#pausedMs = undefined;
   }
 
-  /** Time that does not pass while the group sleeps. */
+  /** The clock time minus the time spent asleep. */
   #awakeMs(): number {
     return (this.#pausedMs ?? this.options.clock.nowMs()) - this.#sleptMs;
   }

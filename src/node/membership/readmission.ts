@@ -12,7 +12,7 @@ import { asksForVote, isLeaderMessage, termNotice } from "../message-kinds.js";
 import type { DurableLog } from "../ports.js";
 import type { Peers } from "./peers.js";
 
-/** A leader's statement that the receiver is a learner of which it knows nothing, as of a committed entry of its term. */
+/** A leader's statement that the receiver is a learner with no known progress, as of a committed entry of the leader's term. */
 export interface Invitation {
   readonly leader: NodeId;
   readonly term: Term;
@@ -20,7 +20,7 @@ export interface Invitation {
   readonly bootstrapId: bigint | undefined;
 }
 
-/** What the log of a returning replica begins with. */
+/** The initial log of a returning replica. */
 export interface ReturningLog {
   readonly hardState: HardState;
   readonly membership: MembershipRecord;
@@ -39,7 +39,7 @@ export function readInvitation({
   return { leader: from, term, index, bootstrapId };
 }
 
-/** Undefined: the invitation is older than the log of the deleted replica, so it is from a deposed leader. */
+/** Returns undefined if the invitation is older than the deleted replica's log, which means that it is from a deposed leader. */
 export function acceptInvitation(invitation: Invitation, old: Tombstone): ReturningLog | undefined {
   const { leader, term, index, bootstrapId } = invitation;
   const isOutdated = term < old.lastTerm || (term === old.lastTerm && index < old.lastIndex);
@@ -69,7 +69,7 @@ export class Readmission {
     if (awaited === undefined) return true;
     const { id, node, send } = this.parts;
     const { term } = node.raft;
-    // It has inherited a higher term, and never campaigns: the leader might not learn of that term otherwise.
+    // This replica inherited a higher term and never campaigns, so the leader might not learn of that term otherwise.
     if (isLeaderMessage(message) && message.term < term) send([termNotice(id, message.from, term)]);
     if (message.snapshot !== undefined) return snapshotPosition(message.snapshot).index >= awaited;
     return !asksForVote(message);

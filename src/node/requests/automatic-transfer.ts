@@ -1,5 +1,5 @@
-// A leader that is out of disk space refuses all writes, and one whose disk or state machine hangs responds to none. So it
-// transfers leadership by itself to a member that can serve them.
+// Transfers leadership automatically when the leader cannot serve writes: it rejects them when it is out of disk space, and never
+// responds when its disk or state machine hangs.
 
 import type { Status } from "../../core/status.js";
 import type { NodeId } from "../../core/types.js";
@@ -9,7 +9,10 @@ import type { NodeContext } from "../node-context.js";
 import type { NodeSettings } from "../settings.js";
 import { canTakeOver, mostUpToDate, type Transfers } from "./transfer.js";
 
-/** Where several nodes have little space or slow disks, leadership must not flap: these reasons count only after this time. */
+/**
+ * Low space or a slow disk triggers a transfer only after this time as leader, so that leadership does not flap when several
+ * nodes are affected.
+ */
 const MIN_LEADERSHIP_MS = 60_000;
 /** The pause after a transfer that failed. */
 const RETRY_MS = 10_000;
@@ -40,7 +43,7 @@ export class AutomaticTransfer {
     // There are no writes while the group sleeps.
     if (!isLeader || nowMs < this.#notBeforeMs || isAsleep || this.transfers.underWay) return;
     if ((reason === "outOfSpace" || reason === "logWriteHangs") && ledForMs < MIN_LEADERSHIP_MS) return;
-    // The vote of this node would wait for the disk, too.
+    // This node's own vote would also be blocked by the disk.
     if (reason === "logWriteHangs" && !hasQuorumWithout(options.id, peers)) return;
     const { progress = [], firstIndex } = this.context.coreStatus();
     const eligible = progress.filter(

@@ -1,4 +1,4 @@
-// Calls that wait: each ends exactly once, by an answer, an error, its deadline or its caller's signal.
+// Tracks pending calls. Each ends exactly once: with a result, with an error, at its deadline or when its caller cancels it.
 
 import { RingMap } from "../../util/ring-map.js";
 import { onAbortOf } from "../../util/shared-signal.js";
@@ -6,13 +6,13 @@ import { RaftNodeError } from "../errors.js";
 import type { NodeMetrics } from "../metrics.js";
 import type { CallEnding, Cancel, Clock } from "../ports.js";
 
-/** How long a call may take. */
+/** The deadline and cancellation options of a call. */
 export interface CallOptions {
-  /** Gives the call up; what may be concluded then is written at `RaftNodeErrorCode`. */
+  /** Cancels the call. See `RaftNodeErrorCode` for the outcome of a cancelled call. */
   readonly signal?: AbortSignal | undefined;
-  /** In the place of `signal`, which is not looked at then: for callers that make very many calls. */
+  /** A cheaper alternative to `signal`, for callers that make many calls. If it is set, `signal` is ignored. */
   readonly ending?: CallEnding | undefined;
-  /** Milliseconds from now; greater than 0. Default: `NodeLimits.defaultDeadlineMs`. */
+  /** The timeout in milliseconds, greater than 0. Default: `NodeLimits.defaultDeadlineMs`. */
   readonly deadlineMs?: number | undefined;
 }
 
@@ -21,23 +21,23 @@ export type CallKind = "proposal" | "membership" | "read" | "transfer" | "wait";
 /** @param isNotApplied see `CallHooks` */
 export type CallErrorOf = (kind: CallKind, isNotApplied: boolean) => RaftNodeError;
 
-/** Deadlines that lie closer together than this share a timer. */
+/** Deadlines that are closer together than this share a timer. */
 const TIMER_RESOLUTION_MS = 5;
 
 export interface CallHooks {
-  /** What becomes of it when its caller stops waiting: "the command was not proposed yet and will not be". */
+  /** Describes the outcome if the caller stops waiting, such as "the command was not proposed yet and will not be". */
   outcome(): string;
-  /** Whether that is certain: nothing was begun, and nothing will be. Absent: no. */
+  /** Whether it is certain that the operation has not started and never will. Default false. */
   isNotApplied?(): boolean;
-  /** The error of a call whose deadline has passed. Undefined: `deadlineExceeded`, with the outcome. */
+  /** Returns the error for an expired deadline. If undefined, the error is `deadlineExceeded` with the outcome. */
   expired?(): RaftNodeError | undefined;
-  /** Runs when the call has ended, whatever ended it. */
+  /** Called when the call has ended, for any reason. */
   ended?(): void;
 }
 
-/** What a list of calls of any kind needs of each. */
+/** The part of a call that does not depend on its result type. */
 interface OpenCall {
-  /** Later ones have higher numbers. */
+  /** Increases with every call. */
   readonly id: number;
   readonly kind: CallKind;
   readonly deadlineAtMs: number;
@@ -49,7 +49,7 @@ interface OpenCall {
 
 const NOTHING = (): void => {};
 
-// One object per call, and closures only where a signal may fire: a busy node opens tens of thousands a second.
+// Allocates as little as possible per call, because a busy node opens tens of thousands per second.
 export class Call<T> implements OpenCall {
   readonly promise: Promise<T>;
   #resolve: (value: T) => void = NOTHING;
@@ -110,7 +110,7 @@ export class Call<T> implements OpenCall {
   }
 }
 
-/** All calls of a node that have not ended, and the one timer that watches their deadlines. */
+/** The pending calls of a node, with one timer for all their deadlines. */
 export class Calls {
   readonly #open = new RingMap<OpenCall>();
   #opened = 0;
@@ -127,7 +127,7 @@ export class Calls {
     return this.#open.size === 0;
   }
 
-  /** @throws RaftNodeError `aborted` or `invalidArgument` when the call cannot even begin. */
+  /** @throws RaftNodeError `aborted` or `invalidArgument` if the call cannot start. */
   open<T>(kind: CallKind, options: CallOptions | undefined, hooks: CallHooks): Call<T> {
     const deadlineMs = options?.deadlineMs ?? this.defaultDeadlineMs;
     if (!(deadlineMs > 0)) {
@@ -156,7 +156,7 @@ export class Calls {
     else if (call.kind === "read") this.metrics.count("readsFailed");
   }
 
-  /** Ends every open call. */
+  /** Rejects every pending call. */
   failAll(errorOf: CallErrorOf): void {
     for (const call of this.#open.values()) call.reject(errorOf(call.kind, call.isNotApplied));
     this.#cancelTimer?.();
@@ -164,7 +164,7 @@ export class Calls {
     this.#timerAtMs = Number.POSITIVE_INFINITY;
   }
 
-  /** Keeps the timer at the earliest deadline that was seen since it fired last; a later one waits for its turn. */
+  /** Keeps the timer set to the earliest deadline seen since it last fired. Later deadlines are scheduled when it fires. */
   #watch(deadlineAtMs: number): void {
     if (deadlineAtMs >= this.#timerAtMs || deadlineAtMs === Number.POSITIVE_INFINITY) return;
     this.#cancelTimer?.();

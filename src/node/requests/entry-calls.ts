@@ -1,5 +1,6 @@
-// Calls that are answered when an entry of this node's log is applied: queued until the node's next turn, and known by the
-// index and term of their entry after that. When the leader is deposed, they keep waiting: the next one may still commit them.
+// Tracks calls that resolve when an entry of this node's log is applied. A call is queued until the node's next turn, and then
+// identified by its entry's index and term. Calls keep waiting when the leader is deposed, because the next leader may still
+// commit them.
 
 import type { EntryId } from "../../core/log/raft-log.js";
 import type { LogIndex, Term } from "../../core/types.js";
@@ -12,7 +13,7 @@ import { overwritten } from "./request-errors.js";
 
 export interface EntryCall {
   readonly call: Pick<Call<never>, "settled" | "reject">;
-  /** Where the entry was appended; undefined while it is queued, and then it is certain not to be applied. */
+  /** The position of the entry. Undefined while the call is queued, and so certainly not applied. */
   entryId: EntryId | undefined;
 }
 
@@ -20,24 +21,24 @@ const NONE: readonly never[] = Object.freeze([]);
 
 export class EntryCalls<C extends EntryCall> {
   #queued: C[] = [];
-  /** How many of those have ended since. */
+  /** The number of queued calls that have already ended. */
   #endedInQueue = 0;
-  /** By index; where there are several, the last. */
+  /** The latest call for each index. */
   readonly #appended = new RingMap<C>();
   /**
-   * Those before it: this node has led before, and lost their entries since. Other nodes may still have them, and the next leader may
-   * commit them after all (paper, figure 8).
+   * Earlier calls for the same index, whose entries this node appended in an earlier term and has since lost. Other nodes may
+   * still have those entries, and the next leader may commit them (paper, figure 8).
    */
   readonly #displaced = new Map<number, C[]>();
   #count = 0;
 
   constructor(
     private readonly context: Pick<NodeContext, "wake">,
-    /** What the entry carries: "the command". */
+    /** Names the entry's content in error messages, such as "the command". */
     private readonly content: string,
   ) {}
 
-  /** Queued or in the log, and not answered yet. */
+  /** The number of pending calls, queued or in the log. */
   get count(): number {
     return this.#count;
   }
@@ -48,12 +49,12 @@ export class EntryCalls<C extends EntryCall> {
     this.context.wake();
   }
 
-  /** To be called when the call has ended, whatever ended it. */
+  /** Must be called when the call has ended, for any reason. */
   ended(call: C): void {
     this.#count -= 1;
     if (call.entryId === undefined) {
       this.#endedInQueue += 1;
-      // While the disk hangs, the queue is not taken, and calls come and go.
+      // While the disk hangs the queue is not drained, so ended calls would pile up in it.
       if (2 * this.#endedInQueue > this.#queued.length) this.#queued = [...this.takeQueued()];
       return;
     }
@@ -67,7 +68,7 @@ export class EntryCalls<C extends EntryCall> {
     else this.#displaced.set(index, [...others]);
   }
 
-  /** Takes the calls out of the queue that were not given up. */
+  /** Empties the queue and returns the calls that are still pending. */
   takeQueued(): readonly C[] {
     this.#endedInQueue = 0;
     if (this.#queued.length === 0) return NONE;
@@ -76,7 +77,7 @@ export class EntryCalls<C extends EntryCall> {
     return queued;
   }
 
-  /** The core has taken the entry in. */
+  /** Records that the core has appended the call's entry. */
   appended(call: C, entryId: EntryId): void {
     call.entryId = entryId;
     const index = Number(entryId.index);
@@ -85,7 +86,7 @@ export class EntryCalls<C extends EntryCall> {
     this.#appended.set(index, call);
   }
 
-  /** The call that waited for this entry. Calls whose entry it has replaced are rejected. */
+  /** Removes and returns the call that waited for this entry. Rejects the calls whose entries it replaced. */
   takeApplied({ index, term }: Entry): C | undefined {
     const at = Number(index);
     const last = this.#appended.get(at);
@@ -97,7 +98,7 @@ export class EntryCalls<C extends EntryCall> {
     return before.reduce<C | undefined>((found, call) => matchOrReject(call, term) ?? found, own);
   }
 
-  /** Entries up to `index` went by inside a snapshot: whether these were among them cannot be told any more. */
+  /** Rejects the calls up to `index`, which a snapshot has skipped. It is unknown whether the snapshot contains their entries. */
   skippedBySnapshot(index: LogIndex): void {
     const problem = `this node skipped the entry: it received a snapshot up to index ${index}`;
     for (const { call, entryId } of [...this.#appended.values(), ...[...this.#displaced.values()].flat()]) {
@@ -106,7 +107,7 @@ export class EntryCalls<C extends EntryCall> {
     }
   }
 
-  /** What may be concluded when a caller gives up. */
+  /** Describes the outcome for a caller that stops waiting. */
   outcomeOf({ entryId }: C): string {
     return entryId === undefined
       ? `${this.content} was not proposed yet and will not be`

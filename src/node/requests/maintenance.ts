@@ -1,4 +1,4 @@
-// What an operator asks of one node, whichever node leads: a snapshot of its state, and the compaction of its log.
+// Operator requests that work on any node, leader or not: taking a snapshot and compacting the log.
 
 import { withJson } from "../../core/json-view.js";
 import type { LogIndex } from "../../core/types.js";
@@ -28,8 +28,9 @@ export interface OpenSnapshot {
   readonly body: SnapshotReader;
 }
 
+/** Options for `RaftNode.openSnapshot`. */
 export interface OpenSnapshotOptions extends CallOptions {
-  /** Make a new one first. Default: the newest that there is, or a new one when there is none. */
+  /** Takes a new snapshot first. By default the newest one is opened, and one is taken only if there is none. */
   readonly take?: boolean | undefined;
 }
 
@@ -58,7 +59,7 @@ export async function openSnapshot(
     try {
       return { snapshot, body: await openBody(snapshot, snapshots) };
     } catch (error) {
-      // A compaction, or a snapshot from the leader, may have removed it meanwhile. What is there now is newer.
+      // A compaction or a snapshot from the leader may have removed it meanwhile, so retry with the newer one.
       latest = snapshots.latest();
       if (latest !== undefined && isSamePosition(latest, snapshot)) throw error;
     }
@@ -66,20 +67,22 @@ export async function openSnapshot(
   throw new RaftNodeError("readDropped", "snapshots were replaced before they could be opened; try again");
 }
 
+/** Options for `RaftNode.compact`. */
 export interface CompactLogOptions extends CallOptions {
-  /** Compact the log up to this entry, at most. Default: as far as it may be compacted. */
+  /** The highest index to compact. Default: as far as is safe. */
   readonly upTo?: LogIndex | undefined;
-  /** Also write the files of the log and the state anew without their free pages, if that can be done now. Default false. */
+  /** Also rewrites the files of the log and the state without their free pages, if that is possible now. Default false. */
   readonly file?: boolean | undefined;
 }
 
+/** The result of `RaftNode.compact`. */
 export interface CompactedLog {
   /** The first entry that the log still holds. */
   readonly firstIndex: LogIndex;
-  /** The size of the log's file, and what of it is free for entries to come. 0 of a log without a file. */
+  /** The size of the log's file. `freeBytes` is the part of it that new entries can reuse. Both are 0 if the log has no file. */
   readonly fileBytes: number;
   readonly freeBytes: number;
-  /** The file was to be written anew, and stays as it is: there is no room for a copy, or entries come too fast. */
+  /** True if a requested rewrite of the file was skipped, because there is no space for a copy or entries arrive too fast. */
   readonly fileKept?: boolean | undefined;
 }
 
@@ -97,7 +100,7 @@ export async function compactLog(
     try {
       await stateMachine.compactFile?.();
     } catch (error) {
-      // An operator who is short of space has to know; for others, the files may stay as they are.
+      // An operator who is short of space needs to see the error. Otherwise, leaving the files as they are is harmless.
       if (context.space !== "ok") throw error;
       context.logger.warn({ error }, "the files of the state machine could not be compacted");
     }
@@ -108,12 +111,12 @@ export async function compactLog(
   return withJson({ firstIndex: log.storage.firstIndex(), fileBytes, freeBytes, fileKept });
 }
 
-/** A stop does not wait for the compaction of files: log and state machine may be closed by now. */
+/** A stop does not wait for file compaction, so the log and the state machine may already be closed. */
 function requireOpen({ state }: MaintenanceContext): void {
   if (state !== "running") throw nodeStopped("not all files were compacted");
 }
 
-/** For work that is not begun again and not given up because a caller stops waiting for it. */
+/** Waits for work that is neither restarted nor cancelled when the caller stops waiting. */
 function waitFor<T>(
   context: MaintenanceContext,
   options: CallOptions | undefined,

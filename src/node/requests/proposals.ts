@@ -1,5 +1,5 @@
-// Commands on their way: queued until the node's next turn, proposed together, and answered when their entry is
-// applied here. When the leader is deposed, proposals keep waiting: the next leader may still commit them.
+// Tracks pending commands. They are queued until the node's next turn, proposed in batches, and resolved when their entry is
+// applied on this node. They keep waiting when the leader is deposed, because the next leader may still commit them.
 
 import type { EntryId } from "../../core/log/raft-log.js";
 import type { RawNode } from "../../core/raw-node.js";
@@ -16,14 +16,15 @@ import { droppedBy, noSpace, notLeader, tooManyWaiting } from "./request-errors.
 
 const NO_CONTEXT = new Uint8Array(0);
 
-/** Where the command stands in the log, and what the state machine returned for it. */
+/** The log index of an applied command, and the state machine's result for it. */
 export interface ProposeResult {
   readonly index: LogIndex;
   readonly result: Uint8Array;
 }
 
+/** Options for `RaftNode.propose`. */
 export interface ProposeOptions extends CallOptions {
-  /** The command makes room, or is needed to: it is taken while space is short, as long as there is a reserve. */
+  /** Marks a command that frees space or is needed to do so. It is accepted while space is low, as long as the reserve lasts. */
   readonly essential?: boolean | undefined;
 }
 
@@ -33,16 +34,16 @@ export interface ProposalsOptions {
   readonly maxCommandBytes: () => number;
   readonly batchBytes: number;
   readonly defaultDeadlineMs: number;
-  /** How long the state machine takes for one command at the least, as it was lately. */
+  /** The state machine's minimum time per command in recent calls. */
   readonly commandMs: () => number;
   readonly traceProposal?: TraceProposal | undefined;
 }
 
-/** One that has not ended: what the core is given, which call waits for it, and what becomes of that call. */
+/** A pending proposal. The same object is the input to the core and the hooks of its call. */
 class Proposal implements CallHooks {
   readonly context = NO_CONTEXT;
   readonly call: Call<ProposeResult>;
-  /** Where it was appended; undefined while it is queued, and then it is certain not to be applied. */
+  /** The position of the entry. Undefined while the proposal is queued, and so certainly not applied. */
   entryId: EntryId | undefined;
   trace: ProposalTrace | undefined;
 
@@ -85,7 +86,7 @@ export class Proposals {
     this.#traces = options.traceProposal && new ProposalTraces(options.traceProposal);
   }
 
-  /** Queued or in the log, and not answered yet. */
+  /** The number of pending proposals, queued or in the log. */
   get count(): number {
     return this.#entries.count;
   }
@@ -106,7 +107,7 @@ export class Proposals {
     return proposal.call.promise;
   }
 
-  /** Hands everything queued to the core, in order, in as few batches as their limit allows. */
+  /** Passes all queued proposals to the core, in order and in as few batches as the size limit allows. */
   flush(node: RawNode): void {
     const queued = this.#entries.takeQueued();
     for (const batch of inBatches(queued, this.options.batchBytes)) this.#propose(node, batch);
@@ -134,11 +135,14 @@ export class Proposals {
     this.#entries.skippedBySnapshot(index);
   }
 
-  /** What is certain to be applied too late is not begun: then its caller knows that, and it keeps no other call waiting. */
+  /**
+   * Rejects a proposal that would certainly be applied after its deadline. Its caller then knows the outcome, and it delays no
+   * other call.
+   */
   #requireTime(callOptions: ProposeOptions | undefined): void {
     const deadlineMs = callOptions?.deadlineMs ?? this.options.defaultDeadlineMs;
     const waitMs = Math.round(this.count * this.options.commandMs());
-    // A deadline that is none is refused by name, later.
+    // An invalid deadline is rejected later, with a specific error.
     if (!(deadlineMs > 0) || waitMs <= deadlineMs) return;
     throw new RaftNodeError(
       "inboxFull",
@@ -147,7 +151,7 @@ export class Proposals {
   }
 
   #validate(data: Uint8Array): void {
-    // What is larger than all that may wait would never find room, however often it is sent.
+    // A command larger than the whole queue would never fit, however often it is retried.
     const maxBytes = Math.min(this.options.maxCommandBytes(), this.options.maxPendingBytes);
     if (!isBytes(data)) {
       throw new RaftNodeError("invalidArgument", "a command must be bytes, as in Buffer.from(text)");

@@ -1,7 +1,6 @@
-// Linearizable reads. All reads that wait share one ReadIndex round; those that come while a round is under way
-// share the next one, because only a round that began after a read did may answer it. A round's answer can be
-// lost, with its leader or on the network: it is asked again under a new context, never under the same one, since
-// a late answer to the first asking would vouch for reads that came after it.
+// Linearizable reads. All waiting reads share one ReadIndex round. Reads that arrive while a round is in flight share the next
+// one, because a round can only confirm reads that began before it. If the response is lost with the leader or on the network,
+// the round is retried with a new context. With the same context, a late response to the first attempt would confirm later reads.
 
 import type { RawNode } from "../../core/raw-node.js";
 import type { ReadState } from "../../core/ready.js";
@@ -11,13 +10,13 @@ import type { NodeContext } from "../node-context.js";
 import type { Call, CallOptions } from "./calls.js";
 import { tooManyWaiting } from "./request-errors.js";
 
-/** What a read has to see. Default: everything that was acknowledged before it began. */
+/** Options for `RaftNode.readIndex`. By default, a read sees every write that was acknowledged before it began. */
 export interface ReadIndexOptions extends CallOptions {
-  /** It is enough to see what was acknowledged this long ago, or longer. Milliseconds; 0: the default. */
+  /** Allows the read to miss writes acknowledged within this many milliseconds. Default 0. */
   readonly maxStalenessMs?: number | undefined;
   /**
-   * The leader may answer on the strength of its lease; see `RaftNodeOptions.leaseReads`. A follower holds none: there
-   * such a read costs a round, as any other.
+   * Lets the leader serve the read under its lease; see `RaftNodeOptions.leaseReads`. A follower holds no lease, so there the
+   * read costs a round as usual.
    */
   readonly lease?: boolean | undefined;
 }
@@ -25,28 +24,28 @@ export interface ReadIndexOptions extends CallOptions {
 export interface ReadsOptions {
   readonly id: NodeId;
   readonly maxPending: number;
-  /** A round without an answer for this long is asked again. */
+  /** A round is retried after this time without a response. */
   readonly retryMs: number;
-  /** How long after asking a round that was confirmed no other node can lead; 0: reads by lease ask a round too. */
+  /** How long after the start of a confirmed round no other node can lead. If 0, lease reads need a round too. */
   readonly leaseMs: number;
-  /** Draws what makes the contexts of this run of the node differ from those of the runs before it. */
+  /** Provides the random part of the contexts, which distinguishes this run of the node from earlier ones. */
   readonly randomInt: (min: number, max: number) => number;
   readonly appliedIndex: () => LogIndex;
-  /** What the core knows to be committed. */
+  /** The core's commit index. */
   readonly committedIndex: () => LogIndex;
 }
 
 interface Read {
   readonly call: Call<LogIndex>;
-  /** What the state machine must have applied; undefined until a leader has said so. */
+  /** The index that the state machine must reach. Undefined until a leader has confirmed the read. */
   index: LogIndex | undefined;
 }
 
-/** The state here contains everything that was acknowledged before `askedMs`, once `index` is applied. */
+/** Proves that once `index` is applied, the local state contains every write acknowledged before `askedMs`. */
 interface LeaseProof {
   readonly askedMs: number;
   readonly index: LogIndex;
-  /** While these are what they were, and this node leads, it is the voucher of a lease. */
+  /** The proof backs a lease only while the term and epoch are unchanged and this node is the leader. */
   readonly term: Term;
   readonly epoch: number;
 }
@@ -66,11 +65,11 @@ export class Reads {
   #count = 0;
   #counter = 0;
   #incarnation: number;
-  /** There was no leader to ask: not before this time or a new leader. */
+  /** After the core rejects a round, the next attempt waits until this time or until the leader changes. */
   #notBeforeMs = 0;
   #pendingProof: LeaseProof | undefined;
   #leaseProof: LeaseProof | undefined;
-  /** Counts what ends every lease: changes of leader and of membership. */
+  /** Increases with each change of leader or membership, which ends any lease. */
   #epoch = 0;
   #forfeited = false;
 
@@ -103,7 +102,7 @@ export class Reads {
       outcome: () => "the read was not served",
       ended: () => {
         this.#count -= 1;
-        // While the disk hangs, they are not taken, and calls come and go.
+        // While the disk hangs the queue is not drained, so ended reads would pile up in it.
         if (this.#queued.length > 2 * this.#count) {
           this.#queued = this.#queued.filter((other) => !other.call.settled);
         }
@@ -120,7 +119,7 @@ export class Reads {
     return call.promise;
   }
 
-  /** Asks what is to be asked: called in every turn of the node, hence also at every tick. */
+  /** Starts or retries a round if needed. Called in every turn, and therefore at every tick. */
   flush(node: RawNode): void {
     const nowMs = this.context.clock.nowMs();
     if (this.#round !== undefined && nowMs - this.#round.askedMs >= this.options.retryMs) {
@@ -142,7 +141,7 @@ export class Reads {
     this.#round = { context, reads, askedMs: nowMs, term: this.context.term, epoch: this.#epoch };
   }
 
-  /** Another leader, or none: the round under way may have died with the old one. */
+  /** Restarts the round in flight, which may have been lost with the old leader. */
   leaderChanged(): void {
     this.#notBeforeMs = 0;
     this.#epoch += 1;
@@ -151,8 +150,8 @@ export class Reads {
   }
 
   /**
-   * This node was deposed and knows no new leader: it is cut off. Waiting would be in vain for as long as that lasts, so reads
-   * that no leader has confirmed end at once (decision 0014).
+   * Rejects unconfirmed reads when this node has stepped down and knows no new leader. It is cut off, so they could not complete
+   * until that ends (decision 0014).
    */
   failUnconfirmed(): void {
     const waiting = [...(this.#round?.reads ?? []), ...this.#queued];
@@ -174,7 +173,7 @@ export class Reads {
       if (round === undefined || !sameBytes(round.context, requestCtx)) continue;
       this.#round = undefined;
       const { askedMs, term, epoch } = round;
-      // The older one stays: it is the first to become true, so that under load one does from time to time.
+      // Keep the older proof. It is applied first, so that some proof takes effect regularly even under load.
       this.#pendingProof ??= { askedMs, index, term, epoch };
       for (const read of round.reads) {
         read.index = index;
@@ -185,31 +184,31 @@ export class Reads {
     if (states.length > 0) this.applied();
   }
 
-  /** A majority may be another one now. */
+  /** Ends the lease, because the quorum may have changed. */
   membershipChanged(): void {
     this.#epoch += 1;
   }
 
-  /** Another node may be made leader at once: no lease until this node is made leader anew. */
+  /** Gives up the lease until this node is elected again, because another node may become the leader at any moment. */
   forfeitLease(): void {
     this.#forfeited = true;
   }
 
-  /** What has to be applied here for a read that began now, if that is known without a round. */
+  /** Returns the index that a new read must wait for, or undefined if that takes a round. */
   #indexWithoutRound({ maxStalenessMs = 0, lease = false }: ReadIndexOptions): LogIndex | undefined {
     const proof = this.#leaseProof;
     if (proof === undefined) return undefined;
     const { appliedIndex, committedIndex } = this.options;
     const ageMs = this.context.clock.nowMs() - proof.askedMs;
     if (maxStalenessMs > 0 && ageMs <= maxStalenessMs) return appliedIndex();
-    // Not only what is applied: a follower that applies faster may have acknowledged more, or shown it to a reader.
+    // The applied index is not enough: a follower that applies faster may have acknowledged more, or shown it to a reader.
     return lease && this.#holdsLease(proof, ageMs) ? committedIndex() : undefined;
   }
 
   /**
-   * No other node can lead yet. Age is real time and not ticks: after the process stood still, ticks that were not counted are
-   * missing, and a lease in ticks would seem to last (decision 0010). A standstill after this look does no harm: the read began
-   * before it, so that what was true at the look may be answered at any later time.
+   * Whether no other node can be the leader yet. The age is in real time, because ticks are skipped after a process pause and a
+   * lease in ticks would seem to last too long (decision 0010). A pause after this check is harmless: the read began before it,
+   * so the result stays valid.
    */
   #holdsLease({ epoch, term }: LeaseProof, ageMs: number): boolean {
     const { isLeader, term: currentTerm } = this.context;
@@ -222,7 +221,7 @@ export class Reads {
     );
   }
 
-  /** The state machine moved on. */
+  /** Resolves the reads whose index has been applied. */
   applied(): void {
     const applied = this.options.appliedIndex();
     if (this.#pendingProof !== undefined && this.#pendingProof.index <= applied) {
@@ -273,7 +272,7 @@ export class Reads {
     );
   }
 
-  /** 16 bytes that no read of any node ever had: the node, the run of the node, the round. */
+  /** Returns 16 bytes that are unique across all nodes and runs: the node id, the incarnation and the round number. */
   #newContext(): Uint8Array {
     const context = new Uint8Array(16);
     const view = new DataView(context.buffer);

@@ -1,4 +1,4 @@
-// From what the core answered to what a caller of RaftNode meets.
+// Builds the errors that callers of RaftNode see, including those for the core's rejections.
 
 import { assertNever } from "../../core/errors.js";
 import { leaderOf } from "../../core/raft/state.js";
@@ -16,7 +16,7 @@ export function nodeStopped(what: string): RaftNodeError {
   return new RaftNodeError("nodeStopped", `the node stopped; ${what}`);
 }
 
-/** Of a call that came too late, or was not begun. */
+/** The error for a call that arrived after the stop, or had not started. */
 export function alreadyStopped(why = ""): RaftNodeError {
   const message = `the node stopped; ${why}nothing was done; go to another node`;
   return new RaftNodeError("nodeStopped", message, { mayBeApplied: false });
@@ -28,7 +28,7 @@ export function notMember(): RaftNodeError {
   return new RaftNodeError("notMember", `${REMOVED}; nothing was done; go to another node`);
 }
 
-/** Of what was proposed here before that. */
+/** The error for a proposal that was appended before this node was removed. */
 export function removedMeanwhile(): RaftNodeError {
   return new RaftNodeError(
     "outcomeUnknown",
@@ -51,7 +51,7 @@ export function noSpace(space: "full" | "exhausted"): RaftNodeError {
   );
 }
 
-/** A proposal that the core did not take in: it is certain never to be applied. */
+/** The error for a proposal that the core rejected, and that will therefore never be applied. */
 export function proposalDropped(reason: DropReason, leaderId: NodeId | undefined): RaftNodeError {
   switch (reason) {
     case "noLeader":
@@ -82,13 +82,16 @@ export function proposalDropped(reason: DropReason, leaderId: NodeId | undefined
   }
 }
 
-/** Of a proposal in the node's turn. The core may have been deposed in this very turn, which the runtime learns only at its end. */
+/**
+ * Like `proposalDropped`, but asks the core for the leader. The core may have stepped down in this turn, which the runtime learns
+ * only at its end.
+ */
 export function droppedBy({ raft }: RawNode, reason: DropReason): RaftNodeError {
   const leaderId = leaderOf(raft);
   return proposalDropped(reason, leaderId === NO_NODE ? undefined : leaderId);
 }
 
-/** The entry was appended here, and then another leader's entry was committed in its place. */
+/** The error for an entry that was appended here and then replaced by another leader's committed entry. */
 export function overwritten(): RaftNodeError {
   return new RaftNodeError(
     "proposalDropped",
@@ -100,7 +103,7 @@ function dropped(reason: DropReason, message: string): RaftNodeError {
   return new RaftNodeError("proposalDropped", message, { reason });
 }
 
-/** Nothing was done, and another node may serve the call. */
+/** The error for a node that has lost its state. Nothing was done, and another node may serve the call. */
 export function stateLost(code: "noLeader" | "readDropped"): RaftNodeError {
   return new RaftNodeError(code, `${impairmentOf("stateLost").message}: retry later, or use another node`);
 }

@@ -1,4 +1,4 @@
-// All that callers wait for, as the runtime drives it.
+// Groups all kinds of pending requests, so that the runtime can drive them together.
 
 import type { RawNode } from "../../core/raw-node.js";
 import type { LogIndex } from "../../core/types.js";
@@ -13,9 +13,9 @@ import { Transfers } from "./transfer.js";
 
 export interface RequestsOptions extends Pick<ReadsOptions, "id" | "appliedIndex" | "committedIndex"> {
   readonly settings: NodeSettings;
-  /** Of a command that all members can be sent. */
+  /** The size of the largest command that can be sent to all members. */
   readonly maxCommandBytes: () => number;
-  /** How long the state machine takes for one command at the least, as it was lately. */
+  /** The state machine's minimum time per command in recent calls. */
   readonly commandMs: () => number;
 }
 
@@ -45,12 +45,12 @@ export class Requests {
       maxPending: limits.maxPendingReads,
       retryMs: electionTimeoutMs,
     });
-    // A little later than the core gives up.
+    // Retry shortly after the core aborts the transfer.
     this.transfers = new Transfers(context, electionTimeoutMs + 2 * tickIntervalMs);
     this.leaderWaits = new LeaderWaits(context);
   }
 
-  /** Hands the core what waits for it: called in every turn of the node. */
+  /** Passes the queued requests to the core. Called in every turn. */
   flush(node: RawNode): void {
     this.proposals.flush(node);
     this.confChanges.flush(node);
@@ -65,7 +65,7 @@ export class Requests {
     if (entry.entryType === EntryType.EntryNormal) this.confChanges.passed(entry);
   }
 
-  /** Entries up to `index` went by inside a snapshot. */
+  /** Called when a snapshot has skipped the entries up to `index`. */
   skippedBySnapshot(index: LogIndex): void {
     this.proposals.skippedBySnapshot(index);
     this.confChanges.skippedBySnapshot(index);

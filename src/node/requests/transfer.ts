@@ -1,5 +1,5 @@
-// Transfers of leadership, as a caller sees them: the core is asked, and asked again if it gave up, until the target
-// leads or the deadline has passed.
+// Runs leadership transfers for callers. A transfer that the core aborts is retried until the target is the leader or the
+// deadline has passed.
 
 import type { RawNode } from "../../core/raw-node.js";
 import type { ProgressStatus, Status } from "../../core/status.js";
@@ -23,7 +23,7 @@ export class Transfers {
 
   constructor(
     private readonly context: NodeContext,
-    /** The core gives a transfer up after an election timeout; then it is asked again. */
+    /** The retry interval. The core aborts a transfer after an election timeout. */
     private readonly retryMs: number,
   ) {}
 
@@ -31,12 +31,12 @@ export class Transfers {
     return this.#current !== undefined;
   }
 
-  /** The next leader; undefined: no transfer is under way. */
+  /** The next leader. Undefined if no transfer is in progress. */
   get target(): NodeId | undefined {
     return this.#current?.to;
   }
 
-  /** Fails the transfer that is under way, so that another one can begin. */
+  /** Fails the transfer in progress, so that another one can start. */
   abandon(): void {
     const why = "this node is about to stop, and transfers leadership to another that can take over now";
     for (const call of [...(this.#current?.waiting ?? [])])
@@ -71,13 +71,13 @@ export class Transfers {
     return call.promise;
   }
 
-  /** Asks the core if it is time: called in every turn of the node. */
+  /** Starts or retries the transfer when it is due. Called in every turn. */
   flush(node: RawNode): void {
     const transfer = this.#current;
     if (transfer === undefined) return;
     const nowMs = this.context.clock.nowMs();
     if (nowMs - transfer.askedMs < this.retryMs) return;
-    // Nothing is taken in while the core waits for a node that is still starting: it is asked when that is ready.
+    // The core accepts no proposals during a transfer, so wait until the target is ready.
     const { progress, firstIndex } = node.status();
     const target = progress?.find(({ id }) => id === transfer.to);
     if (target !== undefined && !canTakeOver(target, firstIndex)) return;
@@ -93,8 +93,10 @@ export class Transfers {
 }
 
 /**
- * It answers, takes entries as they come, and has its state: one that is down, starting, far behind or restoring a snapshot does not.
- * @param firstIndex of the leader's log; a node that restores a snapshot has applied nothing that is still in there
+ * Whether the peer responds, keeps up with the log and has its state. False if it is down, starting, far behind or restoring a
+ * snapshot.
+ * @param firstIndex the first index of the leader's log. A node that is restoring a snapshot has applied no entry from that index
+ *   on
  */
 export function canTakeOver(
   { state, committedIndex }: Pick<ProgressStatus, "state" | "committedIndex">,
@@ -104,8 +106,8 @@ export function canTakeOver(
 }
 
 /**
- * The target of a leadership transfer if none was named: the other voter that has most of the log, active ones first, and among
- * these those that could lead at once, then those that have room for more.
+ * Chooses the default target of a leadership transfer among the other voters. It prefers, in this order: active voters, those
+ * that can take over immediately, those with free space, and the longest log.
  */
 export function mostUpToDate(
   { progress = [], firstIndex }: Pick<Status, "progress" | "firstIndex">,
@@ -134,7 +136,10 @@ export interface TransferContext extends Pick<NodeContext, "isLeader" | "leaderI
   coreStatus(): Status;
 }
 
-/** @param to default: the one that has most of the log; followers have to name one @throws as `RaftNode.transferLeadership` */
+/**
+ * @param to defaults to the most up-to-date voter. Required on a follower
+ * @throws the same errors as `RaftNode.transferLeadership`
+ */
 export async function transferLeadership(
   context: TransferContext,
   to: NodeId | undefined,

@@ -1,6 +1,6 @@
-// How a leader finds out that its group may sleep, and has it do so. While it has heartbeats to send anyway, the answers say
-// which members could sleep. When all could for an election timeout, its heartbeats ask them to. It sleeps last: what gets lost
-// is asked again, and whatever happens meanwhile wakes the others with its next heartbeat.
+// The leader's side of putting a group to sleep. Heartbeat responses report which members are ready to sleep. When all have been
+// ready for an election timeout, the heartbeats ask them to sleep. The leader sleeps last, so it can repeat lost requests, and
+// wake the others with its next heartbeat if there is new activity.
 
 import type { RawNode } from "../../core/raw-node.js";
 import type { NodeId } from "../../core/types.js";
@@ -25,23 +25,23 @@ export class Agreement {
   #quietTicks = 0;
   #rounds = 0;
   #round: Round | undefined;
-  /** Members whose last answer said that they could sleep. */
+  /** Members whose last response said that they are ready to sleep. */
   readonly #ready = new Set<NodeId>();
 
   constructor(private readonly parts: AgreementParts) {}
 
-  /** What heartbeats say at the moment; undefined: nothing but that the leader lives. */
+  /** The sleep request to put into heartbeats, if any. */
   get mark(): Uint8Array | undefined {
     return this.#round?.mark;
   }
 
-  /** Something has happened: members that sleep already wake with the next heartbeat. */
+  /** Cancels the round after new activity. Members that are already asleep wake with the next heartbeat. */
   reset(): void {
     this.#quietTicks = 0;
     this.#round = undefined;
   }
 
-  /** To be called with each tick of a leader. `isIdle`: nothing is to be done on this node. */
+  /** Must be called on each tick of a leader. `isIdle` is true if this node has no work. */
   ticked(isIdle: boolean): void {
     if (!isIdle || !this.#mayAllSleep()) {
       this.reset();
@@ -58,7 +58,7 @@ export class Agreement {
     };
   }
 
-  /** The answer to a heartbeat. Returns whether its sender sleeps, or could. */
+  /** Handles a heartbeat response. Returns whether its sender is asleep or ready to sleep. */
   answered(message: Message): boolean {
     const { from } = message;
     const round = readAsleep(message);
@@ -71,18 +71,18 @@ export class Agreement {
     return true;
   }
 
-  /** All other members sleep. */
+  /** Whether all other live members are asleep. */
   get isComplete(): boolean {
     const { asleep } = this.#round ?? {};
     return asleep !== undefined && this.#mayAllSleep() && this.#alivePeers().every((id) => asleep.has(id));
   }
 
-  /** The members that are alive are a quorum, and have the whole log. One that is dead makes itself heard when it comes back. */
+  /** Whether the live members are a quorum and have the whole log. A dead member makes contact when it returns. */
   #mayAllSleep(): boolean {
     const { log, role, tracker } = this.parts.node.raft;
     if (role.kind !== "leader" || role.transferTarget !== undefined || role.reads.size > 0) return false;
     if (tracker.conf.voters.isJoint()) return false;
-    // A process that shares no group with this one yet sends nothing by itself, so it would never count as alive.
+    // A process that shares no group with this one yet sends nothing unprompted, so it would never count as alive.
     if (tracker.ids().some((id) => !tracker.isVoter(id) && tracker.get(id)?.matched === 0n)) return false;
     const alive = this.#alivePeers();
     return (
@@ -99,13 +99,13 @@ export class Agreement {
     );
   }
 
-  /** The other members whose processes live. */
+  /** The other members whose processes are alive. */
   #alivePeers(): readonly NodeId[] {
     const { id: self, node, liveness } = this.parts;
     return node.raft.tracker.ids().filter((id) => id !== self && liveness.isAlive(id));
   }
 
-  /** By chance: so the groups of a process that is lost go to all others alike. */
+  /** Chooses at random, so that the groups of a lost process spread evenly over the others. */
   #successor(): NodeId {
     const { node, id: self, randomInt } = this.parts;
     const voters = this.#alivePeers().filter((id) => node.raft.tracker.isVoter(id));

@@ -1,11 +1,11 @@
-// A group in which nothing happens sleeps: no member counts ticks, and no heartbeats are sent. That the processes live is known by
-// other means (`PeerLiveness`), for all groups at once. Raft notices nothing but that time stands still:
+// Puts an idle group to sleep: no member counts ticks, and no heartbeats are sent. `PeerLiveness` tracks the processes instead,
+// for all groups at once. To Raft, time simply stands still:
 //
-// - The leader still leads. A node that would replace it needs votes, and asking for them wakes the members.
-// - A follower goes on refusing votes for as long as it sleeps, which only makes leases safer; they are held in real time.
-// - Every message but what puts to sleep wakes its receiver, as does every call, and the loss of a process that matters.
-// - A node that wakes by itself wakes the others: `WAKE_UP`. So no node is awake alone for long, and a leader that is gone
-//   without its process is noticed.
+// - The leader stays the leader. A node that wants to replace it needs votes, and its requests wake the members.
+// - A sleeping follower keeps refusing votes. That only makes leases safer, since they are measured in real time.
+// - A node wakes on any message except those of the sleep protocol, on any call, and on the loss of a process that it depends on.
+// - A node that wakes by itself wakes the others with `WAKE_UP`. No node stays awake alone for long, and a leader that has
+//   stopped while its process lives on is detected.
 
 import { newMessage } from "../../core/messages.js";
 import { leaderOf } from "../../core/raft/state.js";
@@ -26,7 +26,7 @@ export interface SleepParts {
   readonly liveness: PeerLiveness;
   readonly ticker: Pick<Ticker, "start" | "stop">;
   readonly peers: Pick<Peers, "pause" | "resume">;
-  /** The group has gone on without this node. */
+  /** Whether this node was removed from the group. */
   readonly isRemoved: () => boolean;
   readonly failover: Pick<Failover, "leaderLost" | "leaderResigned" | "nameSuccessor">;
   readonly randomInt: (min: number, max: number) => number;
@@ -39,9 +39,9 @@ export class Sleep {
   readonly #agreement: Agreement;
   readonly #unwatch: Cancel;
   #isAsleep = false;
-  /** Something has happened that does not wait for the node as a message or call. */
+  /** True if something other than a queued message or a pending call requires waking up. */
   #isInterrupted = false;
-  /** What the leader is told while this node sleeps. */
+  /** The context of this node's heartbeat responses while it sleeps. */
   #answer = NO_MARK;
 
   constructor(
@@ -60,20 +60,20 @@ export class Sleep {
     this.#unwatch();
   }
 
-  /** A client calls this node: it may be that the leader is gone. */
+  /** Wakes the node, for example for a client's call, since the leader may be gone. */
   interrupt(): void {
     if (!this.#isAsleep || this.#isInterrupted) return;
     this.#isInterrupted = true;
     this.context.wake();
   }
 
-  /** Before the core is given anything. */
+  /** Must be called before the core is fed new input. */
   beginTurn(): void {
     if (this.#isInterrupted || !this.context.calls.isEmpty) this.#wakeUp();
     this.#isInterrupted = false;
   }
 
-  /** The core has taken in a message from a peer. */
+  /** Must be called after the core has stepped a peer's message. */
   heard(message: Message): void {
     const { raft } = this.parts.node;
     const isOfTerm = message.term === raft.term;
@@ -83,7 +83,7 @@ export class Sleep {
     this.#wakeUp(isLeaders || says(message, WAKE_UP));
   }
 
-  /** The core has counted a tick. */
+  /** Must be called after the core has counted a tick. */
   ticked(): void {
     const { raft } = this.parts.node;
     if (raft.role.kind === "leader") {
@@ -91,7 +91,7 @@ export class Sleep {
       if (this.#agreement.isComplete) this.#fallAsleep();
       return;
     }
-    // One that waits to be added to a group, or was removed from it, waits for a message.
+    // A node that waits to be added, or was removed, sleeps until a message arrives.
     if (this.parts.isRemoved() || (raft.tracker.ids().length === 0 && this.#isIdle())) {
       this.#answer = NO_MARK;
       this.#fallAsleep();
@@ -100,7 +100,7 @@ export class Sleep {
     if (raft.role.kind === "follower" && this.#hasWaited(raft.electionElapsed)) this.#wakePeers();
   }
 
-  /** Writes what is to be said of sleep into heartbeats and their answers. */
+  /** Writes the sleep signals into heartbeats and their responses. */
   mark(messages: readonly Message[]): void {
     for (const message of messages) {
       if (confirmsRead(message)) continue;
@@ -109,7 +109,10 @@ export class Sleep {
     }
   }
 
-  /** Tells the other members that this node leads no more, though its process lives. To be called when it ends. */
+  /**
+   * Notifies the other members that this node is no longer the leader, although its process is alive. Must be called when the
+   * node ends.
+   */
   resign(): void {
     if (this.parts.node.raft.role.kind === "leader") this.#wakePeers();
   }
@@ -119,7 +122,7 @@ export class Sleep {
     if (raft.tracker.get(id) === undefined) return;
     this.#agreement.reset();
     if (raft.role.kind === "leader") {
-      // One that comes back may lack something. Without a quorum the leader has to find out that it has no followers.
+      // A returning member may need entries. A leader without a quorum must wake to detect that it has lost it.
       if (isAlive || !this.#hasAliveQuorum()) this.interrupt();
     } else if (!isAlive && id === leaderOf(raft)) {
       this.parts.failover.leaderLost();
@@ -134,7 +137,7 @@ export class Sleep {
     return tracker.hasQuorum(new Set(tracker.ids().filter((id) => id === self || liveness.isAlive(id))));
   }
 
-  /** Everything in the log is committed, applied and on the disk, and no caller waits for this node. */
+  /** Whether the whole log is committed, applied and durable, and no call is pending. */
   #isIdle(): boolean {
     const { log } = this.parts.node.raft;
     const lastIndex = log.lastIndex();
@@ -149,7 +152,7 @@ export class Sleep {
     return leader !== NO_NODE && liveness.isAlive(leader) && isComplete && this.#isIdle();
   }
 
-  /** False: it shows that its sender is awake, and should not be alone. */
+  /** Handles a heartbeat response. Returns false if this node must wake because the sender is awake. */
   #isAnswered(message: Message): boolean {
     const { raft } = this.parts.node;
     const isWakeUp = says(message, WAKE_UP);
@@ -157,7 +160,7 @@ export class Sleep {
       if (isWakeUp && message.from === leaderOf(raft)) this.parts.failover.leaderResigned();
       return false;
     }
-    // Its next heartbeat is on its way.
+    // An awake leader sends its next heartbeat soon anyway.
     if (isWakeUp) return !this.#isAsleep;
     if (!this.#agreement.answered(message)) return false;
     if (!this.#isAsleep && this.#isIdle() && this.#agreement.isComplete) this.#fallAsleep();
@@ -186,7 +189,7 @@ export class Sleep {
     node.maybeFreeInflightBuffers();
   }
 
-  /** `othersAreAwake`: the sender that woke this node has woken them, too. */
+  /** `othersAreAwake` is true if the sender that woke this node has woken the others too. */
   #wakeUp(othersAreAwake = false): void {
     this.#agreement.reset();
     if (!this.#isAsleep) return;
@@ -198,7 +201,7 @@ export class Sleep {
     else if (!othersAreAwake) this.#wakePeers();
   }
 
-  /** No heartbeat came for so long that an election is near: the leader may be asleep. */
+  /** Whether heartbeats have been missing for so long that an election is near. The leader may just be asleep. */
   #hasWaited(elapsedTicks: number): boolean {
     const { electionTick, heartbeatTick } = this.parts.node.raft.settings;
     return elapsedTicks > 0 && elapsedTicks % Math.max(Math.ceil(electionTick / 2), 2 * heartbeatTick) === 0;

@@ -1,6 +1,5 @@
-// How much of the log compaction must retain for peers that are catching up from a snapshot. A log that is compacted meanwhile would
-// make that snapshot useless before it has arrived, and under load every one that follows it (etcd pauses compaction for
-// the same reason).
+// Decides how much of the log compaction must retain for peers that are catching up from a snapshot. Compacting meanwhile would
+// make the snapshot obsolete before it arrives, and under load every later one too. etcd pauses compaction for the same reason.
 
 import type { ProgressStatus } from "../../core/status.js";
 import { type LogIndex, maxOf, minOf, type NodeId } from "../../core/types.js";
@@ -9,32 +8,32 @@ export interface LogRetentionOptions {
   /** Empty unless this node leads. */
   readonly progress: () => readonly ProgressStatus[];
   readonly isActive: (id: NodeId) => boolean;
-  /** A peer that lacks no more than these is caught up: they stay in any case. */
+  /** A peer that lags by at most this many entries has caught up, because they are always kept. */
   readonly keepEntries: number;
-  /** However slow a peer is, no more than these are kept for it. */
+  /** Maximum number of entries retained for a peer, however slow it is. */
   readonly maxRetainedEntries: number;
 }
 
 export interface LogState {
   readonly firstIndex: LogIndex;
   readonly applied: LogIndex;
-  /** Of the newest snapshot that is complete, and of the one that is being made. */
+  /** The index of the newest complete snapshot. `pinnedIndex` is that of the snapshot being created. */
   readonly snapshotIndex: LogIndex;
   readonly pinnedIndex: LogIndex | undefined;
 }
 
 export class LogRetention {
-  /** Those that needed a snapshot and have not caught up since. */
+  /** Peers that needed a snapshot and have not caught up since. */
   readonly #catchingUp = new Set<NodeId>();
 
   constructor(private readonly options: LogRetentionOptions) {}
 
-  /** A snapshot is wanted for this peer. */
+  /** Records that this peer needs a snapshot. */
   begin(to: NodeId): void {
     this.#catchingUp.add(to);
   }
 
-  /** The log must not be compacted beyond this; undefined: as far as concerns peers, it may. */
+  /** Returns the highest index that may be compacted, or undefined if no peer limits compaction. */
   limit(log: LogState): LogIndex | undefined {
     const peers = new Map(this.options.progress().map((peer) => [peer.id, peer]));
     for (const { id, state } of peers.values()) if (state === "Snapshot") this.#catchingUp.add(id);
@@ -58,7 +57,7 @@ export class LogRetention {
   }
 }
 
-/** Undefined: whatever is kept, this peer needs a snapshot that does not exist yet. */
+/** Returns undefined if the peer needs a snapshot that does not exist yet, whatever is retained. */
 function neededFrom(peer: ProgressStatus, log: LogState): LogIndex | undefined {
   const isInLog = (index: LogIndex): boolean => index + 1n >= log.firstIndex;
   if (peer.state === "Snapshot") return peer.pendingSnapshot;

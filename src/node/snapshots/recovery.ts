@@ -1,5 +1,5 @@
-// Brings state machine, membership and log together before a node starts. A crash may have left them apart: the
-// state behind the log's first entry, because a snapshot was being taken over; or the state ahead of the log.
+// Reconciles the state machine, the membership and the log before a node starts. A crash may have left the state behind the log's
+// first entry (during a snapshot install) or ahead of its last.
 
 import { InvariantViolation } from "../../core/errors.js";
 import { newHardState, snapshotPosition } from "../../core/messages.js";
@@ -66,7 +66,7 @@ async function catchUpWithLog(parts: RecoveryParts, boundary: LogIndex): Promise
   }
 }
 
-/** A group that started from an initial state needs that snapshot even while its log is complete. */
+/** Whether the group started without an initial state. If it had one, that snapshot is needed even while the log is complete. */
 function startedBlank({ installedSnapshot }: DurableLog): boolean {
   return installedSnapshot === undefined || isBootstrap(installedSnapshot);
 }
@@ -77,7 +77,7 @@ async function findDamage(snapshot: Snapshot, snapshots: SnapshotStore): Promise
     await verifyBody(snapshot, snapshots);
     return undefined;
   } catch (error) {
-    // The store withdraws a damaged snapshot. Other errors, such as too many open files, may pass.
+    // The store withdraws a damaged snapshot. Other errors, such as too many open files, may be transient.
     if (snapshots.latest() !== undefined) throw error;
     return toError(error);
   }
@@ -103,7 +103,7 @@ async function restoreAtStart(parts: RecoveryParts, snapshot: Snapshot, boundary
   logger.info({ index, boundary, applied: stateMachine.appliedIndex }, "restoring the state from a snapshot");
   const body = await openBody(snapshot, snapshots);
   try {
-    // Without the entries that the log lacks the old state is of no use, and it may take the room that the new one needs.
+    // The old state is useless without the missing entries, and may occupy the space that the new one needs.
     if (stateMachine.appliedIndex > 0n) await stateMachine.clear?.();
   } catch (error) {
     await body.close();
@@ -113,7 +113,7 @@ async function restoreAtStart(parts: RecoveryParts, snapshot: Snapshot, boundary
   if (membership.index > log.membership.index) await log.saveMembership(toRecord(membership));
 }
 
-/** The state is ahead: only a snapshot that was restored just before a crash can have brought it there. */
+/** Moves the log up to a state that is ahead of it. Only a snapshot restored just before a crash can cause that. */
 async function advanceLog(parts: RecoveryParts): Promise<void> {
   const { log, snapshots, stateMachine, logger } = parts;
   const snapshot = snapshots.latest();

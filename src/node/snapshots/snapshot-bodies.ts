@@ -1,4 +1,4 @@
-// The bodies of snapshots: what they say of themselves, and how a node takes one over.
+// Reads snapshot descriptors, and installs, verifies and restores snapshot bodies.
 
 import { fromBinary } from "@bufbuild/protobuf";
 import { InvariantViolation } from "../../core/errors.js";
@@ -8,7 +8,7 @@ import { type SnapshotDescriptor, SnapshotDescriptorSchema } from "../../gen/rec
 import { BOOTSTRAP_INDEX, fromRecord, type Membership } from "../membership/membership.js";
 import type { SnapshotReader, SnapshotStore, StateMachine } from "../ports.js";
 
-/** How much of a body is read at a time while it is taken over. */
+/** The chunk size for reading a body. */
 const READ_BYTES = 256 * 1024;
 
 const NO_BODY: SnapshotReader = {
@@ -17,7 +17,7 @@ const NO_BODY: SnapshotReader = {
   close: async () => {},
 };
 
-/** Whether a snapshot from a peer says all that is needed to take it over. */
+/** Whether a peer's snapshot has all the metadata needed to install it. */
 export function isComplete(snapshot: Snapshot): boolean {
   try {
     return descriptorOf(snapshot).membership !== undefined;
@@ -26,7 +26,7 @@ export function isComplete(snapshot: Snapshot): boolean {
   }
 }
 
-/** Makes the body of an accepted snapshot the latest one. An empty body travels as nothing: it is put there now. */
+/** Makes the body of an accepted snapshot the latest one. An empty body is not transferred, so it is created here. */
 export async function installBody(snapshot: Snapshot, snapshots: SnapshotStore): Promise<void> {
   if (isBootstrap(snapshot)) return;
   const descriptor = descriptorOf(snapshot);
@@ -37,7 +37,7 @@ export async function installBody(snapshot: Snapshot, snapshots: SnapshotStore):
   await snapshots.install(snapshot);
 }
 
-/** The core has been given a snapshot; `accepted` is the one that it is going to have installed, if any. */
+/** Releases the body of a snapshot that the core has stepped but not accepted. `accepted` is the core's pending snapshot, if any. */
 export function releaseUnlessAccepted(
   { snapshot }: Message,
   accepted: Snapshot | undefined,
@@ -50,14 +50,14 @@ export function releaseUnlessAccepted(
   }
 }
 
-/** A group begins as if all members had installed a snapshot without a body: there is no state yet. */
+/** Whether this is the snapshot without a body that every member of a new, empty group installs. */
 export function isBootstrap(snapshot: Snapshot): boolean {
   return snapshot.metadata?.index === BOOTSTRAP_INDEX && descriptorOf(snapshot).snapshotId === "";
 }
 
 /**
- * Opens the body of an installed snapshot; it stays while the reader is open, whatever comes after it. One that this
- * node made of its own state at the same position may have taken its place meanwhile, and holds the same.
+ * Opens the body of an installed snapshot, which is kept while the reader is open. A local snapshot at the same position may have
+ * replaced it meanwhile, and has the same content.
  */
 export async function openBody(snapshot: Snapshot, snapshots: SnapshotStore): Promise<SnapshotReader> {
   if (isBootstrap(snapshot)) return NO_BODY;
@@ -81,7 +81,7 @@ export async function verifyBody(snapshot: Snapshot, snapshots: SnapshotStore): 
   }
 }
 
-/** Replaces the state by a snapshot's body and closes that; returns the membership that came with it. */
+/** Restores the state from a snapshot's body, closes the body and returns the snapshot's membership. */
 export async function restoreFrom(
   snapshot: Snapshot,
   body: SnapshotReader,
@@ -109,7 +109,7 @@ export async function restoreFrom(
   return fromRecord(membership);
 }
 
-/** @throws when the data is no descriptor. */
+/** @throws if the data is not a valid descriptor. */
 export function descriptorOf(snapshot: Snapshot): SnapshotDescriptor {
   return fromBinary(SnapshotDescriptorSchema, snapshot.data);
 }

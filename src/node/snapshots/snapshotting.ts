@@ -1,5 +1,5 @@
-// Makes snapshots of the state machine when a peer needs one, and compacts the log as far as they and the state machine make it
-// superfluous.
+// Takes snapshots of the state machine when a peer needs one, and compacts the entries that a snapshot or the durable state makes
+// redundant.
 
 import { create, equals } from "@bufbuild/protobuf";
 import { StorageError } from "../../core/errors.js";
@@ -25,31 +25,33 @@ import { LogRetention } from "./log-retention.js";
 import { OfferBackoff } from "./offer-backoff.js";
 import { descriptorOf } from "./snapshot-bodies.js";
 
-/** After a snapshot could not be made, the wish for one is ignored for this long. */
+/** Minimum delay before retrying after a snapshot has failed. */
 const RETRY_MS = 1_000;
-/** One that no peer asked for, or that failed, is followed by a pause of this many times as long as it took. */
+/** After a failed snapshot, or before one that no peer requested, pause for this multiple of the last snapshot's duration. */
 const PAUSE_PER_WORK = 9;
-/** A peer waits no longer than this for another attempt: there may be room again. */
+/** Maximum delay before retrying for a peer, since space may have been freed. */
 const MAX_RETRY_MS = 5 * 60_000;
 
-/** When entries that the state machine holds durably are dropped. */
+/** Options that control when the log is compacted and when snapshots are taken. */
 export interface CompactionOptions {
   /** Compact when this many entries are applied and still in the log. */
   readonly afterEntries: number;
-  /** Entries that stay, so that a peer which lags a little needs no snapshot. */
+  /** The number of entries to keep, so that a slightly lagging peer needs no snapshot. */
   readonly keepEntries: number;
   /**
-   * `onDemand`: snapshots are made for peers that need one, and the log is compacted up to what the state machine holds
-   * durably. A node that loses its state machine's folder then needs a snapshot from its leader.
-   * `always`: the log is compacted only up to a snapshot on this node's disk, and one is made when it is time to compact. The
-   * node rebuilds a lost state from that and the log; a state machine without a disk needs this, or its log grows for
-   * ever. Costs a copy of the state every `afterEntries - keepEntries` entries, but never more than a tenth of the
-   * time: meanwhile the log is longer. While space is short, it is as with `onDemand`.
+   * When snapshots are taken.
+   *
+   * - `onDemand`: only for peers that need one. The log is compacted up to the state machine's durable index, so a node that
+   *   loses its state machine's folder needs a snapshot from its leader.
+   * - `always`: whenever compaction is due. The log is compacted only up to a local snapshot, so the node can rebuild a lost
+   *   state from the snapshot and the log. A state machine without a disk needs this, or its log grows forever. It costs a copy
+   *   of the state every `afterEntries - keepEntries` entries, but at most a tenth of the time; the log grows longer to keep
+   *   within that. While space is low, it behaves like `onDemand`.
    */
   readonly snapshots: "onDemand" | "always";
   /**
-   * While a peer is brought up by a snapshot, and until it has caught up, the leader keeps the log behind that snapshot:
-   * so many entries at most, and not when the log would soon have commands refused. Default 1,000,000.
+   * Maximum number of entries that the leader retains after a snapshot until the peer that receives it has caught up. They are
+   * not retained if the log's size would soon cause commands to be rejected. Default 1,000,000.
    */
   readonly maxRetainedEntries?: number | undefined;
   /** @deprecated the old name of `maxRetainedEntries` */
@@ -64,9 +66,9 @@ export interface SnapshottingParts {
   readonly stateMachine: StateMachine;
   readonly applier: Pick<Applier, "between">;
   readonly membership: () => Membership;
-  /** As the core knows it at the start. */
+  /** The core's applied index at startup. */
   readonly applied: LogIndex;
-  /** Of the peers, on a leader; else empty. */
+  /** The peers' progress on a leader, otherwise empty. */
   readonly progress: () => readonly ProgressStatus[];
   readonly isActive: (id: NodeId) => boolean;
   readonly compaction: CompactionOptions;
@@ -85,13 +87,13 @@ export class Snapshotting {
   readonly #logRetention: LogRetention;
   readonly #offers: OfferBackoff;
   readonly #foundAtStart: Snapshot | undefined;
-  /** What the snapshot that is being made will contain. */
+  /** The index of the snapshot being created. */
   #pinnedIndex: LogIndex | undefined;
-  /** Peers hold the log: not worth another look before so much is applied. */
+  /** While peers hold back compaction, the next check waits until this index is applied. */
   #nextCheckAt: LogIndex = 0n;
   #requested: LogIndex | undefined;
   #making: Promise<void> | undefined;
-  /** Asked for by hand, not begun: calls that come meanwhile get the same. */
+  /** A manually requested snapshot that has not started yet. Further requests share it. */
   #taking: Promise<Snapshot> | undefined;
   #notBeforeMs = Number.NEGATIVE_INFINITY;
   #pausedUntilMs = Number.NEGATIVE_INFINITY;
@@ -100,9 +102,9 @@ export class Snapshotting {
   #halted = false;
   #isSpaceShort = false;
   #isLogNearLimit = false;
-  /** Entries that stay while the log is compacted for its size; undefined: as many as usual. */
+  /** Overrides `keepEntries` while the log is compacted because of its size. */
   #tailEntries: number | undefined;
-  /** What the core knows to be applied: never beyond the commit index that the log was told. */
+  /** The core's applied index, which never exceeds the commit index written to the log. */
   #applied: LogIndex;
 
   constructor(
@@ -124,8 +126,8 @@ export class Snapshotting {
   }
 
   /**
-   * What the core gets that has to bring up peer `to`: the newest one, if that will do. If not, one is made, and the core
-   * asks again; as it does when the peer was offered one a moment ago.
+   * Returns the snapshot that the core should send to peer `to`: the newest one, if it is suitable. Otherwise requests a new one
+   * and throws, and the core retries. Also throws if the peer was offered one very recently.
    * @throws StorageError `snapshotTemporarilyUnavailable`
    */
   provide(requestIndex: LogIndex, to: NodeId): Snapshot {
@@ -144,8 +146,8 @@ export class Snapshotting {
   }
 
   /**
-   * The membership of a stopped node may have been rewritten by hand. No entry says so: a peer that got an earlier snapshot would
-   * keep the old members and addresses.
+   * The membership of a stopped node may have been rewritten manually. No entry records that, so a peer that received an earlier
+   * snapshot would keep the old members and addresses.
    */
   #mayPredateRewrite(snapshot: Snapshot): boolean {
     if (this.#foundAtStart === undefined) return false;
@@ -158,29 +160,26 @@ export class Snapshotting {
     );
   }
 
-  /** The core asks again, so that a wish may be forgotten. */
+  /** A request may be dropped, because the core retries. */
   #request(index: LogIndex, to: NodeId): void {
     this.context.logger.debug({ index, to }, "a peer needs a snapshot");
-    // The one that is being made will do, mostly; if not, it is asked for again.
+    // The snapshot in progress is usually sufficient. If not, the core asks again.
     if (this.#making !== undefined) return;
     this.#requested = maxOf(this.#requested ?? 0n, index);
     this.#maybeMake();
   }
 
   /**
-   * Makes one of everything that is applied when this is called, at least; after the one that is being made, whose state
-   * may be older.
-   * @throws what the state machine or the disk throws; nothing else is touched by that
+   * Takes a snapshot that contains at least everything applied before this call. It first waits for any snapshot in progress,
+   * whose state may be older.
+   * @throws the error of the state machine or the disk, which has no other effect on the node
    */
   take(): Promise<Snapshot> {
     this.#taking ??= this.#takeNext();
     return this.#taking;
   }
 
-  /**
-   * Compacts the log up to `upTo`, or as far as it may be compacted: what lies beyond is needed to bring a lost state back.
-   * Resolves when the disk has it.
-   */
+  /** Compacts the log up to `upTo`, but keeps the entries needed to recover the state. Resolves when the compaction is durable. */
   async compact(upTo: LogIndex | undefined): Promise<void> {
     while (this.#compacting !== undefined) await this.#compacting;
     if (this.#halted) throw halted();
@@ -189,7 +188,7 @@ export class Snapshotting {
     if (index >= this.parts.log.storage.firstIndex()) await this.#cut(index);
   }
 
-  /** The state machine moved on. */
+  /** Must be called when the applied index has advanced. */
   progressed(index: LogIndex): void {
     this.#applied = index;
     this.#maybeMake();
@@ -197,7 +196,7 @@ export class Snapshotting {
   }
 
   /**
-   * A large log, or one for which space is short, is compacted whatever its length, and the tail for slow peers is halved at each
+   * If the log is large or space is low, compacts it regardless of its length, and halves the tail kept for slow peers at each
    * check.
    */
   spaceChecked(state: SpaceState, { isLogLarge = false, isLogNearLimit = false }: LogSize = {}): void {
@@ -208,13 +207,13 @@ export class Snapshotting {
       return;
     }
     const { compaction, log } = this.parts;
-    // A log that was just replaced by a snapshot begins behind what is applied.
+    // A log that was just replaced by a snapshot begins beyond the applied index.
     const length = Math.max(0, Number(this.#applied - log.storage.firstIndex()) + 1);
     this.#tailEntries = Math.floor(Math.min(this.#tailEntries ?? compaction.keepEntries, length) / 2);
     this.#maybeCompact();
   }
 
-  /** Begins nothing more; resolves when nothing is under way. A snapshot that is being written is given up. */
+  /** Stops starting work, and resolves when none is in flight. A snapshot that is being written is cancelled. */
   async halt(): Promise<void> {
     this.#halted = true;
     await Promise.all([this.#making, this.#compacting]);
@@ -291,7 +290,7 @@ export class Snapshotting {
     }
   }
 
-  /** State, index, term and membership of one and the same moment: between two calls of the state machine. */
+  /** Captures the state, index, term and membership consistently, between two calls of the state machine. */
   #pin(): Promise<PinnedState> {
     const { applier, stateMachine, log, membership } = this.parts;
     return new Promise((resolve, reject) => {
@@ -309,7 +308,7 @@ export class Snapshotting {
             });
             resolve({ pinned, metadata, membership: current });
           } catch (error) {
-            // A log that a newer snapshot has replaced does not know the term any more.
+            // The term is no longer available if a newer snapshot has replaced the log.
             pinned?.release();
             reject(toError(error));
           }
@@ -335,7 +334,7 @@ export class Snapshotting {
     if (held >= firstIndex) void this.#cut(held);
   }
 
-  /** How much of it may be compacted, with regard to peers that are being brought up. */
+  /** Lowers `upTo` to retain the entries for peers that are catching up. */
   #retainedTo(upTo: LogIndex, firstIndex: LogIndex): LogIndex {
     if (this.#applied < this.#nextCheckAt) return 0n;
     const { snapshots, compaction } = this.parts;
@@ -355,7 +354,7 @@ export class Snapshotting {
     const { log, snapshots } = this.parts;
     const compact = async (): Promise<void> => {
       await log.compact(upTo);
-      // The peer that has asked for the one that is being finished is about to open it, however old it is by now.
+      // A peer is about to open the snapshot that is being finished, however old it is by now.
       if (this.#making === undefined) await snapshots.removeBefore?.(log.storage.firstIndex() - 1n);
     };
     this.context.metrics.count("compactions");
@@ -373,18 +372,18 @@ export class Snapshotting {
 
   get #compactsBehindSnapshots(): boolean {
     const { compaction, stateMachine } = this.parts;
-    // Short of space, the log is compacted up to what the state holds durably; one in memory holds nothing.
+    // When space is low, the log is compacted up to the durable state instead. An in-memory state has none.
     return compaction.snapshots === "always" && (!this.#isSpaceShort || stateMachine.inMemory === true);
   }
 
-  /** Up to here the state can be had without the log. */
+  /** The highest index up to which the state can be recovered without the log. */
   #compactableIndex(): LogIndex {
     const { snapshots, stateMachine } = this.parts;
     if (!this.#compactsBehindSnapshots) return stateMachine.durableIndex;
     return snapshots.latest()?.metadata?.index ?? 0n;
   }
 
-  /** It is time to compact the log, and there is no snapshot yet up to which it could be compacted. */
+  /** Takes a snapshot when compaction is due but no snapshot allows it yet. */
   #maybeMakeOwn(): void {
     if (!this.#compactsBehindSnapshots || this.#making !== undefined) return;
     if (this.context.clock.nowMs() < this.#pausedUntilMs) return;

@@ -26,7 +26,7 @@ export interface CrashDetectorOptions {
 
 interface PeerState {
   readonly inbound: Set<InboundConnection>;
-  /** When a connection was last refused. Undefined if the peer has shown itself since. */
+  /** When a connection was last refused. Undefined if the peer has been in contact since. */
   refusedMs: number | undefined;
   /** Whether it has sent a request since it was last down. */
   wasUp: boolean;
@@ -37,7 +37,7 @@ interface PeerState {
 /** A peer that closes every connection must not be dialled in a tight loop. */
 const MAX_PROBES = 8;
 const PROBE_WINDOW_MS = 1_000;
-/** A refusal that is older is checked again when another peer crashes. */
+/** An older refusal is checked again when another peer crashes. */
 const FRESH_MS = 100;
 
 /** Stands for all connections whose end cannot be observed. */
@@ -65,7 +65,7 @@ export class CrashDetector {
     return this.#peers.get(id)?.wasUp === false;
   }
 
-  /** A request of the peer has arrived on this connection. */
+  /** Records that a request from the peer has arrived on this connection. */
   heard(id: NodeId, connection: InboundConnection): void {
     this.#seesInbound = true;
     const peer = this.#stateOf(id);
@@ -82,7 +82,7 @@ export class CrashDetector {
     });
   }
 
-  /** The connection from this process to the peer has ended. */
+  /** Records that the connection from this process to the peer has ended. */
   disconnected(id: NodeId): void {
     if (this.#seesInbound && !this.isConnected(id)) this.#probe(id);
   }
@@ -103,14 +103,14 @@ export class CrashDetector {
     this.options.onDown(id);
   }
 
-  /** Forgets the peers that are not kept. */
+  /** Forgets the peers for which `keep` returns false. */
   retain(keep: (id: NodeId) => boolean): void {
     for (const id of this.#peers.keys()) if (!keep(id)) this.#peers.delete(id);
   }
 
   /**
-   * Followers do not talk to each other, so what they know of each other may be old. An election needs to know now whether the
-   * others are down too, and it needs the connections.
+   * Followers do not talk to each other, so their knowledge of each other may be stale. An election needs to know whether the
+   * others are down too, and needs connections to them.
    */
   #probeOthers(crashed: NodeId): void {
     const nowMs = this.options.clock.nowMs();

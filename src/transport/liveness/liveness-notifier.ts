@@ -1,8 +1,8 @@
 // Notifies thousands of groups whether processes are alive, in batches, so that they do not all react at once.
 //
-// A loss is reported at a steady pace. Groups that have callers notice it by themselves, and their elections must not queue behind
-// those of hundreds of idle groups. A return is reported more slowly the more often the process was lost lately, and listeners that
-// have not heard of it need not hear of the next loss. So a process that comes and goes wakes few groups.
+// A loss is reported at a steady pace. Groups with callers detect it by themselves, and their elections must not queue behind
+// those of hundreds of idle groups. A return is reported more slowly the more often the process was lost recently, and listeners
+// that missed it are not notified of the next loss. A flapping process therefore wakes few groups.
 
 import type { NodeId } from "../../core/types.js";
 import type { Cancel, Clock } from "../../node/ports.js";
@@ -12,9 +12,9 @@ export type LivenessListener = (id: NodeId, isAlive: boolean) => void;
 
 interface ProcessState {
   isAlive: boolean;
-  /** The process was lost, and not all listeners that take it for alive have been told. */
+  /** True if the process was lost and some listeners still consider it alive. */
   hasUnreportedLoss: boolean;
-  /** How often it was lost; one is forgotten now and then. */
+  /** The number of recent losses. It decays over time. */
   losses: number;
   decayedAtMs: number;
   readonly notifiedAlive: Set<LivenessListener>;
@@ -24,9 +24,9 @@ interface ProcessState {
 const BATCH_SIZE = 64;
 /** The pause before each batch of listeners that are notified of a loss. */
 const LOSS_PAUSE_MS = 40;
-/** Between batches of listeners that are told of a return. */
+/** The pause between batches of listeners that are notified of a return. */
 const PAUSE: Backoff = { firstMs: 5, longestMs: 2_000 };
-/** A loss is forgotten after so long. */
+/** `losses` decreases by one per this interval. */
 const LOSS_DECAY_MS = 30_000;
 
 export class LivenessNotifier {
@@ -52,7 +52,7 @@ export class LivenessNotifier {
     };
   }
 
-  /** A process that is lost and returns at once was lost all the same. */
+  /** Records a process's state. A loss is reported even if the process returns immediately. */
   tell(id: NodeId, isAlive: boolean): void {
     const nowMs = this.clock.nowMs();
     let process = this.#processes.get(id);
@@ -72,7 +72,7 @@ export class LivenessNotifier {
     this.#scheduleBatch(id, process, process.notifiedAlive.size > BATCH_SIZE && !isAlive ? LOSS_PAUSE_MS : 0);
   }
 
-  /** This process is not watched any more. */
+  /** Stops tracking this process. */
   forget(id: NodeId): void {
     this.#processes.get(id)?.cancelNext?.();
     this.#processes.delete(id);

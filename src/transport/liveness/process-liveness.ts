@@ -1,15 +1,15 @@
-// Whether the processes of peers live, for all groups at once: a process lives while requests of it arrive here, and it answers
-// those of this one. Without other traffic, an empty request is sent four times in an election timeout.
+// Tracks whether peer processes are alive, for all groups at once. A process is alive while it both sends requests and responds
+// to this one's. Without other traffic, an empty request is sent four times per election timeout.
 //
-// | what happens | what it means |
+// | observation | conclusion |
 // | --- | --- |
-// | neither direction has worked for an election timeout | it is lost |
-// | its connection ended, and nothing listens at its address | it is lost, at once |
-// | its connection ended, and there is a new one | nothing |
-// | it answers late, or that it has no room | nothing: it is busy |
-// | it shows another incarnation | it was lost, and lives |
+// | either direction has been silent for an election timeout | lost |
+// | its connection ended, and nothing listens at its address | lost, immediately |
+// | its connection ended, and a new one exists | no change |
+// | it responds late, or reports that it has no capacity | no change: it is busy |
+// | it has a new incarnation | lost, then alive |
 //
-// Time is counted in ticks of this process: a stall of this process does not count.
+// Time is counted in ticks of this process, so a local stall does not count.
 
 import type { NodeId } from "../../core/types.js";
 import type { Cancel, Clock, PeerLiveness } from "../../node/ports.js";
@@ -19,21 +19,21 @@ import { LivenessNotifier } from "./liveness-notifier.js";
 export interface ProcessLivenessOptions {
   readonly clock: Clock;
   readonly electionTimeoutMs: number;
-  /** The processes that are watched. */
+  /** Returns the processes to watch. */
   readonly peers: () => Iterable<NodeId>;
-  /** Sends an empty request, whose outcome is told by `answered` or `failed`. */
+  /** Sends an empty request. Its outcome is reported through `answered` or `failed`. */
   readonly sendHeartbeat: (to: NodeId) => void;
 }
 
 interface PeerState {
-  /** Ticks since the last sign in each direction. */
+  /** Ticks since the last traffic in each direction. */
   ticksSinceRequest: number;
   ticksSinceResponse: number;
-  /** Something was sent since the last tick. */
+  /** Whether anything was sent since the last tick. */
   hasSent: boolean;
-  /** A heartbeat has no answer yet. */
+  /** Whether a heartbeat is in flight. */
   isProbing: boolean;
-  /** One was sent out of turn since the last tick. */
+  /** Whether an unscheduled heartbeat was sent since the last tick. */
   hasProbedEarly: boolean;
 }
 
@@ -58,7 +58,7 @@ export class ProcessLiveness implements PeerLiveness {
     return this.#notifier.isAlive(id);
   }
 
-  /** Nothing is sent before there is a listener. */
+  /** Heartbeats start with the first listener. */
   watch(listener: (id: NodeId, isAlive: boolean) => void): Cancel {
     const { clock, electionTimeoutMs } = this.#options;
     const cancel = this.#notifier.add(listener);
@@ -79,23 +79,23 @@ export class ProcessLiveness implements PeerLiveness {
     this.#peers.clear();
   }
 
-  /** A request of this process has arrived. */
+  /** Records that a request from the peer has arrived. */
   heard(id: NodeId): void {
     const peer = this.#peers.get(id);
     if (peer === undefined) return;
     peer.ticksSinceRequest = 0;
-    // It has just come up, perhaps.
+    // The peer may have just started.
     if (peer.ticksSinceResponse > TICKS_PER_TIMEOUT) this.#probeNow(id, peer);
     this.#update(id, peer);
   }
 
-  /** It is being sent something else than a heartbeat. */
+  /** Records that something other than a heartbeat was sent to the peer. */
   sent(id: NodeId): void {
     const peer = this.#peers.get(id);
     if (peer !== undefined) peer.hasSent = true;
   }
 
-  /** It has answered a request of this one, in whatever words. */
+  /** Records a response from the peer, successful or not. */
   answered(id: NodeId): void {
     const peer = this.#peers.get(id);
     if (peer === undefined) return;
@@ -112,7 +112,7 @@ export class ProcessLiveness implements PeerLiveness {
     else if (failure === "refused") this.#markLost(id, peer);
   }
 
-  /** The connection with it has ended. */
+  /** Records that the connection to the peer has ended. */
   disconnected(id: NodeId): void {
     const peer = this.#peers.get(id);
     if (peer === undefined || !this.isAlive(id)) return;
@@ -127,7 +127,7 @@ export class ProcessLiveness implements PeerLiveness {
   }
 
   #tick(): void {
-    // The first one cannot be cancelled, and would dial peers for a transport that has closed.
+    // The first tick cannot be cancelled, and would dial peers for a closed transport.
     if (this.#stopTicks === undefined) return;
     const peers = new Set(this.#options.peers());
     for (const id of this.#peers.keys()) {
@@ -148,13 +148,13 @@ export class ProcessLiveness implements PeerLiveness {
       peer.hasSent = false;
       peer.hasProbedEarly = false;
     }
-    // What has arrived while this process was busy is read first.
+    // First read the input that arrived while this process was busy.
     this.#options.clock.soon(() => {
       for (const [id, peer] of this.#peers) this.#update(id, peer);
     });
   }
 
-  /** Out of turn, but never more often than there are ticks. */
+  /** Sends an unscheduled heartbeat, at most once per tick. */
   #probeNow(id: NodeId, peer: PeerState): void {
     if (peer.hasProbedEarly) return;
     peer.hasProbedEarly = true;

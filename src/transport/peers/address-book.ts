@@ -1,4 +1,5 @@
-// Where nodes are reached: what the memberships of all groups say, and, of those that none of them names, what they said themselves.
+// The addresses of nodes. They come from the memberships of all groups or, for a node in none of them, from the node's own
+// requests.
 
 import type { NodeId } from "../../core/types.js";
 
@@ -6,8 +7,8 @@ export type Addresses = ReadonlyMap<NodeId, string>;
 
 export class AddressBook {
   /**
-   * How many groups name each address of a node. One at most, as a rule: while a node moves, groups hear of it one after the other.
-   * The last one counts.
+   * The number of groups that list each address of a node. A node usually has one address, but while it moves, groups learn of
+   * that one at a time. The last address is used.
    */
   readonly #named = new Map<NodeId, Map<string, number>>();
   /** In the order in which they were learned. */
@@ -15,7 +16,7 @@ export class AddressBook {
 
   constructor(private readonly maxLearned: number) {}
 
-  /** Members of any group. */
+  /** The members of all groups. */
   get members(): Iterable<NodeId> {
     return this.#named.keys();
   }
@@ -25,18 +26,18 @@ export class AddressBook {
     return named === undefined ? this.#learned.get(id) : lastOf(named);
   }
 
-  /** A group names other members than before. */
+  /** Replaces the members of one group. */
   replace(before: Addresses, after: Addresses): void {
     for (const [id, address] of after) if (before.get(id) !== address) this.#add(id, address);
     for (const [id, address] of before) if (after.get(id) !== address) this.#remove(id, address);
   }
 
-  /** A node says where it is reached. Answers with one whose address was forgotten for that. */
+  /** Records the address that a node advertises. Returns the node whose address was evicted for it, if any. */
   learn(id: NodeId, address: string): NodeId | undefined {
     const named = this.#named.get(id);
     const groups = named?.get(address);
     if (named !== undefined) {
-      // Where groups disagree, the node itself knows best.
+      // If groups disagree, prefer the address that the node itself advertises.
       if (groups !== undefined && named.size > 1) moveToEnd(named, address, groups);
       return undefined;
     }

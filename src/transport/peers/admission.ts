@@ -1,5 +1,5 @@
-// Which senders this node accepts: the same cluster, a known sender, not this node itself. Checked by headers, before a byte of
-// the body is decoded.
+// Decides which senders this node accepts: they must be in the same cluster, identify themselves and not be this node. The checks
+// use headers, and run before the body is decoded.
 
 import { Code, ConnectError } from "@connectrpc/connect";
 import type { NodeId } from "../../core/types.js";
@@ -17,7 +17,7 @@ import {
 
 export interface Sender {
   readonly id: NodeId;
-  /** Empty when the sender does not say. */
+  /** Empty if the sender did not send it. */
   readonly incarnation: string;
   readonly address: string;
 }
@@ -27,7 +27,7 @@ export interface ConnectionRules {
   readonly requireTlsOffLoopback?: boolean | undefined;
 }
 
-/** @throws ConnectError `PermissionDenied` when a peer may not speak over this connection. */
+/** @throws ConnectError `PermissionDenied` if peers may not use this connection. */
 export function checkConnection(connection: Connection, rules: ConnectionRules): void {
   const { allowedPeerNames, requireTlsOffLoopback = true } = rules;
   if (requireTlsOffLoopback && !connection.isEncrypted && !isLoopback(connection.remoteAddress)) {
@@ -66,20 +66,23 @@ export function checkCluster(headers: Headers, clusterId: string): void {
 
 const REMOVED_REASON = "notMember";
 
-/** What a node is answered that was removed, perhaps while it was down: it finds out by this alone. */
+/** The error for a sender that was removed. If it was down at the time, this is the only way for it to find out. */
 export function removedSender(id: NodeId, clusterId: string): ConnectError {
   const message = `node ${id} was removed from cluster ${JSON.stringify(clusterId)}: stop it, or bring its machine back as a new node`;
   const detail = { desc: ErrorDetailSchema, value: { reason: REMOVED_REASON } };
   return new ConnectError(message, Code.PermissionDenied, undefined, [detail]);
 }
 
-/** Whether a peer has answered this node that it was removed. */
+/** Whether a peer has responded that this node was removed. */
 export function isRemovedError(error: unknown): boolean {
   if (!(error instanceof ConnectError) || error.code !== Code.PermissionDenied) return false;
   return error.findDetails(ErrorDetailSchema).some(({ reason }) => reason === REMOVED_REASON);
 }
 
-/** The sender of a request. @throws ConnectError `InvalidArgument` or `PermissionDenied`; the node is unaffected. */
+/**
+ * Returns the sender of a request.
+ * @throws ConnectError `InvalidArgument` or `PermissionDenied`; the node is unaffected.
+ */
 export function identifySender(headers: Headers, clusterId: string, self: NodeId): Sender {
   checkCluster(headers, clusterId);
   const claimed = headers.get(FROM_HEADER);
@@ -103,7 +106,10 @@ export function identifySender(headers: Headers, clusterId: string, self: NodeId
   };
 }
 
-/** Whether a group listens to a sender. @throws ConnectError `PermissionDenied` or `Unavailable` */
+/**
+ * Checks that a group accepts the sender.
+ * @throws ConnectError `PermissionDenied` or `Unavailable`
+ */
 export function requireMember(id: NodeId, inbox: PeerInbox, clusterId: string): void {
   if (inbox.admits(id)) return;
   if (inbox.isClosed === true) throw new ConnectError("this node has stopped", Code.Unavailable);

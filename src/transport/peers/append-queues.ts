@@ -1,23 +1,23 @@
-// Appends to one peer. Where several groups send, one that has much under way goes on on a second stream, with others of its kind:
-// what is handed to a stream is sent in order, and the small appends behind it would wait.
+// Queues the appends to one peer. When several groups send, those with a lot of data in flight move to a second, bulk stream. A
+// stream delivers in order, so small appends would otherwise wait behind them.
 //
-// It changes streams while nothing of it is under way, so that its messages stay in order.
+// A group changes streams only while it has nothing in flight, so that its messages stay in order.
 
 import type { Message } from "../../gen/eraftpb_pb.js";
 import type { Queued, SendingGroup } from "./group-queues.js";
 import { type Envelope, SendQueue, type SendQueueOptions } from "./send-queue.js";
 
 export interface AppendQueuesOptions extends Omit<SendQueueOptions, "deliver" | "onAnswered"> {
-  /** Deliver one envelope each, as `deliver` of a queue does. */
+  /** Both deliver one envelope, like `SendQueueOptions.deliver`. */
   readonly deliverSmall: (envelope: Envelope) => Promise<void>;
   readonly deliverBulk: (envelope: Envelope) => Promise<void>;
-  /** So many messages of the group, which had been taken in, do not fit after all. */
+  /** Called with the number of a group's accepted messages that turned out not to fit. */
   readonly onDropped: (group: SendingGroup, messages: number) => void;
-  /** More than one group sends to this peer. */
+  /** Whether more than one group sends to this peer. */
   readonly isShared: () => boolean;
 }
 
-/** Messages that wait until the last one on the other stream is answered. */
+/** Messages that wait until the group's last message on the other stream is acknowledged. */
 interface StreamChange {
   waiting: Queued[];
   bytes: number;
@@ -51,7 +51,7 @@ export class AppendQueues {
     return this.#small.inFlight + this.#bulk.inFlight;
   }
 
-  /** Takes a message of so many bytes in. False: it does not fit, and was not taken. */
+  /** Queues a message. Returns false if it does not fit. */
   push(group: SendingGroup, message: Message, bytes: number): boolean {
     if (this.#bulk.bytesOf(group) > 0) return this.#bulk.push(group, message, bytes);
     const moving = this.#moving.get(group) ?? this.#startMoving(group, bytes);
@@ -63,7 +63,7 @@ export class AppendQueues {
     return true;
   }
 
-  /** Removes waiting messages of a group. Answers with how many. */
+  /** Removes a group's matching messages from the queues, and returns their number. */
   remove(group: SendingGroup, matches: (message: Message) => boolean): number {
     const removed = this.#small.remove(group, matches) + this.#bulk.remove(group, matches);
     const moving = this.#moving.get(group);
@@ -86,12 +86,12 @@ export class AppendQueues {
   }
 
   async idle(): Promise<void> {
-    // Whatever moves goes on before the first one is idle.
+    // Moving groups reach the bulk queue before the small queue is idle.
     await this.#small.idle();
     await this.#bulk.idle();
   }
 
-  /** Undefined: the group stays where it is. */
+  /** Returns undefined if the group stays on its stream. */
   #startMoving(group: SendingGroup, bytes: number): StreamChange | undefined {
     const { isShared, maxEnvelopeBytes } = this.#options;
     if (!isShared() || this.#small.bytesOf(group) + bytes <= maxEnvelopeBytes) return undefined;
@@ -101,13 +101,13 @@ export class AppendQueues {
     return moving;
   }
 
-  /** Nothing of the group is under way any more. */
+  /** Completes the move, once the group has nothing in flight. */
   #finishMove(group: SendingGroup): void {
     const moving = this.#moving.get(group);
     if (moving === undefined) return;
     this.#moving.delete(group);
     const { waiting } = moving;
-    // What is behind one that does not fit would be of no use.
+    // The messages after one that does not fit would be useless.
     const end = waiting.findIndex(({ message, bytes }) => !this.#bulk.push(group, message, bytes));
     if (end >= 0) this.#options.onDropped(group, waiting.length - end);
     this.#bulk.flush();

@@ -1,9 +1,9 @@
-// What goes with every call to a peer: the id of this node, and its credentials.
+// The headers of every call to a peer: this node's identity and its credentials.
 
 import { IDENTITY_HEADER, identityHeaders, type PeerIdentity } from "../headers.js";
 
 export interface CallHeadersOptions extends PeerIdentity {
-  /** Both are asked anew for every call. */
+  /** Both are called for every call. */
   readonly authorization?: (() => string | undefined) | undefined;
   readonly identityHeader?: (() => string) | undefined;
 }
@@ -17,7 +17,7 @@ export class CallHeaders {
     this.#headers = identityHeaders(options);
   }
 
-  /** The same object as long as they are the same: then a stream need not carry them twice. */
+  /** Returns the same object while the headers are unchanged, so that a stream need not send them again. */
   readonly now = (): Readonly<Record<string, string>> => {
     const identity = this.#options.identityHeader?.();
     if (identity !== undefined && identity !== this.#headers[IDENTITY_HEADER]) {

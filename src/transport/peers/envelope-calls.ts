@@ -1,5 +1,4 @@
-// Envelopes on their way to one peer: each is a call of SendRaftMessage, and what becomes of it is told to the groups whose
-// messages were in it.
+// Sends envelopes to one peer. Each is a SendRaftMessage call, whose outcome is reported to the groups that had messages in it.
 
 import type { NodeId } from "../../core/types.js";
 import type { Message } from "../../gen/eraftpb_pb.js";
@@ -30,9 +29,9 @@ export interface EnvelopeCallsOptions {
   readonly contact?: PeerContact | undefined;
 }
 
-/** Hears how the peer answers. */
+/** Observes the outcome of calls to the peer. */
 export interface PeerContact {
-  /** Something else than a heartbeat is on its way. */
+  /** Called when something other than a heartbeat is sent. */
   sent(): void;
   answered(): void;
   failed(failure: FailureClass): void;
@@ -54,8 +53,8 @@ export class EnvelopeCalls {
   }
 
   /**
-   * Resolves with the groups whose messages were lost; they have heard of it. Not async: the messages can go once they are on their
-   * way, and their entries are many.
+   * Resolves with the groups whose messages were lost, which have already been notified. It is not async, so that the messages
+   * and their many entries can be garbage collected once they are encoded.
    */
   deliver(
     exchange: ExchangeClient,
@@ -77,7 +76,10 @@ export class EnvelopeCalls {
     });
   }
 
-  /** @throws as a call does */
+  /**
+   * Sends one message in its own envelope.
+   * @throws the error of the call
+   */
   async sendAlone(exchange: ExchangeClient, group: SendingGroup, message: Message): Promise<void> {
     const parts = [{ group, messages: [message] }];
     const memory = Buffer.allocUnsafe(envelopeBytesBound(parts, messageBytesBound(message)));
@@ -111,7 +113,7 @@ export class EnvelopeCalls {
       failures.record(error);
       contact?.failed(failure);
       for (const { group } of parts) {
-        // Every other group is answered for itself.
+        // Other groups get their own rejections in the response.
         if (group.id === 0n && isRemovedError(error)) group.reportRemoved();
         if (failure !== "stopped") group.reportUnreachable(to);
       }
@@ -120,7 +122,7 @@ export class EnvelopeCalls {
   }
 
   #rejectedParts(answer: Uint8Array, parts: readonly SentPart[]): readonly SentPart[] {
-    // What others answer to messages of group 0 alone means nothing.
+    // Ignore the response if only group 0 sent messages: other implementations may put anything in it.
     if (answer.length === 0 || parts.every(({ group }) => group.id === 0n)) return [];
     const rejections = readRejections(answer);
     return parts.filter(({ group }) => {
@@ -133,7 +135,7 @@ export class EnvelopeCalls {
     });
   }
 
-  /** A peer that is closing has certainly not taken the envelope in, so one repetition cannot double it. */
+  /** A peer that is closing has certainly not accepted the envelope, so one retry cannot duplicate it. */
   async #callOnceMoreIfClosing(exchange: ExchangeClient, envelope: EncodedEnvelope): Promise<Uint8Array> {
     try {
       return await this.#call(exchange, envelope);
@@ -162,7 +164,7 @@ interface EncodedEnvelope {
   readonly deferrable: boolean;
 }
 
-/** What a group had in an envelope. */
+/** A group's message counts in an envelope. */
 interface SentPart {
   readonly group: SendingGroup;
   readonly messages: number;
@@ -170,7 +172,7 @@ interface SentPart {
 }
 
 interface Delivery {
-  /** The envelope is not read any more. */
+  /** True if the peer responded, so the envelope's buffer is no longer in use. */
   readonly isAnswered: boolean;
   readonly lost: readonly SentPart[];
 }

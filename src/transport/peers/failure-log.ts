@@ -1,6 +1,6 @@
-// Failures with one peer: counted by class, the last one kept, and logged without flooding: the first of a kind at
-// once, then at most one line per interval with the number that it stands for. That goes for a peer, too, that takes one call and
-// refuses the next.
+// Counts the failures with one peer by class, keeps the last one, and logs them without flooding. The first of each class is
+// logged immediately, then at most one line per interval with the number suppressed. The limit also holds for a peer that
+// alternately accepts and refuses calls.
 
 import type { NodeId } from "../../core/types.js";
 import type { Clock, Logger } from "../../node/ports.js";
@@ -20,7 +20,7 @@ export class FailureLog {
   readonly #loggedAtMs = new Map<FailureClass, number>();
   readonly #suppressed = new Map<FailureClass, number>();
   #lastError: string | undefined;
-  /** The last line of the log is that the peer cannot be reached. */
+  /** Whether the last log line said that the peer is unreachable. */
   #isLoggedLost = false;
 
   constructor(options: FailureLogOptions) {
@@ -49,7 +49,7 @@ export class FailureLog {
     );
   }
 
-  /** A call got through. */
+  /** Records a successful call. */
   recovered(): void {
     if (!this.#isLoggedLost) return;
     this.#isLoggedLost = false;

@@ -1,30 +1,30 @@
-// Messages that wait for one peer: a queue for each group that has any, and turns among them, so that a group with much to say
-// does not hold up the others.
+// The queued messages for one peer. Each group has its own queue, and the queues are served round-robin so that a busy group does
+// not delay the others.
 
 import type { GroupId, NodeId } from "../../core/types.js";
 import type { Message } from "../../gen/eraftpb_pb.js";
 
-/** Whose messages they are: the same object for all messages of a group. */
+/** The group that sends a message. All messages of a group use the same object. */
 export interface SendingGroup {
   readonly id: GroupId;
-  /** Messages to this peer were lost. */
+  /** Reports that messages to this peer were lost. */
   reportUnreachable(peer: NodeId): void;
-  /** A peer has answered that this node was removed from the group. */
+  /** Reports a peer's response that this node was removed from the group. */
   reportRemoved(): void;
 }
 
-/** What a group has in one envelope, in order. */
+/** A group's messages in one envelope, in order. */
 export interface GroupBatch {
   readonly group: SendingGroup;
   readonly messages: readonly Message[];
-  /** What they take at most. */
+  /** An upper bound for their size. */
   readonly bytes: number;
 }
 
 export interface GroupQueuesLimits {
   /**
-   * Of a group that is alone. Others have as much again for themselves: each may take as much as it leaves free, so that a new one
-   * always finds room.
+   * The limit for a single group. All groups together may queue twice as much, but each only as much as it leaves free, so a new
+   * group always finds capacity.
    */
   readonly maxQueuedBytes: number;
   readonly maxQueuedMessages: number;
@@ -39,16 +39,16 @@ interface GroupQueue {
   readonly group: SendingGroup;
   waiting: Queued[];
   bytes: number;
-  /** Its part of the envelope that is being filled. */
+  /** The group's part of the envelope that is being filled. */
   batch: Message[] | undefined;
   batchBytes: number;
 }
 
-/** What a group puts into an envelope before the next one has its turn. */
+/** The bytes that a group may add to an envelope before the next group's turn. */
 const TURN_BYTES = 32 * 1024;
 
 export class GroupQueues {
-  /** In the order of their turns; none is empty. */
+  /** In round-robin order. No queue is empty. */
   readonly #queues = new Map<SendingGroup, GroupQueue>();
   #messages = 0;
   #bytes = 0;
@@ -63,7 +63,7 @@ export class GroupQueues {
     return this.#bytes;
   }
 
-  /** Takes a message of so many bytes in. False: it does not fit, and was not taken. */
+  /** Queues a message. Returns false if it does not fit. */
   push(group: SendingGroup, message: Message, bytes: number): boolean {
     const { maxQueuedBytes, maxQueuedMessages } = this.limits;
     let queue = this.#queues.get(group);
@@ -82,7 +82,7 @@ export class GroupQueues {
     return true;
   }
 
-  /** Removes waiting messages of a group, oldest first, at most `limit` of them. Answers with how many. */
+  /** Removes up to `limit` of a group's matching messages, oldest first, and returns their number. */
   remove(
     group: SendingGroup,
     matches: (message: Message) => boolean,
@@ -114,7 +114,7 @@ export class GroupQueues {
     return this.#queues.get(group)?.bytes ?? 0;
   }
 
-  /** Removes all that waits of a group, for another queue. */
+  /** Removes and returns all of a group's messages, to move them to another queue. */
   takeAll(group: SendingGroup): Queued[] {
     const queue = this.#queues.get(group);
     if (queue === undefined) return [];
@@ -130,12 +130,12 @@ export class GroupQueues {
     this.#bytes = 0;
   }
 
-  /** The next envelope; a message that is larger than one travels alone. */
+  /** Removes and returns the messages for the next envelope. A message that exceeds the envelope size is sent alone. */
   take(maxMessages: number, maxBytes: number): { readonly batches: readonly GroupBatch[]; bytes: number } {
     const filled: GroupQueue[] = [];
     let bytes = 0;
     let messages = 0;
-    // A group that had its turn and has more goes to the end, and is reached again there.
+    // A group with messages left moves to the end of the map, where this loop reaches it again.
     for (const queue of this.#queues.values()) {
       const turnLimit = this.#queues.size === 1 ? Number.POSITIVE_INFINITY : TURN_BYTES;
       let turnBytes = 0;
@@ -153,7 +153,7 @@ export class GroupQueues {
         turnBytes += next.bytes;
         bytes += next.bytes;
       }
-      // There is no room for it: the next envelope begins with it.
+      // The envelope is full. The next one starts with this group.
       if (taken === 0) break;
       queue.waiting.splice(0, taken);
       queue.bytes -= turnBytes;

@@ -1,4 +1,4 @@
-// An envelope brings messages of many groups. Those that cannot be taken in are named in its answer, so that the others need not be
+// An envelope carries messages of many groups. Its response lists the groups that rejected theirs, so that the others need not be
 // sent again.
 
 import { create, fromBinary } from "@bufbuild/protobuf";
@@ -16,7 +16,7 @@ export function groupRejection(groupId: GroupId, error: unknown): GroupRejection
   return create(GroupRejectionSchema, { groupId, error: callErrorOf(ConnectError.from(error)) });
 }
 
-/** What an encoded SendRaftMessageResponse says of each group that was rejected. */
+/** Returns the error of each rejected group in an encoded SendRaftMessageResponse. */
 export function readRejections(answer: Uint8Array): ReadonlyMap<GroupId, ConnectError> {
   const { rejected } = fromBinary(SendRaftMessageResponseSchema, answer);
   return new Map(

@@ -11,23 +11,23 @@ export interface OpenGroup {
   readonly id: GroupId;
   readonly inbox: PeerInbox;
   readonly snapshots: SnapshotStore;
-  /** What has files of the group open, for as long as it has. */
+  /** The tasks that currently have files of the group open. */
   readonly tasks: Set<GroupTask>;
 }
 
-/** Ended before the group is closed. */
+/** A task that must end before its group is closed. */
 export interface GroupTask {
   abort(reason: TransportError): void;
   readonly ended: Promise<void>;
 }
 
-/** Where the receiving half finds the group that messages are for. */
+/** Lets the receiving side look up the group that messages are addressed to. */
 export interface OpenGroups {
-  /** Undefined: it is not open here. */
+  /** Returns undefined if the group is not open in this process. */
   find(id: GroupId): OpenGroup | undefined;
 }
 
-/** What the process does for each of its groups. */
+/** The operations that the shared transport performs for each group. */
 export interface GroupServices {
   readonly maxCommandBytes: number;
   isDown(id: NodeId): boolean;
@@ -39,7 +39,7 @@ export interface GroupServices {
 
 const NO_ADDRESSES: Addresses = new Map();
 
-/** A group's share of the transport. There may be thousands, and most are quiet: it holds nothing but what the group has said. */
+/** A group's view of the shared transport. It keeps minimal state, because there may be thousands of groups and most are idle. */
 export class GroupTransport implements PeerTransport, OpenGroup, SendingGroup {
   members: Addresses = NO_ADDRESSES;
   isClosed = false;

@@ -1,4 +1,4 @@
-// Makes everything that a peer is sent by: a session, its sender, and what counts and logs their failures.
+// Creates the objects for sending to a peer: its sessions, its sender and its failure log.
 
 import type { SecureClientSessionOptions } from "node:http2";
 import type { NodeId } from "../../core/types.js";
@@ -18,7 +18,7 @@ export interface Peer {
   readonly id: NodeId;
   readonly address: string;
   readonly session: Http2Session;
-  /** For snapshots, so that nothing else waits behind them. */
+  /** A separate session for snapshots, so that no other message waits behind them. */
   readonly snapshotSession: SharedSession;
   readonly sender: PeerSender;
   readonly failures: FailureLog;
@@ -30,14 +30,14 @@ export interface PeerConnectorOptions extends CallHeadersOptions {
   readonly clock: Clock;
   readonly random?: (() => number) | undefined;
   readonly tls?: (() => SecureClientSessionOptions) | undefined;
-  /** Hears of everything that is sent to peers, but for the bodies of snapshots. */
+  /** Observes all traffic to peers, except snapshot bodies. */
   readonly liveness: Pick<ProcessLiveness, "sent" | "answered" | "failed" | "disconnected">;
 }
 
 export class PeerConnector {
-  /** Of every call to a peer. */
+  /** Returns the headers of every call to a peer. */
   readonly headers: () => Readonly<Record<string, string>>;
-  /** What is no address is looked up again with every message, and the log needs it only now and then. */
+  /** An invalid address is looked up again with every message. Its failure log is kept, so that logging stays rate-limited. */
   readonly #misaddressed = new Map<string, FailureLog>();
 
   constructor(
@@ -47,7 +47,7 @@ export class PeerConnector {
     this.headers = new CallHeaders(options).now;
   }
 
-  /** Dials when there is something to be sent. Undefined: the address is none, and the log says so. */
+  /** Creates a peer, which dials when it first sends. Logs a failure and returns undefined if the address is invalid. */
   connect(id: NodeId, address: string): Peer | undefined {
     const { limits, headers } = this;
     const { logger, clock, liveness } = this.options;

@@ -1,5 +1,6 @@
-// What a peer is told when its request was not taken in. Clients are answered by another table, in `services/connect-errors.ts`:
-// peers of every version read these codes as `FailureClass`, which knows nothing of reads, writes and their outcome.
+// Maps errors to the responses that a peer gets for a rejected request. Clients use another table, in
+// `services/connect-errors.ts`: peers of every version read these codes as a `FailureClass`, which has no notion of reads, writes
+// or their outcome.
 
 import { Code, ConnectError } from "@connectrpc/connect";
 import { ErrorDetailSchema } from "../../gen/service_pb.js";
@@ -16,7 +17,7 @@ const CODE_OF_ENVELOPE_ERROR: Readonly<Record<EnvelopeErrorCode, Code>> = {
   tooLarge: Code.ResourceExhausted,
 };
 
-/** The answer to a request that ended with `error`; anything unknown is passed on as it is. */
+/** Converts `error` to the error for the peer. Unknown errors are returned unchanged. */
 export function toPeerError(error: unknown): unknown {
   if (error instanceof EnvelopeError) {
     return new ConnectError(
@@ -31,7 +32,7 @@ export function toPeerError(error: unknown): unknown {
     const code = error.failure === "busy" ? Code.ResourceExhausted : Code.Aborted;
     return new ConnectError(error.message, code, undefined, [detailOf(error.failure)], error);
   }
-  // Errors of the storage and of the runtime are known by name and code: this layer takes only types from there.
+  // Storage and runtime errors are recognised by name and code, because this layer imports only types from there.
   if (!(error instanceof Error) || !("code" in error)) return error;
   const details = [detailOf(String(error.code))];
   if (error.name === "StorageFault" && error.code === "noSpace") {

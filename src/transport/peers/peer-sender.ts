@@ -1,10 +1,10 @@
-// Everything that is sent to one peer, except the bodies of snapshots: two queues over one session.
+// Sends everything to one peer except snapshot bodies, using two queues over one session.
 //
 // | messages | queue | when the queue is full | when their envelope fails |
 // | --- | --- | --- | --- |
-// | MsgAppend, MsgPropose | appends, in order | not taken, reported unreachable | appends behind it go too: they would not fit |
-// | MsgHeartbeat | control | the oldest goes: a newer one says all that it says | lost; the next tick sends another |
-// | votes, answers, reads, the rest | control | the oldest of the queue goes | lost; Raft repeats |
+// | MsgAppend, MsgPropose | appends, in order | rejected, reported unreachable | later appends are dropped too, as they would leave a gap |
+// | MsgHeartbeat | control | the oldest is dropped, as newer ones supersede it | lost; the next tick sends another |
+// | votes, responses, reads, others | control | the oldest in the queue is dropped | lost; Raft retries |
 
 import type { GroupId } from "../../core/types.js";
 import { type Message, MessageType } from "../../gen/eraftpb_pb.js";
@@ -33,14 +33,14 @@ export class PeerSender {
   readonly #options: PeerSenderOptions;
   readonly #appends: AppendQueues;
   readonly #control: SendQueue;
-  /** One for each queue: a large append holds up only what stands behind it on its own stream. */
+  /** One per queue, so that a large append delays only the messages behind it on its own stream. */
   readonly #exchanges: readonly [
     forAppends: ExchangeClient,
     forControl: ExchangeClient,
     forBulk: ExchangeClient,
   ];
   readonly #calls: EnvelopeCalls;
-  /** No more than its id: the group itself would stay in memory when it is closed, with all that it had. */
+  /** Only the id is kept. A reference would keep the group and all its data in memory after it is closed. */
   #firstGroup: GroupId | undefined;
   #isShared = false;
   #isFlushDue = false;
@@ -60,7 +60,7 @@ export class PeerSender {
     };
     const exchange = {
       streamHeaders: options.headers,
-      // A queue gathers by itself.
+      // The queues do their own batching.
       atOnce: true,
       source: options.session,
       clock: options.clock,
@@ -104,7 +104,7 @@ export class PeerSender {
       this.#flush();
       return;
     }
-    // What wakes one group often wakes others: when all have had their turn, their messages leave together.
+    // An event that wakes one group often wakes others. Wait until all have had their turn, and send their messages together.
     if (this.#isFlushDue) return;
     this.#isFlushDue = true;
     this.#options.clock.soon(() => {
@@ -113,13 +113,16 @@ export class PeerSender {
     });
   }
 
-  /** One with its body inside: for a peer that takes it in no other way. @throws as a call does */
+  /**
+   * Sends a snapshot with its body inline, for a peer that supports no other way.
+   * @throws the error of the call
+   */
   sendSnapshot(group: SendingGroup, message: Message): Promise<void> {
     const [forAppends] = this.#exchanges;
     return this.#calls.sendAlone(forAppends, group, message);
   }
 
-  /** Asks for a sign of life: an envelope without messages. */
+  /** Sends an empty envelope as a liveness probe. */
   sendHeartbeat(): void {
     const [, forControl] = this.#exchanges;
     void this.#calls.sendHeartbeat(forControl);
@@ -141,7 +144,7 @@ export class PeerSender {
     await Promise.all([this.#appends.idle(), this.#control.idle()]);
   }
 
-  /** Forgets what waits; what is under way may end. */
+  /** Drops the queued messages. Envelopes in flight may still complete. */
   close(): void {
     this.#appends.clear();
     this.#control.clear();
@@ -158,7 +161,7 @@ export class PeerSender {
     group.reportUnreachable(this.#options.to);
   }
 
-  /** False: dropped. */
+  /** Returns false if the message was dropped. */
   #queue(group: SendingGroup, message: Message): boolean {
     const { limits, failures } = this.#options;
     const bytes = messageBytesBound(message);
@@ -201,7 +204,7 @@ export class PeerSender {
     return this.#control.push(group, message, bytes);
   }
 
-  /** What takes their place says all that they did: still, a peer that hears too few of them holds an election. */
+  /** Newer heartbeats supersede these. They still count as lost, because a peer that receives too few starts an election. */
   #dropHeartbeats(group: SendingGroup, excess: number): void {
     const dropped = this.#control.remove(group, isHeartbeat, excess);
     this.#dropped += dropped;

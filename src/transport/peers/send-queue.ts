@@ -1,9 +1,9 @@
-// Sends messages to one peer in envelopes that all groups share. What arrives while an envelope is under way goes into the next
-// one, which leaves with the answer: the busier the peer, the larger the envelopes. But it waits no longer than a moment, so that a
-// peer far away is sent to as often as one nearby. Envelopes share a stream, which keeps their order.
+// Sends messages to one peer in envelopes that all groups share. Messages that arrive while an envelope is in flight go into the
+// next one, which is sent when the response arrives. The busier the peer, the larger the envelopes. The wait is limited, so that
+// a distant peer gets envelopes as often as a nearby one. Envelopes share a stream, which preserves their order.
 //
-// An envelope that leaves after a quiet moment is not waited for: its answer may take its time, and share a message. Not that to
-// a heartbeat, by which the way to the peer is measured.
+// An envelope sent after a quiet period is deferrable: nothing waits for its response, which may be delayed and batched with
+// others. Envelopes with heartbeats are never deferrable, because they measure the round trip to the peer.
 
 import { type Message, MessageType } from "../../gen/eraftpb_pb.js";
 import type { Cancel, Clock } from "../../node/ports.js";
@@ -19,38 +19,38 @@ export interface SendQueueOptions extends GroupQueuesLimits {
   readonly maxEnvelopeBytes: number;
   readonly maxEnvelopeMessages: number;
   readonly maxEnvelopesInFlight: number;
-  /** How long a message waits for the answer to an earlier envelope before it leaves without it. */
+  /** How long a message waits for the response to an earlier envelope before it is sent anyway. */
   readonly envelopeSpacingMs: number;
   readonly clock: Clock;
-  /** Delivers one envelope. Must not reject, nor keep its messages until it resolves. */
+  /** Delivers one envelope. It must not reject, and must not retain the messages while the call is in flight. */
   readonly deliver: (envelope: Envelope) => Promise<void>;
-  /** Nothing of this group is under way any more. */
+  /** Called when a group has no more messages in flight. */
   readonly onAnswered?: ((group: SendingGroup) => void) | undefined;
 }
 
 export interface Envelope {
   readonly batches: readonly GroupBatch[];
-  /** What their messages take at most. */
+  /** An upper bound for the size of the messages. */
   readonly bytes: number;
-  /** Nothing waits for its answer. */
+  /** True if nothing waits for the response. */
   readonly deferrable: boolean;
 }
 
-/** Envelopes that are further apart than this do not get larger by waiting for each other. */
+/** Envelopes that are further apart than this would not get larger by waiting for each other. */
 const QUIET_MS = 0.5;
-/** Under way at once; beyond it the peer is far away or busy, and answers are what paces the rest. */
+/** Maximum deferrable envelopes in flight. Beyond this the peer is distant or busy, and responses pace further envelopes. */
 const MAX_DEFERRABLE = 8;
 
 export class SendQueue {
   readonly #options: SendQueueOptions;
   readonly #waiting: GroupQueues;
-  /** As many envelopes are under way as may be: the next one leaves when there is room. */
+  /** True if the next envelope is due but the in-flight limit is reached. It is sent as soon as there is capacity. */
   #isDue = false;
   #envelopes = 0;
-  /** Of these, the ones that are waited for. */
+  /** The number of envelopes in flight that are not deferrable. */
   #awaited = 0;
   #inFlight = 0;
-  /** Bytes of each group in the envelopes that are under way. */
+  /** Each group's bytes in flight. */
   readonly #underWay = new Map<SendingGroup, number>();
   #sentAtMs = Number.NEGATIVE_INFINITY;
   #cancelSpacing: Cancel | undefined;
@@ -69,27 +69,27 @@ export class SendQueue {
     return this.#waiting.bytes;
   }
 
-  /** Messages in the envelopes that are under way. */
+  /** The number of messages in flight. */
   get inFlight(): number {
     return this.#inFlight;
   }
 
-  /** Takes a message of so many bytes in. False: it does not fit, and was not taken. */
+  /** Queues a message. Returns false if it does not fit. */
   push(group: SendingGroup, message: Message, bytes: number): boolean {
     return this.#waiting.push(group, message, bytes);
   }
 
-  /** Removes waiting messages of a group, oldest first, at most `limit` of them. Answers with how many. */
+  /** Removes up to `limit` of a group's matching queued messages, oldest first, and returns their number. */
   remove(group: SendingGroup, matches: (message: Message) => boolean, limit?: number): number {
     return this.#waiting.remove(group, matches, limit);
   }
 
-  /** That wait or are under way. */
+  /** Returns the group's bytes that are queued or in flight. */
   bytesOf(group: SendingGroup): number {
     return this.#waiting.bytesOf(group) + (this.#underWay.get(group) ?? 0);
   }
 
-  /** Removes all that waits of a group, for another queue. */
+  /** Removes and returns all of a group's queued messages, to move them to another queue. */
   takeAll(group: SendingGroup): Queued[] {
     return this.#waiting.takeAll(group);
   }
@@ -98,12 +98,12 @@ export class SendQueue {
     return this.#waiting.count(group, matches);
   }
 
-  /** Forgets all that waits. */
+  /** Drops all queued messages. */
   clear(): void {
     this.#waiting.clear();
   }
 
-  /** Sends what waits, now or in a moment. Called once after a batch of `push`, so that the batch shares an envelope. */
+  /** Sends the queued messages now or shortly. Call it once after a series of `push` calls, so that they share an envelope. */
   flush(): void {
     const { maxEnvelopeBytes, envelopeSpacingMs, clock } = this.#options;
     while (this.#waiting.messages > 0 && !this.#isDue) {
@@ -115,7 +115,7 @@ export class SendQueue {
     }
   }
 
-  /** Resolves when nothing waits and nothing is under way. */
+  /** Resolves when nothing is queued or in flight. */
   idle(): Promise<void> {
     if (this.#isIdle) return Promise.resolve();
     return new Promise((resolve) => this.#idleWaiters.push(resolve));
@@ -140,7 +140,7 @@ export class SendQueue {
       this.#envelopes - this.#awaited < MAX_DEFERRABLE &&
       !batches.some(({ messages }) => messages.some(isHeartbeat));
     this.#sentAtMs = nowMs;
-    // The messages are not held until the answer: their entries are many.
+    // Keep only counts until the response arrives, because the messages may hold many entries.
     const sent = batches.map(({ group, messages: { length }, bytes: ownBytes }) => {
       this.#underWay.set(group, (this.#underWay.get(group) ?? 0) + ownBytes);
       this.#inFlight += length;

@@ -1,4 +1,4 @@
-// Verifies the sender of a request before the node sees it, and passes on what the sender says of itself.
+// Verifies the sender of a request before the node sees it, and passes on the sender's address, incarnation and connection.
 
 import { Code, ConnectError, type HandlerContext } from "@connectrpc/connect";
 import type { NodeId } from "../../core/types.js";
@@ -20,22 +20,22 @@ export interface SenderChecksOptions extends ConnectionRules {
   readonly id: NodeId;
   readonly clusterId: string;
   /**
-   * Why a request must be rejected, by the `identityHeader` of its sender; empty: it sent none. Undefined: it is
-   * accepted. An error is the answer as it is.
+   * Checks the sender's `identityHeader`, which is empty if it sent none. Returns undefined to accept the request, or a reason to
+   * reject it. A returned ConnectError is sent to the peer unchanged.
    */
   readonly verifyPeer?:
     | ((id: NodeId, identityHeader: string) => string | ConnectError | undefined)
     | undefined;
-  /** An admitted sender says where it is reached. */
+  /** Receives the address that an admitted sender advertises. */
   readonly learnAddress?: ((id: NodeId, address: string) => void) | undefined;
-  /** An admitted sender shows its incarnation. */
+  /** Receives the incarnation of an admitted sender. */
   readonly observeIncarnation?: ((id: NodeId, incarnation: string) => void) | undefined;
   /** Receives the connection of every admitted request. Fast failover needs the transport's function of this name here. */
   readonly observeConnection?: ((id: NodeId, connection: InboundConnection) => void) | undefined;
 }
 
 export class SenderChecks {
-  /** Calls that share a stream share its headers, and what they say is read once. */
+  /** Calls on one stream share its headers, which are parsed only once. */
   readonly #senders = new WeakMap<Headers, Sender>();
 
   constructor(
@@ -44,7 +44,7 @@ export class SenderChecks {
   ) {}
 
   /**
-   * @param inbox of the group that the request is for; undefined: for several, or for none
+   * @param inbox the inbox of the request's group. Undefined if the request is for several groups or none
    * @throws ConnectError
    */
   admit({ requestHeader, values }: HandlerContext, inbox: PeerInbox | undefined): Sender {
@@ -70,7 +70,10 @@ export class SenderChecks {
     return sender;
   }
 
-  /** For requests that need no sender. @throws ConnectError */
+  /**
+   * Checks a request that needs no sender id.
+   * @throws ConnectError
+   */
   requireCluster({ requestHeader, values }: HandlerContext): void {
     checkConnection(values.get(connectionKey), this.options);
     checkCluster(requestHeader, this.options.clusterId);

@@ -5,10 +5,10 @@ import type { GroupId, NodeId } from "../../core/types.js";
 import { type Message, MessageType } from "../../gen/eraftpb_pb.js";
 import { unknownGroup } from "../../rpc/wire/call-error.js";
 
-/** Opens the group, or does not, and never rejects. Until that has ended it is not asked for this group again. */
+/** Opens the group if appropriate, and never rejects. It is not called again for the same group until it has finished. */
 export type OpenUnknownGroup = (id: GroupId, from: NodeId, message: Message) => void | Promise<void>;
 
-/** At once: ids come from outside, and each group takes up room. */
+/** Maximum number of groups being opened at once. The ids are untrusted input, and each group uses resources. */
 const MAX_OPENING = 64;
 
 export class UnknownGroups {
@@ -16,7 +16,7 @@ export class UnknownGroups {
 
   constructor(private readonly open: OpenUnknownGroup | undefined) {}
 
-  /** What the sender is answered; Raft repeats what it had to say. */
+  /** Returns the error for the sender. Raft resends the messages later. */
   reject(id: GroupId, messages: readonly Message[], from: NodeId): ConnectError {
     const isNew = !this.#opening.has(id) && this.#opening.size < MAX_OPENING;
     const adding = isNew ? messages.findLast(addsMember) : undefined;
@@ -35,8 +35,8 @@ export class UnknownGroups {
 }
 
 /**
- * Vote requests of candidates, and a leader's heartbeat to a member of which it knows nothing. Anything else is for a member that
- * was here, and must not come back blank.
+ * Whether the message can add a new member: a vote request, or a leader's heartbeat to a member with no known progress. Any other
+ * message is for a member that once existed here, and must not come back empty.
  */
 function addsMember({ msgType, commit }: Message): boolean {
   switch (msgType) {

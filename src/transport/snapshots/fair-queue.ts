@@ -1,13 +1,13 @@
-// Work for many peers, so much of it at a time: each peer has its turn, however much waits for another one.
+// Runs tasks for many peers with limited concurrency. Peers take turns, however many tasks are queued for one of them.
 
 import PQueue from "p-queue";
 import type { NodeId } from "../../core/types.js";
 
 export class FairQueue {
   readonly #queue: PQueue;
-  /** In which the work that began last has its turn. */
+  /** The round of the task that started last. */
   #round = 0;
-  /** In which the last work for a peer has its turn: there is one for each peer in a round. */
+  /** The round of each peer's last task. A round has at most one task per peer. */
   readonly #lastRounds = new Map<NodeId, number>();
 
   constructor(concurrency: number) {
@@ -25,7 +25,7 @@ export class FairQueue {
     void this.#queue.add(begin, { priority: -round });
   }
 
-  /** What waits for this peer was given up: what comes next does not queue up behind it. */
+  /** Resets the peer's turn after its tasks were cancelled, so that new tasks do not queue behind them. */
   forget(to: NodeId): void {
     this.#lastRounds.delete(to);
   }

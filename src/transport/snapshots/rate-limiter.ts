@@ -1,11 +1,11 @@
-// Spreads bytes over time: one for all snapshots that are being sent, so that together they keep to one rate.
+// Limits a byte rate. All outgoing snapshots share one limiter, so the limit applies to their total.
 
 import type { Clock } from "../../node/ports.js";
 
 export class RateLimiter {
   #dueAtMs: number;
 
-  /** @param bytesPerSecond Infinity: never waits. */
+  /** @param bytesPerSecond Infinity disables the limit. */
   constructor(
     private readonly clock: Clock,
     private readonly bytesPerSecond: number,
@@ -13,13 +13,16 @@ export class RateLimiter {
     this.#dueAtMs = clock.nowMs();
   }
 
-  /** The largest piece that is due within `withinMs`: larger ones would look like a stall. At least 1 KiB. */
+  /**
+   * Returns the largest chunk size that the rate allows within `withinMs`, but at least 1 KiB. A larger chunk would look like a
+   * stall.
+   */
   pieceBytes(withinMs: number, maxBytes: number): number {
     if (!Number.isFinite(this.bytesPerSecond)) return maxBytes;
     return Math.min(maxBytes, Math.max(1024, Math.floor((this.bytesPerSecond * withinMs) / 1000)));
   }
 
-  /** Resolves when so many more bytes may go; callers are served in the order in which they ask. Rejects on abort. */
+  /** Resolves when `bytes` more bytes may be sent. Callers are served in order. Rejects on abort. */
   async take(bytes: number, signal: AbortSignal): Promise<void> {
     if (!Number.isFinite(this.bytesPerSecond)) return;
     const nowMs = this.clock.nowMs();

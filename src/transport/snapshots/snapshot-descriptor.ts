@@ -1,4 +1,4 @@
-// What a MsgSnapshot says about its body: which file, how long, which checksum.
+// Reads and validates the descriptor in a MsgSnapshot: the body's file name, size and checksum.
 
 import { fromBinary } from "@bufbuild/protobuf";
 import type { Message } from "../../gen/eraftpb_pb.js";
@@ -11,13 +11,13 @@ const SNAPSHOT_ID = /^[A-Za-z0-9][A-Za-z0-9._-]{0,127}$/;
 
 const SMALL_BYTES = 1024 * 1024;
 
-/** Small snapshots have places of their own: where there are many groups, most are small, and a large one may take an hour. */
+/** Small snapshots have their own concurrency limit. With many groups most are small, and a large one may take an hour. */
 export function isSmall(descriptor: SnapshotDescriptor | undefined): boolean {
   return descriptor === undefined || descriptor.sizeBytes <= SMALL_BYTES;
 }
 
 /**
- * The descriptor of a snapshot that has a body; undefined for one that has none.
+ * Returns the snapshot's descriptor, or undefined if the snapshot has no body.
  * @throws EnvelopeError `malformed` or `tooLarge`.
  */
 export function bodyOf(message: Message, maxSnapshotBytes: number): SnapshotDescriptor | undefined {

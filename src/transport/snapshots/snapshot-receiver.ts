@@ -1,5 +1,5 @@
-// Takes snapshots in: header, then chunks to a file, then the checksum, and only then the MsgSnapshot to the node.
-// A stream that breaks off leaves what it brought, for the next attempt to go on from.
+// Receives snapshots: reads the header, writes the chunks to a file, verifies the checksum, and only then passes the MsgSnapshot
+// to the node. An interrupted stream leaves its data on disk for the next attempt to resume.
 
 import { create } from "@bufbuild/protobuf";
 import type { NodeId } from "../../core/types.js";
@@ -40,7 +40,7 @@ interface IncomingSnapshot extends GroupTask {
   readonly isSmall: boolean;
 }
 
-/** One call of a sender. */
+/** One InstallSnapshot call. */
 interface IncomingStream {
   readonly parts: AsyncIterator<InstallSnapshotRequest>;
   readonly sender: Sender;
@@ -50,7 +50,7 @@ interface IncomingStream {
 
 export class IncomingSnapshots {
   readonly #options: IncomingSnapshotsOptions;
-  /** Streams under way: a file has one writer. */
+  /** The streams in flight. Each file has only one writer. */
   readonly #active = new Set<IncomingSnapshot>();
 
   constructor(options: IncomingSnapshotsOptions) {
@@ -59,7 +59,7 @@ export class IncomingSnapshots {
 
   /**
    * Serves one InstallSnapshot call of an admitted sender.
-   * @throws ConnectError. What arrived before stays on disk, unless its checksum is wrong.
+   * @throws ConnectError. The data received so far stays on disk, unless its checksum is wrong.
    */
   async receive(
     stream: AsyncIterable<InstallSnapshotRequest>,
@@ -121,7 +121,7 @@ export class IncomingSnapshots {
     }
   }
 
-  /** Waits for a predecessor with the same file to leave: a sender begins anew only when it has lost its stream. */
+  /** Aborts and waits for any earlier stream of the same file. A sender restarts only when it has lost its stream. */
   async #enter(
     group: OpenGroup,
     descriptor: SnapshotDescriptor,
@@ -133,7 +133,7 @@ export class IncomingSnapshots {
       present.abort(new TransportError("stopped", "the sender has started this snapshot again"));
       await watch.guard(present.ended);
       present = this.#find(group, snapshotId);
-      // It may have ended because the group closes: its files are left alone from then on.
+      // The stream may have ended because the group is closing, and its files must not be touched after that.
       requireMember(sender.id, group.inbox, this.#options.clusterId);
     }
     const { maxSnapshotReceives } = this.#options.limits;

@@ -1,4 +1,4 @@
-// Sends snapshots of all groups to peers, body and all, over sessions of their own so that nothing else waits behind them.
+// Sends the snapshots of all groups with their bodies, over separate sessions so that no other message waits behind them.
 
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { BinaryWriter, WireType } from "@bufbuild/protobuf/wire";
@@ -28,7 +28,7 @@ import { RateLimiter } from "./rate-limiter.js";
 import { bodyOf, isSmall } from "./snapshot-descriptor.js";
 import { type MessageParts, upload } from "./streaming-upload.js";
 
-/** Of which a snapshot is. */
+/** The group that a snapshot belongs to. */
 export interface SnapshotGroup extends SendingGroup {
   readonly snapshots: SnapshotStore;
 }
@@ -44,9 +44,9 @@ export interface SnapshotTarget {
   readonly to: NodeId;
   readonly headers: () => Readonly<Record<string, string>>;
   readonly session: SharedSession;
-  /** Sends a message that holds its body, as any other message. */
+  /** Sends a snapshot message with its body inline, like any other message. */
   readonly sendWhole: (message: Message) => Promise<void>;
-  /** How the snapshot ended: `reportSnapshot` of the runtime. */
+  /** Reports the outcome to the runtime's `reportSnapshot`. */
   readonly report: (delivered: boolean) => void;
   readonly failures: FailureLog;
   readonly metrics: RpcMetrics;
@@ -56,16 +56,16 @@ interface Job {
   readonly group: SnapshotGroup;
   readonly to: NodeId;
   readonly controller: AbortController;
-  /** Its turn has come: settles when nothing of it is open any more. */
+  /** Set when the job starts. Settles when it has released all its resources. */
   ended: Promise<void> | undefined;
 }
 
-// Between two chunks, either side may take this part of its stall limit for granted.
+// The gap between two chunks may be up to this fraction (1/n) of either side's stall timeout.
 const CHUNKS_PER_STALL = 8;
 const INSTALL_SNAPSHOT_PATH = `/${PlacementCenterService.typeName}/${PlacementCenterService.method.installSnapshot.name}`;
-/** Ids of members, and the framing. */
+/** The space reserved for member ids and framing. */
 const ROOM_FOR_METADATA_BYTES = 16 * 1024;
-/** An answer is a number, or an error with its details. */
+/** A response is a number, or an error with its details. */
 const MAX_RESPONSE_BYTES = 64 * 1024;
 
 export class SnapshotSender {
@@ -83,14 +83,14 @@ export class SnapshotSender {
     this.#rateLimiter = new RateLimiter(options.clock, options.limits.maxSnapshotBytesPerSecond);
   }
 
-  /** Whether a snapshot for this peer waits or is under way. */
+  /** Whether a snapshot for this peer is queued or in flight. */
   isSending(to: NodeId): boolean {
     return this.#find((job) => job.to === to).length > 0;
   }
 
   /**
-   * Begins to send, unless a snapshot of the group for this peer is under way: Raft sends no second one before the first was
-   * reported, so another is a repetition.
+   * Starts sending, unless a snapshot of this group is already in flight to the peer. Raft sends no second snapshot before the
+   * first was reported, so this one would be a duplicate.
    */
   send(target: SnapshotTarget, message: Message): void {
     const { group, to, failures, metrics } = target;
@@ -104,7 +104,7 @@ export class SnapshotSender {
       this.#running.delete(job);
       target.report(delivered);
     };
-    // One that is given up while it waits for its turn does not wait any longer to be reported.
+    // A job that is cancelled while queued is reported without waiting for its turn.
     const onAbort = (): void => this.#options.clock.soon(() => end(false));
     signal.addEventListener("abort", onAbort, { once: true });
     this.#queueFor(message).add(to, async () => {
@@ -120,13 +120,13 @@ export class SnapshotSender {
     });
   }
 
-  /** Gives the snapshots for a peer up, whether they wait for their turn or are under way. */
+  /** Cancels the queued and in-flight snapshots for a peer. */
   cancel(to: NodeId, reason: TransportError): void {
     for (const { controller } of this.#find((job) => job.to === to)) controller.abort(reason);
     for (const queue of [this.#small, this.#large]) queue.forget(to);
   }
 
-  /** The same of a group. Resolves when none of its files is open any more. */
+  /** Cancels the snapshots of a group. Resolves when none of its files is open any more. */
   async closeGroup(group: SnapshotGroup): Promise<void> {
     const jobs = this.#find((job) => job.group === group);
     const stopped = new TransportError("stopped", "the group is closing");
@@ -144,7 +144,7 @@ export class SnapshotSender {
     try {
       return isSmall(bodyOf(message, Number.POSITIVE_INFINITY)) ? this.#small : this.#large;
     } catch {
-      // It fails when its turn comes.
+      // The job fails when it runs.
       return this.#small;
     }
   }
@@ -160,7 +160,7 @@ export class SnapshotSender {
     const [encoded] = encodeMessages([message]);
     if (encoded === undefined) return;
     const reader = descriptor === undefined ? undefined : await snapshots.openRead(descriptor.snapshotId);
-    // Its peer may have gone meanwhile, and needs no other session.
+    // The peer may have been removed meanwhile, so do not open a new session.
     if (signal.aborted) {
       await Promise.allSettled([reader?.close()]);
       throw signal.reason;
@@ -192,7 +192,7 @@ export class SnapshotSender {
     }
   }
 
-  /** To a peer that only serves SendRaftMessage: what is in the body stands in `Snapshot.data`. */
+  /** Sends the body inline in `Snapshot.data`, for a peer that serves only SendRaftMessage. */
   async #sendWhole(
     target: SnapshotTarget,
     message: Message,
@@ -219,7 +219,7 @@ export class SnapshotSender {
     return 0;
   }
 
-  /** Answers with the offset from which the body was sent. */
+  /** Returns the offset from which the body was sent. */
   async #stream(
     target: SnapshotTarget,
     session: Http2Session,
@@ -273,10 +273,10 @@ export class SnapshotSender {
     const { limits } = this.#options;
     yield headerPart(target, encoded, false);
     const withinMs = limits.snapshotStallMs / CHUNKS_PER_STALL / (2 * limits.maxSnapshotSends);
-    // The peer reads no larger chunk than its largest message.
+    // The peer rejects chunks that exceed its message size limit.
     const maxChunkBytes = Math.min(limits.snapshotChunkBytes, limits.maxMessageBytes, size);
     const chunkBytes = this.#rateLimiter.pieceBytes(withinMs, maxChunkBytes);
-    // The next piece is asked for when this one has left the process.
+    // The buffer can be reused, because the next chunk is read only after this one has left the process.
     const memory = new Uint8Array(chunkBytes);
     for (let offset = from; offset < size; ) {
       const data = await reader.read(offset, Math.min(chunkBytes, size - offset), memory);
@@ -300,7 +300,7 @@ function headerPart({ group }: SnapshotTarget, message: Uint8Array, probe: boole
   return [toBinary(InstallSnapshotRequestSchema, create(InstallSnapshotRequestSchema, { part }))];
 }
 
-/** What an encoded `InstallSnapshotRequest` with a chunk has before the chunk's bytes, which come last. */
+/** Returns the bytes of an encoded `InstallSnapshotRequest` that precede the chunk's data, which comes last. */
 export function chunkPrefix(offset: number, dataBytes: number): Uint8Array {
   const chunk = SnapshotChunkSchema.field;
   const head = new BinaryWriter();

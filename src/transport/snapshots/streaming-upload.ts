@@ -1,6 +1,6 @@
-// A client-streaming call of the Connect protocol, binary, straight on an HTTP/2 stream. Large pieces are written as they
-// are: connect-node's client copies each of them twice, and that garbage, outside of V8's heap and collected late, is most
-// of what the memory of a node that sends a snapshot would grow by.
+// A binary client-streaming call of the Connect protocol, directly on an HTTP/2 stream. Large chunks are written without copying.
+// connect-node's client copies each one twice, and V8 collects that off-heap garbage late, which would cause most of the memory
+// growth of a node that sends a snapshot.
 
 import type { ClientHttp2Stream, OutgoingHttpHeaders } from "node:http2";
 import { Code, ConnectError } from "@connectrpc/connect";
@@ -13,18 +13,17 @@ export interface UploadOptions {
   readonly path: string;
   readonly headers: OutgoingHttpHeaders;
   readonly maxResponseBytes: number;
-  /** Ends the call; it throws the reason then. */
+  /** Cancels the call, which then throws the signal's reason. */
   readonly signal: AbortSignal;
 }
 
-/** One encoded message, in parts that stand behind each other on the wire. */
+/** One encoded message, as parts that are concatenated on the wire. */
 export type MessageParts = readonly Uint8Array[];
 
 /**
- * Sends messages, each when the one before it has left this process, and resolves with the answer. A peer that answers
- * early, which is how it refuses, gets no more of them.
- * @throws what the signal or the source of messages throws; TransportError; ConnectError when the peer answered with an
- *   error.
+ * Sends each message after the previous one has left this process, and resolves with the response. Sending stops if the peer
+ * responds early, which is how it rejects the call.
+ * @throws the signal's reason or the error of `messages`; TransportError; ConnectError if the peer responded with an error.
  */
 export async function upload(
   source: StreamSource,
@@ -48,7 +47,7 @@ export async function upload(
       body,
     } = await Promise.race([answer, sendAll(stream, messages).then(() => answer)]);
     if (status !== 200) throw errorOfResponse(status, body);
-    // A gRPC server that knows neither the path nor the type of content says so under status 200.
+    // A gRPC server reports an unknown path and content type with status 200.
     if (said["content-type"]?.startsWith("application/grpc") === true) throw notServed("gRPC alone");
     return messageIn(body);
   } catch (error) {
@@ -59,7 +58,7 @@ export async function upload(
   }
 }
 
-/** Resolves when all is written, or the stream has ended; rejects only with what the source throws. */
+/** Resolves when everything is written or the stream has ended. Rejects only if `messages` throws. */
 async function sendAll(stream: ClientHttp2Stream, messages: AsyncIterable<MessageParts>): Promise<void> {
   let written = (): void => {};
   stream.once("close", () => written());
@@ -85,7 +84,10 @@ async function sendAll(stream: ClientHttp2Stream, messages: AsyncIterable<Messag
   stream.end();
 }
 
-/** The one message of the answer. @throws ConnectError when the peer ended the call with an error */
+/**
+ * Returns the single message of the response.
+ * @throws ConnectError if the peer ended the call with an error
+ */
 function messageIn(body: Uint8Array): Uint8Array {
   let message: Uint8Array | undefined;
   for (const frame of new FrameReader(body.length).push(

@@ -10,16 +10,16 @@ import { readPlainMessage } from "./message-decoder.js";
 import { encodeMessageInto, messageBytesBound } from "./message-encoder.js";
 
 /**
- * The reason why a received message is refused.
+ * The reason why a received message is rejected.
  *
  * | code | meaning |
  * | --- | --- |
- * | `malformed` | no protobuf, or fields that contradict each other |
+ * | `malformed` | invalid protobuf, or fields that contradict each other |
  * | `unknownEnum` | a message or entry type of a newer version, or of another protocol |
  * | `termMissing` | term 0 where the sender must have a term |
  * | `wrongRecipient` | addressed to another node |
  * | `wrongSender` | without a sender, from this node itself, or not from the node that sent the envelope |
- * | `localType` | a type that never travels |
+ * | `localType` | a type that is never sent over the network |
  * | `tooLarge` | larger than the limit |
  */
 export type EnvelopeErrorCode =
