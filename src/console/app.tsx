@@ -1,4 +1,4 @@
-// Finds out who looks, and shows the console that this node has.
+// The root component. Identifies the user, then shows the console that this node serves.
 
 import { Code, ConnectError } from "@connectrpc/connect";
 import { useCallback, useEffect, useRef, useState } from "preact/hooks";
@@ -23,21 +23,21 @@ type Session =
   | { readonly kind: "failed"; readonly why: string; readonly isTransient: boolean }
   | { readonly kind: "loggedIn"; readonly rights: Rights };
 
-/** The node says in its page that it has many groups, and no store. */
+/** The node marks its HTML page if it hosts many groups instead of a store. */
 const HAS_GROUPS = document.documentElement.dataset["groups"] !== undefined;
 
 const WHY_LOG_IN = "Log in with a token to see the store.";
 
 export function App() {
   const [session, setSession] = useState<Session>({ kind: "loading" });
-  /** There is something to see without a token, too. */
+  /** True if part of the console is available without a token. */
   const [isGuest, setGuest] = useState(false);
-  /** The latest login attempt: results of earlier ones are about another token. */
+  /** Aborts the latest login attempt. Results of earlier attempts belong to a different token. */
   const asking = useRef<AbortController | undefined>(undefined);
-  /** By the name of the token; undefined: no user could write yet. */
+  /** The token name of the user who owns the drafts. Undefined until a user has been identified. */
   const author = useRef<string | undefined>(undefined);
   const askForToken = useCallback(() => setSession({ kind: "loggedOut", why: WHY_LOG_IN }), []);
-  /** @param isNew the user has just typed the token */
+  /** @param isNew true if the user has just typed the token */
   const enter = useCallback(
     async (isNew = false) => {
       asking.current?.abort();
@@ -45,7 +45,7 @@ export function App() {
       const { signal } = asking.current;
       try {
         const rights = rightsOf(await access.whoAmI({}, { signal }));
-        // The same user goes on where they were after logging in again; another one does not.
+        // Keep the drafts only if the same user logs in again.
         if (author.current !== rights.tokenName) dropDrafts();
         author.current = rights.tokenName;
         setGuest(rights.canLogIn && rights.seesCluster);
@@ -87,7 +87,7 @@ export function App() {
   );
   const enterWithoutToken = () => {
     forgetToken();
-    // However long the node takes to answer, nothing that the token has opened is shown meanwhile.
+    // Hide everything that the token gave access to, however long the node takes to respond.
     setSession({ kind: "loading" });
     void enter();
   };
@@ -97,7 +97,7 @@ export function App() {
   };
   if (session.kind === "loading") return <p class="loading">Asking the node …</p>;
   if (session.kind === "loggedOut") {
-    // A token that is known no more may be all that is in the way.
+    // A stored token that is no longer valid may be the only reason for the refusal.
     const canDoWithout = isGuest || storedToken() !== undefined;
     return (
       <Login
@@ -124,7 +124,7 @@ export function App() {
   return HAS_GROUPS ? <GroupsConsole {...props} /> : <StoreConsole {...props} />;
 }
 
-/** Without what programs have to do. */
+/** Returns the node's message without its advice about headers, which is meant for programs. */
 function whyLogIn(error: unknown): string {
   return messageOf(error).replace(/(:|, and) send the header.*$/s, ".");
 }

@@ -1,4 +1,4 @@
-// The calls of the node that this page came from.
+// RPC clients for the node that served this page.
 
 import { Code, ConnectError, createClient } from "@connectrpc/connect";
 import { createConnectTransport } from "@connectrpc/connect-web";
@@ -27,12 +27,12 @@ export const kv = createClient(KvService, transport);
 export const admin = createClient(RaftAdminService, transport);
 export const host = createClient(RaftHostService, transport);
 
-/** Calls with it are about one of several groups. */
+/** Returns call options that address one of the node's groups. */
 export function toGroup(id: bigint): { readonly headers: HeadersInit } {
   return { headers: { "raft-group": id.toString() } };
 }
 
-/** What went wrong, for people. */
+/** Returns a readable description of an error. */
 export function messageOf(error: unknown): string {
   const { code, rawMessage } = ConnectError.from(error);
   if (isOutOfReach(error)) return "The node does not answer.";
@@ -41,25 +41,25 @@ export function messageOf(error: unknown): string {
   return sentence(rawMessage);
 }
 
-/** The browser has not reached the node at all. */
+/** Returns true if the browser could not reach the node at all. */
 export function isOutOfReach(error: unknown): boolean {
   return ConnectError.from(error).cause instanceof TypeError;
 }
 
-/** The node is away, has no leader, or too much to do: it may answer soon. */
+/** Returns true if the node is unreachable, has no leader or is overloaded, so that a retry may succeed. */
 export function isTransient(error: unknown): boolean {
   const { code } = ConnectError.from(error);
   const isAway = isOutOfReach(error) || code === Code.Unavailable || code === Code.DeadlineExceeded;
   return isAway || reasonOf(error) === "inboxFull";
 }
 
-/** Messages of nodes begin in lower case and end without a full stop. */
+/** Turns a node's message, which starts in lower case and has no full stop, into a sentence. */
 export function sentence(text: string): string {
   const first = text.charAt(0).toUpperCase() + text.slice(1);
   return /[.!?]$/.test(first) ? first : `${first}.`;
 }
 
-/** As docs/errors.md lists them. */
+/** Returns the error's reason, as listed in docs/errors.md. */
 export function reasonOf(error: unknown): string | undefined {
   return ConnectError.from(error).findDetails(ErrorDetailSchema)[0]?.reason;
 }

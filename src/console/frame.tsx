@@ -1,4 +1,4 @@
-// What surrounds every page: the name of the cluster, the other pages, and who is logged in.
+// The layout around every page: the cluster name, the navigation and the login state.
 
 import type { ComponentChildren } from "preact";
 import { useEffect } from "preact/hooks";
@@ -14,17 +14,17 @@ export interface Page {
 
 export interface FrameProps {
   readonly rights: Rights;
-  /** Those that are open. */
+  /** The pages that the user may open. */
   readonly pages: readonly Page[];
   readonly page: Page | undefined;
-  /** Undefined: no node has said it yet. */
+  /** Undefined until a node has reported it. */
   readonly clusterId: string | undefined;
   readonly onLogIn: () => void;
   readonly onLeave: () => void;
   readonly children: ComponentChildren;
 }
 
-/** Also of the page that asks for a token. */
+/** The title while the cluster id is unknown, and on the login page. */
 const NO_CLUSTER = "placement center";
 
 export function Frame({ rights, pages, page, clusterId, onLogIn, onLeave, children }: FrameProps) {

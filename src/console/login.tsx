@@ -1,15 +1,15 @@
-// Asks for a token. It is kept by the browser alone, and shown to the node in a header.
+// The login form. The token is stored only in the browser, and is sent to the node in a header.
 
 import { useState } from "preact/hooks";
 import { focusOnMount } from "./parts/focus.js";
 import { storeToken } from "./session.js";
 
 export interface LoginProps {
-  /** Why the node wants one. */
+  /** The reason why the node requires a token. */
   readonly why: string;
-  /** Resolves when the node has answered. */
+  /** Resolves when the node has responded. */
   readonly onToken: () => Promise<void>;
-  /** Undefined: there is nothing to see without a token. */
+  /** Undefined if there is nothing to see without a token. */
   readonly onCancel: (() => void) | undefined;
 }
 

@@ -1,4 +1,4 @@
-// The console: what people see who open a node's HTTP address in a browser.
+// The entry point of the console, which a node serves to browsers at its HTTP address.
 
 import { render } from "preact";
 import { App } from "./app.js";

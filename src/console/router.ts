@@ -1,10 +1,10 @@
-// Which page is open: the part of the address behind `#`, which browsers never send.
+// Routes by the URL fragment, which browsers never send to the server.
 
 import { useEffect, useState } from "preact/hooks";
 
 export interface Route {
   readonly page: string;
-  /** What follows the page: a key, for one. */
+  /** The part after the page name, such as a key. */
   readonly rest: string;
 }
 
@@ -26,7 +26,7 @@ export function useRoute(): Route {
   useEffect(() => {
     const follow = () => setHash(location.hash);
     addEventListener("hashchange", follow);
-    // It may have changed since the first drawing.
+    // The fragment may have changed since the first render.
     follow();
     return () => removeEventListener("hashchange", follow);
   }, []);

@@ -1,4 +1,4 @@
-// Who uses the console: the token, which is only ever sent in a header, and what it opens.
+// The user's session: the token, which is only ever sent in a header, and the rights that it grants.
 
 import { Code, ConnectError, type Interceptor } from "@connectrpc/connect";
 import type { WhoAmIResponse } from "../gen/service_pb.js";
@@ -6,7 +6,7 @@ import { keep, readKept } from "./parts/storage.js";
 
 const KEY = "placement-center-token";
 
-/** Kept until the tab is closed; for longer if the user has chosen that. */
+/** Returns the stored token. It is kept until the tab is closed, or longer if the user chose that. */
 export function storedToken(): string | undefined {
   return readKept("sessionStorage", KEY) ?? readKept("localStorage", KEY);
 }
@@ -21,12 +21,18 @@ export function forgetToken(): void {
   keep("localStorage", KEY, undefined);
 }
 
-/** Headers take no others, as the ellipsis of a token that was not shown as a whole. */
+/**
+ * The characters allowed in a header. This excludes, for example, the ellipsis of a token that was copied from a truncated
+ * display.
+ */
 const SENT_CHARACTERS = /^[!-~]*$/;
 
 const listeners = new Set<(refusal: unknown) => void>();
 
-/** Calls back when any call fails as unauthenticated, as when the token has expired. @returns unsubscribes */
+/**
+ * Calls the listener whenever a call fails as unauthenticated, for example because the token has expired.
+ * @returns a function that unsubscribes the listener
+ */
 export function onUnauthenticated(listener: (refusal: unknown) => void): () => void {
   listeners.add(listener);
   return () => void listeners.delete(listener);
@@ -39,7 +45,7 @@ export function isUnauthenticated(error: unknown): boolean {
 export const showToken: Interceptor = (next) => async (request) => {
   const token = storedToken();
   const checkError = (error: unknown) => {
-    // A user who has logged in with another token since is not meant.
+    // Ignore the error if the user has since logged in with another token.
     if (!isUnauthenticated(error) || storedToken() !== token) return;
     for (const listener of listeners) listener(error);
   };
@@ -57,7 +63,7 @@ export const showToken: Interceptor = (next) => async (request) => {
   }
 };
 
-/** A stream may be refused, or ended, when it has begun. */
+/** Passes a stream's errors to `check`, because a stream may be refused or ended after it has started. */
 async function* withErrorCheck<T>(
   messages: AsyncIterable<T>,
   check: (error: unknown) => void,
@@ -70,20 +76,20 @@ async function* withErrorCheck<T>(
   }
 }
 
-/** What the console offers to a user. The node checks every call again. */
+/** The features that the console offers to a user. The node still checks every call. */
 export interface Rights {
   readonly tokenName: string;
-  /** The user has not logged in, and sees more after that. */
+  /** True if the user has not logged in and would see more after logging in. */
   readonly canLogIn: boolean;
   readonly seesCluster: boolean;
   readonly seesKeys: boolean;
-  /** Leases belong to the whole store. */
+  /** Requires access to all keys, because leases belong to the whole store. */
   readonly seesLeases: boolean;
   readonly writesKeys: boolean;
   readonly operates: boolean;
-  /** The operator of the nodes has the console change nothing. */
+  /** True if the operator has configured the console as read-only. */
   readonly isReadOnlyConsole: boolean;
-  /** The only keys that are open; none: all. */
+  /** The key prefixes that the user may access. Empty means all keys. */
   readonly prefixes: readonly string[];
 }
 

@@ -1,4 +1,4 @@
-// The console of a placement center: the store, and the one group of nodes that has it.
+// The console of a placement center: the store, and the single group of nodes that replicates it.
 
 import { ClusterPage } from "./cluster/cluster-page.js";
 import { type ClusterState, leaderOf, useCluster } from "./cluster/reports.js";
@@ -48,11 +48,11 @@ export function StoreConsole({ rights, onLogIn, onLeave }: ConsoleProps) {
 
 interface ErrorNoticeProps {
   readonly cluster: ClusterState;
-  /** Of what is shown; also for those who may not see the cluster. */
+  /** True if the displayed data may be stale. Also works for users who may not see the cluster. */
   readonly isOld: boolean;
 }
 
-/** What users have to know before they do something now. */
+/** Warns about problems that users should know of before they act. */
 function ErrorNotice({ cluster: { answer, problem }, isOld }: ErrorNoticeProps) {
   const isLed = answer === undefined || leaderOf(answer) !== undefined;
   if (problem === undefined && isLed) {

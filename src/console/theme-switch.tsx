@@ -1,4 +1,4 @@
-// Light, dark, or as the system has it.
+// Switches between the light, dark and system themes.
 
 import { useState } from "preact/hooks";
 import { keep, readKept } from "./parts/storage.js";
@@ -13,7 +13,7 @@ function apply(theme: string): void {
 
 const stored = () => readKept("localStorage", KEY) ?? "system";
 
-/** Before anything is drawn. */
+/** Applies the stored theme. Call it before the first render. */
 export function applyStoredTheme(): void {
   apply(stored());
 }

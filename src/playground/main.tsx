@@ -1,4 +1,4 @@
-// The page of the playground.
+// The entry point of the playground.
 
 import "../console/theme.css";
 import "../console/elements.css";

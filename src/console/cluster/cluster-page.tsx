@@ -1,4 +1,4 @@
-// Cluster: whether all is well, every node, and how much there is to do.
+// The Cluster page: health checks, the list of nodes, and the load.
 
 import { checkCluster } from "../../diagnosis/check-cluster.js";
 import { AsOf } from "../parts/as-of.js";

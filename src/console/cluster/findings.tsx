@@ -1,4 +1,4 @@
-// What `placement-center doctor` says of the cluster: what is wrong first, each with what to do.
+// Shows the findings of `placement-center doctor`, problems first, each with its advice.
 
 import type { Finding, Severity } from "../../diagnosis/finding.js";
 import { sentence } from "../calls.js";

@@ -60,7 +60,7 @@ function Graph({ name, unit, series, values }: GraphProps) {
   );
 }
 
-/** Lines that nothing unknown interrupts. A single value is as wide as its step. */
+/** Splits the values into runs without gaps. A single value is drawn one step wide. */
 function runsOf(values: readonly (number | undefined)[]) {
   const runs: { at: number; value: number }[][] = [];
   for (const [at, value] of values.entries()) {

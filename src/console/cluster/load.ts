@@ -1,4 +1,4 @@
-// How much the cluster had to do in the last minutes, out of what each node remembers.
+// Computes the cluster's recent load from the history that each node keeps.
 
 import type { ClusterResponse } from "../../gen/service_pb.js";
 
@@ -7,12 +7,12 @@ const STEPS = 60;
 
 export interface Load {
   readonly writesPerSecond: number;
-  /** Mean from a write's arrival at the leader to its answer; undefined: there were none. */
+  /** The mean time from a write's arrival at the leader to its response. Undefined if there were no writes. */
   readonly latencyMs: number | undefined;
   readonly lagEntries: number;
 }
 
-/** One for every five seconds, the oldest first; undefined: it is not remembered. */
+/** Returns the load in five-second steps, oldest first. A step is undefined if no node has data for it. */
 export function recentLoad({ nodes }: Pick<ClusterResponse, "nodes">): readonly (Load | undefined)[] {
   const steps = Array.from({ length: STEPS }, () => ({
     isKnown: false,

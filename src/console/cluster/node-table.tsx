@@ -1,4 +1,4 @@
-// Every node with what people ask for first, one row each; on a phone, one card each.
+// A table of the nodes and their main figures. On a phone, each row becomes a card.
 
 import { type ClusterResponse, type NodeReport, Role } from "../../gen/service_pb.js";
 import { bytes, count, duration } from "../parts/format.js";
@@ -52,7 +52,7 @@ export function NodeTable({ answer }: { readonly answer: ClusterResponse }) {
 
 interface RowProps {
   readonly node: NodeReport;
-  /** Of the leader; undefined: there is none. */
+  /** The leader's commit index. Undefined if there is no leader. */
   readonly commit: bigint | undefined;
   readonly isAsked: boolean;
   readonly isMember: boolean;

@@ -11,7 +11,7 @@ export function useCluster(isOpen: boolean): ClusterState {
   return usePolled((call) => metrics.cluster({}, call), [], { isOpen });
 }
 
-/** In the form that the checks of `doctor` take. */
+/** Converts the reports to the form that the checks of `doctor` take. */
 export function askedOf({ nodes }: ClusterResponse): NodeResult[] {
   return nodes.map(({ address: endpoint, metrics: answer, clockAheadMs, problem }) =>
     answer === undefined
@@ -20,7 +20,7 @@ export function askedOf({ nodes }: ClusterResponse): NodeResult[] {
   );
 }
 
-/** By the newest membership that any node knows. */
+/** Returns the members of the newest membership that any node knows. */
 export function membersOf({ nodes }: ClusterResponse): readonly Member[] {
   const known = nodes.flatMap(({ metrics: answer }) => (answer?.membership ? [answer.membership] : []));
   return known.reduce((a, b) => (b.index > a.index ? b : a), known[0] ?? { index: 0n, members: [] }).members;

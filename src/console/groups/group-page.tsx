@@ -1,4 +1,4 @@
-// One group by its members.
+// Shows one group and its members.
 
 import {
   type GroupReport,
@@ -15,7 +15,7 @@ import { StateBadge } from "./state-badge.js";
 export interface GroupPageProps {
   readonly id: bigint;
   readonly nodes: ProcessesResponse;
-  /** The asked node does not answer, and that is said already. */
+  /** True if the node that served the page is not responding, which is already shown elsewhere. */
   readonly isAway: boolean;
 }
 
@@ -23,9 +23,9 @@ interface Member {
   readonly id: bigint;
   readonly address: string;
   readonly role: string;
-  /** Undefined: it does not have the group, or does not answer. */
+  /** Undefined if the node does not host the group or does not respond. */
   readonly report: GroupReport | undefined;
-  /** Only where the asked node is a member, too. */
+  /** Available only if the node that served the page is also a member. */
   readonly metrics: MetricsResponse | undefined;
   readonly problem: string;
 }
@@ -94,7 +94,7 @@ function membersOf(
 
 interface RowProps {
   readonly member: Member;
-  /** Of the leader; undefined: there is none, or it does not answer. */
+  /** The leader's commit index. Undefined if there is no leader or it does not respond. */
   readonly commit: bigint | undefined;
 }
 

@@ -5,13 +5,13 @@ import { linkTo } from "../router.js";
 
 const MAX_ID = 2n ** 64n - 1n;
 
-/** Undefined: no group can be called so. */
+/** Parses a group id. Returns undefined if the text is not a valid id. */
 export function groupIdOf(text: string): bigint | undefined {
   const id = /^\d{1,20}$/.test(text) ? BigInt(text) : undefined;
   return id !== undefined && id <= MAX_ID ? id : undefined;
 }
 
-/** @param shown the id of the group that is shown; empty: none */
+/** @param shown the id of the group on display, or an empty string if there is none */
 export function GroupSearch({ shown }: { readonly shown: string }) {
   const [text, setText] = useState(shown);
   const submit = (event: Event) => {

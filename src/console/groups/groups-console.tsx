@@ -1,4 +1,4 @@
-// The console of processes with many groups, which it calls nodes.
+// The console for processes that host many groups. The interface calls these processes nodes.
 
 import { host } from "../calls.js";
 import { Frame, type Page } from "../frame.js";

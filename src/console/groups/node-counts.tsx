@@ -1,4 +1,4 @@
-// Every node with the sums of its groups.
+// A table of the nodes with their group counts.
 
 import type { ProcessesResponse, ProcessReport } from "../../gen/service_pb.js";
 import { bytes, count } from "../parts/format.js";

@@ -1,4 +1,4 @@
-// How a group is on one node, in a word.
+// A badge that shows the state of a group on one node.
 
 import { type GroupReport, GroupState } from "../../gen/service_pb.js";
 

@@ -15,12 +15,12 @@ const PAGE_SIZE = 20;
 export interface UnhealthyGroupsProps {
   /** How many groups have a leader. */
   readonly led: number;
-  /** The asked node does not answer, and that is said already. */
+  /** True if the node that served the page is not responding, which is already shown elsewhere. */
   readonly isAway: boolean;
 }
 
 export function UnhealthyGroups({ led, isAway }: UnhealthyGroupsProps) {
-  /** Where the pages before this one began. */
+  /** The start ids of the previous pages. */
   const [before, setBefore] = useState<readonly bigint[]>([]);
   const [fromId, setFromId] = useState(0n);
   const polled = usePolled(
@@ -44,7 +44,7 @@ export function UnhealthyGroups({ led, isAway }: UnhealthyGroupsProps) {
       </section>
     );
   }
-  // Until the page that was asked for is there, the one before it is shown.
+  // The old page stays on display until the requested one has loaded.
   const nextId = from === fromId ? page.nextId : 0n;
   const goOn = () => {
     setBefore([...before, fromId]);

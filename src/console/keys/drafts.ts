@@ -1,26 +1,26 @@
-// What the user has begun to write, and neither saved nor discarded: opening another key or page does not lose it.
+// Keeps unsaved edits, so that opening another key or page does not lose them.
 
 import type { EditableText } from "./value-forms.js";
 
-/** A key as its author has seen it. */
+/** A key's entry as the user saw it when the edit began. */
 export interface SeenEntry extends EditableText {
   readonly modRevision: bigint;
   readonly leaseId: bigint;
 }
 
 export interface Draft {
-  /** Undefined: a new one. */
+  /** Undefined for a new key. */
   readonly entry: SeenEntry | undefined;
   readonly key: string;
   readonly text: string;
-  /** Keys and values that were sent without an answer: the store may hold them. */
+  /** Keys and values that were sent without getting a response. The store may hold them. */
   readonly inDoubt: readonly string[];
 }
 
-/** By key; empty: that of a new one. */
+/** The drafts by key. The draft of a new key is stored under the empty string. */
 const drafts = new Map<string, Draft>();
 
-/** The browser asks before the console is left. */
+/** Makes the browser ask for confirmation before the user leaves the console. */
 const ask = (event: Event) => event.preventDefault();
 
 export function draftOf(key: string): Draft | undefined {

@@ -1,4 +1,4 @@
-// What a key was before, as far back as the store remembers.
+// Shows the earlier values of a key, as far back as the store's history goes.
 
 import { Code, ConnectError } from "@connectrpc/connect";
 import type { KeyValue } from "../../gen/service_pb.js";
@@ -12,11 +12,11 @@ const MAX_CHANGES = 10;
 
 interface Changes {
   readonly entries: readonly KeyValue[];
-  /** Why there are no earlier ones. */
+  /** Explains why the list ends here. */
   readonly end: string;
 }
 
-/** Each value tells when it was written; so the one before is what the store had just before that. */
+/** Walks back through a key's history. Each earlier value is read at the revision just before the later one was written. */
 async function changesBefore(key: string, modRevision: bigint, signal: AbortSignal): Promise<Changes> {
   const entries: KeyValue[] = [];
   const range = { range: { case: "key", value: key } } as const;

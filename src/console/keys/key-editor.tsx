@@ -1,4 +1,4 @@
-// Writes a key, and only over what its author has seen: a change by another client is not overwritten.
+// The key editor. A write is conditional on the revision that the user saw, so it never overwrites another client's change.
 
 import { useEffect, useRef, useState } from "preact/hooks";
 import { kv, messageOf } from "../calls.js";
@@ -10,15 +10,15 @@ import { withLineEnds } from "./value-forms.js";
 const DECODER = new TextDecoder("utf-8", { ignoreBOM: true });
 
 export interface KeyEditorProps {
-  /** Undefined: a new one, whose name begins like this. */
+  /** Undefined for a new key. `name` is then the initial text of its name. */
   readonly entry: SeenEntry | undefined;
   readonly name: string;
-  /** @param isSeen its author has not gone elsewhere meanwhile */
+  /** @param isSeen false if the user has navigated away in the meantime */
   readonly onSaved: (key: string, isSeen: boolean) => void;
   readonly onCancel: () => void;
 }
 
-/** A draft, which is kept until it is saved or given up. */
+/** Manages a draft, which is kept until it is saved or discarded. */
 function useDraft({ entry: seen, name, onSaved }: Omit<KeyEditorProps, "onCancel">) {
   const place = seen === undefined ? "" : name;
   const [draft, setDraft] = useState<Draft>(
@@ -55,7 +55,7 @@ function useDraft({ entry: seen, name, onSaved }: Omit<KeyEditorProps, "onCancel
       leaderHasAnswered();
       return answer;
     };
-    // A user who comes back to it before there is an answer goes on from here.
+    // A user who returns to the draft before the response arrives continues from this state.
     const sent = change({ inDoubt: [...inDoubt, `${key}\0${whole}`] });
     const isLatest = () => draftOf(place) === sent;
     try {

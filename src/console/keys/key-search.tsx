@@ -1,4 +1,4 @@
-// Keys whose name contains a text. The whole store is gone through page by page, until enough are found.
+// Searches key names for a text. Scans the whole store page by page until it has found enough keys.
 
 import { useEffect, useState } from "preact/hooks";
 import { isTransient, messageOf } from "../calls.js";
@@ -15,7 +15,7 @@ export interface KeySearchProps {
   readonly text: string;
   readonly prefixes: readonly string[];
   readonly selected: string;
-  /** Changes when keys have come or gone. */
+  /** Changes when keys were added or deleted. */
   readonly version: number;
 }
 
@@ -55,7 +55,7 @@ export function KeySearch({ text, prefixes, selected, version }: KeySearchProps)
         await pause(signal);
       }
     };
-    // What was found of the name before it was changed is not all yet.
+    // The results for the previous text stay on display, marked as incomplete.
     setFound((before) => ({ ...before, isDone: false }));
     const timer = setTimeout(() => void follow(), TYPING_MS);
     return () => {

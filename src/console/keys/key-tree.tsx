@@ -1,4 +1,4 @@
-// Folders that open, and the keys in them; each level is loaded when it is opened.
+// A tree of folders and keys. Each level is loaded when it is expanded.
 
 import { useEffect, useState } from "preact/hooks";
 import { messageOf } from "../calls.js";
@@ -11,7 +11,7 @@ export interface BranchProps {
   readonly prefix: string;
   /** The key that is open. */
   readonly selected: string;
-  /** Changes when keys have come or gone. */
+  /** Changes when keys were added or deleted. */
   readonly version: number;
 }
 
@@ -25,7 +25,7 @@ export function Branch({ prefix, selected, version }: BranchProps) {
   if (level === undefined) return failure || <p class="tree-note">Loading …</p>;
   if (level.rows.length === 0)
     return failure || <p class="tree-note">{prefix === "" ? "The store is empty." : "No keys."}</p>;
-  // Pages that followed an earlier first one are of another time.
+  // Ignore pages that were loaded after an earlier first page, because they are stale.
   const pages = more?.after === level ? more.pages : [];
   const { next } = pages.at(-1) ?? level;
   const loadMore = async (start: string) => {

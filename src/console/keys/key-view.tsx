@@ -1,4 +1,4 @@
-// One key: its value, what there is to know about it, what it was before; and what can be done with it.
+// Shows one key: its value, metadata, history and actions.
 
 import { useState } from "preact/hooks";
 import type { GetResponse } from "../../gen/service_pb.js";
@@ -29,21 +29,21 @@ export function KeyView({ name, mayWrite, onDeleted }: KeyViewProps) {
   const [version, setVersion] = useState(0);
   const [mode, setMode] = useState<"look" | "edit" | "delete">(draftOf(name) === undefined ? "look" : "edit");
   const [isUnfolded, setUnfolded] = useState(false);
-  /** By another client, as an attempt to delete it has shown. */
+  /** True if a refused delete has shown that another client changed the key. */
   const [isChanged, setChanged] = useState(false);
   const entry = useLoaded(
     (signal) =>
       readFresh((consistency, timeoutMs) => kv.get({ key: name, consistency }, { signal, timeoutMs })),
     [name, version],
   );
-  // After a cancelled edit, too, the user is to see what is there now: another client may have changed it.
+  // Also reload after a cancelled edit, because another client may have changed the key.
   const reload = () => {
     setMode("look");
     setChanged(false);
     setVersion((before) => before + 1);
   };
   const found = entry.value;
-  // A draft may be of a key that was deleted meanwhile, and needs no answer of the node.
+  // A draft can be shown without a response from the node, even if its key has since been deleted.
   const edited = draftOf(name)?.entry ?? editableEntry(found);
   if (mode === "edit" && edited !== undefined) {
     return <KeyEditor name={name} entry={edited} onSaved={reload} onCancel={reload} />;
@@ -60,12 +60,12 @@ export function KeyView({ name, mayWrite, onDeleted }: KeyViewProps) {
     );
   }
   const { modRevision } = found;
-  // What is shown may be old by now: nothing newer is to be changed in its place.
+  // The displayed entry may be stale, so editing and deleting are disabled until it has reloaded.
   const isOld = entry.kind !== "ready";
   const remove = async ({ signal }: ActionContext) => {
     const { refused } = await kv.delete({ key: name, ifModRevision: modRevision }, { signal });
     leaderHasAnswered();
-    // An earlier attempt may have deleted it without an answer.
+    // An earlier attempt may have deleted the key without getting a response.
     if (refused && (await kv.get({ key: name }, { signal })).found) {
       setChanged(true);
       throw new Error("Another client has changed this key since you opened it. Nothing was deleted.");
@@ -104,7 +104,7 @@ export function KeyView({ name, mayWrite, onDeleted }: KeyViewProps) {
       <Facts entry={found} />
       <details open={isUnfolded} onToggle={(event) => setUnfolded(event.currentTarget.open)}>
         <summary>Recent changes</summary>
-        {/* There may be much to load. */}
+        {/* Loaded on demand, because the history may be large. */}
         {isUnfolded && <KeyChanges name={name} modRevision={modRevision} />}
       </details>
       {mode === "delete" && (
@@ -125,7 +125,7 @@ export function KeyView({ name, mayWrite, onDeleted }: KeyViewProps) {
   );
 }
 
-/** Undefined: there is nothing, or what a text field would harm. */
+/** Returns undefined if the key is missing, or if its value is too large or would be corrupted by a text field. */
 function editableEntry(entry: GetResponse | undefined): SeenEntry | undefined {
   if (entry?.found !== true || entry.value.length > LARGEST_EDITED_BYTES) return undefined;
   const { value, modRevision, leaseId } = entry;

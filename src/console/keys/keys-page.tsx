@@ -1,4 +1,4 @@
-// Keys: a tree to find them in at one side, what is open at the other.
+// The Keys page: a key tree on one side and the open key on the other.
 
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { linkTo } from "../router.js";
@@ -18,7 +18,7 @@ export interface KeysPageProps {
 export function KeysPage({ selected, rights: { prefixes, writesKeys } }: KeysPageProps) {
   const [text, setText] = useState("");
   const [version, setVersion] = useState(0);
-  /** The key that was open when a new one was begun; undefined: none was. */
+  /** The key that was open when the user started a new one. Undefined unless a new key is being created. */
   const [before, setBefore] = useState<string>();
   const isNew = before !== undefined;
   const roots = prefixes.length === 0 ? [""] : prefixes;
@@ -28,7 +28,7 @@ export function KeysPage({ selected, rights: { prefixes, writesKeys } }: KeysPag
   };
   const beginNew = () => {
     setBefore(selected);
-    // So that every key can be opened by a click, this one too.
+    // Clear the selection, so that a click on the previously open key opens it again.
     location.hash = linkTo("keys");
   };
   useEffect(() => {
@@ -37,7 +37,7 @@ export function KeysPage({ selected, rights: { prefixes, writesKeys } }: KeysPag
   const list = useRef<HTMLElement>(null);
   const opened = useRef("");
   useLayoutEffect(() => {
-    // On a phone, the list was hidden behind the key, and would begin at its top again.
+    // On a phone, the open key hid the list, which would otherwise reappear scrolled to the top.
     const link = selected === "" && opened.current !== "" ? linkTo("keys", opened.current) : undefined;
     if (link !== undefined)
       list.current?.querySelector(`a[href="${link}"]`)?.scrollIntoView({ block: "nearest" });
@@ -77,7 +77,7 @@ export function KeysPage({ selected, rights: { prefixes, writesKeys } }: KeysPag
         {text.trim() === "" ? (
           roots.map((root) => (
             <div key={root}>
-              {/* It may be a key, and all that is open. */}
+              {/* The prefix may itself be a key, and the only one that the user may access. */}
               {root !== "" && (
                 <p class="tree-note mono">
                   <a href={linkTo("keys", root)}>{visibleName(root)}</a>

@@ -1,4 +1,4 @@
-// Keys by folders, a page at a time: what lies in a folder is skipped and never loaded.
+// Lists keys by folder, one page at a time. The contents of subfolders are skipped rather than loaded.
 
 import type { KeyValue } from "../../gen/service_pb.js";
 import { kv } from "../calls.js";
@@ -9,7 +9,7 @@ export type Row = { readonly kind: "folder" | "key"; readonly name: string };
 
 export interface Level {
   readonly rows: readonly Row[];
-  /** Where the next page begins; undefined: this was the last. */
+  /** The first key of the next page. Undefined on the last page. */
   readonly next: string | undefined;
 }
 
@@ -18,7 +18,7 @@ const ASKED = 200;
 const KEYS_PER_REQUEST = 5_000;
 const MAX_FOUND_KEYS = 200;
 
-/** What lies right below a prefix, from the key `start` on. */
+/** Lists the keys and folders directly below a prefix, beginning at the key `start`. */
 export async function listLevel(prefix: string, start: string, signal: AbortSignal): Promise<Level> {
   const rows: Row[] = [];
   const end = endOf(prefix);
@@ -50,11 +50,11 @@ export interface Found {
   readonly keys: readonly string[];
   readonly searched: number;
   readonly isDone: boolean;
-  /** There were too many to look further. */
+  /** True if the search stopped because it found too many keys. */
   readonly isCut: boolean;
 }
 
-/** Keys that contain the text, whatever its case; tells how far it has come after each page. */
+/** Finds keys that contain the text, ignoring case. Yields its progress after each page. */
 export async function* search(prefix: string, text: string, signal: AbortSignal): AsyncGenerator<Found> {
   const wanted = text.toLowerCase();
   const keys: string[] = [];

@@ -1,4 +1,4 @@
-// Changes as they happen, the newest first.
+// Shows changes as they happen, newest first.
 
 import { type CallOptions, Code, ConnectError } from "@connectrpc/connect";
 import { useEffect, useRef, useState } from "preact/hooks";
@@ -12,36 +12,36 @@ import { visibleName } from "./key-names.js";
 import { readFresh } from "./read-fresh.js";
 import { preview } from "./value-forms.js";
 
-/** Who looks may not, and asking again does not help. */
+/** These codes mean that the user has no access, so a retry does not help. */
 const PERMANENT_CODES: readonly Code[] = [Code.PermissionDenied, Code.Unauthenticated];
 const KEPT = 200;
 const SHOWN_EVERY_MS = 250;
-/** The node says every ten seconds that it is there. */
+/** The node sends a progress notification every ten seconds. */
 const SILENCE = { betweenMs: 25_000 };
 
 interface Line {
   readonly id: string;
-  /** When it was written, as far as that is known. */
+  /** The time of the write, as far as it is known. */
   readonly at: string;
   readonly isDeleted: boolean;
   readonly entry: KeyValue;
 }
 
-/** Listens to the changes below a prefix, at one connection after the other. */
+/** Watches the changes below a prefix, and reconnects when the stream ends. */
 function useChanges(prefix: string) {
   const [problem, setProblem] = useState<string>();
   const [isOpen, setOpen] = useState(false);
-  /** When changes were missed; undefined: none were. */
+  /** The time at which changes were missed. Undefined if none were. */
   const [gapAt, setGapAt] = useState<string>();
   const newest = useRef<readonly Line[]>([]);
   useEffect(() => {
     const end = new AbortController();
     const { signal } = end;
-    /** 0: from now on. */
+    /** The next revision to watch. 0 starts at the current one. */
     let next = 0n;
     const listen = async () => {
       const range = { range: { case: "prefix", value: prefix } } as const;
-      // Of a large revision, all is told again.
+      // Drop the events of a partly received revision, because the node sends all of them again.
       if (next > 0n) newest.current = newest.current.filter(({ entry }) => entry.modRevision < next);
       const missedUpTo = next > 0n ? await revisionNow(prefix, signal) : 0n;
       const watch = (call: CallOptions) => kv.watch({ range, fromRevision: next }, call);
@@ -66,7 +66,7 @@ function useChanges(prefix: string) {
             setGapAt(new Date().toLocaleTimeString());
           }
         }
-        // The node may have been stopped, and come back.
+        // The node may have been stopped, and may come back.
         setOpen(false);
         await pause(signal);
       }
@@ -83,7 +83,7 @@ export function LiveTail({ prefix }: { readonly prefix: string }) {
   const [isPaused, setPaused] = useState(false);
   useEffect(() => {
     if (isPaused) return;
-    // However many changes come, people read a few.
+    // Limit the render rate, because users can read only a few changes however many arrive.
     const timer = setInterval(() => setLines(newest.current), SHOWN_EVERY_MS);
     return () => clearInterval(timer);
   }, [isPaused, newest]);
@@ -135,7 +135,7 @@ async function revisionNow(prefix: string, signal: AbortSignal): Promise<bigint>
   return revision;
 }
 
-/** @param missedUpTo what has a lower revision, or this one, was written while the console was not connected */
+/** @param missedUpTo changes up to and including this revision were written while the console was disconnected */
 function linesOf(events: readonly WatchEvent[], missedUpTo: bigint): Line[] {
   const now = new Date().toLocaleTimeString();
   return events.flatMap(({ kind, entry }) => {

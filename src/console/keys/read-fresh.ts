@@ -1,4 +1,4 @@
-// Reads of keys and values. While there is no leader, the node still shows what it has: old perhaps, and better than nothing.
+// Reads keys and values. While there is no leader, falls back to the node's local state, which may be stale.
 
 import { Code, ConnectError } from "@connectrpc/connect";
 import { useEffect, useState } from "preact/hooks";
@@ -10,7 +10,7 @@ const LEADER_TIMEOUT_MS = 4_000;
 const WITHOUT_LEADER_MS = 10_000;
 let withoutLeaderUntilMs = 0;
 
-/** No leader has confirmed what was read last. */
+/** True if no leader confirmed the last read. */
 let isOld = false;
 const listeners = new Set<(isOld: boolean) => void>();
 
@@ -38,12 +38,12 @@ export async function readFresh<T>(
   return answer;
 }
 
-/** As after a write: there is a leader, and users are to read what they wrote. */
+/** Ends the fallback to stale reads. Call it after a write, so that users read what they wrote. */
 export function leaderHasAnswered(): void {
   withoutLeaderUntilMs = 0;
 }
 
-/** Whether what is shown of keys may be old. */
+/** Returns whether the displayed keys may be stale. */
 export function useIsOld(): boolean {
   const [isOldNow, setOld] = useState(isOld);
   useEffect(() => {

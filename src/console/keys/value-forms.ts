@@ -1,4 +1,4 @@
-// The forms in which a value is shown: as text, as JSON, or byte by byte.
+// Formats a value as text, JSON or a hex dump.
 
 import { count } from "../parts/format.js";
 import { visible, visibleLines } from "./key-names.js";
@@ -10,7 +10,7 @@ const PREVIEW_CHARACTERS = 120;
 const MAX_CHARACTER_BYTES = 4;
 const CONTROLS = /(?![\t\n\r])\p{Cc}/u;
 
-/** Undefined: it is no text. */
+/** Decodes a value as UTF-8. Returns undefined if it is not text. */
 export function textOf(value: Uint8Array): string | undefined {
   try {
     const text = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true }).decode(value);
@@ -20,10 +20,10 @@ export function textOf(value: Uint8Array): string | undefined {
   }
 }
 
-/** The beginning, on one line. */
+/** Returns the beginning of a value on one line. */
 export function preview(value: Uint8Array): string {
   let end = PREVIEW_CHARACTERS * MAX_CHARACTER_BYTES;
-  // Half a character would make all of it no text.
+  // Cut at a character boundary, or the whole preview would fail to decode.
   for (let back = 1; back < MAX_CHARACTER_BYTES && isContinuation(value[end]); back += 1) end -= 1;
   const text = textOf(value.subarray(0, end));
   if (text === undefined) return `${count(value.length)} bytes that are no text`;
@@ -41,7 +41,10 @@ export interface EditableText {
   readonly lineEnd: "\n" | "\r\n";
 }
 
-/** For a text field, in which every line ends with `\n`; undefined: it would change what the user has not touched. */
+/**
+ * Converts a value for a text field, where every line ends with `\n`. Returns undefined if saving would change parts that the
+ * user did not edit.
+ */
 export function editableOf(value: Uint8Array): EditableText | undefined {
   const whole = textOf(value);
   const lineEnd = whole?.includes("\r\n") ? "\r\n" : "\n";
@@ -56,12 +59,12 @@ export function withLineEnds({ text, lineEnd }: EditableText): string {
 }
 
 const JSON_PARTS = /"(?:[^"\\]+|\\.)*"|[[\]{},:]|[^\s"[\]{},:]+/g;
-/** What is deeper is not for people, and would be mostly margin. */
+/** Deeper nesting is unreadable, and would be mostly indentation. */
 const MAX_LEVELS = 50;
 
 /**
- * With a line for each part; undefined: it is no JSON that is read so. Everything in it stays as it is written, where parsing would round
- * long numbers and leave out names that come twice.
+ * Indents a JSON object or array. Returns undefined for any other text, or if the nesting is too deep. Tokens are copied as
+ * written, because parsing would round long numbers and drop duplicate names.
  */
 export function jsonOf(text: string): string | undefined {
   try {
@@ -87,7 +90,7 @@ export function jsonOf(text: string): string | undefined {
   return written;
 }
 
-/** The forms that fit, the best one first. */
+/** Returns the forms that suit a value, best first. */
 export function formsOf(value: Uint8Array): readonly ValueForm[] {
   const text = textOf(value);
   if (text === undefined) return ["bytes"];
@@ -100,7 +103,7 @@ export function shown(value: Uint8Array, form: ValueForm): string {
   return visibleLines(form === "json" ? (jsonOf(text) ?? text) : text);
 }
 
-/** As `hexdump -C` has it. */
+/** Formats bytes like `hexdump -C`. */
 function hexOf(value: Uint8Array): string {
   const lines: string[] = [];
   for (let at = 0; at < value.length; at += BYTES_A_LINE) {

@@ -1,10 +1,10 @@
-// A value, as text whatever it contains.
+// Displays a value. It is always rendered as text, whatever it contains.
 
 import { useState } from "preact/hooks";
 import { bytes } from "../parts/format.js";
 import { formsOf, shown, type ValueForm } from "./value-forms.js";
 
-/** More would make the browser slow. */
+/** Showing more would slow the browser down. */
 const SHOWN_BYTES = 64 * 1024;
 const NAMES: Readonly<Record<ValueForm, string>> = { text: "Text", json: "JSON", bytes: "Bytes" };
 
@@ -37,7 +37,7 @@ export function ValueView({ value }: { readonly value: Uint8Array }) {
   );
 }
 
-/** Not in the middle of a character. */
+/** Truncates a value at a character boundary. */
 function cut(value: Uint8Array): Uint8Array {
   let end = SHOWN_BYTES;
   while (end > SHOWN_BYTES - 4 && ((value[end] ?? 0) & 0xc0) === 0x80) end -= 1;

@@ -1,4 +1,4 @@
-// Leases and locks: who holds what, for how long yet, and who waits.
+// The page for leases and locks: their holders, remaining time and waiters.
 
 import { useState } from "preact/hooks";
 import type { LeaseInfo, LeasesResponse } from "../../gen/service_pb.js";
@@ -14,7 +14,7 @@ import { idOf, type Lock, locksOf } from "./locks.js";
 
 const POLL_INTERVAL_MS = 2_000;
 const PAGE = 1_000;
-/** In which locks are looked for: as many as a node tells. */
+/** How many keys of each lease are searched for locks. A node returns no more than this. */
 const KEYS_PER_LEASE = 100;
 const SHOWN_KEYS = 3;
 
@@ -38,7 +38,7 @@ export function LeasesPage({ mayWrite }: { readonly mayWrite: boolean }) {
         onRevoke={mayWrite ? setRevoked : undefined}
         onMore={() => setLimit(limit + PAGE)}
       />
-      {/* Beside the tables: it stays when these cannot be loaded for once. */}
+      {/* Rendered outside the tables, so that the dialog stays open if they fail to load. */}
       {revoked !== undefined && (
         <Dialog
           title={`Revoke lease ${idOf(revoked)}?`}
@@ -64,7 +64,7 @@ function whatGoesWith({ keys }: LeaseInfo): string {
 
 interface TablesProps {
   readonly polled: Polled<LeasesResponse>;
-  /** Undefined: it is not allowed. */
+  /** Undefined if the user may not revoke leases. */
   readonly onRevoke: ((lease: LeaseInfo) => void) | undefined;
   readonly onMore: () => void;
 }

@@ -1,5 +1,5 @@
-// Locks and elections, found by the keys of those who hold or want them: `NAME/LEASE`, with the lease's id in hex, as etcd's
-// clients write them, and with a word behind it, as PlacementClient does.
+// Finds locks and elections by the keys of their holders and waiters. etcd's clients write `NAME/LEASE`, with the lease id in
+// hex. PlacementClient adds a suffix to that.
 
 import type { LeaseInfo } from "../../gen/service_pb.js";
 
@@ -12,7 +12,7 @@ export interface Place {
 export interface Lock {
   readonly name: string;
   readonly holder: Place;
-  /** In the order of their turns. */
+  /** In queue order. */
   readonly waiting: readonly Place[];
 }
 
@@ -33,7 +33,7 @@ export function locksOf(leases: readonly LeaseInfo[]): readonly Lock[] {
   });
 }
 
-/** As it stands in keys, and as etcd's tools show it. */
+/** Returns the lease id in hex, as it appears in keys and in etcd's tools. */
 export function idOf({ leaseId }: Pick<LeaseInfo, "leaseId">): string {
   return leaseId.toString(16);
 }

@@ -1,5 +1,5 @@
-// A backup as `placement-center snapshot save` makes it: the body of a snapshot, what is known about it, and a footer. It is
-// handed out only when every byte has arrived as it was sent.
+// Downloads a backup in the format of `placement-center snapshot save`: a snapshot body, its metadata and a footer. The backup is
+// returned only after its size and checksum are verified.
 
 import type { CallOptions } from "@connectrpc/connect";
 import { encodeBackupTrailer } from "../../admin/backup/backup-format.js";
@@ -9,7 +9,7 @@ import { admin, kv } from "../calls.js";
 import { bytes } from "../parts/format.js";
 import { untilSilent } from "../parts/until-silent.js";
 
-/** Before it sends anything, the node writes a copy of the whole store. */
+/** The node writes a copy of the whole store before it sends anything. */
 const SILENCE = { firstMs: 600_000, betweenMs: 60_000 };
 
 export interface Backup {
@@ -17,9 +17,9 @@ export interface Backup {
   readonly parts: readonly Uint8Array<ArrayBuffer>[];
 }
 
-/** Of the asked node, with every write that was acknowledged before. */
+/** Takes a backup from the node that served the page. It contains every write that was acknowledged before the call. */
 export async function takeBackup(signal: AbortSignal, report: (step: string) => void): Promise<Backup> {
-  // Answered when this node has applied what was acknowledged.
+  // This linearizable read returns once the node has applied all acknowledged writes.
   await kv.range({ range: { range: { case: "prefix", value: "" } }, limit: 1, keysOnly: true }, { signal });
   const parts: Uint8Array<ArrayBuffer>[] = [];
   let info: SnapshotInfo | undefined;

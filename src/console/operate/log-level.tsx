@@ -1,4 +1,4 @@
-// How much the node of this page logs.
+// Shows and changes the log level of the node that served the page.
 
 import { useState } from "preact/hooks";
 import { admin, messageOf } from "../calls.js";

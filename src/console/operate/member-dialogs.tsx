@@ -1,4 +1,4 @@
-// Changes of the membership, each with what it does and what it needs.
+// Dialogs for membership changes. Each explains its effect and its requirements.
 
 import { useState } from "preact/hooks";
 import type { Member } from "../../gen/service_pb.js";

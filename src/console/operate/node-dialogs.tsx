@@ -1,4 +1,4 @@
-// What is done to the cluster's leadership, and to the node that this page came from.
+// Dialogs for leadership transfer, and for maintenance of the node that served the page.
 
 import { useState } from "preact/hooks";
 import type { Member } from "../../gen/service_pb.js";

@@ -1,4 +1,4 @@
-// Operate: what people do to a cluster. Each thing says first what it will do and what it needs.
+// The Operate page, for administering a cluster. Each action first explains its effect and its requirements.
 
 import type { ComponentChildren } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
@@ -10,7 +10,7 @@ import { BackupDialog, CompactDialog, TransferDialog } from "./node-dialogs.js";
 
 type Question =
   | { readonly kind: "add" | "backup" | "compact" }
-  /** Asked of the leader of then: while leadership is transferred, there is no leader. */
+  /** Remembers the leader from when the dialog opened, because there is no leader during the transfer. */
   | { readonly kind: "transfer"; readonly leaderId: bigint }
   | { readonly kind: "promote" | "remove" | "replace"; readonly member: Member };
 
@@ -19,10 +19,10 @@ export function OperatePage({ cluster: { answer, problem } }: { readonly cluster
   const [done, setDone] = useState<string>();
   const told = useRef<HTMLParagraphElement>(null);
   useEffect(() => {
-    // On a phone, it stands above the button that was just pressed.
+    // On a phone, the notice is above the button that was just pressed and may be off screen.
     if (done !== undefined) told.current?.scrollIntoView({ block: "nearest" });
   }, [done]);
-  // What is wrong is said above every page.
+  // The error is already shown above every page.
   if (answer === undefined) return problem === undefined ? <p class="loading">Asking the nodes …</p> : null;
   const members = membersOf(answer);
   const leaderId = leaderOf(answer)?.id;
@@ -106,7 +106,7 @@ export function OperatePage({ cluster: { answer, problem } }: { readonly cluster
 interface MemberRowProps {
   readonly member: Member;
   readonly isLeader: boolean;
-  /** It does not answer. */
+  /** True if the member does not respond. */
   readonly isSilent: boolean;
   readonly ask: (question: Question) => () => void;
 }

@@ -1,5 +1,5 @@
-// Replaces a member by a new node without ever being a vote short: the new one first learns, then votes, then the old one goes.
-// Cut short, it is finished by doing it again.
+// Replaces a member with a new node without ever being a vote short. The new node joins as a learner and is promoted, and only
+// then is the old one removed. An interrupted replacement is completed by running it again.
 
 import type { Member, MembershipResponse } from "../../gen/service_pb.js";
 import { admin, messageOf, metrics, reasonOf } from "../calls.js";
@@ -20,7 +20,7 @@ export async function replaceMember(
   members: readonly Member[],
   { signal, report }: ActionProgress,
 ): Promise<void> {
-  // It would count as a new one that votes already, and be removed as the old one.
+  // Otherwise the node would be taken for a new member that already votes, and then removed as the old one.
   if (id === old.id) {
     throw new Error(
       `Node ${id} cannot be replaced by itself: choose a number that no node of this cluster ever had.`,
@@ -31,7 +31,7 @@ export async function replaceMember(
     throw new Error(`Node ${id} is a member already: choose a number that no node of this cluster ever had.`);
   }
   if (known === undefined && old.address === address) {
-    // The old one cannot run any more, and two members cannot have one address.
+    // The old node can no longer be running, and two members cannot share an address.
     const others = members.filter((member) => member.id !== old.id);
     await admin.changeMembership({ members: [...others, { id, address, learner: true }] }, { signal });
   } else if (known === undefined) {
@@ -50,7 +50,7 @@ export async function replaceMember(
   await admin.removeNode({ nodeId: old.id }, { signal });
 }
 
-/** The leader refuses while the learner lags: asking it is the surest way to know. */
+/** Retries the promotion until it succeeds. The leader refuses while the learner lags, so this is the most reliable check. */
 async function promoteWhenReady(
   nodeId: bigint,
   { signal, report }: ActionProgress,

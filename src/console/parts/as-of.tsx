@@ -1,4 +1,4 @@
-// Says of what is shown that nothing newer came, since when, and why.
+// A notice that the displayed data is stale, with the time of the last update and the reason.
 
 import type { Polled } from "./use-polled.js";
 

@@ -1,14 +1,14 @@
-// A question in front of the page. The browser keeps the keyboard inside, and closes it by Escape.
+// A modal confirmation dialog. The browser traps the focus in it and closes it on Escape.
 
 import type { ComponentChildren } from "preact";
 import { useEffect, useId, useRef, useState } from "preact/hooks";
 import { messageOf, reasonOf } from "../calls.js";
 
-/** What is going on while the question is being done. */
+/** The context in which a confirmed action runs. */
 export interface ActionContext {
   /** Fires when the dialog is closed. */
   readonly signal: AbortSignal;
-  /** The user wants it although the node has refused it. */
+  /** True if the user chose to force the action after the node refused it. */
   readonly force: boolean;
   readonly report: (step: string) => void;
 }
@@ -16,12 +16,12 @@ export interface ActionContext {
 export interface DialogProps {
   readonly title: string;
   readonly children: ComponentChildren;
-  /** What the button says that does it. */
+  /** The label of the confirm button. */
   readonly action: string;
   readonly isDangerous?: boolean;
-  /** What forcing it means; offered when the node has refused. Default: it cannot be forced. */
+  /** The label of the force option, which is offered after the node refuses. By default the action cannot be forced. */
   readonly forcing?: string;
-  /** Closes the dialog when it has ended well; what it throws is shown. */
+  /** Runs the action. The dialog closes if it succeeds, and shows the error if it throws. */
   readonly onConfirm: (doing: ActionContext) => Promise<void>;
   readonly onClose: () => void;
 }
@@ -37,7 +37,7 @@ export function Dialog({ title, children, action, isDangerous, forcing, onConfir
     element.current?.showModal();
     return () => closed.abort();
   }, [closed]);
-  // The browser puts the keyboard back where it was.
+  // Closing the native dialog makes the browser restore the focus.
   const close = () => element.current?.close();
   const confirm = async (event: Event) => {
     event.preventDefault();

@@ -1,4 +1,4 @@
-// Hands something to the browser to be saved as a file.
+// Makes the browser save data as a file.
 
 export function download(name: string, parts: readonly Uint8Array<ArrayBuffer>[]): void {
   const url = URL.createObjectURL(new Blob([...parts], { type: "application/octet-stream" }));
@@ -6,6 +6,6 @@ export function download(name: string, parts: readonly Uint8Array<ArrayBuffer>[]
   link.href = url;
   link.download = name;
   link.click();
-  // The browser may ask where to before it reads.
+  // The browser may ask for a location before it reads the data.
   setTimeout(() => URL.revokeObjectURL(url), 60_000);
 }

@@ -1,27 +1,27 @@
-// Where the keyboard goes when parts of a page come and go.
+// Manages the keyboard focus when parts of a page appear and disappear.
 
 import type { RefObject } from "preact";
 import { useLayoutEffect, useRef } from "preact/hooks";
 
-/** As a `ref`: the keyboard goes to an element when it appears. */
+/** A `ref` callback that focuses an element when it is mounted. */
 export function focusOnMount(element: HTMLElement | null): void {
   element?.focus();
 }
 
 /**
- * For an element that may have the keyboard when it goes: this stays with what is around it, and does not begin at the top of the
- * page again.
+ * Returns a ref for an element that may have the focus when it is removed. The focus then moves to its parent instead of the top
+ * of the page.
  */
 export function useFocusBeside<E extends HTMLElement>(): RefObject<E | null> {
   const element = useRef<E>(null);
-  // While it is still there.
+  // The cleanup of a layout effect runs while the element is still in the document.
   useLayoutEffect(() => () => leaveFocusBeside(element.current), []);
   return element;
 }
 
 function leaveFocusBeside(element: HTMLElement | null): void {
   const { activeElement, body } = document;
-  // A button that was disabled has let go of it already.
+  // A button that was disabled has already lost the focus to the body.
   if (activeElement !== body && element?.contains(activeElement) !== true) return;
   element?.parentElement?.focus({ preventScroll: true });
 }

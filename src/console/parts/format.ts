@@ -1,4 +1,4 @@
-// Numbers as people read them.
+// Formats numbers, sizes and durations for display.
 
 const WHOLE = new Intl.NumberFormat("en", { maximumFractionDigits: 0 });
 const SHORT = new Intl.NumberFormat("en", { maximumSignificantDigits: 3 });
@@ -8,7 +8,7 @@ export function count(value: number | bigint): string {
   return WHOLE.format(value);
 }
 
-/** Three digits are enough to see how much. */
+/** Formats a number below 1,000 with three significant digits, and a larger one as an integer. */
 export function rough(value: number): string {
   return value >= 1_000 ? WHOLE.format(value) : SHORT.format(value);
 }
@@ -27,7 +27,7 @@ const SPANS = [
   { unit: "s", ms: 1_000 },
 ] as const;
 
-/** `3 days`, `12 min`. */
+/** Formats a duration, such as `3 days` or `12 min`. */
 export function duration(ms: number): string {
   const { unit, ms: length } = SPANS.find((span) => ms >= span.ms) ?? { unit: "s", ms: 1_000 };
   const whole = Math.floor(Math.max(ms, 0) / length);

@@ -1,4 +1,4 @@
-// What the browser keeps for these pages. Where it is told to keep nothing, or has no room, that is known until the page is left.
+// Wraps the browser's storage. If it is disabled or full, values are kept in memory until the page is closed.
 
 type Place = "sessionStorage" | "localStorage";
 
@@ -12,7 +12,7 @@ export function readKept(place: Place, name: string): string | undefined {
   }
 }
 
-/** @param value undefined: it is forgotten */
+/** @param value undefined removes the item */
 export function keep(place: Place, name: string, value: string | undefined): void {
   remembered.delete(place + name);
   try {

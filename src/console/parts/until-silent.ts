@@ -1,12 +1,12 @@
-// A stream that is given up when nothing comes any more: a connection may be gone without a word, as after a night's sleep.
+// Cancels a stream that stays idle for too long. A connection can die silently, for example while the computer sleeps.
 
 import { Code, ConnectError } from "@connectrpc/connect";
 import { duration } from "./format.js";
 
 export interface Silence {
-  /** The longest between two messages. */
+  /** The maximum time between two messages. */
   readonly betweenMs: number;
-  /** The longest before the first one. Default: the same. */
+  /** The maximum time before the first message. Defaults to `betweenMs`. */
   readonly firstMs?: number;
 }
 

@@ -1,4 +1,4 @@
-// Something that is being loaded, and what came of it.
+// A hook that loads a value and tracks the result.
 
 import { useEffect, useState } from "preact/hooks";
 import { isTransient, messageOf } from "../calls.js";
@@ -9,7 +9,7 @@ export type Loaded<T> =
   | { readonly kind: "ready"; readonly value: T }
   | { readonly kind: "failed"; readonly why: string; readonly value: T | undefined };
 
-/** Loads again when an input changes, and as long as the node is away. Until then, what it had is kept. */
+/** Loads a value, reloads it when an input changes, and retries after transient errors. Keeps the previous value in the meantime. */
 export function useLoaded<T>(
   load: (signal: AbortSignal) => Promise<T>,
   inputs: readonly unknown[],

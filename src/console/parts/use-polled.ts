@@ -1,4 +1,4 @@
-// Something that is asked for again and again while the page is visible.
+// A hook that polls for a value while the page is visible.
 
 import { useEffect, useState } from "preact/hooks";
 import { messageOf } from "../calls.js";
@@ -8,21 +8,21 @@ const HIDDEN_PAUSE_MS = 30_000;
 const TIMEOUT_MS = 5_000;
 
 export interface Polled<T> {
-  /** The newest answer; undefined: there was none yet. */
+  /** The latest response. Undefined until the first one arrives. */
   readonly answer: T | undefined;
   readonly atMs: number;
-  /** Why there is nothing newer. */
+  /** Why the latest poll failed, if it did. */
   readonly problem: string | undefined;
 }
 
 export interface PollOptions {
-  /** Whether to ask at all. Default true. */
+  /** Whether to poll at all. Defaults to true. */
   readonly isOpen?: boolean;
-  /** Between an answer and the next question. Default 1,000. */
+  /** The delay between a response and the next request. Defaults to 1,000. */
   readonly pauseMs?: number;
 }
 
-/** Begins anew when an input changes. */
+/** Calls `ask` repeatedly, and restarts when an input changes. */
 export function usePolled<T>(
   ask: (call: { readonly signal: AbortSignal; readonly timeoutMs: number }) => Promise<T>,
   inputs: readonly unknown[],
@@ -51,7 +51,7 @@ export function usePolled<T>(
   return state;
 }
 
-/** Longer while the page is hidden. */
+/** Waits for `ms`, or longer while the page is hidden. */
 export async function pause(signal: AbortSignal, ms = PAUSE_MS): Promise<void> {
   if (signal.aborted) return;
   await new Promise<void>((resolve) => {

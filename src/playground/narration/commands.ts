@@ -1,4 +1,4 @@
-// What a command does to the nodes, in plain words; nothing for those whose effects speak for themselves.
+// Describes story commands in plain words. Commands whose effects speak for themselves have no description.
 
 import type { Arguments } from "../story/arguments.js";
 import { list, nodes, quoted } from "./remark.js";
@@ -48,14 +48,14 @@ const WORDS: Readonly<Record<string, Words>> = {
   membership: ({ node }) => `These are the members that node ${node} knows.`,
 };
 
-/** What becomes of one message, or of several, where their arrival does not tell it. */
+/** Descriptions of commands that affect messages in a way that their arrival does not show. */
 const CHOSEN: Readonly<Record<string, readonly [one: string, several: string]>> = {
   hold: ["A message is held up on its way.", "messages are held up on their way."],
   release: ["A message goes on.", "messages go on."],
   duplicate: ["A message is on its way twice.", "messages are on their way twice."],
 };
 
-/** @param count of the messages that a command is about */
+/** @param count the number of messages that the command selected */
 export function explainChoice(command: string, count: number): string | undefined {
   if (count === 0) return "There is no such message on its way.";
   const words = CHOSEN[command];

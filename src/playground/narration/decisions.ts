@@ -1,4 +1,4 @@
-// What a node decided, in plain words, and why: worked out from its state and from the message that it answers.
+// Explains a node's decisions in plain words. The reasons are derived from its state and from the message that it is handling.
 
 import {
   type ConfState,
@@ -39,14 +39,14 @@ const UNWANTED: Readonly<Record<Extract<TraceEvent, { type: "snapshotIgnored" }>
   malformedMembership: "its membership is invalid",
 };
 
-/** Why an entry of the log does not change the members, where the core says it in words of its own. */
+/** Plain wording for the core's reasons to refuse a membership change. */
 const UNCHANGED: Readonly<Record<string, string>> = {
   "removed all voters": "no voter would be left",
   "the joint configuration has to be left first": "another change is not complete yet",
   "there is no joint configuration to leave": "there is none to complete",
 };
 
-/** Messages that are ignored all the time. */
+/** Reasons for which messages are routinely ignored. */
 const IGNORED_IN_PASSING: ReadonlySet<IgnoreReason> = new Set<IgnoreReason>([
   "staleTerm",
   "notForThisRole",
@@ -55,17 +55,17 @@ const IGNORED_IN_PASSING: ReadonlySet<IgnoreReason> = new Set<IgnoreReason>([
   "malformed",
 ]);
 
-/** What led to a decision. */
+/** The circumstances of a decision. */
 export interface DecisionContext {
-  /** The command that was given to the whole story. */
+  /** The story command that is running. */
   readonly command: string;
-  /** The message that the node has just looked at, if it was one. */
+  /** The message that the node has just handled, if a message caused the decision. */
   readonly cause: Message | undefined;
-  /** The term that it was in before that. */
+  /** The node's term before it handled the message. */
   readonly termBefore: Term;
 }
 
-/** What became of something that was asked of a node: nothing. */
+/** Explains why a node refused a request. */
 export function explainRefusal(id: NodeId, reason: DropReason): Remark {
   return { nodes: [id], words: `{Node} refuses: ${DROPPED[reason]}.`, weight: "problem" };
 }
@@ -97,7 +97,7 @@ export function explainDecision({ id, raft }: RawNode, event: TraceEvent, contex
           "It begins with an empty entry; when that is committed, so is what earlier terms have left.",
       );
     case "campaignRefused": {
-      // A voter is refused for what its state machine still has to take in.
+      // A voter is refused only while its state machine still has a snapshot to install.
       const isWaiting = event.reason === "notPromotable" && raft.promotable;
       const why = isWaiting ? "it has a snapshot to install first" : DROPPED[event.reason];
       return plain(`{Node} does not stand for election: ${why}.`);
@@ -170,7 +170,7 @@ function explainFollower(
       ? "{Node} {is|are} no member any more, and {follows|follow} nobody."
       : "{Node} {waits|wait} for another leader.";
   }
-  // Any message may tell of a later term, an answer to a candidate too.
+  // Any message may carry a later term, including a response to a candidate.
   return term > termBefore
     ? `{Node} {enters|enter} term ${term}, because node ${cause.from} is there already.`
     : "{Node} {gives|give} up: {it is|they are} not elected, and {waits|wait} for a leader.";
@@ -188,13 +188,13 @@ function compareLogs({ log }: Raft, cause: Message | undefined): string {
   return cause?.index === log.lastIndex() ? "is as long as" : "goes further than";
 }
 
-/** In the order in which the core looks at it. */
+/** Explains a refused vote. Checks the conditions in the same order as the core. */
 function whyRefused(
   { id, term, log, vote, role }: Raft,
   candidate: NodeId,
   cause: Message | undefined,
 ): string {
-  // A pre-vote for a later term is granted whatever the vote of this term; and the node that has that vote may ask again.
+  // A pre-vote for a later term does not depend on the vote in this term, and the node that already has the vote may ask again.
   const isFree = vote === candidate || (cause !== undefined && cause.term > term);
   if (!isFree) {
     if (vote === id) return "{it votes for itself|they vote for themselves}";

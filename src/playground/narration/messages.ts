@@ -1,4 +1,4 @@
-// What a message means, in plain words.
+// Explains Raft messages in plain words.
 
 import {
   decodeConfChange,
@@ -13,7 +13,7 @@ import { entriesOf } from "../story/entries.js";
 import { text } from "../story/render.js";
 import { quoted, type Remark } from "./remark.js";
 
-/** A name of a few words for each message that travels. */
+/** Returns a short label for a message between nodes. */
 export function nameOf({
   msgType,
   reject,
@@ -53,7 +53,10 @@ export function nameOf({
   }
 }
 
-/** `receiver`: before it has looked at the message; undefined: it never will. */
+/**
+ * Explains the arrival of a message.
+ * @param receiver the node before it handles the message, or undefined if the message is lost
+ */
 export function explainArrival(message: Message, receiver: RawNode | undefined): Remark {
   const { from, to, entries } = message;
   const name = `“${nameOf(message)}”`;
@@ -74,7 +77,7 @@ export function explainArrival(message: Message, receiver: RawNode | undefined):
       const what = `{Node} {gets|get} ${listed(entries)} from node ${from}`;
       const { log } = receiver.raft;
       const conflict = log.findConflict(entries);
-      // Its answer to the first time may still be on its way.
+      // Its response to the first copy may still be in flight.
       if (conflict === undefined) return detail(`${what} again, and {has|have} all of that already.`);
       if (conflict > log.lastIndex() || !log.matchTerm(message.index, message.logTerm))
         return plain(`${what}.`);
@@ -128,14 +131,17 @@ const IGNORED: Readonly<Record<Exclude<IgnoreReason, "leaderLease">, string>> = 
   notAVoter: "only a voter can lead",
 };
 
-/** `cause`: the message itself, where it came from a peer. */
+/**
+ * Explains why a message was ignored.
+ * @param cause the message itself, if it came from a peer
+ */
 export function explainIgnored(
   raft: RawNode["raft"],
   { msgType, from, reason }: Pick<Message, "msgType" | "from"> & { readonly reason: IgnoreReason },
   cause: Message | undefined,
 ): string {
   const why = reason === "leaderLease" ? explainLease(raft) : IGNORED[reason];
-  // It names the node that is to lead, not the one that asked for it.
+  // In this message, `from` is the transfer's target rather than the node that requested it.
   if (msgType === MessageType.MsgTransferLeader) {
     return `{Node} {does|do} not transfer leadership to node ${from}: ${why}.`;
   }
@@ -143,7 +149,7 @@ export function explainIgnored(
   return `{Node} {ignores|ignore} “${name}” from node ${from}: ${why}.`;
 }
 
-/** Why a node does not even look at a candidate. */
+/** Explains why a node ignores a candidate without considering its request. */
 function explainLease({ role }: RawNode["raft"]): string {
   if (role.kind === "leader") return "it is the leader";
   if (role.kind === "follower" && role.leader !== 0n) {

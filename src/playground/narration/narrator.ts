@@ -1,4 +1,4 @@
-// Follows what happens on a stage and tells it in plain words.
+// Observes a stage and describes its events in plain words.
 
 import type { LogIndex, Message, RawNode, StepOutcome, Term, TraceEvent } from "../../core/index.js";
 import { Arguments } from "../story/arguments.js";
@@ -12,11 +12,11 @@ import { merged, quoted, type Remark } from "./remark.js";
 
 export class Narrator implements StageObserver {
   #command = "";
-  /** Of the receiver of the last message, before it handled it. */
+  /** The term of the last message's receiver, before it handled the message. */
   #termBefore: Term = 0n;
   #remarks: Remark[] = [];
 
-  /** From here on it is about this command. */
+  /** Starts collecting remarks for a new command. */
   begin({ command, args }: Pick<DatadrivenCase, "command" | "args">): void {
     this.#command = command;
     const words = explainCommand(command, new Arguments(args));
@@ -35,7 +35,8 @@ export class Narrator implements StageObserver {
 
   answered({ id, raft }: RawNode, outcome: StepOutcome): void {
     if (!outcome.accepted) {
-      // Of a campaign the node itself says why not; what it says of a proposal is the same, and told once.
+      // A refused campaign is already explained by the node's trace event. For a proposal, the two remarks are identical and get
+      // merged.
       if (this.#command !== "campaign") this.#remarks.push(explainRefusal(id, outcome.reason));
       return;
     }
@@ -55,7 +56,7 @@ export class Narrator implements StageObserver {
     this.#remarks.push({ nodes: [id], words, weight: "important" });
   }
 
-  /** Details only when there is nothing else to tell, and time did not just pass. */
+  /** Returns the command's remarks. Details are included only if there is nothing else, and never for the `run` command. */
   take(): readonly Remark[] {
     const remarks = this.#remarks;
     const telling = remarks.filter(({ weight }) => weight !== "detail");

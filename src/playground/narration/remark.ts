@@ -1,21 +1,21 @@
-// One sentence about what happened. Nodes that do the same share one.
+// A remark is one sentence about an event. Nodes that do the same thing share a remark.
 
 import { visible } from "../../console/keys/key-names.js";
 import type { NodeId } from "../../core/index.js";
 
 export interface Remark {
-  /** Who does it; empty for what happens to all. */
+  /** The nodes that act. Empty if the remark is about the whole cluster. */
   readonly nodes: readonly NodeId[];
   /**
-   * `{Node}` and `{node}` stand for who does it, `{votes|vote}` for a word that depends on how many they are, `{{` for a brace. What users
-   * wrote goes through {@link quoted}.
+   * The sentence template. `{Node}` and `{node}` stand for the acting nodes, `{votes|vote}` for a singular and a plural form, and
+   * `{{` for a brace. User input must go through {@link quoted}.
    */
   readonly words: string;
-  /** `detail` is worth a line only when nothing else happened. */
+  /** A `detail` is shown only if nothing else happened. */
   readonly weight: "detail" | "plain" | "important" | "problem";
 }
 
-/** `1`, `1 and 2`, `1, 2 and 3`. */
+/** Formats a list as `1`, `1 and 2` or `1, 2 and 3`. */
 export function list(items: readonly (NodeId | string)[]): string {
   const last = items.at(-1);
   return items.length < 2 ? `${last ?? "nobody"}` : `${items.slice(0, -1).join(", ")} and ${last}`;
@@ -27,9 +27,9 @@ export function nodes(ids: readonly NodeId[]): string {
 
 const MAX_QUOTED = 20;
 
-/** What users wrote, or the beginning of it, as it is whatever it contains. */
+/** Quotes user input for a template, escaping it and truncating it if it is long. */
 export function quoted(text: string): string {
-  // It may be long: twice as much holds enough characters, however they are encoded.
+  // Avoid splitting all of a long text. A character takes at most two UTF-16 code units, so this slice is enough.
   const characters = [...text.slice(0, 2 * MAX_QUOTED + 1)];
   const shown = characters.slice(0, MAX_QUOTED).join("");
   return `“${visible(shown).replaceAll("{", "{{")}${characters.length > MAX_QUOTED ? "…" : ""}”`;
@@ -46,7 +46,7 @@ export function sentenceOf({ nodes: ids, words }: Remark): string {
   );
 }
 
-/** In the order in which each was first said. */
+/** Merges remarks that have the same words, in order of first appearance. */
 export function merged(remarks: readonly Remark[]): Remark[] {
   const said = new Map<string, Remark>();
   for (const remark of remarks) {

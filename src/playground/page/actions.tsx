@@ -1,4 +1,4 @@
-// What can be done by hand: to the chosen message or node, or, if none is chosen, to all.
+// The manual actions for the selected message or node, or for the whole cluster if nothing is selected.
 
 import { useState } from "preact/hooks";
 import type { NodeId } from "../../core/index.js";
@@ -133,7 +133,7 @@ function Write({ playground }: { playground: Playground }) {
   );
 }
 
-/** What a story can say in one word. */
+/** Turns a text into a single word that is valid in a story command. */
 function wordOf(text: string): string {
   return text.trim().replaceAll(/[^\p{L}\p{M}\p{N}_.-]+/gu, "-");
 }

@@ -1,4 +1,4 @@
-// The whole page.
+// The root component of the playground.
 
 import { useEffect, useState } from "preact/hooks";
 import { ThemeSwitch } from "../../console/theme-switch.js";
@@ -18,26 +18,26 @@ export function App({ playground }: { playground: Playground }) {
   useChanges(playground);
   const [dialog, setDialog] = useState<"library" | "share">();
   useEffect(() => {
-    // A window over the page has the keyboard for itself.
+    // Keyboard shortcuts are off while a dialog is open.
     if (dialog !== undefined) return;
     const onKey = keysOf(playground);
     document.addEventListener("keydown", onKey);
     return () => document.removeEventListener("keydown", onKey);
   }, [playground, dialog]);
   useEffect(() => {
-    // In a hidden page, hours would pass, and fill the story.
+    // A hidden page could otherwise run for hours and fill up the story.
     const rest = () => document.visibilityState === "hidden" && playground.pause();
     document.addEventListener("visibilitychange", rest);
     return () => document.removeEventListener("visibilitychange", rest);
   }, [playground]);
   const close = () => setDialog(undefined);
   const share = () => {
-    // What is shared is what was there when the dialog was opened.
+    // Share the state from the moment the dialog was opened.
     playground.pause();
     setDialog("share");
   };
   const { title, steps, view, at, recent } = playground;
-  // What the author said last holds until there is something else to say.
+  // The author's last comment stays on display until the next one.
   const comment = steps.slice(0, at).findLast((step) => step.comment !== "")?.comment;
   return (
     <>

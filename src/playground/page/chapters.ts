@@ -1,4 +1,4 @@
-// In which order one meets the stories.
+// The stories, grouped into chapters in reading order.
 
 export const CHAPTERS: Readonly<Record<string, readonly string[]>> = {
   "Begin here": ["first-steps", "split-network", "slow-disks"],

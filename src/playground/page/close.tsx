@@ -1,4 +1,4 @@
-// Back from what is chosen to what concerns all.
+// A button that clears the selection and returns to the actions for the whole cluster.
 
 import type { Playground } from "./controller.js";
 

@@ -1,4 +1,4 @@
-// What the page can do, and what it shows: a session, whether time runs, and what is chosen. Components only draw it.
+// The state and actions of the page: the session, playback and the selection. Components only render this state.
 
 import type { NodeId } from "../../core/index.js";
 import { messageOf } from "../../util/thrown.js";
@@ -8,9 +8,9 @@ import type { NodeView, WorldView } from "../session/view.js";
 import type { Line } from "../story/lines.js";
 import { type Flight, selectorOf } from "../story/wire.js";
 
-/** At normal speed. */
+/** The length of a tick at normal speed. */
 const TICK_MS = 500;
-/** How long a step of a story that is played stands, so that it can be read. */
+/** How long playback stays on a step, so that the user can read it. */
 const READING_MS = 1_800;
 export const SPEEDS = [0.25, 0.5, 1, 2, 4] as const;
 const MAX_NODES = 7;
@@ -21,9 +21,9 @@ export type Choice =
 
 const MAX_RECENT = 10;
 
-/** A story and the place in it. */
+/** A story and a position in it. */
 export interface StoryPosition {
-  /** Undefined: a cluster of the user's own. */
+  /** Undefined if the user created the cluster. */
   readonly title: string | undefined;
   readonly steps: readonly Line[];
   readonly at: number;
@@ -36,26 +36,26 @@ export interface RecentStory extends StoryPosition {
 
 export class Playground {
   #session = new Session();
-  /** A command was run by hand: the story is saved nowhere else. */
+  /** True if the user ran a command, so the story is not saved anywhere else. */
   #isEdited = false;
   #recentCount = 0;
   #view: WorldView | undefined;
   #timer: ReturnType<typeof setTimeout> | undefined;
   #listeners = new Set<() => void>();
-  /** Of the story that is shown; undefined: a cluster of the user's own. */
+  /** The title of the current story. Undefined if the user created the cluster. */
   title: string | undefined;
-  /** The latest first. */
+  /** Most recent first. */
   recent: readonly RecentStory[] = [];
   choice: Choice | undefined;
   speed = 1;
-  /** Why the last thing could not be done. */
+  /** Why the last action failed. */
   problem: string | undefined;
-  /** When the next step follows by itself, on the clock of animations; messages arrive then. */
+  /** The time of the next automatic step, on the animation clock. Messages arrive at that time. */
   nextStepAtMs: number | undefined;
-  /** What the last step has delivered or lost, unless it had flown there while time ran. */
+  /** The messages that the last step delivered or lost, unless playback has already animated their flight. */
   finished: readonly FinishedFlight[] = [];
 
-  /** Calls back after every change, until the returned function is called. */
+  /** Calls the listener after every change, until the returned function is called. */
   onChange(listener: () => void): () => void {
     this.#listeners.add(listener);
     return () => this.#listeners.delete(listener);
@@ -87,7 +87,7 @@ export class Playground {
     return this.at === this.steps.length;
   }
 
-  /** Of the latest term, if there are several. */
+  /** The leader. If there are several, the one with the latest term. */
   get leader(): NodeView | undefined {
     return this.view.nodes
       .filter(({ role }) => role === "leader")
@@ -95,7 +95,7 @@ export class Playground {
       .at(0);
   }
 
-  /** The story that is shown, if it was edited: it would be lost with the page. */
+  /** The current story if it was edited, because closing the page would lose it. */
   get unsaved(): StoryPosition | undefined {
     return this.#isEdited ? this.#present() : undefined;
   }
@@ -104,14 +104,14 @@ export class Playground {
     return { title: this.title, steps: [...this.steps], at: this.at };
   }
 
-  /** Adds a story to those that can be opened again. */
+  /** Adds a story to the list of recent ones. */
   addRecent(story: StoryPosition): void {
     this.#recentCount += 1;
     this.recent = [{ ...story, number: this.#recentCount }, ...this.recent].slice(0, MAX_RECENT);
     this.#changed();
   }
 
-  /** Opens a recent story again; the one that is shown now takes its place in the list. */
+  /** Reopens a recent story. The current story takes its place in the list if it was edited. */
   reopen(story: RecentStory): void {
     this.open(story.steps, story.title, story.at);
     this.#isEdited = true;
@@ -119,7 +119,7 @@ export class Playground {
     this.#changed();
   }
 
-  /** @throws CommandRefused for a story that does not work. */
+  /** @throws CommandRefused if the story cannot be played */
   open(lines: readonly Line[], title: string | undefined, at = lines.length): void {
     this.pause();
     const session = Session.of(lines);
@@ -135,7 +135,7 @@ export class Playground {
     this.#changed();
   }
 
-  /** Says why something was not done. */
+  /** Shows why an action was refused. */
   refuse(problem: string): void {
     this.problem = problem;
     this.#changed();
@@ -149,7 +149,10 @@ export class Playground {
     }
   }
 
-  /** By hand. The story goes on from here, as it was is left, and nodes work by themselves from now on. */
+  /**
+   * Runs the user's commands. The story branches at the current step, its previous version moves to the recent list, and the
+   * nodes switch to automatic mode.
+   */
   do(...commands: readonly string[]): void {
     this.problem = undefined;
     const { at } = this;
@@ -167,13 +170,13 @@ export class Playground {
     this.#changed();
   }
 
-  /** What a node that joins is called; undefined: there are as many as can be drawn. */
+  /** The id for a new node. Undefined if the drawing cannot hold any more nodes. */
   get freeId(): NodeId | undefined {
     const ids = new Set(this.view.nodes.map(({ id }) => id));
     return Array.from({ length: MAX_NODES }, (_, at) => BigInt(at + 1)).find((id) => !ids.has(id));
   }
 
-  /** A blank one, which becomes a learner: with the settings of the others, and election timeouts of its own. */
+  /** Adds an empty node as a learner. It has the settings of the others, but its own election timeouts. */
   addNode(): void {
     const { leader, freeId } = this;
     if (leader === undefined || freeId === undefined) return;
@@ -191,7 +194,7 @@ export class Playground {
     this.#changed();
   }
 
-  /** Remembers which messages a single step from this place has delivered or lost. */
+  /** Runs `work`. If it advances exactly one step, records which messages that step delivered or lost. */
   #step(work: () => void, at = this.at): void {
     const { flights } = this.view;
     this.finished = [];
@@ -203,7 +206,7 @@ export class Playground {
       this.finished = finishedBy(command, flights, this.view);
   }
 
-  /** The next step of the story; at its end the next message arrives, or, if there is none, a tick passes. */
+  /** Advances to the next step. At the end of the story, delivers the next message, or runs one tick if there is none. */
   next(): void {
     if (!this.isAtEnd) {
       this.goTo(this.at + 1);
@@ -257,17 +260,17 @@ export class Playground {
       return;
     }
     this.#step(() => this.#session.goTo(this.at + 1));
-    // A story ends where its author ended it.
+    // Playback stops at the end of the story.
     if (this.isAtEnd) this.pause();
     else this.#wait();
     this.#changed();
   }
 
-  /** With this very message. */
+  /** Builds a command that applies to exactly this message. */
   commandFor(verb: "deliver" | "drop" | "duplicate" | "hold" | "release", flight: Flight): string {
     const { flights, isAutomatic } = this.view;
     const selector = selectorOf(flights, flight);
-    // Nodes that begin to work by themselves may first send others of its kind.
+    // When the nodes switch to automatic mode, they may first send more messages of the same kind.
     return `${verb} ${selector}${isAutomatic || selector.includes(" nth=") ? "" : " nth=1"}`;
   }
 }

@@ -1,4 +1,4 @@
-// A window over the page. The browser keeps the keyboard in it, and closes it by Escape.
+// A modal dialog. The browser traps the focus in it and closes it on Escape.
 
 import type { ComponentChildren } from "preact";
 import { useEffect, useRef } from "preact/hooks";
@@ -12,7 +12,7 @@ interface Props {
 export function Dialog({ title, close, children }: Props) {
   const element = useRef<HTMLDialogElement>(null);
   useEffect(() => element.current?.showModal(), []);
-  // The browser puts the keyboard back where it was.
+  // Closing the native dialog makes the browser restore the focus.
   const closeIt = () => element.current?.close();
   return (
     <dialog ref={element} aria-label={title} onClose={close}>

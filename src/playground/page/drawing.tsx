@@ -1,4 +1,4 @@
-// The drawing: nodes in a ring, the network between them, and what is under way.
+// Draws the nodes in a ring, the network between them, and the messages in flight.
 
 import { useRef } from "preact/hooks";
 import type { Playground } from "./controller.js";

@@ -1,11 +1,10 @@
-// What happened, the latest first, and whether the promises of Raft still hold.
+// Lists the events, latest first, and shows whether Raft's safety properties still hold.
 
 import { sentenceOf } from "../narration/remark.js";
 import { SAFETY_PROPERTIES } from "../session/safety.js";
 import type { Step } from "../session/session.js";
 import type { Playground } from "./controller.js";
 
-/** Steps that are listed. */
 const MAX_STEPS_SHOWN = 40;
 
 export function EventLog({ playground }: { playground: Playground }) {

@@ -1,4 +1,4 @@
-// Where things are drawn, in pixels.
+// Computes positions in the drawing, in pixels.
 
 import type { NodeId } from "../../core/index.js";
 
@@ -8,13 +8,13 @@ export interface Point {
 }
 
 export const NODE_RADIUS = 28;
-/** Between messages that follow each other, and between the two directions. */
+/** The spacing between consecutive messages, and between the two directions of a link. */
 const FOLLOWING = 17;
 const ASIDE = 8;
-/** Room for the words under a node, and beside it. */
+/** Space for the labels below and beside a node. */
 const MARGIN = { x: 62, top: 44, bottom: 74 };
 
-/** On an ellipse that fills the space, the first at the top. */
+/** Places the nodes on an ellipse that fills the area, with the first at the top. */
 export function placeNodes(
   ids: readonly NodeId[],
   width: number,
@@ -36,15 +36,15 @@ export function placeNodes(
 }
 
 /**
- * `progress` 0 is at the edge of the sender, 1 at that of the receiver. Each direction has its own side of the line, and messages
- * that go together follow each other; `place` 0 is the first.
+ * Returns the position of a message in flight. `progress` is 0 at the sender's edge and 1 at the receiver's. Each direction uses
+ * its own side of the line. Messages that travel together form a queue, in which `place` 0 is the first.
  */
 export function onTheWay(from: Point, to: Point, progress: number, place: number): Point {
   const [dx, dy] = [to.x - from.x, to.y - from.y];
   const length = Math.hypot(dx, dy) || 1;
   const gap = (NODE_RADIUS + 10) / length;
   const behind = (place * FOLLOWING * Math.min(3 * progress, 1)) / length;
-  // Those that find no room wait at the sender.
+  // Messages that do not fit on the line wait at the sender.
   const along = gap + Math.max((1 - 2 * gap) * progress - behind, 0);
   return {
     x: from.x + dx * along - (dy / length) * ASIDE,

@@ -1,4 +1,4 @@
-// The way back to what was left for something else.
+// A button that returns to a story that the user left.
 
 import type { Playground, RecentStory } from "./controller.js";
 import { clearUrl } from "./open-story.js";
@@ -12,7 +12,7 @@ interface Props {
 export function GoBack({ playground, story, done }: Props) {
   const { title = "your own cluster", steps, at } = story;
   const goBack = () => {
-    // It may be from before the page was renewed.
+    // The story may have been saved by an older version of the page, so it may fail to open.
     playground.attempt(() => {
       playground.reopen(story);
       clearUrl();

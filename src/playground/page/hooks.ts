@@ -1,10 +1,10 @@
-// What several components need of the browser.
+// Hooks and browser helpers that several components share.
 
 import type { RefObject } from "preact";
 import { useEffect, useReducer, useState } from "preact/hooks";
 import type { Playground } from "./controller.js";
 
-/** Draws the component again after every change. */
+/** Re-renders the component after every change. */
 export function useChanges(playground: Playground): void {
   const [, again] = useReducer((count: number) => count + 1, 0);
   useEffect(() => playground.onChange(() => again(undefined)), [playground]);

@@ -1,10 +1,13 @@
-// The keyboard: what can be done without a pointer, beside the buttons themselves.
+// Keyboard shortcuts.
 
 import type { Playground } from "./controller.js";
 
 type Key = Pick<KeyboardEvent, "key" | "target" | "ctrlKey" | "metaKey" | "altKey" | "preventDefault">;
 
-/** Space: run or pause; arrows: a step on or back; digits: choose a node; d, l, h: deliver, lose, hold up the chosen message or let it go. */
+/**
+ * Returns the key handler. Space runs or pauses, the arrows step forward or back, and a digit selects a node. `d` delivers the
+ * selected message, `l` drops it, and `h` holds or releases it.
+ */
 export function keysOf(playground: Playground): (event: Key) => void {
   const message = (verb: "deliver" | "drop" | "hold") => () => {
     const { choice, view } = playground;
@@ -31,10 +34,13 @@ export function keysOf(playground: Playground): (event: Key) => void {
   };
 }
 
-/** Fields have uses for keys themselves, buttons for Space, and what is wider than the page for arrows. */
+/**
+ * Returns true if the focused element needs the key. Fields need all keys, buttons need Space, and scrollable areas need the
+ * arrows.
+ */
 function isTaken({ key, target }: Key): boolean {
   if (!(target instanceof HTMLElement)) return false;
-  // A slider is moved by arrows, and has no use for anything else.
+  // A slider needs only the arrow keys.
   if (target instanceof HTMLInputElement && target.type === "range") return key.startsWith("Arrow");
   const others = key === " " ? ", button, summary, a" : key.startsWith("Arrow") ? ", .scroller" : "";
   return target.closest(`input, select, textarea, dialog${others}`) !== null;

@@ -1,4 +1,4 @@
-// The stories to choose from, a new cluster, and a file to open.
+// A dialog to choose a story, create a cluster or open a file.
 
 import { readStory } from "../story/lines.js";
 import { CHAPTERS } from "./chapters.js";

@@ -1,11 +1,11 @@
-// The stories of test/scenarios, which the build puts in here, sorted for learning.
+// The library of stories. The build embeds them from test/scenarios.
 
-/** By name: a text each. */
+/** The text of each story, by name. */
 declare const STORIES: Readonly<Record<string, string>>;
 
 export interface Story {
   readonly title: string;
-  /** What it teaches. */
+  /** A summary of what the story teaches. */
   readonly about: string;
   readonly text: string;
 }
@@ -16,7 +16,7 @@ export function storyOf(name: string): Story | undefined {
   return { title: titleOf(name), about: aboutOf(text), text };
 }
 
-/** Of those whose name does not say to a beginner what they are about. */
+/** Titles for the stories whose names would not make sense to a beginner. */
 const TITLES: Readonly<Record<string, string>> = {
   "prevote-spares-the-leader": "Pre-vote spares the leader",
   "no-prevote-disturbs": "Without pre-vote",
@@ -31,7 +31,7 @@ function titleOf(name: string): string {
   return TITLES[name] ?? `${name.charAt(0).toUpperCase()}${name.slice(1).replaceAll("-", " ")}`;
 }
 
-/** The lines that it begins with. */
+/** Returns the comment at the beginning of a story. */
 function aboutOf(text: string): string {
   const [comment = ""] = /^(#.*\n)*/.exec(text) ?? [];
   return comment.replaceAll(/^# ?/gm, "").replaceAll("\n", " ").trim();

@@ -1,10 +1,10 @@
-// Every node's log, a row each: the colour is the term, and an entry is filled when the node knows it to be committed.
+// Shows each node's log as a row. An entry's colour shows its term, and it is filled once the node knows that it is committed.
 
 import { useLayoutEffect, useRef } from "preact/hooks";
 import type { LogIndex } from "../../core/index.js";
 import type { EntryView, NodeView, WorldView } from "../session/view.js";
 
-/** Columns that are drawn; what is older is only counted. */
+/** Only this many of the latest entries are drawn. */
 const MAX_COLUMNS = 40;
 const TERM_COLOURS = 7;
 

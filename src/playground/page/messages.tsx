@@ -1,5 +1,5 @@
-// The messages under way. While time runs they fly, and are there when their receiver gets them; otherwise they wait to be taken by
-// hand, and then go the rest of their way.
+// Animates the messages in flight. During playback, a message reaches its receiver just as it is delivered. Otherwise it waits
+// partway, and completes its flight when the user delivers it.
 
 import { useLayoutEffect, useRef } from "preact/hooks";
 import { MessageType, type NodeId, type Message as RaftMessage } from "../../core/index.js";
@@ -10,13 +10,13 @@ import type { Playground } from "./controller.js";
 import { onTheWay, type Point } from "./geometry.js";
 import { isMotionReduced } from "./hooks.js";
 
-/** Where a message waits that is not delivered. */
+/** The point on its path at which an undelivered message waits. */
 const RESTING = 0.4;
 const TO_REST_MS = 250;
-/** What is delivered by hand takes so long to its receiver, whose answers set out only then. */
+/** How long a manually delivered message takes to reach its receiver. The responses start only after that. */
 const LAST_WAY_MS = 300;
 
-/** Votes, entries and signs of life are told apart by their form; answers are hollow. */
+/** Returns the CSS classes of a message. Votes, entries and heartbeats have different shapes, and responses are hollow. */
 function formOf({ msgType }: RaftMessage): string {
   switch (msgType) {
     case MessageType.MsgRequestPreVote:
@@ -57,7 +57,7 @@ export function Messages({ playground, places }: Props) {
           onLink.set(`${from}-${to}`, place + 1);
           if (start === undefined || end === undefined) return null;
           const way = (progress: number) => cssOf(onTheWay(start, end, progress, place));
-          // Drawn anew where the nodes have moved.
+          // The key includes the positions, so that the message is remounted when the nodes move.
           const key = `${flight.number} ${cssOf(start)} ${cssOf(end)}`;
           const fate = finished.find((one) => one.flight.number === flight.number);
           return <Message key={key} playground={playground} flight={flight} way={way} fate={fate} />;
@@ -73,16 +73,16 @@ function cssOf({ x, y }: Point): string {
 interface MessageProps {
   readonly playground: Playground;
   readonly flight: Flight;
-  /** The place on its way, between 0 and 1. */
+  /** Returns the CSS position for a progress between 0 and 1. */
   readonly way: (progress: number) => string;
-  /** Undefined: it is still under way. */
+  /** Undefined while the message is in flight. */
   readonly fate: FinishedFlight | undefined;
 }
 
 function Message({ playground, flight, way, fate }: MessageProps) {
   const { number, message, isHeld } = flight;
   const element = useRef<HTMLButtonElement>(null);
-  /** Undefined: it has not set out. */
+  /** Undefined until the message has started to move. */
   const hasFlown = useRef<boolean | undefined>(undefined);
   const arrivesAtMs = isHeld || fate !== undefined ? undefined : playground.nextStepAtMs;
   const isStill = isMotionReduced();
@@ -91,7 +91,7 @@ function Message({ playground, flight, way, fate }: MessageProps) {
   useLayoutEffect(() => {
     const { current } = element;
     if (current === null || isStill) return;
-    // It stays where it was stopped.
+    // A paused message stays where it is.
     if (arrivesAtMs === undefined && fate === undefined && hasFlown.current === true) return;
     const isAnswer =
       hasFlown.current === undefined && playground.finished.some(({ hasArrived }) => hasArrived);

@@ -1,4 +1,4 @@
-// What can be done to one node.
+// The actions for the selected node.
 
 import type { NodeView } from "../session/view.js";
 import { Close } from "./close.js";

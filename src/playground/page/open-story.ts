@@ -1,4 +1,4 @@
-// What the page shows at first and on request: a new cluster, a story by its name, or what a link carries.
+// Opens a new cluster, a story by name, or a story from a link.
 
 import { messageOf } from "../../util/thrown.js";
 import { unpack } from "../session/link.js";
@@ -8,7 +8,7 @@ import { storyOf } from "./library.js";
 
 /** Long timeouts, so that most elections have one candidate. */
 const OPTIONS = "heartbeat-tick=2 max-election-tick=30";
-/** Whose first election is won at once. */
+/** With this seed, the first election succeeds on the first attempt. */
 const FIRST_SEED = 1;
 const SEEDS = 10_000;
 
@@ -26,12 +26,12 @@ export function openNew(
   clearUrl();
 }
 
-/** What is shown has no URL: that of another story must not stay there. */
+/** Clears the URL fragment. Call it when the current story has no URL, so that the previous story's URL does not remain. */
 export function clearUrl(): void {
   history.replaceState(null, "", location.pathname + location.search);
 }
 
-/** Shows its beginning: the rest is to be played. */
+/** Opens a story at its first step, ready to be played. */
 export function openStory(playground: Playground, name: string): void {
   const story = storyOf(name);
   if (story === undefined) {
@@ -42,7 +42,10 @@ export function openStory(playground: Playground, name: string): void {
   history.replaceState(null, "", `#story=${name}`);
 }
 
-/** `#story=NAME`, `#play=PACKED`; nothing, as after going back, is a new cluster. What cannot be opened changes nothing. */
+/**
+ * Opens `#story=NAME` or `#play=PACKED`. An empty fragment, as after going back, opens a new cluster. If the story cannot be
+ * opened, the current one stays.
+ */
 export async function openUrl(playground: Playground): Promise<void> {
   const { hash } = location;
   const [kind, value = ""] = hash.slice(1).split("=");

@@ -15,11 +15,11 @@ export function persistStories(playground: Playground): void {
     try {
       sessionStorage.setItem(KEY, JSON.stringify([title, at, writeShort(steps)]));
     } catch {
-      // There is no room for it, or none for anything.
+      // The storage is full or disabled.
     }
   };
   addEventListener("pagehide", write);
-  // Phones end pages in the background without another word.
+  // Phones may close a background page without firing another event.
   document.addEventListener("visibilitychange", write);
 }
 

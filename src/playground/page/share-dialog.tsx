@@ -1,4 +1,4 @@
-// What was done, to be passed on: as a link, or as a file that is a test.
+// A dialog to share the story as a link or as a test file.
 
 import { useEffect, useRef, useState } from "preact/hooks";
 import { download } from "../../console/parts/download.js";
@@ -7,7 +7,7 @@ import { writeShort, writeTranscript } from "../story/lines.js";
 import type { Playground } from "./controller.js";
 import { Dialog } from "./dialog.js";
 
-/** What messengers and mail programs pass on without breaking it. */
+/** Messengers and mail programs may break links that are longer than this. */
 const LONG_LINK = 8_000;
 
 export function ShareDialog({ playground, close }: { playground: Playground; close: () => void }) {

@@ -1,4 +1,4 @@
-// Time: run, pause, one step on or back, and the line of all steps.
+// The playback controls: run, pause, step forward or back, and a slider over all steps.
 
 import { type Playground, SPEEDS } from "./controller.js";
 

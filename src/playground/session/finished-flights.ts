@@ -1,17 +1,17 @@
-// Messages that a step delivered or lost: drawn on the last part of their way, so that one sees where they went.
+// Finds the messages that a step delivered or lost. The last part of their flight is animated to show where they went.
 
 import type { Flight } from "../story/wire.js";
 import type { WorldView } from "./view.js";
 
 export interface FinishedFlight {
   readonly flight: Flight;
-  /** It reached a node that runs; otherwise it is lost. */
+  /** True if the message reached a running node, false if it was lost. */
   readonly hasArrived: boolean;
 }
 
 const DELIVERING: readonly string[] = ["deliver", "run", "stabilize"];
 
-/** @param after the command */
+/** Returns the messages that were in flight before the command, and are no longer in the view after it. */
 export function finishedBy(
   command: string,
   before: readonly Flight[],

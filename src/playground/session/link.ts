@@ -1,21 +1,21 @@
-// Stories in links: short texts, compressed, in letters that an address may have.
+// Compresses stories into URL-safe text for links.
 
-/** Far more than browsers and messengers pass on; and no small text unpacks to more. */
+/** Far more than browsers and messengers can carry. Also limits how much a small link can expand to. */
 const MAX_TEXT_BYTES = 1_000_000;
 
-/** @throws Error for a text that {@link unpack} would refuse. */
+/** @throws Error if {@link unpack} would refuse the text */
 export async function pack(text: string): Promise<string> {
   const bytes = new TextEncoder().encode(text);
   if (bytes.length > MAX_TEXT_BYTES) throw new StoryTooLarge();
   const packed = await through(bytes, new CompressionStream("deflate-raw"));
-  // One by one: a long story has more bytes than a function takes arguments.
+  // Convert byte by byte, because a long story has more bytes than a function can take as arguments.
   return btoa(Array.from(packed, (byte) => String.fromCodePoint(byte)).join(""))
     .replaceAll("+", "-")
     .replaceAll("/", "_")
     .replaceAll("=", "");
 }
 
-/** @throws Error for what {@link pack} did not make. */
+/** @throws Error if the input was not produced by {@link pack} */
 export async function unpack(packed: string): Promise<string> {
   try {
     const letters = atob(packed.replaceAll("-", "+").replaceAll("_", "/"));

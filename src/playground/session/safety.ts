@@ -1,5 +1,5 @@
-// What Raft promises of the whole group (figure 3 of the paper), checked after every command. What a single node must keep to is
-// checked inside of the stage.
+// Checks Raft's safety properties (figure 3 of the paper) for the whole group after every command. The stage checks the
+// invariants of single nodes.
 
 import type { LogIndex, NodeId, Term } from "../../core/index.js";
 import { entriesOf } from "../story/entries.js";
@@ -24,15 +24,15 @@ interface Entry {
   readonly term: Term;
 }
 
-/** What counts of a node that runs. */
+/** The state of a running node that the checks need. */
 export interface SeenNode {
   readonly id: NodeId;
   readonly term: Term;
   readonly isLeader: boolean;
   readonly committed: LogIndex;
-  /** The last one tells whether the log is another one than it was. */
+  /** The last entry, which shows whether the log has changed. */
   readonly last: Entry;
-  /** What comes before is compacted. */
+  /** Earlier entries are compacted. */
   readonly firstIndex: LogIndex;
   readonly entries: () => readonly Entry[];
 }
@@ -54,18 +54,18 @@ export function nodesOf(stage: Stage): readonly SeenNode[] {
     });
 }
 
-/** Remembers what was seen in earlier steps of the same story. */
+/** Checks the safety properties against everything seen in earlier steps of the same story. */
 export class Safety {
   readonly #leaders = new Map<Term, NodeId>();
-  /** The term of each entry that some node takes for committed, and the node's own term when it first did. */
+  /** The term of each entry that some node considers committed, and that node's term when it first did. */
   readonly #committed = new Map<LogIndex, { readonly term: Term; readonly seenIn: Term }>();
   readonly #seen = new Map<NodeId, LogIndex>();
 
   #looked = "";
 
-  /** @returns what is broken, and was not a step ago. */
+  /** @returns the violations found in this step, or none if the state has not changed since the last check */
   check(running: readonly SeenNode[]): readonly Violation[] {
-    // Most steps change nothing that matters here, and stories are long.
+    // Skip the checks if nothing relevant changed. That is true of most steps, and stories are long.
     const look = running
       .map(({ id, isLeader, term, committed, last }) => [
         id,
@@ -116,7 +116,7 @@ export class Safety {
     return violations;
   }
 
-  /** An entry that was committed before this leader's term, and is not in its log. */
+  /** Finds an entry that was committed before the leader's term but is missing from its log. */
   #missing(leaderTerm: Term, first: LogIndex, entries: readonly Entry[]): LogIndex | undefined {
     const terms = new Map(entries.map(({ index, term }) => [index, term]));
     for (const [index, { term, seenIn }] of this.#committed) {

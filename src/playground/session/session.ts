@@ -1,5 +1,5 @@
-// One visit to the stage: a list of commands and the place in it that is shown. Going back plays the story again from its beginning
-// up to there, which gives the same each time.
+// A session is a list of commands and the current position in it. Going back replays the story from the beginning, which is
+// deterministic.
 
 import { messageOf } from "../../util/thrown.js";
 import { Narrator } from "../narration/narrator.js";
@@ -11,17 +11,17 @@ import { runVerb } from "../story/verbs.js";
 import { nodesOf, Safety, type Violation } from "./safety.js";
 import { viewOf, type WorldView } from "./view.js";
 
-/** More than a reader wants; going back stays quick. */
+/** More steps than a reader needs, but few enough that going back stays fast. */
 export const MAX_STEPS = 20_000;
 
 export interface Step extends Line {
   readonly remarks: readonly Remark[];
-  /** What a transcript shows. */
+  /** The command's output in a transcript. */
   readonly output: string;
   readonly violations: readonly Violation[];
 }
 
-/** A command that cannot be played, with the reason. */
+/** Thrown if a command cannot be played. The message gives the reason. */
 export class CommandRefused extends Error {
   override readonly name = "CommandRefused";
 }
@@ -33,7 +33,7 @@ export class Session {
   #stage = new Stage(this.#narrator);
   #safety = new Safety();
 
-  /** @throws CommandRefused for a story that does not work. */
+  /** @throws CommandRefused if the story cannot be played */
   static of(lines: readonly Line[]): Session {
     if (lines.length > MAX_STEPS) throw new CommandRefused(`a story has at most ${MAX_STEPS} steps`);
     const session = new Session();
@@ -48,12 +48,12 @@ export class Session {
     return session;
   }
 
-  /** All there are, those after the present one too. */
+  /** All steps, including those after the current one. */
   get steps(): readonly Step[] {
     return this.#steps;
   }
 
-  /** How many of them have been done. */
+  /** The number of steps that have been played. */
   get at(): number {
     return this.#at;
   }
@@ -62,12 +62,12 @@ export class Session {
     return viewOf(this.#stage);
   }
 
-  /** Does a command now; what came after the present step in an earlier version of the story is forgotten. */
+  /** Runs a command at the current position, and discards the steps that followed it. */
   do(command: string, comment = ""): void {
     this.doAll([{ command, comment }]);
   }
 
-  /** All of them, or none if one cannot be done: then nothing is forgotten. */
+  /** Runs all commands or none. If one fails, no steps are discarded. */
   doAll(lines: readonly Line[]): void {
     if (this.#at + lines.length > MAX_STEPS)
       throw new CommandRefused(`a story has at most ${MAX_STEPS} steps: begin a new one`);
@@ -83,7 +83,7 @@ export class Session {
       this.#narrator.begin(current);
       output = runVerb(this.#stage, current);
     } catch (error) {
-      // It may have got half way.
+      // The command may have been partly applied.
       this.#replay(this.#at);
       throw new CommandRefused(messageOf(error));
     }
@@ -91,7 +91,7 @@ export class Session {
     return { command, comment, remarks: this.#narrator.take(), output, violations };
   }
 
-  /** Shows the world as it was after so many steps. */
+  /** Moves to the state after `at` steps. */
   goTo(at: number): void {
     const target = Math.max(0, Math.min(at, this.#steps.length));
     if (target < this.#at) this.#replay(target);

@@ -1,4 +1,4 @@
-// What there is to see after a step, as plain data: pages draw it, and know nothing of the nodes themselves.
+// The state after a step, as plain data. The page renders it and knows nothing about the nodes themselves.
 
 import {
   type Entry,
@@ -25,25 +25,25 @@ export interface NodeView {
   readonly id: NodeId;
   readonly isUp: boolean;
   readonly isDiskSlow: boolean;
-  /** Work waits to be taken from its core. */
+  /** True if the node's core has a pending Ready. */
   readonly hasReady: boolean;
-  /** Stored, and not confirmed by the disk. */
+  /** The number of Readys that are stored but not yet synced to disk. */
   readonly unsyncedCount: number;
   readonly role: StateRole | "learner" | "outsider" | "down";
   readonly term: Term;
-  /** 0: none. */
+  /** 0 if the node has not voted. */
   readonly vote: NodeId;
   readonly leader: NodeId;
-  /** Votes, or promises of one, that a candidate has; and how many there are to have. */
+  /** The number of votes or pre-votes that a candidate has received, and the number of voters. */
   readonly votes: number;
   readonly voters: number;
   readonly commit: LogIndex;
   readonly applied: LogIndex;
   readonly persisted: LogIndex;
-  /** What stands before it is compacted. */
+  /** Earlier entries are compacted. */
   readonly firstIndex: LogIndex;
   readonly entries: readonly EntryView[];
-  /** Of the time after which it stands for election, between 0 and 1; undefined for those who never do. */
+  /** The elapsed fraction of the election timeout, from 0 to 1. Undefined if the node is not waiting to campaign. */
   readonly electionProgress: number | undefined;
 }
 
@@ -51,7 +51,7 @@ export interface WorldView {
   readonly nowTicks: number;
   readonly nodes: readonly NodeView[];
   readonly flights: readonly Flight[];
-  /** Whom the network parts. */
+  /** Returns true if a partition separates the two nodes. */
   readonly isCut: (from: NodeId, to: NodeId) => boolean;
   readonly isAutomatic: boolean;
 }
@@ -98,7 +98,7 @@ function viewOfNode(machine: Machine): NodeView {
   };
 }
 
-/** What a machine without power will come back with. */
+/** Returns the state that a crashed machine will restart with. */
 function viewOfDisk({ id, disk: { storage, applied } }: Machine): NodeView {
   const { hardState } = storage.initialState();
   const [firstIndex, lastIndex] = [storage.firstIndex(), storage.lastIndex()];

@@ -1,4 +1,4 @@
-// What stands behind a command's name: node numbers first, then words, then `key=value` options.
+// Parses the arguments of a command: node numbers first, then words, then `key=value` options.
 
 import {
   ConfChangeTransition,
@@ -11,7 +11,7 @@ import type { DatadrivenArg } from "./cases.js";
 import { randomIntOf } from "./random.js";
 
 const MAX_NUMBER = 1_000_000_000;
-/** Stories come by links, from unknown authors: no command may keep a browser busy for long. */
+/** Stories arrive in links from unknown authors, so no command may keep the browser busy for long. */
 const MAX_COUNT = 1_000;
 
 export class Arguments {
@@ -22,19 +22,19 @@ export class Arguments {
     this.#args = args;
   }
 
-  /** The node numbers: arguments without a value. */
+  /** The node numbers, which are the numeric arguments without a value. */
   get nodes(): NodeId[] {
     return this.#plain(isNumber).map(BigInt);
   }
 
-  /** The only node number, or the first. */
+  /** The first node number. */
   get node(): NodeId {
     const [node] = this.#plain(isNumber, 1);
     if (node === undefined) throw new Error("name a node");
     return BigInt(node);
   }
 
-  /** The words that are no number and no option. */
+  /** The words that are neither numbers nor options. */
   get words(): string[] {
     return this.#plain((word) => !isNumber(word));
   }
@@ -43,7 +43,7 @@ export class Arguments {
     return this.#plain((given) => given === word).length > 0;
   }
 
-  /** All that follows the node, numbers too: what is proposed, asked for. */
+  /** Everything after the node number, including other numbers. This is the text of a proposal or a read. */
   get text(): string {
     return this.#plain(() => true)
       .slice(1)
@@ -58,7 +58,7 @@ export class Arguments {
     return wanted.map(({ key }) => key);
   }
 
-  /** @throws for arguments that the command does not know: misspelt, too many, or of another command. */
+  /** @throws if an argument was not used, because it is misspelt, surplus or meant for another command */
   requireUsed(command: string): void {
     const unused = this.#args.find((arg) => !this.#used.has(arg));
     if (unused === undefined) return;
@@ -78,7 +78,7 @@ export class Arguments {
     return this.#values(key)[0];
   }
 
-  /** As in `learners=4`, `learners=(4 5)`, `learners=(4, 5)`. */
+  /** Parses a list of ids, such as `learners=4`, `learners=(4 5)` or `learners=(4, 5)`. */
   ids(key: string): NodeId[] {
     return this.#values(key)
       .join(" ")
@@ -92,14 +92,14 @@ export class Arguments {
     return value === undefined ? undefined : checked(key, value);
   }
 
-  /** One that the command cannot do without. */
+  /** Returns a numeric option that the command requires. */
   required(key: string): bigint {
     const number = this.number(key);
     if (number === undefined) throw new Error(`${key}=… is missing`);
     return BigInt(number);
   }
 
-  /** How often something is to be done. */
+  /** Returns a repeat count, which defaults to 1. */
   count(key: string): number {
     return checked(key, this.value(key) ?? "1", MAX_COUNT);
   }
@@ -121,7 +121,7 @@ function checked(key: string, value: string, most = MAX_NUMBER): number {
   throw new Error(`${key} is a number up to ${most}, not ${value}`);
 }
 
-/** The options of `cluster` and `node`, by their names in the stories. */
+/** Converts the options of `cluster` and `node` to the core's configuration. */
 export function configOf(command: Arguments): Partial<ConfigInput> {
   const priority = command.number("priority");
   const seed = command.number("seed");
@@ -168,7 +168,7 @@ const TRANSITIONS: Readonly<Record<string, ConfChangeTransition>> = {
   explicit: ConfChangeTransition.Explicit,
 };
 
-/** `v4` adds a voter, `l4` a learner, `r4` removes. */
+/** Parses a membership change: `v4` adds node 4 as a voter, `l4` adds it as a learner, and `r4` removes it. */
 export function changeOf(command: Arguments): ConfChangeV2 {
   const changes = command.words.map((word) => {
     const type = CHANGES[word.charAt(0)];

@@ -1,17 +1,17 @@
-// Takes text cases apart that are in the format of cockroachdb/datadriven, which etcd/raft and raft-rs use: a command
-// line, its input, `----`, the expected output up to a blank line (or between doubled `----` lines).
+// Parses test cases in the format of cockroachdb/datadriven, which etcd/raft and raft-rs use. A case is a command line, its
+// input, `----`, and the expected output up to a blank line (or between doubled `----` lines).
 
 export interface DatadrivenCase {
-  /** The lines that begin with `#` since the case before, without that. */
+  /** The comment lines since the previous case, without their leading `#`. */
   readonly comment: string;
   readonly command: string;
-  /** In the order written; `key` alone has no values, `key=a` one, `key=(a, b)` several. */
+  /** In the order written. A bare `key` has no values, `key=a` has one, and `key=(a, b)` has several. */
   readonly args: readonly DatadrivenArg[];
   /** The lines between the command and `----`, without the last line break. */
   readonly input: string;
   /** Ends in a line break, unless it is empty. */
   readonly expected: string;
-  /** Of the command, counted from 1. */
+  /** The line number of the command, starting at 1. */
   readonly line: number;
 }
 
@@ -20,14 +20,14 @@ export interface DatadrivenArg {
   readonly values: readonly string[];
 }
 
-/** A file or a case that does not say what to do. The message says where and why. */
+/** Thrown for a malformed file or case. The message gives the location and the reason. */
 export class DatadrivenSyntaxError extends Error {
   override readonly name = "DatadrivenSyntaxError";
 }
 
 const SEPARATOR = "----";
 
-/** @throws DatadrivenSyntaxError naming the line. */
+/** @throws DatadrivenSyntaxError with the line number, if the text is malformed */
 export function parseCases(text: string, file: string): DatadrivenCase[] {
   const lines = text.split(/\r?\n/);
   if (lines.at(-1) === "") lines.pop();
@@ -78,9 +78,9 @@ export function parseCases(text: string, file: string): DatadrivenCase[] {
 }
 
 /**
- * One command without output.
- * @param place where it was read, for errors; undefined: nowhere
- * @throws DatadrivenSyntaxError for what is none.
+ * Parses a single command without output.
+ * @param place the location to name in errors, if there is one
+ * @throws DatadrivenSyntaxError if the text is not a command
  */
 export function parseCommand(text: string, place?: string): Pick<DatadrivenCase, "command" | "args"> {
   const fail = (why: string) => new DatadrivenSyntaxError(place === undefined ? why : `${place}: ${why}`);

@@ -1,4 +1,5 @@
-// What one machine of a story has stored. Each has two of these: what its core reads, and what a power cut would leave.
+// The storage of one machine in a story. Each machine has two: one that its core reads, and one with what would survive a power
+// cut.
 
 import {
   type ConfState,
@@ -12,11 +13,11 @@ import {
 export class Disk {
   private constructor(
     readonly storage: MemoryStorage,
-    /** How far the state machine is. */
+    /** The last index that the state machine has applied. */
     public applied: LogIndex,
   ) {}
 
-  /** Without members: that of a node which waits to be added. */
+  /** Creates a disk with these members. Without members, it is the disk of a node that waits to be added. */
   static of(members: Partial<Pick<ConfState, "voters" | "learners">>): Disk {
     if (members.voters === undefined) return new Disk(new MemoryStorage(), 0n);
     return new Disk(MemoryStorage.withConfState(members), 1n);
@@ -31,7 +32,7 @@ export class Disk {
     if (hardState !== undefined) this.storage.setHardState(hardState);
   }
 
-  /** The state machine has got so far, and the membership with it. */
+  /** Records the applied index, and the membership if it changed. */
   apply(index: LogIndex, confState: ConfState | undefined): void {
     this.applied = index;
     this.storage.setApplied(index);

@@ -2,7 +2,7 @@
 
 import { type Entry, NO_LIMIT, type RawNode } from "../../core/index.js";
 
-/** What is not compacted, written or not. */
+/** Returns all entries that are not compacted, whether or not they are persisted. */
 export function entriesOf({ log }: RawNode["raft"]): readonly Entry[] {
   const [first, last] = [log.firstIndex(), log.lastIndex()];
   return last < first ? [] : log.slice(first, last + 1n, NO_LIMIT, { canAsync: false, purpose: "other" });

@@ -1,4 +1,5 @@
-// A story as a list of commands, and the ways to write it: short, for a link, or with what happens, as a test.
+// Reads and writes a story as a list of commands. The short form is for links, and the transcript, which includes the output, is
+// for tests.
 
 import { messageOf } from "../../util/thrown.js";
 import { Arguments } from "./arguments.js";
@@ -6,19 +7,19 @@ import { type DatadrivenArg, type DatadrivenCase, DatadrivenSyntaxError, parseCo
 import { parseTranscript, transcribe } from "./transcript.js";
 
 export interface Line {
-  /** As it stands in a story. */
+  /** The command as written in a story. */
   readonly command: string;
-  /** What the author of the story says before it. */
+  /** The author's comment before the command. */
   readonly comment: string;
-  /** Where it was read, as `story.txt:7`; undefined: it was done by hand. */
+  /** The source location, such as `story.txt:7`. Undefined if the user ran the command in the page. */
   readonly place?: string | undefined;
 }
 
 type Written = Pick<DatadrivenCase, "command" | "args" | "comment" | "line">;
 
 /**
- * Takes both forms. Time that passes in one command passes tick by tick.
- * @throws DatadrivenSyntaxError for a text that is no story.
+ * Parses a story in either form. A `run` of several ticks becomes one command per tick.
+ * @throws DatadrivenSyntaxError if the text is not a story
  */
 export function readStory(text: string, name: string): Line[] {
   const isTranscript = /^----\s*$/m.test(text);
@@ -27,7 +28,7 @@ export function readStory(text: string, name: string): Line[] {
   return written.flatMap((current) => linesOf(current, `${name}:${current.line}`));
 }
 
-/** Each in a line of its own, and nothing else but comments. */
+/** Parses the short form, which has only comments and one command per line. */
 function parseCommands(text: string, name: string): readonly Written[] {
   const commands: Written[] = [];
   let comment: string[] = [];
@@ -67,14 +68,14 @@ function writtenArg({ key, values }: DatadrivenArg): string {
   return /\s/.test(value) || values.length > 1 ? `${key}=(${values.join(", ")})` : `${key}=${value}`;
 }
 
-/** Each command in a line, with the comments; time that passes undisturbed is one command. */
+/** Writes the short form: one command per line, with comments. Consecutive ticks are joined into one `run`. */
 export function writeShort(lines: readonly Line[]): string {
   return joinedRuns(lines)
     .map(({ command, comment }) => `${commented(comment)}${command}\n`)
     .join("");
 }
 
-/** As a file of test/scenarios: with what each command shows. */
+/** Writes a transcript with each command's output, in the format of test/scenarios. */
 export function writeTranscript(lines: readonly Line[]): string {
   const text = joinedRuns(lines).map(({ command, comment }) => `${commented(comment)}${command}\n----\n`);
   return transcribe(text.join("\n"), "story");

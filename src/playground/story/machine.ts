@@ -1,4 +1,4 @@
-// One machine of a story: a disk that stays, and a process that comes and goes, with the production core in it.
+// One machine in a story: a persistent disk, and a process that runs the production core and can crash and restart.
 
 import {
   ConfChangeError,
@@ -18,7 +18,7 @@ import { checkInvariants } from "../../core/raft/invariants.js";
 import { minOf } from "../../core/types.js";
 import { Disk } from "./disk.js";
 
-/** Is told what a node decided, after the input that led to it; `cause` is the message, if it was one. */
+/** Receives a node's decision after the input that caused it. `cause` is set if that input was a message. */
 export type DecisionListener = (node: RawNode, event: TraceEvent, cause: Message | undefined) => void;
 
 export class Machine {
@@ -31,7 +31,7 @@ export class Machine {
   #unsynced: Ready[] = [];
   #toApply: Entry[] = [];
   #decisions: TraceEvent[] = [];
-  /** Its disk answers only when it is told to. */
+  /** If true, the disk completes writes only on an explicit sync. */
   isDiskSlow = false;
 
   constructor(
@@ -59,23 +59,23 @@ export class Machine {
     return this.#node !== undefined;
   }
 
-  /** @throws when it is down. */
+  /** @throws if the machine is down */
   get node(): RawNode {
     if (this.#node === undefined) throw new Error(`node ${this.id} is down: \`restart ${this.id}\` first`);
     return this.#node;
   }
 
-  /** As its core reads it. */
+  /** The disk as the core reads it, including unsynced writes. */
   get disk(): Disk {
     return this.#written;
   }
 
-  /** Readys that the disk has not answered for. */
+  /** The number of Readys that are not yet synced to disk. */
   get unsyncedCount(): number {
     return this.#unsynced.length;
   }
 
-  /** Any input; the invariants hold afterwards. */
+  /** Passes an input to the node, then checks the invariants and reports the decisions. */
   act(input: (node: RawNode) => unknown, cause?: Message): void {
     const { node } = this;
     input(node);
@@ -83,7 +83,7 @@ export class Machine {
     for (const event of this.#decisions.splice(0)) this.onDecision(node, event, cause);
   }
 
-  /** Takes the Ready and stores it; the disk has not answered yet. */
+  /** Takes the Ready and stores it without syncing. */
   store(): Ready {
     const { node } = this;
     const ready = node.ready();
@@ -95,7 +95,10 @@ export class Machine {
     return ready;
   }
 
-  /** The disk has answered for everything stored, or only up to a Ready. @returns what may be sent because of that. */
+  /**
+   * Syncs all stored Readys, or only those up to the number `upTo`.
+   * @returns the messages that may now be sent
+   */
   sync(upTo = Number.POSITIVE_INFINITY): Message[] {
     const done = this.#unsynced.filter((ready) => ready.number <= upTo);
     this.#unsynced = this.#unsynced.slice(done.length);
@@ -116,7 +119,7 @@ export class Machine {
           confState = node.applyConfChange(change);
         } catch (error) {
           if (!(error instanceof ConfChangeError)) throw error;
-          // Every node finds the same: the entry changes nothing.
+          // Every node reaches the same result, so the entry changes nothing.
           this.#config.trace?.({ type: "confChangeRefused", index: entry.index, because: error.message });
         }
       });
@@ -127,14 +130,14 @@ export class Machine {
     this.act((node) => node.advanceApplyTo(entry.index));
   }
 
-  /** @throws for entries that are not applied, or not on the disk */
+  /** @throws if the entries are not applied or not durable */
   compact(index: LogIndex): void {
     const applied = minOf(this.#written.applied, this.#durable.applied);
     if (index > applied) throw new Error(`node ${this.id} has applied only what is up to entry ${applied}`);
     for (const { storage } of [this.#written, this.#durable]) storage.compact(index);
   }
 
-  /** The power is cut: what the disk had not answered for is gone. */
+  /** Simulates a power cut. Unsynced writes are lost. */
   crash(): void {
     this.#node = undefined;
     this.#unsynced = [];

@@ -1,6 +1,6 @@
-// Chance that comes from a seed and nothing else, so that a story goes the same way each time.
+// Seeded random numbers, so that a story plays the same way every time.
 
-/** Uniform integers in `[min, max)`; mulberry32. */
+/** Returns a generator of uniform integers in `[min, max)`, based on mulberry32. */
 export function randomIntOf(seed: number): (min: number, max: number) => number {
   let state = seed | 0;
   return (min, max) => {

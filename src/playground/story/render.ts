@@ -1,5 +1,5 @@
-// Turns what a node says into lines that a beginner can read: the oracle of the transcripts. It renders data, never
-// log strings, so that wording in the code can change without touching a transcript.
+// Renders a node's output as lines that a beginner can read. Transcripts are compared with these lines. They are built from data,
+// never from log strings, so that wording in the code can change without affecting a transcript.
 
 import {
   ConfChangeType,
@@ -23,7 +23,10 @@ export function text(value: Uint8Array): string {
   return new TextDecoder().decode(value);
 }
 
-/** `1→2 MsgAppend term=2 after=1/1 commit=1 [2/2 "hello"]`: entries and positions are index/term. */
+/**
+ * Renders a message, such as `1→2 MsgAppend term=2 after=1/1 commit=1 [2/2 "hello"]`. Entries and positions are written as
+ * index/term.
+ */
 export function renderMessage(message: Message): string {
   const parts = [`${message.from}→${message.to} ${MessageType[message.msgType]}`];
   if (message.term !== 0n) parts.push(`term=${message.term}`);
@@ -50,7 +53,7 @@ function positionParts(message: Message): string[] {
   }
 }
 
-/** Read tokens of the leader are 8 bytes; everything else in a context is text. */
+/** The leader's read tokens have 8 bytes. Any other context is text. */
 function renderContext(context: Uint8Array): string {
   if (context.length !== 8 || context[0] !== 0) return text(context);
   return `round-${new DataView(context.buffer, context.byteOffset, 8).getBigUint64(0)}`;
@@ -131,7 +134,7 @@ export function renderProgress(peer: ProgressStatus): string {
   return parts.join(" ");
 }
 
-/** A decision in words, without the node it is about. */
+/** Describes a decision in words, without naming the node that made it. */
 export function renderTrace(event: TraceEvent): string {
   switch (event.type) {
     case "becameFollower":

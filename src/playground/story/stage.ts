@@ -1,4 +1,4 @@
-// The nodes of one story, and the wire between them: nothing moves unless a command moves it.
+// The nodes of one story and the network between them. Nothing happens unless a command causes it.
 
 import {
   type ConfigInput,
@@ -16,35 +16,35 @@ import { Machine } from "./machine.js";
 import { renderConfState, renderMessage, renderReady, renderTrace } from "./render.js";
 import { type Flight, Wire } from "./wire.js";
 
-/** How long a message travels while `run` lets time pass. */
+/** How long a message is in flight while `run` advances time. */
 export const LATENCY_TICKS = 1;
 const MAX_ROUNDS = 200;
-/** As for all that a story from an unknown source may ask for: no browser is to be busy with it for long. */
+/** A story may come from an unknown source, and must not keep the browser busy for long. */
 const MAX_NODES = 100;
 
-/** Is told what happens, for those who want more than lines of text. */
+/** Receives the events of a stage, for callers that need more than lines of text. */
 export interface StageObserver {
-  /** After the input that led to it; `cause` is the message, if it was one. */
+  /** Called after the input that caused a decision. `cause` is set if that input was a message. */
   decided(node: RawNode, event: TraceEvent, cause: Message | undefined): void;
-  /** Before the receiver looks at it; without a receiver: it is lost. */
+  /** Called before the receiver handles the message. `receiver` is undefined if the message is lost. */
   arrived(message: Message, receiver: RawNode | undefined): void;
-  /** What became of something that was asked of a node. */
+  /** Called with the outcome of a request to a node. */
   answered(node: RawNode, outcome: StepOutcome): void;
-  /** A command was about so many messages on their way. */
+  /** Called with the number of in-flight messages that a command selected. */
   chose(count: number): void;
-  /** A read that was asked for is confirmed. */
+  /** Called when a requested read is confirmed. */
   mayRead(node: RawNode, context: Uint8Array, index: LogIndex): void;
 }
 
 export class Stage {
   readonly #machines = new Map<NodeId, Machine>();
   readonly #wire = new Wire();
-  /** Each parts those in it from all others. */
+  /** The partitions. Each set separates its nodes from all others. */
   #cuts: readonly ReadonlySet<NodeId>[] = [];
   #lines: string[] = [];
-  /** Only decisions are told. */
+  /** If true, only decisions are written to the output. */
   #isQuiet = false;
-  /** Nodes deal with their Readys as they come. */
+  /** If true, nodes process their Readys as soon as they have them. */
   isAutomatic = false;
   #nowTicks = 0;
 
@@ -73,7 +73,7 @@ export class Stage {
     this.#isQuiet = before;
   }
 
-  /** A node of a cluster that is bootstrapped with these members; or, without any, one that waits to be added. */
+  /** Adds a node that is bootstrapped with these members. Without members, the node waits to be added to the cluster. */
   addNode(
     id: NodeId,
     members: Partial<Pick<ConfState, "voters" | "learners">>,
@@ -92,7 +92,7 @@ export class Stage {
     const machine = new Machine(members, input, (node, event, cause) => {
       if (this.#machines.has(id)) this.observer?.decided(node, event, cause);
     });
-    // That a new node has no leader is no news.
+    // Discard the startup output, which only says that the new node has no leader.
     this.#lines.length = lines;
     this.#machines.set(id, machine);
   }
@@ -135,7 +135,7 @@ export class Stage {
     this.machine(id).act(input);
   }
 
-  /** Takes the Ready, shows it, and stores it; `isDurable` says whether the disk has answered yet. */
+  /** Takes the Ready, shows it and stores it. Also syncs the disk if `isDurable` is true. */
   takeReady(id: NodeId, isDurable: boolean): void {
     const machine = this.machine(id);
     if (!machine.node.hasReady()) {
@@ -159,12 +159,12 @@ export class Stage {
     this.#wire.send(messages, this.#nowTicks);
   }
 
-  /** The disk has answered for everything stored, or only up to a Ready. */
+  /** Syncs all Readys that the node has stored, or only those up to the number `upTo`. */
   sync(id: NodeId, upTo?: number): void {
     this.#send(this.machine(id).sync(upTo));
   }
 
-  /** Delivers what is chosen of the wire now; what that leads to stays for later. */
+  /** Delivers the selected messages now. The work that they cause is left for later. */
   deliver(isChosen: (flight: Flight) => boolean): void {
     this.#choose("deliver", isChosen);
     for (const { message } of this.#wire.take(isChosen)) this.#deliver(message);
@@ -189,7 +189,7 @@ export class Stage {
     if (!isLost) receiver.act((node) => node.step(message), message);
   }
 
-  /** Loses what is chosen of the wire. */
+  /** Drops the selected messages. */
   drop(isChosen: (flight: Flight) => boolean): void {
     this.#choose("drop", isChosen);
     for (const { message } of this.#wire.take(isChosen)) {
@@ -207,7 +207,10 @@ export class Stage {
     this.#wire.hold(isChosen, isHeld);
   }
 
-  /** Work and deliveries in turn, with an instant disk, until nothing is left for these nodes. */
+  /**
+   * Alternates between processing Readys and delivering messages until these nodes have nothing left to do. Disks sync
+   * immediately unless they are set to slow.
+   */
   stabilize(ids: readonly NodeId[], isQuiet: boolean): void {
     if (isQuiet) this.#quietly(() => this.#stabilize(ids));
     else this.#stabilize(ids);
@@ -238,7 +241,7 @@ export class Stage {
     throw new Error(`still at work after ${MAX_ROUNDS} rounds`);
   }
 
-  /** Time passes for all nodes: messages arrive after {@link LATENCY_TICKS}, and nodes deal with their Readys. */
+  /** Advances time for all nodes. Messages arrive after {@link LATENCY_TICKS}, and nodes process their Readys. */
   run(ticks: number): void {
     this.#quietly(() => {
       for (let count = 0; count < ticks; count += 1) {
@@ -254,7 +257,10 @@ export class Stage {
     });
   }
 
-  /** Nothing gets from these to the others any more, or back. @throws when there is none of them */
+  /**
+   * Partitions these nodes from all others, in both directions.
+   * @throws if one of the nodes does not exist
+   */
   cut(ids: readonly NodeId[]): void {
     for (const id of ids) this.machine(id);
     this.#cuts = [...this.#cuts, new Set(ids)];
@@ -268,13 +274,13 @@ export class Stage {
     return this.#cuts.some((side) => side.has(from) !== side.has(to));
   }
 
-  /** What was on the way between those cut off is lost; from now on everything arrives again. */
+  /** Removes all partitions. Messages that were in flight across a partition are lost. */
   heal(): void {
     this.#wire.take(({ message }) => this.isCut(message));
     this.#cuts = [];
   }
 
-  /** The process is gone, and with it all that the disk had not answered for, and what was under way from here. */
+  /** Kills the node's process. Its unsynced writes and the messages in flight from it are lost. */
   crash(id: NodeId): void {
     this.machine(id).crash();
     this.#wire.take(({ message }) => message.from === id);

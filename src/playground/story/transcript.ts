@@ -1,4 +1,4 @@
-// Plays a story as it is written, and writes beside each command what happens.
+// Plays a story and records the output of each command.
 
 import { type DatadrivenCase, DatadrivenSyntaxError, parseCases } from "./cases.js";
 import { Stage } from "./stage.js";
@@ -6,18 +6,21 @@ import { runVerb } from "./verbs.js";
 
 const SEPARATOR = "----";
 
-/** @throws DatadrivenSyntaxError for a text that is no transcript. */
+/** @throws DatadrivenSyntaxError if the text is not a transcript */
 export function parseTranscript(text: string, name: string): readonly DatadrivenCase[] {
   const cases = parseCases(text, name);
   for (const { command, input, line } of cases) {
-    // No command of a story has any: these are the commands that come next.
+    // Story commands take no input, so any input is really the next command, after a missing separator.
     if (input.trim() === "") continue;
     throw new DatadrivenSyntaxError(`${name}:${line}: "${command}" has no ${SEPARATOR} in the line after it`);
   }
   return cases;
 }
 
-/** The same text with the outputs that the commands have. @throws DatadrivenSyntaxError for a text that is no story. */
+/**
+ * Returns the same text with the actual output of each command.
+ * @throws DatadrivenSyntaxError if the text is not a story
+ */
 export function transcribe(written: string, name: string): string {
   const stage = new Stage();
   const lines = written.split(/\r?\n/);

@@ -18,14 +18,17 @@ function targetsOf(stage: Stage, command: Arguments): NodeId[] {
   return command.nodes.length > 0 ? command.nodes : stage.ids;
 }
 
-/** Something about each of these nodes, or about all. */
+/** Prints a description of each named node, or of all nodes if none is named. */
 function tell(stage: Stage, command: Arguments, describe: (node: RawNode) => string): void {
   for (const id of targetsOf(stage, command)) {
     stage.say(`${id}: ${stage.machine(id).isUp ? describe(stage.node(id)) : "down"}`);
   }
 }
 
-/** Messages to these nodes, or to all; `type=MsgAppend`, `from=1`, and `nth=2`: the second of those that fit. */
+/**
+ * Selects the messages to the named nodes, or to all nodes. Options such as `type=MsgAppend` and `from=1` filter them, and
+ * `nth=2` picks the second match.
+ */
 function chosen(stage: Stage, command: Arguments): (flight: Flight) => boolean {
   const to = targetsOf(stage, command);
   const type = command.value("type");
@@ -43,23 +46,23 @@ function chosen(stage: Stage, command: Arguments): (flight: Flight) => boolean {
 }
 
 const VERBS: Readonly<Record<string, Verb>> = {
-  /** `cluster 1 2 3 [learners=(4)] [options]`: the members of a new cluster. With `seed=7` their election timeouts differ. */
+  /** `cluster 1 2 3 [learners=(4)] [options]` creates a cluster. With a seed, such as `seed=7`, the election timeouts differ. */
   cluster: (stage, command) => {
     const voters = [command.node, ...command.nodes.slice(1)];
     const learners = command.ids("learners");
     const config = configOf(command);
     for (const id of [...voters, ...learners]) stage.addNode(id, { voters, learners }, config);
   },
-  /** `node 4`: a blank one that waits to be added. */
+  /** `node 4` creates an empty node that waits to be added. */
   node: (stage, command) => stage.addNode(command.node, {}, configOf(command)),
-  /** From here on nodes deal with their Readys by themselves, after every command. */
+  /** Makes nodes process their Readys automatically after every command. */
   automatic: (stage) => {
     stage.isAutomatic = true;
   },
-  /** `run ticks=5`: time passes for all nodes, and messages arrive. */
+  /** `run ticks=5` advances time for all nodes and delivers messages. */
   run: (stage, command) => stage.run(command.count("ticks")),
   campaign: (stage, command) => ask(stage, command, (node) => node.campaign()),
-  /** `tick 1 [times=3]`; without a node: all. Messages stay where they are. */
+  /** `tick 1 [times=3]` ticks a node, or all nodes if none is named. It delivers no messages. */
   tick: (stage, command) => {
     const ids = targetsOf(stage, command).filter((id) => command.nodes.length > 0 || stage.machine(id).isUp);
     for (let count = command.count("times"); count > 0; count -= 1) {
@@ -69,7 +72,7 @@ const VERBS: Readonly<Record<string, Verb>> = {
   propose: (stage, command) => {
     ask(stage, command, (node) => node.propose(bytes(""), bytes(command.text)));
   },
-  /** `change 1 v4 r3 [transition=explicit]`; without changes: leave the joint configuration. */
+  /** `change 1 v4 r3 [transition=explicit]` proposes a membership change. Without changes, it leaves the joint configuration. */
   change: (stage, command) => {
     ask(stage, command, (node) => node.proposeConfChange(bytes(""), changeOf(command)));
   },
@@ -88,30 +91,30 @@ const VERBS: Readonly<Record<string, Verb>> = {
     const peer = command.required("peer");
     stage.act(command.node, (node) => node.reportUnreachable(peer));
   },
-  /** Shows a Ready and does all that it asks for at once. */
+  /** Shows a Ready and processes it completely. */
   "process-ready": (stage, command) => stage.takeReady(command.node, true),
-  /** Shows a Ready and stores it; the disk has not answered yet. */
+  /** Shows a Ready and stores it without syncing. */
   "store-ready": (stage, command) => stage.takeReady(command.node, false),
-  /** The disk answers for what was stored, or only `up-to` a Ready. */
+  /** Syncs all stored Readys, or only those `up-to` a given one. */
   sync: (stage, command) => stage.sync(command.node, command.number("up-to")),
-  /** `disk 2 slow`: it answers only to `sync`. `disk 2 instant`: as at first. */
+  /** `disk 2 slow` makes the disk complete writes only on `sync`. `disk 2 instant` restores the default. */
   disk: (stage, command) => {
     const [speed] = command.words;
     if (speed !== "slow" && speed !== "instant") throw new Error("a disk is slow or instant");
     stage.machine(command.node).isDiskSlow = speed === "slow";
     if (speed === "instant") stage.sync(command.node);
   },
-  /** `deliver 2 3 [type=MsgAppend] [from=1] [nth=2]`: what is on the wire now. */
+  /** `deliver 2 3 [type=MsgAppend] [from=1] [nth=2]` delivers matching messages that are in flight now. */
   deliver: (stage, command) => stage.deliver(chosen(stage, command)),
   drop: (stage, command) => stage.drop(chosen(stage, command)),
   duplicate: (stage, command) => stage.duplicate(chosen(stage, command)),
-  /** From here on `run` and `stabilize` pass these messages over, until `release`. */
+  /** Makes `run` and `stabilize` skip these messages until `release`. */
   hold: (stage, command) => stage.hold(chosen(stage, command), true),
   release: (stage, command) => stage.hold(chosen(stage, command), false),
-  /** Everything until it is quiet; `quiet` shows the decisions only. */
+  /** Runs until nothing is left to do. With `quiet`, only decisions are shown. */
   stabilize: (stage, command) => stage.stabilize(targetsOf(stage, command), command.has("quiet")),
   isolate: (stage, command) => stage.cut([command.node]),
-  /** `partition 1 2`: these are parted from all others. */
+  /** `partition 1 2` separates these nodes from all others. */
   partition: (stage, command) => stage.cut([command.node, ...command.nodes]),
   heal: (stage) => stage.heal(),
   crash: (stage, command) => stage.crash(command.node),

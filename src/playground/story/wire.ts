@@ -1,4 +1,4 @@
-// What has been sent and has not arrived. Nothing moves by itself.
+// Holds the messages in flight. They move only when a command moves them.
 
 import { type Message, MessageType } from "../../core/index.js";
 
@@ -7,11 +7,11 @@ export interface Flight {
   readonly number: number;
   readonly message: Message;
   readonly sentAtTick: number;
-  /** Passed over by whatever delivers without being asked for this very one. */
+  /** If true, the message is delivered only by a command that selects it explicitly. */
   readonly isHeld: boolean;
 }
 
-/** Far more than a viewer can follow. Stories come by links, from unknown authors: none may fill a browser's memory. */
+/** Far more than a viewer can follow. Stories arrive in links from unknown authors, and must not exhaust the browser's memory. */
 const MAX_FLIGHTS = 100_000;
 
 export class Wire {
@@ -23,7 +23,7 @@ export class Wire {
     return this.#flights;
   }
 
-  /** @throws when too many are under way */
+  /** @throws if too many messages are in flight */
   send(messages: readonly Message[], sentAtTick: number): void {
     if (this.#flights.length + messages.length > MAX_FLIGHTS) {
       throw new Error(`at most ${MAX_FLIGHTS} messages can be under way`);
@@ -35,7 +35,7 @@ export class Wire {
     this.#flights = [...this.#flights, ...flights];
   }
 
-  /** Takes off the wire what is chosen. */
+  /** Removes the selected messages and returns them. */
   take(isChosen: (flight: Flight) => boolean): readonly Flight[] {
     const taken = new Set(this.#flights.filter(isChosen));
     if (taken.size > 0) this.#flights = this.#flights.filter((flight) => !taken.has(flight));
@@ -47,7 +47,7 @@ export class Wire {
   }
 }
 
-/** Names this very message in a command, as in `deliver 2 from=1 type=MsgAppend nth=2`. */
+/** Returns the command arguments that select exactly this message, as in `deliver 2 from=1 type=MsgAppend nth=2`. */
 export function selectorOf(flights: readonly Flight[], { number, message }: Flight): string {
   const { from, to, msgType } = message;
   const alike = flights.filter(
