@@ -1,4 +1,4 @@
-// Reads what was typed: every mistake is named, with what would have been right. Commander shows it and ends with 2.
+// Parses command-line arguments. Each error message says what is expected. Commander prints it and exits with status 2.
 
 import { type Command, InvalidArgumentError, Option } from "commander";
 import { parseAddress, parseEtcdAddress, parsePeers } from "../placement/config.js";
@@ -6,38 +6,37 @@ import { formatAddress } from "../services/address.js";
 import { messageOf } from "../util/thrown.js";
 
 export const DEFAULT_ENDPOINTS = ["127.0.0.1:7001", "127.0.0.1:7002", "127.0.0.1:7003"];
-/** The token of a client: never a flag, because every user of the machine can read those. */
+/** Holds the client's token. There is no flag for it, because every user of the machine can read a command line. */
 export const TOKEN_VARIABLE = "PLACEMENT_CENTER_TOKEN";
 export const TOKEN_FILE_VARIABLE = "PLACEMENT_TOKEN_FILE";
 export const DEADLINE_VARIABLE = "PLACEMENT_DEADLINE_MS";
-/** What `lock` tells the command that it runs. */
+/** Environment variables that `lock` sets for the command that it runs. */
 export const LOCK_KEY_VARIABLE = "PLACEMENT_LOCK_KEY";
 export const LOCK_REVISION_VARIABLE = "PLACEMENT_LOCK_REVISION";
 const DEFAULT_DEADLINE_MS = 5_000;
-/** Of what reads or writes a whole store. */
+/** The default deadline for commands that read or write a whole store. */
 export const LONG_DEADLINE_MS = 600_000;
 const MAX_UINT64 = (1n << 64n) - 1n;
 
-/** What every command that talks to a cluster takes. */
+/** Options shared by all commands that call a cluster. */
 export interface ClientOptions {
   readonly endpoints: readonly string[];
   readonly deadlineMs: number;
   readonly json?: boolean;
-  /** Where nodes have several. */
+  /** The group to call, if nodes host several. */
   readonly group?: bigint;
-  /** A file with a token in it. */
   readonly tokenFile?: string;
-  /** Show no token, wherever there is one. */
+  /** Sends no token, even if one is configured. */
   readonly withoutToken?: boolean;
-  /** TLS also where none of the files is named. */
+  /** Uses TLS even if no TLS file is given. */
   readonly tls?: boolean;
-  /** Files. */
+  /** Paths of PEM files. */
   readonly tlsCa?: string;
   readonly tlsCert?: string;
   readonly tlsKey?: string;
 }
 
-/** Where the cluster is, how to authenticate, how long to wait, how to print. */
+/** Adds the options for endpoints, deadline, authentication and output format. */
 export function addClientOptions(command: Command, deadlineMs = DEFAULT_DEADLINE_MS): Command {
   return command
     .addOption(endpointsOption())
@@ -70,11 +69,11 @@ function deadlineOption(usualMs: number): Option {
   const option = new Option("--deadline-ms <milliseconds>", "give up after this long")
     .default(usualMs)
     .argParser((text: string) => parseCount(text, 1, 3_600_000));
-  // What is long enough for most commands would cut a backup off.
+  // A deadline that suits most commands would cut a backup short, so long commands ignore the variable.
   return usualMs === DEFAULT_DEADLINE_MS ? option.env(DEADLINE_VARIABLE) : option;
 }
 
-/** For nodes that have several groups. */
+/** Returns the `--group` option, for nodes that host several groups. */
 export function groupOption(describe: string): Option {
   return new Option("--group <id>", describe).argParser((text: string) => {
     const id = parseUint64(text);
@@ -91,23 +90,23 @@ export function parseEndpoints(text: string): string[] {
   return text.split(",").map((part) => parseHostPort(part));
 }
 
-/** `host:port`, spelled as members' addresses are, with which it is compared: without zeros before the port. */
+/** Parses `host:port` and normalizes it (no leading zeros in the port), so that it can be compared with member addresses. */
 export function parseHostPort(text: string): string {
   return formatAddress(rethrowAsUsage(() => parseAddress(text)));
 }
 
-/** `host:port`, or a host alone, as it was typed. */
+/** Validates `host:port` or a bare host, and returns it unchanged. */
 export function parseEtcdHostPort(text: string): string {
   rethrowAsUsage(() => parseEtcdAddress(text));
   return text;
 }
 
-/** `1=host:port,2=host:port`, as typed. */
+/** Parses `1=host:port,2=host:port`. */
 export function parseMembers(text: string): ReadonlyMap<bigint, string> {
   return rethrowAsUsage(() => parsePeers(text));
 }
 
-/** `4=host:port`: one of them. */
+/** Parses a single member, such as `4=host:port`. */
 export function parseMember(text: string): readonly [bigint, string] {
   const [member, ...more] = parseMembers(text);
   if (member === undefined || more.length > 0) {
@@ -116,7 +115,7 @@ export function parseMember(text: string): readonly [bigint, string] {
   return member;
 }
 
-/** `4=host:port`, or `4` of a member whose address is known. */
+/** Parses `4=host:port`, or just `4` for a member whose address is already known. */
 export function parseMemberWord(text: string): readonly [bigint, string] {
   return text.includes("=") ? parseMember(text) : [parseNodeId(text), ""];
 }
@@ -142,7 +141,7 @@ export function parseLeaseId(text: string): bigint {
   return id;
 }
 
-/** A position in the log. */
+/** Parses a log index. */
 export function parseIndex(text: string): bigint {
   const index = parseUint64(text);
   if (index === undefined) throw new InvalidArgumentError("An index is a whole number of at least 0.");
@@ -154,7 +153,7 @@ function parseUint64(text: string): bigint | undefined {
   return number !== undefined && number <= MAX_UINT64 ? number : undefined;
 }
 
-/** A whole number between two limits, both included. */
+/** Parses an integer from `least` to `most`, inclusive. */
 export function parseCount(text: string, least: number, most: number): number {
   const count = /^\d{1,15}$/.test(text) ? Number(text) : Number.NaN;
   if (count >= least && count <= most) return count;

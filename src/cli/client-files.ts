@@ -11,10 +11,13 @@ import { CommandError, ExitStatus } from "./exit-status.js";
 
 const CACHE_MS = 200;
 
-/** What came from pipes and terminals, as /dev/stdin and `<(…)`, by their paths: a second read would find nothing, or wait. */
+/** Caches input from pipes and terminals, such as /dev/stdin and `<(…)`, by path. A second read would be empty or block. */
 const piped = new Map<string, string>();
 
-/** Files are replaced while a command runs, and in the middle of that they are of no use: then the last ones go on. */
+/**
+ * Returns a getter that rereads the value, because files may be rotated while a command runs. A read can fail during a rotation;
+ * the getter then returns the last good value.
+ */
 export function readAgain<Value>(read: () => Value): () => Value {
   let value = read();
   let readMs = performance.now();
@@ -24,13 +27,16 @@ export function readAgain<Value>(read: () => Value): () => Value {
     try {
       value = read();
     } catch {
-      // As above.
+      // Keep the last good value.
     }
     return value;
   };
 }
 
-/** What the files of TLS hold; undefined when none is named. @throws CommandError when they cannot be used */
+/**
+ * Reads the TLS files. Returns undefined if no TLS option is given.
+ * @throws CommandError if the files cannot be used
+ */
 export function readClientTls({ tls, tlsCa, tlsCert, tlsKey }: ClientOptions): ClientTls | undefined {
   if (tls !== true && tlsCa === undefined && tlsCert === undefined && tlsKey === undefined) return undefined;
   try {
@@ -41,7 +47,10 @@ export function readClientTls({ tls, tlsCa, tlsCert, tlsKey }: ClientOptions): C
   }
 }
 
-/** The token of --token-file, else of the environment. @throws CommandError when either holds none */
+/**
+ * Returns the token from --token-file, or else from the environment.
+ * @throws CommandError if the file or variable holds no valid token
+ */
 export function readToken({ tokenFile = "", withoutToken }: ClientOptions): string | undefined {
   const { [TOKEN_VARIABLE]: token = "" } = process.env;
   if (withoutToken === true || (tokenFile === "" && token === "")) return undefined;
@@ -58,14 +67,14 @@ export function readToken({ tokenFile = "", withoutToken }: ClientOptions): stri
   }
 }
 
-/** Why nodes refuse the certificate of this client: they close the connection without a word. Never throws. */
+/** Returns why nodes would reject the client's certificate, since they close the connection without an explanation. Never throws. */
 export function certificateProblem({ tlsCert }: ClientOptions): string | undefined {
   if (tlsCert === undefined) return undefined;
   let certificate: X509Certificate;
   try {
     certificate = new X509Certificate(readFileOrPipe(tlsCert, readPemSync));
   } catch {
-    // It is being replaced, which must not hide the failure that was to be explained.
+    // The file may be in the middle of a rotation. That must not hide the original failure.
     return undefined;
   }
   const { validFrom, validTo } = certificate;

@@ -1,4 +1,4 @@
-// Runs a command's work with a client, and says of every failure what a person may conclude from it.
+// Runs a command with a client, and turns each failure into a message and an exit status.
 
 import { ConnectDialer } from "../embed/peer-dialer.js";
 import { PlacementClient } from "../placement/client/client.js";
@@ -10,7 +10,10 @@ import type { ClientOptions } from "./arguments.js";
 import { certificateProblem, readAgain, readClientTls, readToken } from "./client-files.js";
 import { CommandError, ExitStatus } from "./exit-status.js";
 
-/** @throws CommandError with the exit status that the failure deserves. */
+/**
+ * Runs `work` with a client and closes the client afterwards.
+ * @throws CommandError with the exit status that matches the failure
+ */
 export async function withClient<Result>(
   options: ClientOptions,
   work: (client: PlacementClient) => Promise<Result>,
@@ -25,14 +28,17 @@ export async function withClient<Result>(
   }
 }
 
-/** With what to do about it. */
+/** Converts a client error to a CommandError that includes advice. */
 export function describeFailure(error: unknown, options: ClientOptions): unknown {
-  // A node is there, but does not like the certificate, or the other way round: those words say what to do.
+  // After a TLS mismatch the node is reachable, and the error message already says what to do.
   const problem = isTlsMismatch(error) ? "" : certificateProblem(options);
   return withAdvice(toCommandError(error), problem);
 }
 
-/** For calls to each node by itself, which are made once. @throws CommandError when a file cannot be read */
+/**
+ * Runs `work` with a dialer, for calls to individual nodes without retries.
+ * @throws CommandError if a file cannot be read
+ */
 export async function withDialer<Result>(
   options: ClientOptions,
   work: (dialer: ConnectDialer) => Promise<Result>,
@@ -49,7 +55,7 @@ export async function withDialer<Result>(
   }
 }
 
-/** @throws CommandError when the files of TLS cannot be used */
+/** @throws CommandError if the TLS files cannot be used */
 function openClient(options: ClientOptions): PlacementClient {
   const { endpoints, deadlineMs, group } = options;
   try {
@@ -71,7 +77,7 @@ const ADVICE: ReadonlyMap<string, string> = new Map([
   ["noLeader", "run `placement-center doctor` to see which nodes are missing"],
 ]);
 
-/** @param known the advice where no node was reached; empty: nothing */
+/** @param known replaces the advice for `unreachable`; an empty string suppresses it */
 function withAdvice(error: unknown, known: string | undefined): unknown {
   if (!(error instanceof CommandError)) return error;
   const usual = ADVICE.get(error.reason);
@@ -80,10 +86,10 @@ function withAdvice(error: unknown, known: string | undefined): unknown {
   return new CommandError(error.exitStatus, `${error.message}; ${advice}`, error.reason);
 }
 
-/** The cluster is there, and does not let this client do that. */
+/** Reasons that mean that the cluster is reachable but denies access. */
 export const REFUSALS: ReadonlySet<string> = new Set(["unauthenticated", "permissionDenied"]);
 
-/** No node answers, or none can serve the call at the moment. */
+/** Reasons that mean that no node responds, or that none can serve the call at the moment. */
 const UNAVAILABLE: ReadonlySet<string> = new Set([
   "unreachable",
   "connectionLost",
@@ -100,7 +106,7 @@ const UNAVAILABLE: ReadonlySet<string> = new Set([
   "outcomeUnknown",
 ]);
 
-/** Anything that a client did not throw on purpose comes back as it is. */
+/** Converts a client error to a CommandError. Returns any other error unchanged. */
 export function toCommandError(error: unknown): unknown {
   if (error instanceof PlacementConfigInvalid) return new CommandError(ExitStatus.usage, error.message);
   if (!(error instanceof PlacementError)) return error;
@@ -123,8 +129,9 @@ export function toCommandError(error: unknown): unknown {
 }
 
 /**
- * Of a task of several steps, some of which are done: it is not so any more that nothing was changed.
- * @param done what was done, and how to go on. A `CommandError` says so itself
+ * Converts the failure of a multi-step task, so that the exit status does not claim that nothing was changed. A `CommandError` is
+ * returned unchanged.
+ * @param done describes the completed steps and how to continue
  */
 export function partlyDone(error: unknown, done: string): unknown {
   const why = toCommandError(error);

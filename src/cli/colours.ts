@@ -1,15 +1,15 @@
-// Colours, where the terminal has them and NO_COLOR is not set.
+// Colours output if the terminal supports it and NO_COLOR is not set.
 
 const CODES = { red: 31, green: 32, yellow: 33, dim: 2, bold: 1 } as const;
 
 export type Colour = keyof typeof CODES;
 
-/** Writes a text in a colour; or as it is. */
+/** Returns the text in a colour, or unchanged if colours are off. */
 export type Paint = (colour: Colour, text: string) => string;
 
 export interface ColourScreen {
   readonly isTTY?: boolean;
-  /** Knows TERM, NO_COLOR and their relatives. */
+  /** Takes TERM, NO_COLOR and related variables into account. */
   hasColors?(): boolean;
 }
 

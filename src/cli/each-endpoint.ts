@@ -9,10 +9,10 @@ import { progressOn } from "./progress.js";
 
 export interface EndpointCall<Answer extends object> {
   ask(client: PlacementClient, endpoint: string): Promise<Answer>;
-  /** Numbers, all of them. */
+  /** The column headings. All columns are numeric. */
   readonly columns: readonly string[];
   row(answer: Answer): readonly string[];
-  /** What there is to say of it below the table. */
+  /** Returns a remark to print below the table. */
   note?(answer: Answer): string | undefined;
 }
 
@@ -23,8 +23,8 @@ type EndpointResult<Answer> =
   | { readonly endpoint: string; readonly problem: CommandError };
 
 /**
- * One after the other. Ends with status 1 if some have failed.
- * @throws CommandError of the first when all have failed
+ * Calls the endpoints one at a time. Sets exit status 1 if some of them fail.
+ * @throws CommandError of the first endpoint if all fail
  */
 export async function callEachEndpoint<Answer extends object>(
   options: ClientOptions,
@@ -55,7 +55,7 @@ async function callEndpoint<Answer extends object>(
   call: EndpointCall<Answer>,
 ): Promise<EndpointResult<Answer>> {
   try {
-    // The work may take long; that a node does not run shows at once.
+    // The call may have a long deadline, so probe first to detect a stopped node quickly.
     await client.metrics(endpoint, { deadlineMs: Math.min(deadlineMs, CONNECT_DEADLINE_MS) });
     return { endpoint, answer: await call.ask(client, endpoint) };
   } catch (error) {

@@ -1,4 +1,4 @@
-// What the command's exit status says, and the one error that carries it. Scripts rely on these numbers.
+// Defines the exit statuses and the error that carries one. Scripts rely on these numbers.
 
 export const ExitStatus = {
   ok: 0,
@@ -13,7 +13,7 @@ export const ExitStatus = {
 
 export type ExitStatus = (typeof ExitStatus)[keyof typeof ExitStatus];
 
-/** For `--help`. */
+/** The list of exit statuses in `--help`. */
 export const EXIT_STATUS_HELP = `Exit status:
   0  done
   1  failed; the message says why
@@ -26,14 +26,14 @@ export const EXIT_STATUS_HELP = `Exit status:
   7  a lease or a lock was lost (lease keep, lock); otherwise lock ends as the command that it runs
   128 and the number of a signal that came too early: lock still waited, or watch --count had not seen enough`;
 
-/** A failure that is explained in a sentence for the person at the keyboard; no stack trace is shown. */
+/** An expected failure. The user sees its message, without a stack trace. */
 export class CommandError extends Error {
   override readonly name = "CommandError";
 
   constructor(
     readonly exitStatus: ExitStatus,
     message: string,
-    /** A stable word for scripts, shown with `--json`. */
+    /** A stable identifier for scripts, shown with `--json`. */
     readonly reason: string = reasonOf(exitStatus),
   ) {
     super(message);

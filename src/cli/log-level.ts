@@ -1,5 +1,5 @@
-// The level of a running node's logs, changed through a file in its data folder: works on every system, for nodes that any user
-// has started, and needs neither a port nor a signal that means something else elsewhere.
+// Changes a running node's log level through a file in its data folder. This works on every platform and for nodes started by any
+// user, and needs neither a port nor a signal, whose meaning varies.
 
 import { unwatchFile, watchFile } from "node:fs";
 import { readFile, rename, rm, writeFile } from "node:fs/promises";
@@ -10,19 +10,19 @@ import { LOG_LEVELS, type LogLevel } from "./config/settings.js";
 const FILE = "log-level";
 /** Stands for the level that a node was started with. */
 export const AS_CONFIGURED = "configured";
-/** How soon a node notices. */
+/** The interval at which a node polls the file. */
 export const NOTICE_MS = 1_000;
 
-/** Asks the node in this folder to log at `level`; undefined: as it was configured. */
+/** Asks the node in this folder to log at `level`, or at its configured level if `level` is undefined. */
 export async function requestLogLevel(dataDir: string, level: LogLevel | undefined): Promise<void> {
   const file = join(dataDir, FILE);
   if (level === undefined) return rm(file, { force: true });
-  // Never half written.
+  // Write atomically, so that the node never reads a partial file.
   await writeFile(`${file}.tmp`, `${level}\n`);
   await rename(`${file}.tmp`, file);
 }
 
-/** What was asked for; undefined when nothing was. */
+/** Returns the requested level, or undefined if there is none. */
 export async function requestedLogLevel(dataDir: string): Promise<LogLevel | undefined> {
   try {
     const text = (await readFile(join(dataDir, FILE), "utf8")).trim();
@@ -32,7 +32,7 @@ export async function requestedLogLevel(dataDir: string): Promise<LogLevel | und
   }
 }
 
-/** For those who ask the node itself. */
+/** Returns the control through which the node's own API reads and changes the level. */
 export function logLevelControl(dataDir: string): LogLevelControl {
   return {
     levels: [...LOG_LEVELS, AS_CONFIGURED],
@@ -46,8 +46,8 @@ export function logLevelControl(dataDir: string): LogLevelControl {
 }
 
 /**
- * Calls `apply` with every change, until the returned function is called. What was asked of a node before it was
- * started is forgotten: a level that was turned up for an hour must not come back after a restart.
+ * Calls `apply` on every change until the returned function is called. Discards a request from before the start, so that a
+ * temporary level does not survive a restart.
  */
 export async function watchLogLevel(
   dataDir: string,

@@ -1,5 +1,5 @@
-// Replaces a member by a new node without losing a voter in between: the new node is added as a learner, promoted, and then the
-// old one is removed. Each step starts from the present members, so an interrupted replacement is finished by repeating it.
+// Replaces a member without losing a voter in between: adds the new node as a learner, promotes it, and then removes the old one.
+// Each step starts from the current members, so repeating an interrupted replacement completes it.
 
 import { setTimeout as sleep } from "node:timers/promises";
 import { type MetricsResponse, Role } from "../gen/service_pb.js";
@@ -9,7 +9,7 @@ import { isSameAddress } from "../util/same-address.js";
 import { partlyDone, REFUSALS } from "./client-session.js";
 import { CommandError, ExitStatus } from "./exit-status.js";
 
-/** What is asked of the client here. */
+/** The client methods that a replacement uses. */
 export type MembershipClient = Pick<
   PlacementClient,
   "metrics" | "addLearner" | "changeMembership" | "promote" | "transfer" | "remove"
@@ -21,23 +21,27 @@ export interface Replacement {
   readonly address: string;
   /** How long the new node may take to catch up. */
   readonly waitMs: number;
-  /** The old node may have other groups, and keep running. */
+  /** True if the old node may host other groups and keep running. */
   readonly isOneOfManyGroups?: boolean;
 }
 
 export interface ReplaceObserver {
-  /** A step is done: a sentence without a full stop. */
+  /** Reports a completed step, as a sentence without a full stop. */
   done(step: string): void;
-  /** What is being waited for. */
+  /** Reports the reason for a wait. */
   waiting(for_: string): void;
 }
 
 const POLL_INTERVAL_MS = 250;
-/** Longer than an election takes. */
+/** The attempts to find a leader span more time than an election takes. */
 const MAX_ATTEMPTS = 40;
 const ANSWER_DEADLINE_MS = 2_000;
 
-/** @throws PlacementError when nothing was changed; else CommandError, also when the new node does not catch up in time */
+/**
+ * Runs a replacement, and resolves with the new membership.
+ * @throws PlacementError if a call fails before anything was changed
+ * @throws CommandError otherwise, including when the new node does not catch up in time
+ */
 export async function replaceMember(
   client: MembershipClient,
   endpoints: readonly string[],
@@ -74,7 +78,7 @@ async function takeSteps(
       throw new CommandError(ExitStatus.failed, `node ${oldId} is not a member: there is nothing to replace`);
     }
     if (isSameAddress(old.address, address)) {
-      // The old one cannot run any more, and two members cannot have one address.
+      // Two members cannot share an address, and the old node cannot be running, so remove it in the same change.
       const others = members.members.filter(({ id }) => id !== oldId);
       members = await client.changeMembership([...others, { id: newId, address, learner: true }]);
       observer.done(`node ${newId} is a learner at ${address}, where node ${oldId} was, which is removed`);
@@ -107,7 +111,7 @@ async function takeSteps(
   return members;
 }
 
-/** The same node would count as a new one that already votes, and be removed as the old one. */
+/** Rejects replacing a node with itself. It would count as an already promoted new node, and then be removed as the old one. */
 export function requireOtherNode({ oldId, newId }: Replacement): void {
   if (newId !== oldId) return;
   throw new CommandError(
@@ -116,7 +120,7 @@ export function requireOtherNode({ oldId, newId }: Replacement): void {
   );
 }
 
-/** Another node may not know of the newest change yet, and one that waits to be added knows nothing at all. */
+/** Reads the membership from the leader. Another node may lack the latest change, and a joining node knows no members. */
 async function membersAtLeader(
   client: MembershipClient,
   endpoints: readonly string[],
@@ -126,7 +130,7 @@ async function membersAtLeader(
   return { members, index, joint };
 }
 
-/** @throws PlacementError when no leader is found, and at once when every node refuses to say who leads */
+/** @throws PlacementError if no leader is found; thrown without retries if every node denies access */
 async function metricsOfLeader(
   client: MembershipClient,
   endpoints: readonly string[],
@@ -163,7 +167,7 @@ function newestLeader(answers: readonly MetricsResponse[]): MetricsResponse | un
   return leaders.sort((a, b) => (a.term < b.term ? 1 : -1))[0];
 }
 
-/** The leader's address, as followers know it. */
+/** Returns the leader addresses that the followers report. */
 function leaderAddresses(answers: readonly MetricsResponse[]): string[] {
   const addresses = answers.flatMap(({ leaderId, membership }) =>
     (membership?.members ?? []).filter(({ id }) => id === leaderId).map(({ address }) => address),
@@ -171,7 +175,10 @@ function leaderAddresses(answers: readonly MetricsResponse[]): string[] {
   return [...new Set(addresses)];
 }
 
-/** The leader refuses while the learner lags: asking it is the surest way to know. */
+/**
+ * Retries the promotion until `waitMs` has passed. The leader rejects it while the learner lags, so trying is the most reliable
+ * check.
+ */
 export async function promoteWhenReady(
   client: MembershipClient,
   { newId, waitMs }: Pick<Replacement, "newId" | "waitMs">,

@@ -1,4 +1,4 @@
-// How results reach the terminal or a script: text for people, one JSON value a line with `--json`.
+// Writes command results, as text or, with `--json`, as one JSON value per line.
 
 import { once } from "node:events";
 import { writeSync } from "node:fs";
@@ -8,27 +8,28 @@ import { CommandError, ExitStatus } from "./exit-status.js";
 
 const STDOUT = 1;
 
-/** Where a command writes. The tests pass their own. */
+/** The destination of a command's output. Tests pass their own. */
 export interface Output {
-  /** One line of a result, to standard output. */
+  /** Writes one line of a result to stdout. */
   line(text: string): void;
-  /** A value, byte for byte; a terminal gets a line break after it. */
+  /** Writes a value byte for byte. On a terminal, adds a line break. */
   bytes(value: Uint8Array): void;
-  /** One line about what is going on, to standard error: never part of a result. */
+  /** Writes a status line to stderr. It is never part of a result. */
   note(text: string): void;
   /**
-   * Resolves when what was written so far has found room: for results of any length. Absent: there is always room.
-   * @throws OutputClosed; CommandError when it could not be written
+   * Resolves when the output so far has drained, which gives long results backpressure. Absent if the output never blocks.
+   * @throws OutputClosed if the reader is gone
+   * @throws CommandError if a write failed
    */
   drained?(): Promise<void>;
 }
 
-/** The reader of the output is gone, as behind `| head`: there is nothing left to do for a command that only prints. */
+/** Thrown when the reader has closed the output, as with `| head`. A command that only prints can then stop. */
 export class OutputClosed extends Error {
   override readonly name = "OutputClosed";
 }
 
-/** The standard output and error of this process. A failure of either does not end it: the command decides. */
+/** Writes to this process's stdout and stderr. A write error does not end the process; the command decides how to handle it. */
 export class ProcessOutput implements Output {
   #failure: NodeJS.ErrnoException | undefined;
 
@@ -36,7 +37,7 @@ export class ProcessOutput implements Output {
     process.stdout.on("error", (error: NodeJS.ErrnoException) => {
       this.#failure ??= error;
     });
-    // There is no reader left to be told.
+    // There is nowhere to report an error of stderr.
     process.stderr.on("error", () => {});
   }
 
@@ -55,7 +56,7 @@ export class ProcessOutput implements Output {
 
   async drained(): Promise<void> {
     if (process.stdout.writableNeedDrain) await once(process.stdout, "drain").catch(() => undefined);
-    // A write that failed is told only now.
+    // A failed write is reported asynchronously.
     await nextTurn();
     if (this.#failure === undefined) return;
     if (this.#failure.code === "EPIPE") throw new OutputClosed();
@@ -69,7 +70,7 @@ export class ProcessOutput implements Output {
       process.stdout.write(bytes);
       return;
     }
-    // Node's stream for files takes a part for the whole when the disk is nearly full.
+    // Node's stdout stream for files treats a partial write as complete when the disk is nearly full.
     try {
       for (let written = 0; written < bytes.length; ) written += writeSync(STDOUT, bytes, written);
     } catch (error) {
@@ -79,14 +80,14 @@ export class ProcessOutput implements Output {
   }
 }
 
-/** One line of JSON. A `bigint` becomes a string of digits, as in the services' own JSON: numbers lose digits. */
+/** Returns one line of JSON. A `bigint` becomes a decimal string, as in the services' JSON, because a number would lose precision. */
 export function toJsonLine(value: unknown): string {
   return JSON.stringify(value, (_key, inner: unknown) =>
     typeof inner === "bigint" ? inner.toString() : inner,
   );
 }
 
-/** Columns under a heading, two spaces apart. Columns named in `right` are aligned to the right. */
+/** Formats a table with two spaces between columns. Columns named in `right` are right-aligned. */
 export function formatTable(
   heading: readonly string[],
   rows: readonly (readonly string[])[],

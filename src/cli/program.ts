@@ -1,5 +1,4 @@
-// Puts the commands together, runs the one that was asked for, and turns every way to fail into a sentence and an
-// exit status.
+// Assembles the commands, runs the requested one, and turns every failure into a message and an exit status.
 
 import { Command, CommanderError } from "commander";
 import { packageVersion } from "../embed/package-files.js";
@@ -31,7 +30,7 @@ import { unknownVariables } from "./config/configuration.js";
 import { CommandError, EXIT_STATUS_HELP, ExitStatus } from "./exit-status.js";
 import { type Output, OutputClosed, toJsonLine } from "./output.js";
 
-/** Runs one command line, without the names of the interpreter and the script. Never throws. */
+/** Runs a command line and returns the exit status. `args` excludes the interpreter and the script. Never throws. */
 export async function runProgram(args: readonly string[], output: Output): Promise<number> {
   let status: number = ExitStatus.ok;
   const program = createProgram(output, (ended) => {
@@ -42,27 +41,27 @@ export async function runProgram(args: readonly string[], output: Output): Promi
     await output.drained?.();
     return status;
   } catch (error) {
-    // What was found until then counts all the same.
+    // The status that the command has set so far still applies.
     if (error instanceof OutputClosed) return status;
     return explain(error, args.includes("--json"), output);
   }
 }
 
-/** @param end takes the exit status of a command that ended as expected, but not with 0. */
+/** @param end receives the exit status of a command that completes with a status other than 0 */
 export function createProgram(output: Output, end: (status: number) => void): Command {
   const program = new Command("placement-center")
     .description("A replicated metadata store on Raft: run its nodes, read and write it, change its members.")
     .version(packageVersion(), "-V, --version", "print the version")
     .helpOption("-h, --help", "print help, also for one command: placement-center put --help")
     .showSuggestionAfterError(true)
-    // Behind a command, -V is not this program's: it may be a value.
+    // After a subcommand, -V may be a value rather than the version option.
     .enablePositionalOptions()
     .configureHelp({ showGlobalOptions: false })
     .hook("preSubcommand", (parent, command) => {
       if (command.name() === "start") rejectEtcdFlags(parent.args);
     })
     .hook("preAction", (_, command) => {
-      // A node refuses them.
+      // `start` rejects unknown variables itself.
       if (command.name() === "start") return;
       for (const { problem, isMisspelt } of unknownVariables(process.env)) {
         if (isMisspelt) output.note(`warning: ${problem}`);
@@ -104,14 +103,14 @@ export function createProgram(output: Output, end: (status: number) => void): Co
     command.configureOutput({
       writeOut: (text) => output.line(text.trimEnd()),
       writeErr: (text) => output.note(text.trimEnd()),
-      // `explain` prints it, so that it appears once and as JSON if asked for.
+      // `explain` prints the error, so that it appears once, and as JSON if requested.
       outputError: () => {},
     });
   });
   return program;
 }
 
-/** Also behind the name of a command, as in `put --version`. Behind anything else it may be meant as a value. */
+/** Also accepts the flag directly after a command name, as in `put --version`. Anywhere else it may be a value. */
 function asksForVersion({ commands }: Command, [word = "", ...others]: readonly string[]): boolean {
   const command = commands.find((candidate) => candidate.name() === word);
   if (command !== undefined) return asksForVersion(command, others);
@@ -126,10 +125,10 @@ const FIRST_STEPS = `First steps:
 
 function explain(error: unknown, asJson: boolean, output: Output): ExitStatus {
   if (error instanceof CommanderError) {
-    // `--help` and `--version` end the parse in the same way as a mistake does.
+    // Commander throws for `--help` and `--version` too.
     if (error.exitCode === 0) return ExitStatus.ok;
     const said = error.message.replace(/^error: /, "");
-    // Help was asked for by giving no command: it has been printed.
+    // Without a command, Commander has already printed the help.
     if (error.code !== "commander.help") printError(said, "usage", asJson, output);
     return ExitStatus.usage;
   }
@@ -141,7 +140,7 @@ function explain(error: unknown, asJson: boolean, output: Output): ExitStatus {
     printError(error.message, error.code ?? "failed", asJson, output);
     return ExitStatus.failed;
   }
-  // Not foreseen: here the stack is what helps.
+  // The error is unexpected, so print its stack trace.
   printError(
     error instanceof Error ? (error.stack ?? error.message) : String(error),
     "unexpected",
@@ -151,7 +150,7 @@ function explain(error: unknown, asJson: boolean, output: Output): ExitStatus {
   return ExitStatus.failed;
 }
 
-/** A file or folder that cannot be had: the system's own words name it. */
+/** Returns true for a file system error, whose message already names the path. */
 function isFileError(error: unknown): error is NodeJS.ErrnoException {
   return error instanceof Error && "syscall" in error && "path" in error;
 }

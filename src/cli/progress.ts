@@ -1,10 +1,10 @@
-// How far a long command has come: one line that is redrawn on a terminal's standard error, and nothing elsewhere,
-// so that results and logs stay clean.
+// Shows the progress of a long command as one redrawn line on stderr. Prints nothing unless stderr is a terminal, so that results
+// and logs stay clean.
 
 export interface Progress {
-  /** Replaces what was shown before. Cheap: most calls draw nothing. */
+  /** Replaces the line. Redraws are throttled, so frequent calls are cheap. */
   show(text: string): void;
-  /** Takes the line away. */
+  /** Erases the line. */
   clear(): void;
 }
 
@@ -16,7 +16,7 @@ export interface ProgressScreen {
 const REDRAW_MS = 100;
 const ERASE_LINE = "\r\u001b[K";
 
-/** @param nowMs of a clock that never goes back. */
+/** @param nowMs a monotonic clock */
 export function progressOn(
   screen: ProgressScreen = process.stderr,
   nowMs: () => number = () => performance.now(),

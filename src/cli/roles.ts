@@ -1,4 +1,4 @@
-// What a node's role is called on a screen and in JSON.
+// The names of Raft roles in text and JSON output.
 
 import { Role } from "../gen/service_pb.js";
 

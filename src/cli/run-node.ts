@@ -1,4 +1,4 @@
-// One node in this process, until a signal or the supervising process tells it to stop.
+// Runs one node in this process until a signal or the supervisor stops it.
 
 import pino from "pino";
 import type { PlacementConfig } from "../placement/config.js";
@@ -15,7 +15,7 @@ import { isSupervised, onSupervisorStop, reportToSupervisor } from "./processes/
 
 const FORCED_EXIT_MS = 5_000;
 
-/** @throws CommandError when the node cannot start, or has failed for good. */
+/** @throws CommandError if the node cannot start, or fails fatally */
 export async function runNode(config: PlacementConfig, logLevel: LogLevel, asJson: boolean): Promise<void> {
   const options = { level: logLevel, base: { node: String(config.id), pid: process.pid } };
   const logger: pino.Logger = pino(
@@ -28,8 +28,8 @@ export async function runNode(config: PlacementConfig, logLevel: LogLevel, asJso
   );
   const stop = new AbortController();
   onSupervisorStop(() => stop.abort());
-  // What a terminal sends reaches the supervisor too, and it is for the supervisor to stop its nodes.
-  // Without a terminal that could be closed, SIGHUP is what servers are sent when their files have changed.
+  // Terminal signals reach the supervisor too, and the supervisor stops its nodes itself. Without a terminal, SIGHUP is the
+  // conventional request to reload files.
   const isInTerminal = process.stdout.isTTY || process.stderr.isTTY;
   const signals = listenForStop(isSupervised() ? TERMINAL_SIGNALS : isInTerminal ? [] : ["SIGHUP"]);
   signals.first.addEventListener("abort", () => stop.abort(), { once: true });
@@ -60,7 +60,7 @@ export async function runNode(config: PlacementConfig, logLevel: LogLevel, asJso
     const failure = await Promise.race([center.fatal, aborted(stop.signal)]);
     if (failure !== undefined) {
       logger.error({ err: failure }, "the node has failed for good");
-      // Nothing is left to be saved: its end is to be noticed, and not to be held up by what has failed.
+      // There is nothing left to save. Do not wait, so that the failed component cannot delay the exit.
       void center.stop().catch(() => {});
       throw describeFatalFailure(failure);
     }
@@ -77,7 +77,7 @@ export async function runNode(config: PlacementConfig, logLevel: LogLevel, asJso
     process.off("SIGHUP", reload);
     signals.release();
     if (process.connected) process.disconnect();
-    // A thread that hangs in the disk would keep this process for ever. The timer alone does not keep it.
+    // A thread that is stuck in disk I/O would keep the process alive forever. The timer itself does not.
     setTimeout(() => process.exit(), FORCED_EXIT_MS).unref();
   }
 }

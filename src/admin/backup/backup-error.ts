@@ -1,8 +1,10 @@
-// The error of saving, verifying and restoring a backup.
+// Defines the error that saving, verifying and restoring a backup throw.
 
 import type { StorageFaultCode } from "../../storage/storage-fault.js";
 
 /**
+ * The reason for a {@link BackupError}.
+ *
  * - `backupDamaged`: the file is incomplete, or a checksum does not match.
  * - `backupUnreadable`: the file cannot be opened, or needs a newer version. It may be intact.
  * - `backupUnwritable`, `noSpace`: the file system refused a write, or is too full.
@@ -10,7 +12,7 @@ import type { StorageFaultCode } from "../../storage/storage-fault.js";
  * - `locked`: another process is writing the same target.
  * - `noLeader`, `behind`: no node could provide a current backup. Try again.
  * - `snapshotDamaged`: the node sent no snapshot.
- * - `interrupted`: the signal fired.
+ * - `interrupted`: the signal was aborted.
  * - `usage`: the options are invalid.
  */
 export type BackupErrorReason =
@@ -27,7 +29,7 @@ export type BackupErrorReason =
   | "usage"
   | StorageFaultCode;
 
-/** A backup could not be saved, verified or restored. The target file or folder is unchanged. */
+/** Thrown when a backup cannot be saved, verified or restored. The target file or folder is unchanged. */
 export class BackupError extends Error {
   override readonly name = "BackupError";
 

@@ -19,16 +19,19 @@ export class BackupFile {
   private constructor(
     readonly path: string,
     readonly info: SnapshotInfo,
-    /** `node`: a snapshot from a node's own folder, which does not name its cluster. */
+    /** `node` is a snapshot from a node's own folder, which does not contain the cluster id. */
     readonly kind: "backup" | "node",
     private readonly handle: FileHandle,
   ) {}
 
-  /** Checks everything but the body. @throws BackupError if the file is not a complete backup */
+  /**
+   * Opens a backup and checks everything but the body.
+   * @throws BackupError if the file is not a complete backup
+   */
   static async open(path: string): Promise<BackupFile> {
     const handle = await openForReading(path);
     try {
-      // Its end is read first, which a pipe does not allow.
+      // The end of the file is read first, which a pipe does not allow.
       if (!(await handle.stat()).isFile()) throw unreadableBackup(`${path} is not a regular file`);
       const own = await readBackupTrailer(path, handle);
       if (own !== undefined) return new BackupFile(path, own, "backup", handle);
@@ -74,7 +77,7 @@ async function openForReading(path: string): Promise<FileHandle> {
   }
 }
 
-/** Returns undefined if the file has no footer of a backup. */
+/** Returns undefined if the file has no backup footer. */
 async function readBackupTrailer(path: string, handle: FileHandle): Promise<SnapshotInfo | undefined> {
   const { size } = await handle.stat();
   const end = await readAt(handle, size - BACKUP_FOOTER_BYTES, BACKUP_FOOTER_BYTES);

@@ -14,9 +14,9 @@ export function encodeBackupTrailer(info: SnapshotInfo): Uint8Array<ArrayBuffer>
 }
 
 const SECTOR_BYTES = 512;
-/** etcd's tools conclude that a file ends with their SHA-256 if this many bytes follow the last whole sector. */
+/** etcd's tools assume that a file ends with a SHA-256 hash if this many bytes follow the last whole sector. */
 const REST_BYTES = 32;
-/** The padding is an unknown field of the description: number 15, with a length of two bytes. */
+/** The padding is an unknown protobuf field in the description: field 15, with a two-byte length prefix. */
 const PADDING_TAG = (15 << 3) | 2;
 const PADDING_HEAD_BYTES = 3;
 const MIN_PADDING_BYTES = 128;

@@ -6,8 +6,8 @@ import { StorageFault } from "../../storage/storage-fault.js";
 import { BackupError } from "./backup-error.js";
 
 /**
- * Lets `write` create `path` and rename it. Whatever is at `path` before or afterwards is removed.
- * @throws BackupError `locked`
+ * Runs `write`, which creates `path` and renames it, under a lock. Removes anything at `path` before and afterwards.
+ * @throws BackupError with reason `locked` if another process holds the lock
  */
 export async function writeExclusively<T>(path: string, write: () => Promise<T>): Promise<T> {
   // A lock inside `path` would be deleted or renamed with it.
@@ -26,7 +26,7 @@ export async function writeExclusively<T>(path: string, write: () => Promise<T>)
       await rm(path, { recursive: true, force: true }).finally(() => lock.release());
     }
   } finally {
-    // It is not empty while another process has or wants the lock; the last one removes it.
+    // The folder is not empty while another process holds or requests the lock. The last process removes it.
     await rmdir(lockFolder).catch(() => {});
   }
 }

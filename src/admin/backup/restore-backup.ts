@@ -1,5 +1,5 @@
-// Creates the data folder of one member of a new cluster from backups, while nothing runs. The folder is what a node would have
-// after receiving each backup as a snapshot, so every member continues at the backup's index.
+// Creates the data folder for one member of a new cluster from backups, offline. The folder looks as if the node had received
+// each backup as a snapshot, so every member continues at the backup's index.
 
 import { join } from "node:path";
 import { create } from "@bufbuild/protobuf";
@@ -37,10 +37,13 @@ export interface RestoreRequest<Contents> extends RestoredMember {
   readonly onProgress: OnProgress;
 }
 
-/** The snapshot, the state that is built from it, and pages that are not full. */
+/** Allows for the snapshot, the state that is built from it, and partly filled pages. */
 const SPACE_PER_BACKUP_BYTE = 3n;
 
-/** @throws BackupError, StorageFault. The folder is unchanged. */
+/**
+ * Restores the backups into a new data folder.
+ * @throws BackupError or StorageFault, leaving the folder unchanged
+ */
 export async function restoreFiles<C>(
   request: RestoreRequest<C>,
 ): Promise<ReadonlyMap<GroupId, BackupSummary<C>>> {

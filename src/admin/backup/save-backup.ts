@@ -21,7 +21,10 @@ export interface SnapshotSource<Contents> {
   readonly endpoint: string;
   /** Takes a snapshot, and yields its description and then its body. */
   download(): AsyncIterable<SnapshotPart>;
-  /** Rejects a backup before it gets its name. @throws BackupError */
+  /**
+   * Validates the backup before it gets its final name.
+   * @throws BackupError to reject it
+   */
   check?(contents: Contents | undefined): void;
 }
 
@@ -29,13 +32,16 @@ export interface SaveRequest<Contents> {
   readonly file: string;
   readonly overwrite: boolean;
   readonly format: StateFormat<Contents>;
-  /** Is called after the target has been checked. */
+  /** Called after the target has been checked. */
   readonly findSource: () => Promise<SnapshotSource<Contents>>;
   readonly signal: AbortSignal | undefined;
   readonly onProgress: OnProgress;
 }
 
-/** @throws BackupError, or the error of the source. No file is left behind. */
+/**
+ * Downloads a snapshot into a backup file.
+ * @throws BackupError or the source's error, leaving no file behind
+ */
 export async function saveFile<C>(
   request: SaveRequest<C>,
 ): Promise<BackupSummary<C> & { readonly endpoint: string }> {

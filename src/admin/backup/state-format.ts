@@ -1,5 +1,5 @@
-// The body of a backup is opaque: only its state machine can read it. A state machine whose format is known at this point, as
-// the built-in store's is, can add checks and adjust its state for a new cluster.
+// The body of a backup is opaque: only its state machine can read it. If the format is known, as for the built-in store, a
+// StateFormat can add checks and adjust the state for a new cluster.
 
 import type { SnapshotInfo } from "../../gen/service_pb.js";
 
@@ -14,7 +14,10 @@ export interface BackupBody {
 export interface StateFormat<Contents> {
   /** Summarizes the state from the start of the body. Returns undefined for the body of another state machine. */
   describe(backup: BackupBody): Promise<Contents | undefined>;
-  /** Reads the whole body. @throws BackupError */
+  /**
+   * Reads and verifies the whole body.
+   * @throws BackupError
+   */
   verify(backup: BackupBody, onProgress: (readBytes: number) => void): Promise<void>;
   /** Returns the body that a new cluster starts with. It must be the same on every member. */
   restoredBody(body: AsyncIterable<Uint8Array>): AsyncIterable<Uint8Array>;
@@ -22,8 +25,12 @@ export interface StateFormat<Contents> {
   writeState(dataDir: string, index: bigint, body: AsyncIterable<Uint8Array>): Promise<void>;
 }
 
+/** The progress of saving, verifying or restoring a backup. */
 export interface BackupProgress {
-  /** `received` from a node, `checked`, `copied` into the new folder, or `restored` into the store's files. */
+  /**
+   * The current step: data is `received` from a node, `checked`, `copied` into the new folder, or `restored` into the store's
+   * files.
+   */
   readonly step: "received" | "checked" | "copied" | "restored";
   readonly doneBytes: bigint;
   readonly totalBytes: bigint;
@@ -31,7 +38,7 @@ export interface BackupProgress {
 
 export type OnProgress = (progress: BackupProgress) => void;
 
-/** Adapts `onProgress` to the reading of one body. */
+/** Adapts `onProgress` to a callback that takes the number of bytes processed in one body. */
 export function progressOf(
   step: BackupProgress["step"],
   { sizeBytes }: SnapshotInfo,

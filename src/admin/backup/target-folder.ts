@@ -7,7 +7,10 @@ import { messageOf } from "../../util/thrown.js";
 import { BackupError } from "./backup-error.js";
 import { writeExclusively } from "./exclusive-write.js";
 
-/** Resolves a symbolic link, which may lead to another disk. @throws BackupError unless the folder is missing or empty */
+/**
+ * Returns the real path of the target, because a symbolic link may lead to another disk.
+ * @throws BackupError unless the folder is missing or empty
+ */
 export async function emptyTarget(dataDir: string): Promise<string> {
   const folder = await realpath(dataDir).catch(() => resolve(dataDir));
   await requireEmptyFolder(folder);

@@ -1,4 +1,4 @@
-// Reads what a backup holds, either from its description or by checking all of it.
+// Summarizes a backup, either from its description or by verifying all of it.
 
 import type { SnapshotInfo } from "../../gen/service_pb.js";
 import { damagedBackup } from "./backup-error.js";
@@ -16,7 +16,10 @@ export function describeFile<C>(path: string, format: StateFormat<C>): Promise<B
   return withBackup(path, async (backup) => ({ info: backup.info, contents: await format.describe(backup) }));
 }
 
-/** Reads the whole file. @throws BackupError */
+/**
+ * Reads and verifies the whole file.
+ * @throws BackupError
+ */
 export function verifyFile<C>(
   path: string,
   format: StateFormat<C>,
@@ -32,7 +35,7 @@ export async function verifyBody<C>(
   onProgress: OnProgress,
 ): Promise<BackupSummary<C>> {
   const { info, path } = backup;
-  // An empty state has no last chunk with which the checksum would be compared.
+  // The checksum is compared after the last chunk, and an empty body has no chunks.
   if (info.sizeBytes === 0n && info.checksum !== 0) throw damagedBackup(path, "its checksum does not match");
   const contents = await format.describe(backup);
   const report = progressOf("checked", info, onProgress);

@@ -1,4 +1,4 @@
-// What a local cluster remembers about itself in its data folder, so that a second start finds the same cluster.
+// Stores the description of a local cluster in its data folder, so that a restart finds the same cluster.
 
 import { randomUUID } from "node:crypto";
 import { existsSync, readdirSync, readFileSync, renameSync, writeFileSync } from "node:fs";
@@ -9,9 +9,9 @@ import { CommandError, ExitStatus } from "../exit-status.js";
 
 export interface ClusterNode {
   readonly id: number;
-  /** host:port of gRPC and Connect over HTTP/2; also what the other nodes know it by. */
+  /** The host:port for gRPC and Connect over HTTP/2. Peers use this address too. */
   readonly listen: string;
-  /** host:port of HTTP/1.1, for curl and browsers. */
+  /** The host:port for HTTP/1.1, for curl and browsers. */
   readonly http: string;
 }
 
@@ -25,7 +25,7 @@ const NODE_COUNT = 3;
 const HOST = "127.0.0.1";
 
 export interface ClusterPorts {
-  /** The first of three in a row; undefined: what the data folder says, or the default. */
+  /** The first of three consecutive ports. Undefined to use the port stored in the data folder, or the default. */
   readonly port: number | undefined;
   readonly httpPort: number | undefined;
 }
@@ -34,8 +34,8 @@ export const DEFAULT_PORT = 7001;
 export const DEFAULT_HTTP_PORT = 8001;
 
 /**
- * The cluster of a data folder, or a new one for an empty folder, of which nothing is written yet.
- * @throws CommandError when the folder belongs to something else, or was made with other ports.
+ * Returns the cluster stored in a data folder, or a new one if the folder is empty. Writes nothing.
+ * @throws CommandError if the folder holds other data, or was created with other ports
  */
 export function findCluster(folder: string, ports: ClusterPorts): ClusterFile {
   const path = clusterPath(folder);
@@ -46,13 +46,16 @@ export function findCluster(folder: string, ports: ClusterPorts): ClusterFile {
   return cluster;
 }
 
-/** Makes the folder of a new cluster. @throws CommandError when it cannot be written */
+/**
+ * Creates the folder of a new cluster.
+ * @throws CommandError if it cannot be written
+ */
 export function saveCluster(folder: string, cluster: ClusterFile): void {
   const path = clusterPath(folder);
   if (existsSync(path)) return;
   try {
     makeFolder(folder);
-    // Complete or not there at all: a half-written file would make the folder look like another program's.
+    // Write atomically: a partial file would make the folder look like another program's.
     const draft = `${path}.tmp`;
     writeFileSync(draft, `${JSON.stringify({ format: FORMAT, ...cluster }, undefined, 2)}\n`);
     renameSync(draft, path);
@@ -73,7 +76,7 @@ export function nodeFolder(folder: string, node: ClusterNode): string {
   return join(folder, `node-${node.id}`);
 }
 
-/** Beside the nodes' own folders, which hold nothing but their data. */
+/** Log files are kept outside the nodes' folders, which hold only data. */
 export function nodeLogFile(folder: string, node: ClusterNode): string {
   return join(folder, "logs", `node-${node.id}.jsonl`);
 }
@@ -135,7 +138,7 @@ function readClusterFile(path: string): ClusterFile {
   );
 }
 
-/** The addresses are part of the replicated membership: the nodes would go on looking for each other at the old ones. */
+/** Ports cannot change: the addresses are part of the replicated membership, so the nodes would keep dialling the old ones. */
 function checkPorts(cluster: ClusterFile, { port, httpPort }: ClusterPorts, folder: string): ClusterFile {
   const asked = newCluster({ port, httpPort });
   const differs = cluster.nodes.some(

@@ -1,7 +1,7 @@
-// How a local cluster looks on a screen: one line a node, redrawn in place on a terminal, and written only when
-// something has changed into a pipe or a file.
+// Displays the state of a local cluster. A terminal gets one line per node, redrawn in place. A pipe or file gets a new line only
+// when something has changed.
 
-/** What is known of one node at a moment. */
+/** The current state of one node. */
 export type NodeView =
   | {
       readonly kind: "running";
@@ -11,15 +11,15 @@ export type NodeView =
       readonly commit: bigint;
       readonly applied: bigint;
     }
-  /** The process runs but did not answer in time. */
+  /** The process is running but did not respond in time. */
   | { readonly kind: "silent"; readonly id: number }
   | { readonly kind: "stopped"; readonly id: number; readonly how: string };
 
 const COUNTER_WIDTH = 10;
-/** Where nothing is redrawn, progress of the log alone is worth a line this often. */
+/** Without a terminal, a line is printed at most this often if only the log indexes have changed. */
 const PROGRESS_LINE_MS = 10_000;
 
-/** One line a node, under a heading. Every line has the same shape, so that nothing jumps while it is redrawn. */
+/** Formats a heading and one line per node. Columns have fixed widths, so that they do not shift on a redraw. */
 export function formatClusterView(nodes: readonly NodeView[]): string[] {
   const heading = [
     "node",
@@ -49,7 +49,7 @@ function describeNode(node: NodeView): string {
   }
 }
 
-/** All nodes in one line, for logs and pipes. */
+/** Formats all nodes on one line, for logs and pipes. */
 export function formatClusterLine(nodes: readonly NodeView[]): string {
   return nodes.map((node) => `node ${node.id} ${describeNode(node)}`).join(" | ");
 }
@@ -60,7 +60,7 @@ export interface Screen {
   write(text: string): void;
 }
 
-/** Shows views one after another; anything else that is to be printed goes through `print`. */
+/** Displays successive views. All other output must go through `print`. */
 export class ClusterDisplay {
   readonly #screen: Screen;
   #drawn: string[] = [];
@@ -72,13 +72,13 @@ export class ClusterDisplay {
     this.#screen = screen;
   }
 
-  /** @param nowMs of a clock that never goes back. */
+  /** @param nowMs the time on a monotonic clock */
   show(nodes: readonly NodeView[], nowMs: number): void {
     if (this.#screen.isTTY) this.#redraw(formatClusterView(nodes));
     else this.#append(nodes, nowMs);
   }
 
-  /** Text that stays, above the nodes' lines. */
+  /** Prints permanent text above the node lines. */
   print(...lines: readonly string[]): void {
     const below = this.#drawn;
     this.#erase();
@@ -86,7 +86,7 @@ export class ClusterDisplay {
     if (this.#screen.isTTY) this.#redraw(below);
   }
 
-  /** Leaves the nodes' lines as they are; what follows comes below them. */
+  /** Stops redrawing. Later output appears below the node lines. */
   finish(): void {
     this.#drawn = [];
   }

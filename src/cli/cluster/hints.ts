@@ -1,13 +1,13 @@
-// Commands to paste into another terminal; they work as they are printed, in the folder they are printed in.
+// Builds commands that the user can paste unchanged into another terminal with the same working directory.
 
 import { basename, relative } from "node:path";
 import { toNodeArgs } from "../processes/node-args.js";
 import { type ClusterFile, DEFAULT_PORT, nodeFolder } from "./cluster-file.js";
 
-/** How this very command is called from the present folder. */
+/** Returns the command line that invokes this program from the working directory. */
 function commandName(): string {
   const script = process.argv[1] ?? "placement-center";
-  // As npm installs it: into the project, or on the path.
+  // npm installs the program under this name, either in the project or on the PATH.
   if (basename(script) === "placement-center")
     return script.includes("node_modules") ? "npx placement-center" : "placement-center";
   const shown = relative(process.cwd(), script);
@@ -33,7 +33,7 @@ export function exampleCommands(file: ClusterFile): string[] {
   ];
 }
 
-/** Starts one node of a local cluster by hand. */
+/** Returns the command that starts one node of a local cluster manually. */
 export function restartCommand(file: ClusterFile, id: number, shownFolder: string): string {
   const node = file.nodes.find((candidate) => candidate.id === id);
   if (node === undefined) return "";

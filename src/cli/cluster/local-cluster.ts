@@ -1,4 +1,4 @@
-// The processes of a local cluster: started together, watched, stopped together.
+// Starts, monitors and stops the processes of a local cluster.
 
 import { setTimeout as sleep } from "node:timers/promises";
 import { PlacementClient } from "../../placement/client/client.js";
@@ -10,7 +10,7 @@ import { roleName } from "../roles.js";
 import { type ClusterFile, type ClusterNode, nodeFolder, nodeLogFile } from "./cluster-file.js";
 import type { NodeView } from "./cluster-view.js";
 
-/** Enough for a node that is busy, and little enough that a silent one shows as such at once. */
+/** Long enough for a busy node, and short enough to show an unresponsive node promptly. */
 const METRICS_DEADLINE_MS = 900;
 export const STOP_DEADLINE_MS = 10_000;
 
@@ -31,7 +31,10 @@ export class LocalCluster {
     });
   }
 
-  /** Starts all nodes, whose ports are free. @throws CommandError, with none left running, when one of them cannot start. */
+  /**
+   * Starts all nodes. Their ports must be free.
+   * @throws CommandError if a node cannot start, after stopping the others
+   */
   static async start(folder: string, cluster: ClusterFile): Promise<LocalCluster> {
     const nodes = cluster.nodes.map((node) => ({
       node,
@@ -56,7 +59,7 @@ export class LocalCluster {
     }
   }
 
-  /** Asks every node that runs what it knows about itself. Never throws. */
+  /** Queries the state of every node. Never throws. */
   nodeViews(): Promise<NodeView[]> {
     return Promise.all(this.#nodes.map((running) => this.#viewOf(running)));
   }
@@ -70,14 +73,12 @@ export class LocalCluster {
     }
   }
 
-  /** Resolves when no node runs any more. */
+  /** Resolves when all nodes have exited. */
   async allExited(): Promise<void> {
     await Promise.all(this.#nodes.map(({ process }) => process.exited));
   }
 
-  /**
-   * Stops all nodes, at once rather than cleanly when `forceStop` fires. Resolves with those that had to be killed.
-   */
+  /** Stops all nodes gracefully, or kills them as soon as `forceStop` is aborted. Resolves with the nodes that had to be killed. */
   async stop(forceStop: AbortSignal): Promise<ClusterNode[]> {
     const killAll = (): void => {
       for (const { process } of this.#nodes) void process.kill();
@@ -93,7 +94,7 @@ export class LocalCluster {
   async #viewOf({ node, process }: RunningNode): Promise<NodeView> {
     const { id } = node;
     try {
-      // Also of one that has ended: it may have been started again, from another terminal.
+      // Query a node even if its process has exited: it may have been restarted from another terminal.
       const { id: found, role, term, commit, applied } = await this.#client.metrics(node.listen);
       if (found !== BigInt(id)) return { kind: "silent", id };
       return { kind: "running", id, role: roleName(role), term, commit, applied };
@@ -104,7 +105,7 @@ export class LocalCluster {
   }
 }
 
-/** Calls `use` with a fresh look at the cluster, every `periodMs`, until the signal fires. */
+/** Calls `use` with the current state of the nodes every `periodMs`, until the signal is aborted. */
 export async function watchCluster(
   cluster: LocalCluster,
   periodMs: number,
@@ -115,12 +116,12 @@ export async function watchCluster(
     const nodes = await cluster.nodeViews();
     if (signal.aborted) return;
     use(nodes);
-    // An abort ends the wait early: that is the end of the loop, not an error.
+    // An abort ends the loop and is not an error.
     await sleep(periodMs, undefined, { signal }).catch(() => {});
   }
 }
 
-/** @throws CommandError when another program has one of them */
+/** @throws CommandError if one of the nodes' ports is unavailable */
 export async function refuseUsedPorts(nodes: readonly ClusterNode[]): Promise<void> {
   for (const address of nodes.flatMap(({ listen, http }) => [listen, http])) {
     const { host, port } = splitAddress(address);

@@ -1,4 +1,4 @@
-// `placement-center bench`: a small load against a cluster that runs, and how it was answered.
+// `placement-center bench`: puts a small load on a running cluster, and reports throughput and latency.
 
 import { randomBytes } from "node:crypto";
 import { Command, Option } from "commander";
@@ -63,10 +63,10 @@ function countOption(key: string, describe: string, usual: number, least: number
     .argParser((text: string) => parseCount(text, least, most));
 }
 
-/** Resolves with an exit status when a signal came before the load had begun. */
+/** Resolves with an exit status if a signal arrives before the load starts. */
 async function bench(client: PlacementClient, options: BenchOptions): Promise<LoadResult | number> {
   const { keys, valueBytes, inFlight, reads, seconds } = options;
-  // No other keys begin so: they can be removed without asking.
+  // The prefix is unique, so its keys can be removed without confirmation.
   const prefix = `placement-center-bench/${randomBytes(8).toString("hex")}/`;
   const value = randomBytes(valueBytes);
   const readKind: OperationKind = options.serializable === true ? "get-serializable" : "get";
@@ -104,7 +104,7 @@ async function bench(client: PlacementClient, options: BenchOptions): Promise<Lo
   }
 }
 
-/** @throws CommandError that says how to remove what is left */
+/** @throws CommandError that explains how to remove the remaining keys */
 async function removeKeys(
   client: PlacementClient,
   prefix: string,

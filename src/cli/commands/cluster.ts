@@ -1,4 +1,4 @@
-// `placement-center cluster`: a real cluster of three on this machine, which is what `npm start` runs.
+// `placement-center cluster`: runs a three-node cluster on this machine. `npm start` runs this command.
 
 import { resolve } from "node:path";
 import { Command } from "commander";
@@ -48,7 +48,7 @@ export function clusterCommand(output: Output): Command {
     .action(async (options: ClusterOptions) => {
       const folder = resolve(options.data);
       const file = findCluster(folder, { port: options.port, httpPort: options.httpPort });
-      // First, so that nothing is left behind where nothing can run.
+      // Check the ports first, so that a cluster that cannot start leaves no files behind.
       await refuseUsedPorts(file.nodes);
       saveCluster(folder, file);
       await runCluster(
@@ -60,7 +60,7 @@ export function clusterCommand(output: Output): Command {
     });
 }
 
-/** How a run is shown: for people, or as one JSON object a line. */
+/** Reports the events of a run, as text or as one JSON object per line. */
 interface Reporter {
   nodes(nodes: readonly NodeView[]): void;
   leaderFound(): void;
@@ -114,7 +114,7 @@ function textReporter(output: Output, shownFolder: string, file: ClusterFile): R
   const display = new ClusterDisplay({
     isTTY: process.stdout.isTTY === true,
     get columns() {
-      // A terminal that does not know its width says 0.
+      // A terminal of unknown width reports 0.
       return process.stdout.columns || 80;
     },
     write: (text) => void process.stdout.write(text),

@@ -1,4 +1,4 @@
-// `placement-center compact`: has nodes compact their logs now, instead of when they are long enough.
+// `placement-center compact`: makes nodes compact their logs now, without waiting for the logs to grow.
 
 import { Command } from "commander";
 import {

@@ -1,4 +1,4 @@
-// `placement-center completion`: a script that lets a shell complete commands and options.
+// `placement-center completion`: prints a shell completion script for commands and options.
 
 import { Argument, Command } from "commander";
 import { commandTree } from "../completion/command-tree.js";

@@ -44,7 +44,7 @@ export function deleteCommand(output: Output, end: (status: ExitStatus) => void)
   return addClientOptions(addIntervalOptions(command)).action(
     async (key: string | undefined, options: DeleteOptions) => {
       const isInterval = options.from !== undefined || options.to !== undefined;
-      // An unset variable, most likely: it would take what lies before or behind, too.
+      // An empty bound most likely comes from an unset shell variable, and would delete every key on that side.
       if (options.from === "") throw usage("--from is empty: leave it out to delete from the first key on");
       if (options.to === "") throw usage("--to is empty: leave it out to delete up to the last key");
       if (isInterval || options.prefix === true) {

@@ -1,4 +1,4 @@
-// `placement-center demo`: a scripted life of a real cluster, which is what `npm run demo` runs.
+// `placement-center demo`: runs a scripted scenario on a real cluster. `npm run demo` runs this command.
 
 import { fileURLToPath } from "node:url";
 import { Command } from "commander";
@@ -35,7 +35,7 @@ export function demoCommand(output: Output): Command {
       const records = readLockFile(options.input);
       const signals = listenForStop();
       const over = AbortSignal.any([signals.first, AbortSignal.timeout(TIME_LIMIT_MS)]);
-      // With --json standard output holds the summary alone.
+      // With --json, stdout contains only the summary.
       const tell = (text: string) => (options.json ? output.note(text) : output.line(text));
       try {
         const summary = await runDemo(records, tell, over);

@@ -1,4 +1,4 @@
-// `placement-center doctor`: says in words what is wrong with a cluster, or with the folder of a node, and what to do.
+// `placement-center doctor`: explains the problems of a cluster or a data folder, and how to fix them.
 
 import { Command, Option } from "commander";
 import { type Finding, problem } from "../../diagnosis/finding.js";
@@ -76,7 +76,7 @@ export function doctorCommand(output: Output, end: (status: ExitStatus) => void)
   });
 }
 
-/** Either half takes a while to load: only the one that is needed is. */
+/** The folder checks and the cluster checks are both slow to load, so they are imported on demand. */
 async function runChecks(
   folder: string | undefined,
   options: DoctorOptions,

@@ -1,4 +1,4 @@
-// `placement-center leader`: which node leads, and transferring leadership.
+// `placement-center leader`: transfers leadership, and balances leaders across nodes.
 
 import { Command } from "commander";
 import {

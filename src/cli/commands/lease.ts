@@ -1,4 +1,4 @@
-// `placement-center lease`: leases by hand, for scripts, and to see who holds what.
+// `placement-center lease`: grants, renews, revokes and lists leases, manually or from scripts.
 
 import { Command, Option } from "commander";
 import { PlacementError } from "../../placement/client/error.js";

@@ -49,7 +49,7 @@ export function lockCommand(output: Output, end: (status: number) => void): Comm
     const late = waitMs === undefined ? undefined : waitMs === 0 ? taken.signal : AbortSignal.timeout(waitMs);
     const onWaiting = (key: string): void => {
       taken.abort();
-      // With --json, the first line is that of the lock.
+      // With --json, the first line must be the one that describes the lock.
       if (waitMs !== 0 && options.json !== true)
         output.note(`${name}: waiting until the holder of ${textLine(key)} releases the lock`);
     };
@@ -90,7 +90,10 @@ export function lockCommand(output: Output, end: (status: number) => void): Comm
   });
 }
 
-/** Queues up again when the cluster was away for so long that the place in the queue is gone. @throws as `client.lock` */
+/**
+ * Waits for the lock, and queues again if an outage lasted so long that the place in the queue was lost.
+ * @throws the other errors of `client.lock`
+ */
 async function waitForLock(
   client: PlacementClient,
   name: string,
@@ -106,14 +109,15 @@ async function waitForLock(
   }
 }
 
-/** A command in a terminal may ask for a password there, and gets its Ctrl-C. */
+/** A command that runs in a terminal may prompt for a password there, and must receive Ctrl-C. */
 function hasTerminal(): boolean {
   return [0, 1, 2].some((stream) => isatty(stream));
 }
 
 /**
- * The lock was not acquired in time: because it is held, or because the cluster did not answer?
- * @throws PlacementError when no node answers now either; CommandError when no client has the lock
+ * Checks that a wait timed out because the lock is held, and not because the cluster was unresponsive.
+ * @throws PlacementError if still no node responds
+ * @throws CommandError if no client holds the lock
  */
 async function requireHolder(client: PlacementClient, name: string): Promise<void> {
   const keys = { prefix: `${name}/` };

@@ -1,4 +1,4 @@
-// `placement-center log-level`: how much a running node logs.
+// `placement-center log-level`: shows or changes the log level of a running node.
 
 import { Argument, Command } from "commander";
 import { findHolder } from "../../storage/folder-lock.js";

@@ -1,4 +1,4 @@
-// `placement-center log`: looks into the log of a node, whether it runs or not; changes nothing.
+// `placement-center log`: inspects the log of a running or stopped node without changing it.
 
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { Command } from "commander";
@@ -26,7 +26,7 @@ interface DumpOptions extends LogOptions, IndexRange {
   readonly limit?: number;
 }
 
-/** Everything that was printed reaches its reader before more is read from the log. */
+/** After this many rows, the dump waits for the output to drain before it reads on. */
 const ROWS_PER_TURN = 512;
 const MAX_LIMIT = 1_000_000_000;
 
@@ -98,7 +98,7 @@ function isDamage(item: LogItem): boolean {
   return item.kind === "damage";
 }
 
-/** @returns whether nothing was wrong */
+/** @returns true if the log has no problems */
 async function report(
   inspector: LogInspector,
   kind: "verify" | "stats",
@@ -121,7 +121,7 @@ async function withLog<Result>(
   { group }: LogOptions,
   use: (inspector: LogInspector) => Promise<Result>,
 ): Promise<Result> {
-  // LMDB takes a while to load: no other command shall wait for it.
+  // LMDB is slow to load, so it is imported on demand.
   const { LogInspector } = await import("../../storage/tools/inspect-log.js");
   try {
     const inspector = await LogInspector.open(folder, { group });

@@ -1,4 +1,4 @@
-// `placement-center member`: who belongs to the cluster, and changes of that.
+// `placement-center member`: lists and changes the members of the cluster.
 
 import { Command, Option } from "commander";
 import type { HostFacts } from "../../diagnosis/check-groups.js";
@@ -40,7 +40,7 @@ const MAX_WAIT_MS = 86_400_000;
 const DEFAULT_PARALLEL = 8;
 const MAX_PARALLEL = 64;
 
-/** Has a client ask for the members, or change them, and prints them. */
+/** Runs a call that reads or changes the membership, and prints the result. */
 type Show = (
   options: ClientOptions,
   ask: (client: PlacementClient) => Promise<ClusterMembers>,
@@ -125,7 +125,7 @@ function addCommandsForAll(command: Command, show: Show): void {
     .option(
       "--learners <id=host:port,...>",
       "the members without a vote; an id without an address keeps the present one",
-      // Given twice, the first would be left out, and so removed.
+      // Accumulate repeated flags. Otherwise the learners of the first flag would be removed from the cluster.
       (text: string, before: SetOptions["learners"]) => [...(before ?? []), ...parseMemberWords(text)],
     )
     .option("--force", "change it although new voters lag, or too few voters answer")
@@ -209,7 +209,10 @@ function addRebuild(command: Command, output: Output): void {
     });
 }
 
-/** False: the nodes have a single group, or --group names one, and nothing was done. */
+/**
+ * Applies a plan to all groups. Returns false, without changing anything, if the nodes have a single group or --group selects
+ * one.
+ */
 async function changeAllGroups(
   options: EachGroupOptions,
   planFor: (host: HostFacts) => GroupPlan,
@@ -241,7 +244,7 @@ function waitOption(): Option {
     .argParser((text: string) => parseCount(text, 0, MAX_WAIT_MS));
 }
 
-/** `1,4=host:port` */
+/** Parses a list such as `1,4=host:port`. */
 function parseMemberWords(text: string): (readonly [bigint, string])[] {
   return text.split(",").map(parseMemberWord);
 }

@@ -58,7 +58,7 @@ async function readValue(text: string | undefined, file: string | undefined): Pr
   return readLimited(createReadStream(file ?? ""), "the file of --file");
 }
 
-/** Reads no more than any node would take: the source may have no end. */
+/** Stops at the largest value size that a node can accept, because the source may be endless. */
 async function readLimited(source: AsyncIterable<Buffer>, name: string): Promise<Uint8Array> {
   const chunks: Buffer[] = [];
   let bytes = 0;

@@ -1,4 +1,4 @@
-// `placement-center recover`: after a majority was lost for good, makes a stopped node a cluster of its own.
+// `placement-center recover`: turns a stopped node into a cluster of its own after the permanent loss of a majority.
 
 import { once } from "node:events";
 import { createInterface } from "node:readline/promises";
@@ -95,7 +95,7 @@ async function confirm(
   }
   for (const line of describe(facts, after)) output.note(line);
   const terminal = createInterface({ input: process.stdin, output: process.stderr });
-  // Ctrl-C, Ctrl-D and the end of the input are a no.
+  // Ctrl-C, Ctrl-D and end of input count as "no".
   const closed = once(terminal, "close").then(() => "");
   const question = terminal.question("Type yes to go on: ").catch(() => "");
   const answer = await Promise.race([question, closed]).finally(() => terminal.close());
@@ -103,7 +103,7 @@ async function confirm(
   throw new CommandError(ExitStatus.failed, "nothing was changed", "notConfirmed");
 }
 
-/** Every member stays one: the nodes only have other addresses, and no member is lost. */
+/** Returns true if all members are kept, so that only their addresses change. */
 function isMove({ membership }: RewriteFacts, after: Rewritten): boolean {
   const kept = new Set(membersOf(after.membership).map(({ id }) => id));
   return membersOf(membership).every(({ id }) => kept.has(id));

@@ -25,7 +25,7 @@ import { type Output, toJsonLine } from "../output.js";
 import { listenForStop } from "../processes/stop-signals.js";
 import { progressOn } from "../progress.js";
 
-/** The store remembers each. */
+/** Limited because the store keeps a record of each restore. */
 const MAX_RESTORED_BEFORE = 1_000;
 
 const EXIT_STATUSES: Readonly<Partial<Record<BackupErrorReason, ExitStatus>>> = {

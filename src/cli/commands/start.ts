@@ -1,4 +1,4 @@
-// `placement-center start`: one node, in this process, until it is told to stop.
+// `placement-center start`: runs one node in this process until it is stopped.
 
 import { Command, Option } from "commander";
 import {
@@ -52,24 +52,30 @@ export function startCommand(output: Output): Command {
       await checkStart(placement, output);
       return;
     }
-    // The server with all that it needs takes a while to load: no other command shall wait for it.
+    // The server and its dependencies are slow to load, so they are imported on demand.
     const { runNode } = await import("../run-node.js");
     await runNode(placement, logLevel, json === true);
   });
   return command;
 }
 
-/** @throws CommandError that names the replacement of every flag of etcd, so that one run translates a whole command line */
+/**
+ * Rejects etcd's flags.
+ * @throws CommandError that lists the replacement for each of them, so that one run translates a whole command line
+ */
 export function rejectEtcdFlags(args: readonly string[]): void {
   const lines = explainEtcdFlags(args, SETTING_KEYS);
   if (lines.length > 0) throw usage(lines.join("\n"));
 }
 
-/** @throws CommandError as the start of a node would, for what shows without its addresses and its folder */
+/**
+ * Runs the startup checks that need neither the node's addresses nor its data folder.
+ * @throws CommandError that starting the node would throw
+ */
 async function checkStart(config: PlacementConfig, output: Output): Promise<void> {
   const { findPlacementProblems } = await import("../../placement/server.js");
   for (const problem of await findPlacementProblems(config)) {
-    // On another machine, or for another user, they may be there.
+    // A missing or unreadable file may be available on another machine or to another user.
     if (!isFileOutOfReach(problem)) throw describeStartFailure(problem);
     output.note(`warning: a node would not start here: ${messageOf(problem)}`);
   }
@@ -92,7 +98,7 @@ function toOption(setting: Setting<unknown>): Option {
   const description = `${describe.replaceAll("`", "")}${takes === undefined ? "" : otherwise.replaceAll("`", "")}`;
   const value = takes === undefined ? "[true|false]" : `<${takes}>`;
   return new Option(`--${key} ${value}`, description).argParser((text: string) => {
-    // Checked at once, so that the flag is named; kept as text, as values from elsewhere are.
+    // Validate now, so that the error names the flag. Keep the text, as for values from the file and the environment.
     setting.parse(text);
     return text;
   });
@@ -108,7 +114,7 @@ function flagsOf(command: Command): Map<string, string> {
   return flags;
 }
 
-/** @throws CommandError with exit status 2 for whatever a node would not start with */
+/** @throws CommandError with exit status 2 if the settings are invalid */
 function toPlacementConfig(given: ConfiguredSettings): PlacementConfig {
   const config = readPlacementConfig(given);
   requireOneBeginning(given);
@@ -127,7 +133,7 @@ function toPlacementConfig(given: ConfiguredSettings): PlacementConfig {
   return config;
 }
 
-/** A node either begins a cluster or joins one. */
+/** Requires exactly one of `members` and `join`: a node either bootstraps a cluster or joins one. */
 function requireOneBeginning(given: ConfiguredSettings): void {
   const hasMembers = settingValue(given, SETTINGS.members) !== undefined;
   const joins = settingValue(given, SETTINGS.join) === true;
@@ -193,7 +199,10 @@ function readPlacementConfig(given: ConfiguredSettings) {
   } satisfies PlacementConfig;
 }
 
-/** Other commands take these from the same variables, for the person who runs them. */
+/**
+ * Warns if the environment overrides a TLS file of the configuration. Client commands read the same variables, so they may be
+ * meant for the user's own certificate.
+ */
 function warnOfClientFiles(given: ConfiguredSettings, output: Output): void {
   for (const { key } of CLIENT_FILES) {
     const { text, origin, inPlaceOf } = given.get(key) ?? {};

@@ -1,4 +1,4 @@
-// `placement-center status`: what every node knows about itself, also nodes that were not named but are members.
+// `placement-center status`: shows the state of each endpoint, and of the other members that the endpoints know.
 
 import { Command, Option } from "commander";
 import { systemClock } from "../../node/loop/system-clock.js";
@@ -24,7 +24,7 @@ interface StatusOptions extends ClientOptions {
 
 const DEFAULT_INTERVAL_MS = 1_000;
 const MAX_INTERVAL_MS = 600_000;
-/** Before a node that does not answer is asked again. */
+/** The delay before an unresponsive node is retried. */
 const RETRY_MS = 1_000;
 
 export function statusCommand(output: Output): Command {
@@ -71,7 +71,7 @@ export function statusCommand(output: Output): Command {
   });
 }
 
-/** Until Ctrl-C. */
+/** Prints changes until Ctrl-C. */
 async function watch(answers: readonly NodeAnswer[], options: StatusOptions, output: Output): Promise<void> {
   const stop = listenForStop();
   const unread = new AbortController();
@@ -111,7 +111,7 @@ async function watchNode(
       problem = messageOf(known);
     }
     if (signal.aborted) return;
-    // Told once, and then only when it is over.
+    // Report an outage once. The next line appears when the node responds again.
     if (!isSilent) tell({ endpoint, problem });
     isSilent = true;
     await delay(systemClock, RETRY_MS, signal);

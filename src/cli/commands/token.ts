@@ -1,5 +1,4 @@
-// `placement-center token`: makes the tokens by which nodes know who calls, on this machine alone, and gets those of users from
-// the cluster.
+// `placement-center token`: creates access tokens offline, and fetches login tokens for users from the cluster.
 
 import {
   accessSync,
@@ -45,9 +44,9 @@ interface LoginOptions extends ClientOptions {
 }
 
 const NO_BYTES = Buffer.alloc(0);
-/** Every reader of a token can use it. */
+/** Anyone who can read a token can use it. */
 const OWNER_ONLY = 0o600;
-/** What a login is answered with: what was signed, and an Ed25519 signature. */
+/** Matches a login token: the signed payload and an Ed25519 signature. */
 const LOGIN_TOKEN = /^[\w-]+\.[\w-]{86}\s*$/;
 
 export function tokenCommand(output: Output): Command {
@@ -91,7 +90,7 @@ async function logIn(user: string, options: LoginOptions, output: Output): Promi
   const { passwordFile, out, json } = options;
   const password = attempt(passwordFile, () => readTextFileSync(passwordFile)).replace(/\r?\n$/, "");
   if (out !== undefined) requireLoginFile(out);
-  // The token that there is may have ended, or its file is the one that is to be made.
+  // The configured token may have expired, or its file may be the one that this login creates.
   const token = await withClient({ ...options, withoutToken: true }, (client) =>
     client.login(user, password),
   );
@@ -101,7 +100,10 @@ async function logIn(user: string, options: LoginOptions, output: Output): Promi
   else output.note(`the token is in ${out}: commands take it as --token-file`);
 }
 
-/** Before the login, which would be in vain. @throws CommandError when the file has something else, or cannot be made */
+/**
+ * Checks the output file first, so that the login is not wasted.
+ * @throws CommandError if the file holds something other than a login token, or cannot be created
+ */
 function requireLoginFile(file: string): void {
   attempt(file, () => accessSync(dirname(file), constants.W_OK));
   if (!existsSync(file)) return;
@@ -116,7 +118,7 @@ function requireLoginFile(file: string): void {
   );
 }
 
-/** Commands that read the file meanwhile find the old token or the new one. */
+/** Replaces the file atomically, so that concurrent commands read either the old token or the new one. */
 function saveLogin(file: string, token: string): void {
   const beside = `${file}.${process.pid}`;
   writeNew(beside, `${token}\n`);
@@ -133,7 +135,7 @@ function makeToken(options: NewOptions, output: Output): void {
   const { token, ...entry } = createToken(name, [...new Set(role)], limits);
   const lines = tokenLines(entry);
   requireValid(lines);
-  // First what can be refused, so that nothing is half done.
+  // Run all checks before the first write, so that a failure leaves nothing half done.
   if (out !== undefined && appendTo !== undefined && resolve(out) === resolve(appendTo)) {
     const problem = `--out and --append-to are one file, ${out}: a token does not belong among the entries`;
     throw new CommandError(ExitStatus.usage, problem);
@@ -146,7 +148,7 @@ function makeToken(options: NewOptions, output: Output): void {
     try {
       attempt(appendTo, () => appendFileSync(appendTo, encodeAs(`${gap}${lines.join("\n")}\n`, known)));
     } catch (error) {
-      // No node would accept the token, and its file would be in the way of another attempt.
+      // No node would accept the token, and its file would block a retry.
       if (out !== undefined) rmSync(out);
       throw error;
     }
@@ -165,7 +167,7 @@ function makeToken(options: NewOptions, output: Output): void {
   for (const line of lines) output.line(line);
 }
 
-/** @throws CommandError when no node would take the entry */
+/** @throws CommandError if nodes would reject the entry */
 function requireValid(lines: readonly string[]): void {
   try {
     parseTokens(lines.join("\n"), "the entry");
@@ -175,7 +177,10 @@ function requireValid(lines: readonly string[]): void {
   }
 }
 
-/** What the file holds, if the entry fits there. @throws CommandError */
+/**
+ * Returns the contents of the token file.
+ * @throws CommandError if the file cannot be read, or would be invalid with the new entry
+ */
 function readEntries(file: string, lines: readonly string[]): Buffer {
   const known = existsSync(file) ? attempt(file, () => readFileSync(file)) : NO_BYTES;
   const text = attempt(file, () => decodeText(known, file, { isToml: true }));
@@ -200,7 +205,7 @@ function attempt<T>(file: string, work: () => T): T {
   }
 }
 
-/** One more, behind those before it. */
+/** Appends a prefix to those already parsed. */
 function parsePrefix(text: string, before: readonly string[] | undefined): readonly string[] {
   if (text !== "") return [...(before ?? []), text];
   throw new InvalidArgumentError("It is empty, and every key begins so: leave it out to give access to all.");

@@ -1,4 +1,4 @@
-// `placement-center txn`: several changes at once, if something holds.
+// `placement-center txn`: applies several changes atomically, depending on conditions.
 
 import { Command } from "commander";
 import type { TxnCompare, TxnStep, TxnStepResult } from "../../placement/client/kv.js";

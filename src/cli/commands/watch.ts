@@ -1,4 +1,4 @@
-// `placement-center watch`: changes as they happen, each once and in order, over failures of nodes.
+// `placement-center watch`: prints changes as they happen, once each and in order, across node failures.
 
 import { Command, Option } from "commander";
 import type { PlacementClient } from "../../placement/client/client.js";
@@ -78,7 +78,10 @@ export function watchCommand(output: Output, end: (status: number) => void): Com
   );
 }
 
-/** A watch waits for its cluster without a word, also at a wrong address. @throws PlacementError when it is there, and refuses */
+/**
+ * Warns if the cluster is unavailable, because a watch waits silently, even at a wrong address.
+ * @throws PlacementError if the cluster is reachable but rejects the call
+ */
 async function warnIfAway(
   client: PlacementClient,
   keys: KeySelection,
@@ -96,7 +99,7 @@ async function warnIfAway(
   }
 }
 
-/** @throws CommandError when they are given in more than one way */
+/** @throws CommandError if the keys are selected in more than one way */
 function watchedKeys(prefix: string | undefined, options: WatchOptions): KeySelection {
   const { key, from, to } = options;
   if (key === undefined) return selectKeys(prefix, options);

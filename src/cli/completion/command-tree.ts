@@ -1,10 +1,9 @@
-// What can be typed behind `placement-center`, taken from the commands themselves, so that no completion can lag
-// behind them.
+// Derives the tree of subcommands and options from the command definitions, so that completions cannot go out of date.
 
 import type { Command, Option } from "commander";
 
 export interface CommandTree {
-  /** `member add`; empty for the program itself. */
+  /** The full command name, such as `member add`. Empty for the program itself. */
   readonly path: string;
   readonly name: string;
   readonly summary: string;
@@ -16,7 +15,7 @@ export interface CompletionOption {
   readonly flag: string;
   readonly summary: string;
   readonly value: "none" | "file" | "word";
-  /** All values that are right; empty when there are too many. */
+  /** All valid values. Empty if there are too many to list. */
   readonly choices: readonly string[];
 }
 
@@ -32,7 +31,7 @@ export function commandTree(command: Command, parent = ""): CommandTree {
   };
 }
 
-/** The tree and everything in it, parents first. */
+/** Flattens the tree, parents first. */
 export function allCommands(tree: CommandTree): CommandTree[] {
   return [tree, ...tree.children.flatMap(allCommands)];
 }
@@ -50,7 +49,7 @@ function optionWord(option: Option): CompletionOption {
   };
 }
 
-/** Shells show one line; quotes would have to be escaped for each of them. */
+/** Returns the first sentence, because shells show one line. Strips quotes, which each shell would escape differently. */
 function firstSentence(text: string): string {
   const [sentence = ""] = text.split(/[.;:]\s|\n/);
   return sentence.replaceAll(/['"`\\$:[\]]/g, "").replace(/\.$/, "");

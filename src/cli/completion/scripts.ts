@@ -1,4 +1,4 @@
-// Completion scripts for bash, zsh and fish, from the tree of commands.
+// Generates completion scripts for bash, zsh and fish from the command tree.
 
 import { allCommands, type CommandTree, type CompletionOption } from "./command-tree.js";
 
@@ -42,7 +42,7 @@ function bashScript(tree: CommandTree): string[] {
   ];
 }
 
-/** Behind an option with a value, nothing but its values; a file is completed by the shell itself. */
+/** After an option that takes a value, offers only its values. The shell completes file names itself. */
 function bashValue(command: CommandTree, option: CompletionOption): string[] {
   if (option.value === "none") return [];
   const reply =
@@ -126,7 +126,7 @@ function fishValue(option: CompletionOption): string {
   return option.value === "file" ? " -r" : " -x";
 }
 
-/** `" member"|"member add"`: the words that lead further down. */
+/** Returns a `case` pattern that matches every subcommand, such as `" member"|"member add"`. */
 function pathPatterns(commands: readonly CommandTree[]): string {
   return commands
     .flatMap((command) => command.children.map(({ name }) => `"${command.path} ${name}"`))

@@ -1,11 +1,11 @@
-// The two settings that say which earlier revisions are kept, with the texts that etcd takes for them.
+// Parses the two settings that control which old revisions are kept. They accept the same values as in etcd.
 
 import { InvalidArgumentError } from "commander";
 import type { AutoCompaction } from "../../placement/kv/history/kv-auto-compaction.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
 
 type Mode = "periodic" | "revision";
-/** The mode says what a number alone counts. */
+/** The unit of `count` depends on the mode: hours or revisions. */
 type Retention = { readonly count: number } | { readonly ms: number };
 
 const UNIT_MS: Readonly<Record<string, number>> = { ms: 1, s: 1_000, m: 60_000, h: 3_600_000 };
@@ -27,7 +27,10 @@ export function parseRetention(text: string): Retention {
   };
 }
 
-/** Undefined: none is forgotten by itself. @throws CommandError when the two do not go together */
+/**
+ * Combines the two settings. Returns undefined if automatic compaction is off.
+ * @throws CommandError if the retention does not fit the mode
+ */
 export function readAutoCompaction(mode: Mode, retention: Retention): AutoCompaction | undefined {
   if (mode === "revision" && "ms" in retention) {
     throw new CommandError(

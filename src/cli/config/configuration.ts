@@ -1,5 +1,4 @@
-// Puts a node's settings together: the file, then the environment, then the flags, each overriding those before it.
-// Of every value it is known where it came from.
+// Merges a node's settings and tracks the origin of each value. Flags override the environment, which overrides the file.
 
 import { InvalidArgumentError } from "commander";
 import { parse, TomlError } from "smol-toml";
@@ -17,21 +16,21 @@ import { etcdAdvice } from "./etcd-settings.js";
 import { environmentName, SETTING_KEYS, SETTINGS, type Setting } from "./settings.js";
 import { closestWord } from "./suggestion.js";
 
-/** A value as text, and where it was found. */
+/** The text of a setting and its origin. */
 export interface ConfiguredValue {
   readonly text: string;
-  /** As a person would look for it: `--listen`, `PLACEMENT_LISTEN`, `node.toml`. */
+  /** The flag, variable or file that set the value, such as `--listen`, `PLACEMENT_LISTEN` or `node.toml`. */
   readonly origin: string;
-  /** The file, where that has another value. */
+  /** The path of the configuration file, if this value overrides a different one in it. */
   readonly inPlaceOf?: string;
 }
 
-/** By key. */
+/** The configured values, by setting key. */
 export type ConfiguredSettings = ReadonlyMap<string, ConfiguredValue>;
 
 /** The variable that names the file when `--config` does not. */
 export const CONFIG_VARIABLE = "PLACEMENT_CONFIG";
-/** What other commands read or set. */
+/** Variables that are not node settings, but that commands read or set. */
 export const OTHER_VARIABLES: readonly string[] = [
   CONFIG_VARIABLE,
   "PLACEMENT_ENDPOINTS",
@@ -42,13 +41,14 @@ export const OTHER_VARIABLES: readonly string[] = [
   LOCK_REVISION_VARIABLE,
 ];
 const PREFIX = "PLACEMENT_";
-/** Kubernetes sets these in every container for every service, whatever that is called. */
+/** Kubernetes sets these variables in every container for every service, whatever its name. */
 const SET_BY_KUBERNETES = /_(SERVICE_(HOST|PORT(_\w+)?)|PORT(_\d+_(TCP|UDP|SCTP)(_(PROTO|PORT|ADDR))?)?)$/;
 const MAX_FILE_BYTES = 1024 * 1024;
 
 /**
- * @param flags the settings given as flags: key to text.
- * @throws CommandError for a file that cannot be read, and for unknown names, with the nearest known one
+ * Merges the settings from the file, the environment and the flags.
+ * @param flags the text of each setting that was given as a flag, by key
+ * @throws CommandError if the file cannot be read or a name is unknown; the message suggests the closest known name
  */
 export function gatherSettings(
   file: string | undefined,
@@ -67,7 +67,10 @@ export function gatherSettings(
   return given;
 }
 
-/** The value of a setting, or its fallback. @throws CommandError naming where a malformed value came from */
+/**
+ * Returns the value of a setting, or its default.
+ * @throws CommandError that names the origin of a malformed value
+ */
 export function settingValue<Value>(given: ConfiguredSettings, setting: Setting<Value>): Value | undefined {
   const found = given.get(setting.key);
   const text = found?.text ?? setting.defaultText;
@@ -81,7 +84,10 @@ export function settingValue<Value>(given: ConfiguredSettings, setting: Setting<
   }
 }
 
-/** @throws CommandError that names all three places where the setting could be given */
+/**
+ * Returns the value of a setting that must be present.
+ * @throws CommandError that names all three places where it can be set
+ */
 export function requiredSetting<Value>(given: ConfiguredSettings, setting: Setting<Value>): Value {
   const value = settingValue(given, setting);
   if (value !== undefined) return value;
@@ -91,7 +97,7 @@ export function requiredSetting<Value>(given: ConfiguredSettings, setting: Setti
   );
 }
 
-/** The environment without settings of a node: for processes whose flags say everything. */
+/** Returns the environment without node settings, for child processes that are configured by flags alone. */
 export function withoutSettings(environment: NodeJS.ProcessEnv): NodeJS.ProcessEnv {
   const settings = new Set([CONFIG_VARIABLE, ...SETTING_KEYS.map(environmentName)]);
   return Object.fromEntries(Object.entries(environment).filter(([name]) => !settings.has(name)));
@@ -163,14 +169,14 @@ function readEnvironment(environment: NodeJS.ProcessEnv): Map<string, Configured
 
 export interface UnknownVariable {
   readonly problem: string;
-  /** One that is known has nearly the same name. Others may belong to another program. */
+  /** True if a known variable has a similar name. Otherwise the variable may belong to another program. */
   readonly isMisspelt: boolean;
 }
 
 export function unknownVariables(environment: NodeJS.ProcessEnv): UnknownVariable[] {
   const known = [...SETTING_KEYS.map(environmentName), ...OTHER_VARIABLES];
   return Object.entries(environment).flatMap(([name, text = ""]) => {
-    // Set to nothing is how many tools say "not set".
+    // Many tools use an empty value to mean "not set".
     if (!name.startsWith(PREFIX) || text === "") return [];
     if (known.includes(name) || SET_BY_KUBERNETES.test(name)) return [];
     const nearest = closestWord(

@@ -1,5 +1,5 @@
-// Every setting of a node, once: the key in the file, the variable in the environment and the flag are made from the
-// same name, and the same text is read in the same way wherever it comes from.
+// Defines each node setting once. The file key, the environment variable and the flag derive from the same name and share one
+// parser.
 
 import { InvalidArgumentError } from "commander";
 import { CONSOLE_MODES, type ConsoleMode } from "../../embed/http/console-files.js";
@@ -27,16 +27,16 @@ import {
 import { parseCompactionMode, parseRetention } from "./auto-compaction.js";
 
 export interface Setting<Value> {
-  /** In the file, and as `--key`. */
+  /** The key in the configuration file, and the name of the flag. */
   readonly key: string;
-  /** What the flag takes: `host:port`; absent for a flag that takes nothing. */
+  /** The placeholder for the flag's value, such as `host:port`. Absent for a boolean flag. */
   readonly valueName?: string;
   readonly description: string;
-  /** The text that stands for the value when none is given. */
+  /** The default value, as text. */
   readonly defaultText?: string;
-  /** What happens without a value, where no text stands for that. */
+  /** Describes the behaviour without a value, if there is no `defaultText`. */
   readonly whenAbsent?: string;
-  /** @throws InvalidArgumentError saying what would be right */
+  /** @throws InvalidArgumentError that describes the valid values */
   readonly parse: (text: string) => Value;
 }
 
@@ -313,7 +313,7 @@ function isSettingName(name: string): name is SettingName {
   return name in SETTINGS;
 }
 
-/** `tick-ms` is `PLACEMENT_TICK_MS` in the environment. */
+/** Returns the environment variable for a setting, such as `PLACEMENT_TICK_MS` for `tick-ms`. */
 export function environmentName(key: string): string {
   return `PLACEMENT_${key.replaceAll("-", "_").toUpperCase()}`;
 }

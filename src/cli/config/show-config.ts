@@ -1,4 +1,4 @@
-// The effective configuration, in a form that can be used as a configuration file again.
+// Formats the effective configuration. The TOML output is itself a valid configuration file.
 
 import { toJsonLine } from "../output.js";
 import type { ConfiguredSettings } from "./configuration.js";
@@ -7,7 +7,7 @@ import { SETTING_NAMES, SETTINGS } from "./settings.js";
 const MAX_TOML_INTEGER = 2n ** 63n - 1n;
 const DEFAULT_ORIGIN = "default";
 
-/** TOML; behind every value stands where it came from. What has no value is a comment. */
+/** Formats the settings as TOML, each followed by its origin. Settings without a value are commented out. */
 export function configToToml(given: ConfiguredSettings): string[] {
   const lines = SETTING_NAMES.map((name) => {
     const { key, defaultText: fallback, whenAbsent: without = "none" } = SETTINGS[name];

@@ -1,9 +1,9 @@
-// Suggests the known word that is closest to an unknown one, as for a typing error.
+// Suggests the closest known word for a mistyped one.
 
-/** Words that differ by more letters, or by more than half of theirs, are not suggested. */
+/** A word is not suggested if its edit distance exceeds this, or half of its length. */
 const MAX_DISTANCE = 3;
 
-/** The known word with the fewest letters to change, add or remove; undefined when all are far away. */
+/** Returns the known word with the smallest edit distance, or undefined if none is close. */
 export function closestWord(word: string, known: readonly string[]): string | undefined {
   let nearest: { readonly word: string; readonly distance: number } | undefined;
   for (const candidate of known) {

@@ -1,4 +1,4 @@
-// The processes of the demonstration: started, killed and started again by id, in a folder that goes away with them.
+// Starts, kills and restarts the demo's processes by id, in a temporary folder that is removed with them.
 
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -28,7 +28,7 @@ export class DemoCluster {
     this.#initialNodes = nodes.slice(0, initialNodes);
   }
 
-  /** Addresses for `count` nodes, of which the first `initialNodes` begin the cluster. Nothing runs yet. */
+  /** Picks addresses for `count` nodes without starting any. The first `initialNodes` bootstrap the cluster. */
   static async prepare(count: number, initialNodes: number): Promise<DemoCluster> {
     const ports = await findFreePorts(HOST, 2 * count);
     const nodes = Array.from({ length: count }, (_, at) => ({
@@ -43,12 +43,12 @@ export class DemoCluster {
     return this.#nodes.map(({ id }) => id);
   }
 
-  /** Where clients and peers reach a node, running or not. */
+  /** Returns the address of a node for clients and peers, whether or not it is running. */
   address(id: number): string {
     return this.#node(id).listen;
   }
 
-  /** Starts a node, new or with the data it left behind. Resolves when it listens. */
+  /** Starts a node, with its previous data if it has any. Resolves when it is listening. */
   async start(id: number): Promise<void> {
     const node = this.#node(id);
     const process = NodeProcess.start({
@@ -65,7 +65,7 @@ export class DemoCluster {
     await process.listening;
   }
 
-  /** SIGKILL. */
+  /** Kills a node with SIGKILL. */
   async kill(id: number): Promise<void> {
     await this.#processes.get(id)?.kill();
   }
@@ -74,18 +74,18 @@ export class DemoCluster {
     await this.#processes.get(id)?.stop(STOP_DEADLINE_MS);
   }
 
-  /** Nodes that ended without having been stopped. */
+  /** The ids of nodes that exited without being stopped. */
   get unexpectedExit(): number[] {
     return [...this.#processes].filter(([, process]) => process.diedUnexpectedly).map(([id]) => id);
   }
 
-  /** Ends every process and removes every file. */
+  /** Kills all processes and removes all files. */
   async destroy(): Promise<void> {
     await Promise.all([...this.#processes.values()].map((process) => process.kill()));
     rmSync(this.#folder, { recursive: true, force: true, maxRetries: 5 });
   }
 
-  /** The end of every node's log, for a failure to be understood. */
+  /** Returns the last lines of each node's log, to help diagnose a failure. */
   lastLogLines(): string[] {
     return [...this.#processes.keys()].flatMap((id) => {
       const lines = readFileSync(this.#logFile(id), "utf8").trimEnd().split("\n");

@@ -1,5 +1,5 @@
-// The demonstration itself, step by step: a real cluster loses its leader in the middle of the work, grows, hands
-// over, shrinks, and at the end every acknowledged record is looked for on every member.
+// The demo scenario: a real cluster loses its leader during writes, adds a node, transfers leadership and removes a node.
+// Finally, every acknowledged record is checked on every member.
 
 import { setTimeout as sleep } from "node:timers/promises";
 import { Role } from "../../gen/service_pb.js";
@@ -11,11 +11,11 @@ import type { DemoRecord } from "./records.js";
 
 export interface DemoSummary {
   readonly records: number;
-  /** Records whose write was acknowledged. */
+  /** The number of records whose write was acknowledged. */
   readonly acknowledged: number;
-  /** Acknowledged records that some member lacks, or has otherwise. */
+  /** The number of acknowledged records that are missing or different on some member. */
   readonly lost: number;
-  /** From the leader's SIGKILL to the first acknowledgement of a write that began after it. */
+  /** The time from the leader's SIGKILL to the first acknowledgement of a write that began after it. */
   readonly failoverMs: number;
   readonly seconds: number;
 }
@@ -29,9 +29,10 @@ const STEP_DEADLINE_MS = 30_000;
 const RETRY_PAUSE_MS = 25;
 
 /**
- * @param tell takes a line about what is going on.
- * @param signal ends it early, as a failure.
- * @throws CommandError when a step does not come about; every process has ended by then, and every file is gone.
+ * Runs the demo.
+ * @param tell receives progress messages
+ * @param signal aborts the demo, which counts as a failure
+ * @throws CommandError if a step fails, after all processes have exited and all files are removed
  */
 export async function runDemo(
   records: readonly DemoRecord[],
@@ -96,7 +97,7 @@ class Demo {
 
     await this.#grow();
     await this.#transferLeadershipTo(ADDED_NODE);
-    // Neither the new leader nor the node that came back: both are still to be compared.
+    // Keep the new leader and the restarted node, so that both are part of the comparison.
     const removedId = initialMembers.filter((id) => id !== killed).at(-1) ?? killed;
     await this.#remove(removedId);
 
@@ -110,7 +111,7 @@ class Demo {
     };
   }
 
-  /** Writes everything; half way the leader is killed while the writers go on. */
+  /** Writes all records, and kills the leader halfway through while the writers continue. */
   async #writeThroughFailover(): Promise<{ failoverMs: number; killed: number }> {
     const half = Math.floor(this.#records.length / 2);
     let isDue = true;
@@ -123,7 +124,7 @@ class Demo {
       for (const record of pending) {
         if (isDue && this.#acknowledged.size >= half) {
           isDue = false;
-          // Asked now: on a busy machine leadership may have moved since the beginning.
+          // Look the leader up again: on a busy machine, leadership may have moved since the start.
           killed = await this.#findLeader();
           this.#log(
             `${this.#acknowledged.size} acknowledged; killing the leader, node ${killed}, with SIGKILL`,
@@ -218,14 +219,14 @@ class Demo {
     return leader;
   }
 
-  /** The node that says of itself that it leads, in the highest term. */
+  /** Returns the node that claims leadership in the highest term. */
   async #leaderNow(): Promise<number | undefined> {
     const leaders = (await this.#metricsOf(this.#cluster.ids)).filter(({ role }) => role === Role.LEADER);
     leaders.sort((a, b) => (a.term < b.term ? 1 : -1));
     return leaders[0] === undefined ? undefined : Number(leaders[0].id);
   }
 
-  /** Waits until the nodes have applied all that the leader has committed by now. */
+  /** Waits until the nodes have applied everything that the leader has committed so far. */
   async #waitUntilCaughtUp(ids: readonly number[]): Promise<void> {
     const leader = await this.#findLeader();
     const [{ commit } = { commit: 0n }] = await this.#metricsOf([leader]);
@@ -241,7 +242,7 @@ class Demo {
     return (metrics?.membership?.members ?? []).map(({ id }) => Number(id));
   }
 
-  /** Of those that answer. */
+  /** Returns the metrics of the nodes that respond. */
   async #metricsOf(ids: readonly number[]) {
     const answers = await Promise.all(
       ids.map((id) =>
@@ -253,7 +254,7 @@ class Demo {
     return answers.filter((answer) => answer !== undefined);
   }
 
-  /** Repeats a call that is harmless to repeat. */
+  /** Retries a call until it succeeds. The call must be safe to repeat. */
   async #retryUntilSuccess<Result>(what: string, call: () => Promise<Result>): Promise<Result> {
     let result: { readonly value: Result } | undefined;
     await this.#until(what, async () => {

@@ -1,4 +1,4 @@
-// The demonstration's input: real data that every clone has, the project's own package-lock.json.
+// Reads the demo's input. The default is the project's own package-lock.json, real data that every clone has.
 
 import { readTextFileSync } from "../../embed/files/text-file.js";
 import { messageOf } from "../../util/thrown.js";
@@ -9,7 +9,7 @@ export interface DemoRecord {
   readonly value: Uint8Array;
 }
 
-/** Each package of a lock file as a record: its name (with its place in the tree) and what is locked, as JSON. */
+/** Returns one record per package in a lock file. The key is the package's path in the tree, and the value is its entry as JSON. */
 export function readLockFile(path: string | URL): DemoRecord[] {
   let lock: unknown;
   try {
@@ -30,7 +30,7 @@ export function readLockFile(path: string | URL): DemoRecord[] {
   }
   const encoder = new TextEncoder();
   return Object.entries(packages).map(([name, locked]) => ({
-    // The project itself stands under the empty name, which is no key.
+    // The project itself has the empty name, which is not a valid key.
     key: name === "" ? "(this project)" : name,
     value: encoder.encode(JSON.stringify(locked)),
   }));

@@ -1,4 +1,4 @@
-// Examines the data folder of a node: everything when it is stopped, what can be read safely when it runs.
+// Checks the data folder of a node. If the node is running, checks only the parts that are safe to read.
 
 import { constants } from "node:fs";
 import { access, open, readdir, stat, statfs } from "node:fs/promises";
@@ -21,19 +21,22 @@ const FETCH_STATE =
 const REBUILD =
   "move the folder away and let the node rejoin under a new id (docs/operations.md, Replace a node)";
 const MIB = 1024 * 1024;
-/** With less than this nothing can be relied on: a snapshot and a compaction both need room. */
+/** Less free space than this is a problem, because snapshots and compaction both need space. */
 const LOW_SPACE_BYTES = 256 * MIB;
 const LOW_SPACE_SHARE = 0.1;
 const SHOWN_PROBLEMS = 5;
 const READ_ONLY = ["EACCES", "EPERM", "EROFS"];
 
-/** What the log and the state say about themselves, for holding them against each other. */
+/** The bounds of the log, for comparison with the state's applied index. */
 interface LogPositions {
   readonly boundary: bigint;
   readonly last: bigint;
 }
 
-/** @param progress is told what is being read. Never throws over what it finds. */
+/**
+ * Checks a data folder. Problems are returned as findings, not thrown.
+ * @param progress receives a description of the current step
+ */
 export async function checkFolder(path: string, progress: (what: string) => void): Promise<Finding[]> {
   const folder = resolve(path);
   const unusable = await folderProblem(folder);
@@ -120,7 +123,7 @@ async function checkDisk(folder: string): Promise<Finding> {
 interface CheckedLog {
   readonly found: Finding[];
   readonly positions: LogPositions | undefined;
-  /** False: only the program that writes them knows the states of its groups. */
+  /** False if the node has other groups, whose states only the application can read. */
   readonly hasStore: boolean;
 }
 
@@ -205,7 +208,7 @@ async function checkSnapshots(
       found.push(ok("snapshot", folder, `${name}: index ${index}, ${bytes} bytes, the checksum is correct`));
       if (index > newest) newest = index;
     } catch (error) {
-      // The one that was there a moment ago may have been replaced by a newer one.
+      // A newer snapshot may have replaced this one since the folder was listed.
       if (hasCode(error, "ENOENT")) continue;
       found.push(faultFinding("snapshot", folder, error, name));
     }
@@ -213,7 +216,7 @@ async function checkSnapshots(
   return { found, newest };
 }
 
-/** Of all groups but group 0: only what is wrong is said of each. */
+/** Checks the snapshots of all groups except group 0. Reports problems individually and summarizes the rest. */
 async function checkSnapshotsOfGroups(folder: string): Promise<Finding[]> {
   const findings: Finding[] = [];
   const ids = await groupsWithFolder(folder).catch((error: unknown): bigint[] => {
@@ -280,7 +283,7 @@ async function checkState(
   return found;
 }
 
-/** A node makes its state anew from the newest snapshot and the log, if these have everything. */
+/** Checks whether the node can rebuild its missing state from the newest snapshot and the log. */
 async function checkMissingState(
   folder: string,
   log: LogPositions | undefined,
@@ -297,13 +300,13 @@ async function checkMissingState(
   return warning("state", folder, lost, `if no other program keeps it elsewhere, ${FETCH_STATE}`);
 }
 
-/** A membership that was rewritten by hand explains much of what may look odd later. */
+/** Reports manual rewrites of the membership, which can explain later oddities. */
 async function findAudits(folder: string): Promise<Finding[]> {
   const audits = (await readdir(folder)).filter((name) => /^recovery-.*\.json$/.test(name));
   return audits.map((name) => ok("recovery", folder, `the membership was rewritten by hand: see ${name}`));
 }
 
-/** @param file the system does not always name it */
+/** @param file the file to name in the finding, because system errors do not always include it */
 function faultFinding(check: string, folder: string, error: unknown, file?: string): Finding {
   if (!(error instanceof StorageFault)) {
     const says = file === undefined ? messageOf(error) : `${file}: ${messageOf(error)}`;

@@ -7,10 +7,10 @@ import { delay } from "../../util/delay.js";
 import { getPage, type PageOptions } from "./get-page.js";
 
 const TIMEOUT_MS = 2_000;
-/** What is counted in this time tells how a node is now. */
+/** The pause between two scrapes. Their difference shows the node's current behaviour. */
 const PAUSE_MS = 2_000;
 const MAX_BYTES = 8 * 1024 * 1024;
-/** As docs/metrics.md advises. */
+/** The threshold that docs/metrics.md recommends. */
 const SLOW_FSYNC_SECONDS = 0.01;
 /** Elections are decided in tenths of seconds. */
 const SLOW_LOOP_SECONDS = 0.1;
@@ -18,7 +18,7 @@ const PERCENTILE = 0.99;
 const HINT = "give the address of the node's --http, and check that it can be reached from here";
 const TOKEN_HINT = "ask with a token that has the role metrics or admin (--token-file)";
 
-/** Never throws. */
+/** Scrapes and checks the metrics of one node. Never throws. */
 export async function checkMetrics(
   address: string,
   access: Pick<PageOptions, "tls" | "authorization">,
@@ -42,8 +42,9 @@ export async function checkMetrics(
 }
 
 /**
- * @param text in Prometheus' format
- * @param earlier the same page some time before: only what was counted since then is checked, as far as there is any
+ * Returns the findings for a metrics page.
+ * @param text the page, in the Prometheus text format
+ * @param earlier an earlier scrape; if a histogram has new samples since then, only those are checked
  */
 export function findingsInMetrics(address: string, text: string, earlier = ""): Finding[] {
   const values = parseMetrics(text);
@@ -95,7 +96,7 @@ export function findingsInMetrics(address: string, text: string, earlier = ""): 
   return findings;
 }
 
-/** By name, with labels as they are written. */
+/** Returns the values by metric name, including the labels as written. */
 function parseMetrics(text: string): Map<string, number> {
   const values = new Map<string, number>();
   for (const line of text.split("\n")) {
@@ -105,7 +106,10 @@ function parseMetrics(text: string): Map<string, number> {
   return values;
 }
 
-/** The bound below which that part of all values lies that were counted since `before`; undefined without values, or after a restart. */
+/**
+ * Returns the upper bound of the bucket that contains PERCENTILE of the samples since `before`. Returns undefined if there are no
+ * samples, or after a restart.
+ */
 function percentileOf(
   values: ReadonlyMap<string, number>,
   name: string,

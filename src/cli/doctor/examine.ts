@@ -1,4 +1,4 @@
-// Repeats an examination for `doctor --wait-ms`, until everything is as it is to be.
+// Repeats the checks for `doctor --wait-ms` until they pass or the time is up.
 
 import { type Finding, problem } from "../../diagnosis/finding.js";
 import type { Clock } from "../../node/ports.js";
@@ -7,12 +7,12 @@ import { CommandError, ExitStatus } from "../exit-status.js";
 
 export interface Examined {
   readonly findings: readonly Finding[];
-  /** What was still waited for at the end. Without waiting: the problems. */
+  /** The findings that were still blocking at the end. Without a wait, these are the problems. */
   readonly left: readonly Finding[];
 }
 
 export interface WaitOptions {
-  /** 0: examine once. */
+  /** The maximum wait. With 0, the checks run once. */
   readonly waitMs: number;
   readonly clock: Clock;
   readonly onWait: (left: Finding) => void;
@@ -27,12 +27,12 @@ export async function examine(
   const untilMs = clock.nowMs() + waitMs;
   for (;;) {
     const findings = await check().catch((error: unknown) => {
-      // A node may go away between two questions, as in a restart.
+      // A node may disappear between two calls, for example during a restart.
       const isUnavailable = error instanceof CommandError && error.exitStatus === ExitStatus.unavailable;
       if (!isUnavailable || clock.nowMs() >= untilMs) throw error;
       return [problem("reachable", "cluster", error.message, "check again")];
     });
-    // An operator may be about to solve a problem; what else does not pass by itself is not waited for.
+    // Wait for problems, which an operator may be fixing, and for transient findings. Ignore other warnings.
     const left = findings.filter(
       ({ severity, passes }) => severity === "problem" || (waitMs > 0 && passes === true),
     );

@@ -1,4 +1,4 @@
-// One page of a node's --http, over TLS where the cluster has it, with the token of this client.
+// Fetches a page from a node's --http address, with the client's token and TLS settings.
 
 import { request as requestHttp } from "node:http";
 import { request as requestHttps } from "node:https";
@@ -6,10 +6,10 @@ import { type ClientTls, clientTls } from "../../embed/tls.js";
 
 export interface PageOptions {
   readonly tls: ClientTls | undefined;
-  /** The header of this name. */
+  /** The value of the Authorization header. */
   readonly authorization: string | undefined;
   readonly timeoutMs: number;
-  /** A longer answer is an error. */
+  /** The maximum size of the response. A larger one is an error. */
   readonly maxBytes: number;
 }
 
@@ -18,7 +18,7 @@ export interface Page {
   readonly text: string;
 }
 
-/** @throws Error that says what is wrong: of the network, the certificates, or the length */
+/** @throws Error if the network or TLS fails, or the response is too large */
 export function getPage(address: string, path: string, options: PageOptions): Promise<Page> {
   const { tls, authorization, timeoutMs, maxBytes } = options;
   const url = `${tls === undefined ? "http" : "https"}://${address}${path}`;
@@ -40,7 +40,7 @@ export function getPage(address: string, path: string, options: PageOptions): Pr
           parts.push(part);
           return;
         }
-        // What is left of the answer may be here already, and would end as if it were whole.
+        // Reject first: the rest of the response may already be buffered, and would end as if it were complete.
         reject(new Error(`the answer exceeds ${maxBytes} bytes`));
         call.destroy();
       });

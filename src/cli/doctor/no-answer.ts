@@ -1,11 +1,11 @@
-// What a command says when none of the nodes that it has asked has answered: they refuse it, or do not run.
+// Builds the error for a command that no node has served, because the nodes deny access or are down.
 
 import type { NodeFailure } from "../../diagnosis/node-result.js";
 import type { ClientOptions } from "../arguments.js";
 import { REFUSALS } from "../client-session.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
 
-/** @param failures of every node that was asked */
+/** @param failures one for each node that was queried */
 export function noAnswer(
   failures: readonly NodeFailure[],
   { endpoints, group }: Pick<ClientOptions, "endpoints" | "group">,

@@ -1,4 +1,4 @@
-// How `status` shows what nodes know about themselves.
+// Formats node metrics for `status`.
 
 import type { MetricsResponse } from "../../gen/service_pb.js";
 import { formatTable, toJsonLine } from "../output.js";
@@ -9,7 +9,7 @@ export type NodeAnswer =
   | {
       readonly endpoint: string;
       readonly id?: bigint;
-      /** In place of a role. Absent: it did not answer. */
+      /** Shown instead of a role. Absent if the node did not respond. */
       readonly state?: string;
       readonly problem: string;
     };
@@ -47,7 +47,7 @@ function cellsOf(answer: NodeAnswer): string[] {
   ];
 }
 
-/** One of many below each other, which cannot be aligned as a table is. */
+/** Formats one node as a labelled line, for streamed output that cannot be aligned as a table. */
 export function nodeLine(answer: NodeAnswer, width: number): string {
   const endpoint = answer.endpoint.padEnd(width);
   if ("problem" in answer) return `${endpoint}  no answer: ${answer.problem}`;

@@ -1,4 +1,4 @@
-// How findings are shown in a terminal.
+// Prints the findings of `doctor`.
 
 import { countOf, type Severity } from "../../diagnosis/finding.js";
 import { paintFor } from "../colours.js";
@@ -7,7 +7,7 @@ import type { Examined } from "./examine.js";
 
 const COLOURS = { ok: "green", warning: "yellow", problem: "red" } as const;
 
-/** What is wrong comes last, where it is seen; the verdict is the last line. */
+/** Prints problems last, where they are most visible, followed by the verdict. */
 export function printFindings({ findings, left }: Examined, asJson: boolean, output: Output): void {
   const isHealthy = left.length === 0;
   if (asJson) {

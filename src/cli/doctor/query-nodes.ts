@@ -1,4 +1,4 @@
-// Queries the metrics of all nodes of a cluster: those of --endpoints, and the members that these know.
+// Queries the metrics of all nodes of a cluster: those in --endpoints, and the other members that they know.
 
 import { createClient } from "@connectrpc/connect";
 import type { GroupId } from "../../core/types.js";
@@ -11,17 +11,17 @@ import type { ClientOptions } from "../arguments.js";
 import { withDialer } from "../client-session.js";
 
 const NODE_DEADLINE_MS = 2_000;
-/** For nodes of which none was quick enough: machines that are overloaded, or far away. */
+/** The deadline for a second attempt if no node responded in time, as on overloaded or distant machines. */
 const SECOND_DEADLINE_MS = 10_000;
 
 export interface NodeQuery {
-  /** Of which the nodes are members, where they have several. Default 0. */
+  /** The group to query, if nodes host several. Default 0. */
   readonly group?: GroupId | undefined;
-  /** Also at addresses of members that have answered at another one: there the others look for them. Default false. */
+  /** Also queries a member's registered address, which its peers use, if it has responded at a different one. Default false. */
   readonly everyAddress?: boolean;
 }
 
-/** The endpoints that were named first, then the addresses of members that none of these is. Never throws. */
+/** Returns the results for the given endpoints, then for the other members. A failed call is a result, not an error. */
 export function queryNodes(
   options: ClientOptions,
   { group = 0n, everyAddress = false }: NodeQuery = {},
@@ -44,7 +44,7 @@ function isLate(result: NodeResult): boolean {
   return !hasAnswered(result) && result.reason === "deadlineExceeded";
 }
 
-/** Addresses of members that were not queried yet. */
+/** Returns the addresses of members that have not been queried yet. */
 function unqueriedMembers(results: readonly NodeResult[], alsoAnswered: boolean): string[] {
   const answered = results.filter(hasAnswered);
   const ids = new Set(answered.map(({ metrics }) => metrics.id));

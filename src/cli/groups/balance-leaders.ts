@@ -1,4 +1,4 @@
-// Has every process with many groups transfer leadership of those that others should lead.
+// Asks each multi-group process to transfer the leadership of groups that other processes should lead.
 
 import { createClient } from "@connectrpc/connect";
 import { RaftHostService } from "../../gen/service_pb.js";
@@ -12,15 +12,15 @@ import { problemOf, queryHost } from "./query-host.js";
 export interface BalancedNode {
   readonly endpoint: string;
   readonly id: bigint;
-  /** Groups that another node leads now. */
+  /** The number of groups whose leadership moved to another node. */
   readonly moved: number;
-  /** Groups whose member on another node is to lead them, and is not ready. */
+  /** The number of groups whose intended leader is not ready yet. */
   readonly waiting: number;
-  /** Why it was not done there; empty: it was. */
+  /** The reason why balancing failed on this node. Empty on success. */
   readonly problem: string;
 }
 
-/** @throws CommandError when the nodes have a single group, or none answers */
+/** @throws CommandError if the nodes have a single group, or none responds */
 export async function balanceLeaders(options: ClientOptions): Promise<readonly BalancedNode[]> {
   const host = await queryHost(options, "unhealthy");
   if (host === undefined) {

@@ -1,5 +1,5 @@
-// Carries out one change in many groups, a few at a time. The plan is derived from the present members, so a command that was
-// interrupted continues when it is repeated.
+// Applies one change to many groups, a few at a time. The plan is derived from the current members, so repeating an interrupted
+// command resumes it.
 
 import type { GroupId } from "../../core/types.js";
 import { type HostFacts, someOf } from "../../diagnosis/check-groups.js";
@@ -16,21 +16,21 @@ import { queryHost } from "./query-host.js";
 
 export interface EachGroupOptions extends ClientOptions {
   readonly dryRun?: boolean;
-  /** Also limits the snapshots in flight. */
+  /** The number of groups to change concurrently. Also limits the snapshots in flight. */
   readonly parallel: number;
 }
 
-/** What is to be done in one group. */
+/** The change to make in one group. */
 export interface GroupTask {
   readonly group: GroupId;
-  /** An imperative clause, the same for all groups that are treated alike. */
+  /** Describes the change in the imperative. Groups with the same change share the same text. */
   readonly action: string;
-  /** Where its members respond, the leader first. */
+  /** The addresses of the responding members, leader first. */
   readonly endpoints: readonly string[];
   run(client: PlacementClient): Promise<unknown>;
 }
 
-/** A group that needs the change, and cannot have it. */
+/** A group that needs the change but cannot be changed. */
 export interface GroupProblem {
   readonly group: GroupId;
   readonly problem: string;
@@ -38,11 +38,11 @@ export interface GroupProblem {
 
 export type GroupPlan = readonly (GroupTask | GroupProblem)[];
 
-/** So many failures in a row have a common cause, which the remaining groups would only repeat. */
+/** This many consecutive failures suggest a common cause, so the remaining groups are not tried. */
 const MAX_CONSECUTIVE_FAILURES = 16;
 
 /**
- * Prints the plan, then carries it out. Groups that are created meanwhile are included.
+ * Prints the plan and runs it. Includes groups that are created in the meantime.
  * @throws CommandError unless every group was changed
  */
 export async function changeEachGroup(
@@ -84,7 +84,7 @@ function printPlan(tasks: readonly GroupTask[], { json }: EachGroupOptions, outp
   }
 }
 
-/** Returns how many have succeeded, and adds the others that were tried to `problems`. */
+/** Returns the number of tasks that succeeded, and adds the failed ones to `problems`. */
 async function runTasks(
   tasks: readonly GroupTask[],
   options: EachGroupOptions,

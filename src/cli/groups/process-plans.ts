@@ -1,4 +1,4 @@
-// What each group needs when a whole process moves, is replaced, or has damaged replicas.
+// Plans the change in each group when a process moves, is replaced, or has damaged replicas.
 
 import type { NodeId } from "../../core/types.js";
 import type { HostFacts } from "../../diagnosis/check-groups.js";
@@ -20,11 +20,11 @@ import type { GroupPlan } from "./each-group.js";
 interface LedGroup {
   readonly members: readonly Member[];
   readonly reports: readonly GroupReport[];
-  /** Where its members respond, the leader first. */
+  /** The addresses of the responding members, leader first. */
   readonly endpoints: readonly string[];
 }
 
-/** Undefined: nothing is to be done. A string: why it cannot be done. */
+/** The change for one group, a string that explains why it is impossible, or undefined if none is needed. */
 type Step = { readonly action: string; run(client: PlacementClient): Promise<unknown> } | string | undefined;
 
 const QUIET: ReplaceObserver = { done: () => {}, waiting: () => {} };
@@ -66,7 +66,7 @@ export function planReplacement(host: HostFacts, replacement: Replacement): Grou
   });
 }
 
-/** @param isNamed the operator has named the group, so a replica that is missing is not merely about to be opened */
+/** @param isNamed true if the operator named the group, so a missing replica counts as deleted rather than not yet opened */
 export function planRebuild(host: HostFacts, id: NodeId, waitMs: number, isNamed: boolean): GroupPlan {
   const process = host.processes.find((each) => each.id === id);
   if (process?.metrics === undefined)
@@ -110,7 +110,7 @@ function names({ voters, learners }: GroupReport, id: NodeId): boolean {
   return voters.includes(id) || learners.includes(id);
 }
 
-/** @param subject the process that the change is about */
+/** @param subject the process that the change applies to */
 function plan(
   { processes, groups }: HostFacts,
   subject: NodeId,

@@ -1,4 +1,4 @@
-// What each member of one group knows about itself, and why others say nothing.
+// Queries the state of each member of one group, or the reason why it is unavailable.
 
 import type { GroupId } from "../../core/types.js";
 import { hasAnswered } from "../../diagnosis/node-result.js";
@@ -9,7 +9,10 @@ import { queryNodes } from "../doctor/query-nodes.js";
 import { queryOneGroup } from "./query-host.js";
 import { stateName } from "./show-host.js";
 
-/** Undefined: the nodes have no groups but number 0. @throws CommandError when no node has the group */
+/**
+ * Returns one result per member, or undefined if the nodes have only group 0.
+ * @throws CommandError if no node has the group
+ */
 export async function queryGroup(options: ClientOptions, id: GroupId): Promise<NodeAnswer[] | undefined> {
   const host = await queryOneGroup(options, id);
   if (host === undefined) return undefined;

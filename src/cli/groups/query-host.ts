@@ -1,4 +1,4 @@
-// Asks processes that run many groups for all of them. Nodes with a single group know nothing of these calls.
+// Queries multi-group processes for their groups. Single-group nodes do not implement these calls.
 
 import { create } from "@bufbuild/protobuf";
 import { type Client, createClient } from "@connectrpc/connect";
@@ -18,7 +18,7 @@ import type { ClientOptions } from "../arguments.js";
 import { withDialer } from "../client-session.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
 
-/** The asked process waits for the others less than two seconds. */
+/** The queried process waits less than two seconds for its peers. */
 const QUERY_DEADLINE_MS = 3_000;
 
 interface HostAnswer {
@@ -29,16 +29,16 @@ interface HostAnswer {
 
 interface Listing {
   readonly groups: readonly GroupReport[];
-  /** Processes that have not listed theirs. */
+  /** The processes that did not list their groups. */
   readonly silent: ReadonlySet<bigint>;
 }
 
-/** Of which groups. */
+/** Selects the groups to report. */
 export type GroupSelection = "all" | "unhealthy" | { readonly id: GroupId };
 
 /**
- * Undefined: the endpoints have no groups but number 0, or do not answer.
- * @throws CommandError when a process goes away while it is asked
+ * Returns the processes and their groups. Returns undefined if the endpoints have only group 0, or do not respond.
+ * @throws CommandError if a process becomes unreachable during the query
  */
 export function queryHost(options: ClientOptions, selection: GroupSelection): Promise<HostFacts | undefined> {
   const timeoutMs = Math.min(options.deadlineMs, QUERY_DEADLINE_MS);
@@ -54,14 +54,14 @@ export function queryHost(options: ClientOptions, selection: GroupSelection): Pr
       }
     };
     const answers = (await Promise.all([...new Set(options.endpoints)].map(ask))).flat();
-    // A process without groups knows no others.
+    // Prefer the endpoint that reached the most processes. A process without groups knows no peers.
     const [best] = answers.toSorted((a, b) => answered(b) - answered(a));
     if (best === undefined) return undefined;
     if (typeof selection === "string" && !(await hasSeveralGroups(best, timeoutMs))) return undefined;
     const others = answers.filter((other) => other !== best && clusterOf(other) === clusterOf(best));
     const list = (host: HostAnswer) => groupsOf(host, selection, timeoutMs);
     const { groups, silent: late, discovered } = await groupsOfAll([best, ...others], list, ask);
-    // Nodes of several clusters may have the same ids.
+    // Nodes of different clusters may have the same ids.
     const known = [...groupBy([...answers, ...discovered], clusterOf)].flatMap(([clusterId, some]) => {
       const reports = together(some);
       return clusterId === clusterOf(best) ? reports.map((report) => withoutLate(report, late)) : reports;
@@ -71,7 +71,10 @@ export function queryHost(options: ClientOptions, selection: GroupSelection): Pr
   });
 }
 
-/** The same, and the group is there. @throws CommandError when no node has it */
+/**
+ * Runs `queryHost` for one group, which must exist.
+ * @throws CommandError if no node has the group
+ */
 export async function queryOneGroup(options: ClientOptions, id: GroupId): Promise<HostFacts | undefined> {
   const host = await queryHost(options, { id });
   if (host === undefined || host.groups.length > 0) return host;
@@ -101,16 +104,16 @@ function hasGroups({ groups }: ProcessReport): boolean {
 }
 
 /**
- * A process answers only for those that it shares a group with. Others are found through the other endpoints, and through the
- * processes whose groups have members that are not known yet.
- * @param endpoints of one cluster; the first one is always asked
+ * Lists the groups of all processes. A process reports only on peers that share a group with it. The rest are discovered through
+ * the other endpoints, and through processes whose groups have unknown members.
+ * @param endpoints endpoints of one cluster; the first is always queried
  */
 async function groupsOfAll(
   endpoints: readonly HostAnswer[],
   list: (host: HostAnswer) => Promise<Listing>,
   ask: (address: string) => Promise<HostAnswer[]>,
 ): Promise<Listing & { readonly discovered: readonly HostAnswer[] }> {
-  // Grows while it is read.
+  // The loop appends to this array while iterating over it.
   const hosts = [...endpoints];
   const listed = new Set<bigint>();
   const pages: (readonly GroupReport[])[] = [];
@@ -145,7 +148,7 @@ async function groupsOf(
   const silent = new Set<bigint>();
   const only = typeof selection === "object" ? selection.id : undefined;
   const unhealthy = selection === "unhealthy";
-  // Nodes of earlier versions know only the former name, `unwell`.
+  // Older nodes know this field only by its former name, `unwell`.
   const common = { unhealthy, unwell: unhealthy, limit: only === undefined ? 0 : 1, allProcesses: true };
   let fromId = only ?? 0n;
   do {
@@ -158,7 +161,7 @@ async function groupsOf(
   return { groups: only === undefined ? all : all.filter(({ id }) => id === only), silent };
 }
 
-/** That a process has not listed its groups does not mean that it has none. */
+/** Marks a process that did not list its groups in time, so that it does not appear to have none. */
 function withoutLate(report: ProcessReport, late: ReadonlySet<bigint>): ProcessReport {
   if (report.metrics === undefined || !late.has(report.id)) return report;
   const { id, address } = report;
@@ -166,8 +169,8 @@ function withoutLate(report: ProcessReport, late: ReadonlySet<bigint>): ProcessR
 }
 
 /**
- * Each process once, with its own report if it was reached. One that responds at an endpoint, while its peers look for it elsewhere, has that
- * endpoint as its address, and their error as its `problem`.
+ * Merges the reports into one per process. If a process responds at an endpoint while its peers dial another address, its report
+ * gets that endpoint as its address and the peers' error as its `problem`.
  */
 function together(hosts: readonly HostAnswer[]): readonly ProcessReport[] {
   const known = new Map<bigint, ProcessReport>();

@@ -1,11 +1,11 @@
-// How `status` shows processes that run many groups: the processes, and the unhealthy groups.
+// Formats multi-group processes and their unhealthy groups for `status`.
 
 import { causeOf, type HostFacts, someOf } from "../../diagnosis/check-groups.js";
 import { groupBy } from "../../diagnosis/group-by.js";
 import { type GroupReport, GroupState, type ProcessReport } from "../../gen/service_pb.js";
 import { formatTable, toJsonLine } from "../output.js";
 
-/** What groups have in common is one of them. */
+/** The maximum number of entries shown. Groups with the same problems count as one entry. */
 const MAX_SHOWN = 20;
 
 const STATE_NAMES: Readonly<Record<GroupState, string>> = {
@@ -22,7 +22,7 @@ export function stateName(state: GroupState): string {
   return STATE_NAMES[state];
 }
 
-/** @param groups of the facts: the unhealthy ones */
+/** Formats the processes and groups as tables. `groups` must contain only the unhealthy groups. */
 export function hostTable({ processes, groups }: HostFacts): string[] {
   const silent = processes.flatMap(({ metrics, problem }) => (metrics === undefined ? problem : []));
   return [
@@ -47,7 +47,7 @@ function processTable(processes: readonly ProcessReport[]): string[] {
   return formatTable(["endpoint", "id", ...COUNTS, "version"], rows, new Set(["id", ...COUNTS]));
 }
 
-/** @param led how many groups have a leader */
+/** @param led the number of groups that have a leader */
 function unhealthyTable(groups: readonly GroupReport[], led: number): string[] {
   const byGroup = groupBy(groups, ({ id }) => id);
   const known = led === 1 ? "1 group has a leader" : `${led} groups have a leader`;
@@ -77,7 +77,7 @@ function describeProblem({ state, problem, mismatchedPeers }: GroupReport): stri
   return problem === "" ? stateName(state) : `${stateName(state)}: ${problem}`;
 }
 
-/** One object for each process, then one for each unhealthy group on each of them. */
+/** Returns one JSON line per process, then one per unhealthy group on each process. */
 export function hostJson({ processes, groups }: HostFacts): string[] {
   return [
     ...processes.map(({ id, address: endpoint, metrics, groups: counts, problem }) => {

@@ -1,13 +1,16 @@
-// Deletes a range in parts. What is deleted stays so, whatever happens to the rest.
+// Deletes a range in batches. Completed batches stay deleted if a later one fails.
 
 import type { PlacementClient } from "../../placement/client/client.js";
 import type { DeletedRange, KeySelection } from "../../placement/client/kv.js";
 import { partlyDone } from "../client-session.js";
 
-/** The most that a deletion with a limit deletes. */
+/** The maximum number of keys that a delete with a limit removes. */
 const PART_KEYS = 10_000;
 
-/** @throws PlacementError when nothing was deleted; else CommandError, which says how much was */
+/**
+ * @throws PlacementError if nothing was deleted
+ * @throws CommandError with the number of deleted keys if a later batch fails
+ */
 export async function deleteInParts(
   client: Pick<PlacementClient, "deleteRange">,
   keys: KeySelection,

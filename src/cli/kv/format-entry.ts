@@ -1,8 +1,8 @@
-// How keys and values look on a line of text and in JSON.
+// Formats keys and values as lines of text and as JSON.
 
 import type { KeyedEntry, KvEntry } from "../../placement/client/kv.js";
 
-/** The value as text, for readers of JSON; undefined when it is none. */
+/** Decodes a value as UTF-8. Returns undefined if it is not valid UTF-8. */
 export function textOf(value: Uint8Array): string | undefined {
   try {
     return new TextDecoder("utf-8", { fatal: true, ignoreBOM: true }).decode(value);
@@ -11,16 +11,16 @@ export function textOf(value: Uint8Array): string | undefined {
   }
 }
 
-/** One line: text in which no line break is left, or hexadecimal. */
+/** Formats a value on one line, as escaped text or as hexadecimal. */
 export function valueLine(value: Uint8Array): string {
   const text = textOf(value);
   return text === undefined ? `0x${Buffer.from(value).toString("hex")}` : textLine(text);
 }
 
-/** As JSON where it holds what would break the line, or tell a terminal to do something. */
+/** Quotes the text as JSON if it contains control characters, which could break the line or control the terminal. */
 export function textLine(text: string): string {
   if (!/\p{Cc}/u.test(text)) return text;
-  // JSON leaves those from 0x7f on as they are.
+  // JSON.stringify does not escape control characters from 0x7f up.
   return JSON.stringify(text).replace(/\p{Cc}/gu, (character) => {
     return `\\u${character.charCodeAt(0).toString(16).padStart(4, "0")}`;
   });
@@ -30,7 +30,7 @@ export function entryLine({ key, value }: Pick<KeyedEntry, "key" | "value">, key
   return keysOnly ? textLine(key) : `${textLine(key)}\t${valueLine(value)}`;
 }
 
-/** `value` is base64; `text` is there when the value is text. */
+/** Converts an entry to JSON. `value` is base64, and `text` is present if the value is valid UTF-8. */
 export function entryToJson(key: string, entry: KvEntry, keysOnly = false): object {
   const { value, createRevision, modRevision, version, leaseId } = entry;
   const revisions = { createRevision, modRevision, version, leaseId };

@@ -1,4 +1,4 @@
-// Which keys a command is about: a prefix, or an interval.
+// Parses the keys that a command applies to: a prefix or an interval.
 
 import { type Command, InvalidArgumentError, Option } from "commander";
 import type { KeySelection } from "../../placement/client/kv.js";
@@ -15,7 +15,10 @@ export function addIntervalOptions(command: Command): Command {
     .addOption(keyOption(command, "--to <key>", "the key behind the last one of an interval"));
 }
 
-/** Refuses the next option as a key: behind `--from $KEY`, where the variable is empty, that is the next word. */
+/**
+ * Returns an option that takes a key, but rejects another option as its value. That happens with `--from $KEY` if the variable is
+ * empty.
+ */
 export function keyOption(command: Command, flags: string, description: string): Option {
   return new Option(flags, description).argParser((text: string) => {
     const [name = ""] = text.split("=");
@@ -26,7 +29,10 @@ export function keyOption(command: Command, flags: string, description: string):
   });
 }
 
-/** Without a prefix and an interval: every key. @throws CommandError when both are given */
+/**
+ * Returns the selected keys, or all keys if neither a prefix nor an interval is given.
+ * @throws CommandError if both are given
+ */
 export function selectKeys(prefix: string | undefined, { from, to }: SelectionOptions): KeySelection {
   if (from === undefined && to === undefined) return { prefix: prefix ?? "" };
   if (prefix === undefined) return { start: from, end: to };

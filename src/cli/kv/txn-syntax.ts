@@ -1,4 +1,4 @@
-// The words of a transaction on a command line: what must hold, and what is to be done.
+// Parses the conditions and steps of a transaction from the command line.
 
 import { InvalidArgumentError } from "commander";
 import type { TxnCompare, TxnStep } from "../../placement/client/kv.js";
@@ -8,7 +8,7 @@ const COMPARE_EXAMPLES =
   '"KEY exists", "KEY missing", "KEY value = TEXT", "KEY mod = 7", "KEY version > 2" or "KEY created < 9"';
 const STEP_EXAMPLES = '"put KEY VALUE", "delete KEY", "delete-prefix PREFIX", "get KEY" or "range PREFIX"';
 const QUOTING = "Put a key or a value with spaces in quotes";
-/** A JSON string, text in single quotes, or what has no space. */
+/** Matches a JSON string, single-quoted text, or a word without spaces. */
 const WORD = String.raw`"(?:[^"\\]|\\.)*"|'[^']*'|[^\s"']\S*`;
 const PRESENCE = new RegExp(`^(${WORD}) (exists|missing)$`);
 const RELATION = new RegExp(`^(${WORD}) (value|mod|version|created) (=|!=|<|>) ([\\s\\S]*)$`);
@@ -16,7 +16,10 @@ const PUT = new RegExp(`^put (${WORD}) ([\\s\\S]*)$`);
 const ON_KEYS = new RegExp(`^(delete|delete-prefix|get|range) (${WORD})$`);
 const ONE_WORD = new RegExp(`^(?:${WORD})$`);
 
-/** `stock value = full`. @throws InvalidArgumentError */
+/**
+ * Parses a condition, such as `stock value = full`.
+ * @throws InvalidArgumentError
+ */
 export function parseCompare(text: string): TxnCompare {
   const [, present = "", presence] = PRESENCE.exec(text) ?? [];
   if (presence !== undefined) return { key: unquoted(present), exists: presence === "exists" };
@@ -34,7 +37,10 @@ export function parseCompare(text: string): TxnCompare {
   throw new InvalidArgumentError(`Write ${COMPARE_EXAMPLES}. ${QUOTING}.`);
 }
 
-/** `put stock full`. @throws InvalidArgumentError */
+/**
+ * Parses a step, such as `put stock full`.
+ * @throws InvalidArgumentError
+ */
 export function parseStep(text: string): TxnStep {
   const [, key = "", value = ""] = PUT.exec(text) ?? [];
   if (key !== "") return { kind: "set", key: unquoted(key), value: valueText(value) };
@@ -46,12 +52,12 @@ export function parseStep(text: string): TxnStep {
   throw new InvalidArgumentError(`Write ${STEP_EXAMPLES}. ${QUOTING}.`);
 }
 
-/** The rest of the text as it stands, unless all of it is in quotes. */
+/** Removes the quotes if they enclose the whole text. Otherwise returns the text unchanged. */
 function valueText(text: string): string {
   return ONE_WORD.test(text) ? unquoted(text) : text;
 }
 
-/** @throws InvalidArgumentError for what JSON does not know behind a backslash */
+/** @throws InvalidArgumentError if a double-quoted word is not a valid JSON string */
 function unquoted(word: string): string {
   if (word.startsWith("'")) return word.slice(1, -1);
   if (!word.startsWith('"')) return word;

@@ -1,15 +1,18 @@
-// The keys that a load works on: written before it begins, in large transactions, and removed when it has ended.
+// Writes the keys for a load test in large transactions, and removes them afterwards.
 
 import type { PlacementClient } from "../../placement/client/client.js";
 import type { TxnStep } from "../../placement/client/kv.js";
 import { loadKey } from "./operations.js";
 
 const KEYS_PER_TXN = 100;
-/** A transaction is kept well below what one command may have. */
+/** Keeps a transaction well below the size limit of a command. */
 const BYTES_PER_TXN = 256 * 1024;
 const MAX_CONCURRENT_TXNS = 8;
 
-/** Nothing is under way any more when it ends, however. @throws PlacementError */
+/**
+ * Writes the keys. No write is in flight when the promise settles, even after a failure.
+ * @throws PlacementError
+ */
 export async function writeLoadKeys(
   client: PlacementClient,
   prefix: string,
@@ -43,7 +46,10 @@ export async function writeLoadKeys(
   }
 }
 
-/** Everything under the prefix, unless the signal fires before. @throws PlacementError */
+/**
+ * Removes all keys with the prefix, stopping early if the signal is aborted.
+ * @throws PlacementError
+ */
 export async function removeLoadKeys(
   client: PlacementClient,
   prefix: string,

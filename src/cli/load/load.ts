@@ -1,5 +1,5 @@
-// A closed loop against a running cluster: so many operations at once, the next one as soon as one is answered. What it
-// keeps does not grow with the load.
+// A closed-loop load generator: it keeps a fixed number of operations in flight against a running cluster. Its memory use does
+// not grow with the load.
 
 import { createHistogram, type RecordableHistogram } from "node:perf_hooks";
 import { systemClock } from "../../node/loop/system-clock.js";
@@ -14,12 +14,12 @@ export interface LoadOptions extends OperationTarget {
   readonly durationMs: number;
   /** Ends the load early. */
   readonly signal?: AbortSignal | undefined;
-  /** Ends the load when so many operations were begun. Default: no limit. */
+  /** Ends the load after this many operations have started. Default: no limit. */
   readonly maxOperations?: number | undefined;
   readonly onAnswer?: ((answered: number) => void) | undefined;
 }
 
-/** Of one kind of operation; times in microseconds. */
+/** The results for one kind of operation. Latencies are in microseconds. */
 export interface KindResult {
   readonly latencies: RecordableHistogram;
   readonly failures: ReadonlyMap<string, number>;
@@ -32,14 +32,14 @@ export interface LoadResult {
 
 const MAX_MICROSECONDS = 3_600_000_000;
 const SIGNIFICANT_DIGITS = 3;
-/** A node that refuses at once is not asked again without a pause. */
+/** Prevents a busy loop against a node that rejects calls immediately. */
 const PAUSE_AFTER_FAILURE_MS = 10;
 
 export function newLatencies(): RecordableHistogram {
   return createHistogram({ lowest: 1, highest: MAX_MICROSECONDS, figures: SIGNIFICANT_DIGITS });
 }
 
-/** Runs until the time is up and every operation that was begun has ended. Failures are counted, not thrown. */
+/** Runs until the time is up and all started operations have finished. Failures are counted, not thrown. */
 export async function runLoad(options: LoadOptions): Promise<LoadResult> {
   const kinds = new Map<OperationKind, { latencies: RecordableHistogram; failures: Map<string, number> }>();
   const startedMs = performance.now();
@@ -80,7 +80,7 @@ function toMicroseconds(ms: number): number {
   return Math.min(MAX_MICROSECONDS, Math.max(1, Math.round(ms * 1_000)));
 }
 
-/** In milliseconds; NaN of a histogram that nothing was recorded in. */
+/** Returns a percentile in milliseconds, or NaN if the histogram is empty. */
 export function percentileMs(latencies: RecordableHistogram, percent: number): number {
   return latencies.count === 0 ? Number.NaN : latencies.percentile(percent) / 1_000;
 }

@@ -1,4 +1,4 @@
-// What a load does again and again: one operation on a random key of its own part of the store.
+// The operations of a load test. Each one uses a random key under the test's own prefix.
 
 import { assertNever } from "../../core/errors.js";
 import type { PlacementClient } from "../../placement/client/client.js";
@@ -8,20 +8,20 @@ export type OperationKind = (typeof OPERATION_KINDS)[number];
 
 export interface OperationTarget {
   readonly client: PlacementClient;
-  /** Every key begins so. */
+  /** The prefix of all keys. */
   readonly prefix: string;
-  /** How many different keys. */
+  /** The number of distinct keys. */
   readonly keys: number;
   readonly value: Uint8Array;
-  /** In [0, 1). */
+  /** Returns a number in [0, 1). */
   readonly random: () => number;
 }
 
-/** Entries of a page that `range` asks for. */
+/** The page size that `range` requests. */
 export const RANGE_ENTRIES = 100;
 const KEY_DIGITS = 9;
 
-/** The names of the keys are in the order of their numbers. */
+/** Returns the nth key. The number is padded so that keys sort numerically. */
 export function loadKey(prefix: string, nth: number): string {
   return `${prefix}${String(nth).padStart(KEY_DIGITS, "0")}`;
 }

@@ -1,4 +1,4 @@
-// How a log looks on a screen and in JSON.
+// Formats a Raft log as text and as JSON.
 
 import { countOf } from "../../diagnosis/finding.js";
 import type { HardState } from "../../gen/eraftpb_pb.js";
@@ -12,7 +12,7 @@ import { entryTypeName, summarizePayload } from "./payload.js";
 const UNKNOWN = "unknown (damaged)";
 const MAX_SHOWN_GROUPS = 20;
 
-/** What is known of the log as a whole, and what is wrong with that. */
+/** Formats the log's metadata and any problems with it. */
 export function formatHeader(inspector: LogInspector): string[] {
   const { identity, formatVersion, boundary, lastIndex, hardState, membership, snapshot } = inspector.records;
   const metadata = snapshot?.metadata;
@@ -30,7 +30,7 @@ export function formatHeader(inspector: LogInspector): string[] {
   ];
 }
 
-/** Nothing where there is only group 0. */
+/** Returns no lines if the log has only group 0. */
 function groupLines({ groupId, groups: { groupIds } }: LogInspector): string[] {
   if (groupIds.length === 0) return [];
   const shown = groupIds.slice(0, MAX_SHOWN_GROUPS).join(", ");
@@ -62,7 +62,7 @@ interface MemberView {
   readonly role: string;
 }
 
-/** Every member once, in the order voters, outgoing voters, learners. */
+/** Lists each member once: voters first, then outgoing voters, then learners. */
 export function membersOf({ confState, addresses }: MembershipRecord): MemberView[] {
   const known = new Map(addresses.map(({ id, address }) => [id, address]));
   const roles = new Map<bigint, string>();
@@ -76,7 +76,7 @@ export function membersOf({ confState, addresses }: MembershipRecord): MemberVie
   return [...roles].map(([id, role]) => ({ id, address: known.get(id) ?? null, role }));
 }
 
-/** One entry, or one damaged record, on one line. */
+/** Formats an entry or a damaged record as one line. */
 export function itemToRow(item: LogItem): string {
   if (item.kind === "damage") return `DAMAGED  ${item.place}: ${item.problem}`;
   const { entry, recordBytes, standing } = item;
@@ -109,7 +109,7 @@ export function headerToJson(inspector: LogInspector): string {
   return toJsonLine({ kind: "log", ...headerOf(inspector) });
 }
 
-/** `null` stands for what is damaged; no field is ever absent. */
+/** Damaged values are `null`. No field is ever absent. */
 function headerOf({ path, groupId, groups, fileBytes, holderPid, records, problems }: LogInspector): object {
   const { identity, formatVersion, boundary, firstIndex, lastIndex, hardState, membership, snapshot } =
     records;

@@ -1,16 +1,16 @@
-// Where a node's log goes when that is no terminal. What cannot be written is dropped: a full disk under the log, or a reader that
-// stands still, is no reason to end a node.
+// Writes a node's log to a file or pipe. Lines that cannot be written are dropped, because a full disk or a stalled reader must
+// not stop the node.
 
 import { write, writeSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
 
-/** Resolves with how many bytes were written. */
+/** Writes bytes, and resolves with the number that were written. */
 export type WriteBytes = (bytes: Buffer) => Promise<number>;
 
-/** Characters that wait while others are being written. */
+/** The maximum number of characters to buffer while a write is in flight. */
 const MAX_WAITING = 1024 * 1024;
-/** Before a pipe that is full is tried again. */
+/** The delay before a write to a full pipe is retried. */
 const RETRY_MS = 100;
 const LINE_FEED = 10;
 const STDOUT = 1;
@@ -20,22 +20,22 @@ export class LogOutput {
   readonly #onResume: (dropped: number) => void;
   #waiting = "";
   #isWriting = false;
-  /** The rest of a line that was written in part. */
+  /** The rest of a partially written line. */
   #cutOff = Buffer.alloc(0);
   #dropped = 0;
 
-  /** @param onResume is told how many lines were dropped, when lines can be written again */
+  /** @param onResume called with the number of dropped lines once writes succeed again */
   constructor(write: WriteBytes, onResume: (dropped: number) => void) {
     this.#write = write;
     this.#onResume = onResume;
   }
 
-  /** What `write` has taken and not begun to write. */
+  /** The buffered text that is not being written yet. */
   get waiting(): string {
     return this.#waiting;
   }
 
-  /** @param line with its line feed */
+  /** @param line must end with a line feed */
   write(line: string): void {
     if (this.#waiting.length > MAX_WAITING) this.#dropped += 1;
     else this.#waiting += line;
@@ -61,7 +61,7 @@ export class LogOutput {
     this.#isWriting = false;
   }
 
-  /** As much as there is room for. */
+  /** Writes as much as possible, and returns the number of bytes written. */
   async #writeAll(bytes: Buffer): Promise<number> {
     let written = 0;
     while (written < bytes.length) {
@@ -76,7 +76,7 @@ export class LogOutput {
   }
 }
 
-/** The log of this process, on its standard output. */
+/** Returns a LogOutput that writes to this process's stdout. */
 export function logToStandardOutput(onResume: (dropped: number) => void): LogOutput {
   const writeSome = promisify(write);
   const output = new LogOutput(async (bytes) => (await writeSome(STDOUT, bytes)).bytesWritten, onResume);
@@ -84,13 +84,13 @@ export function logToStandardOutput(onResume: (dropped: number) => void): LogOut
     try {
       writeSync(STDOUT, output.waiting);
     } catch {
-      // As above.
+      // Drop the lines that cannot be written.
     }
   });
   return output;
 }
 
-/** Of a pipe whose reader is slow. */
+/** Returns true if the pipe is full because its reader is slow. */
 function isBusy(error: unknown): boolean {
   return error instanceof Error && "code" in error && error.code === "EAGAIN";
 }

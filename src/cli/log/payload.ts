@@ -1,4 +1,4 @@
-// What an entry of the log asks for, in words: commands of the key-value store and membership changes decoded.
+// Describes a log entry in words, by decoding key-value commands and membership changes.
 
 import { fromBinary } from "@bufbuild/protobuf";
 import { decodeConfChange } from "../../core/confchange/conf-change.js";
@@ -6,17 +6,17 @@ import { ConfChangeType, type Entry, EntryType } from "../../gen/eraftpb_pb.js";
 import { KvCommandSchema, MembershipContextSchema } from "../../gen/records_pb.js";
 import type { KeyRange } from "../../gen/service_pb.js";
 
-/** Bytes of a value that are shown. */
+/** The maximum number of bytes shown of a value. */
 const SHOWN_BYTES = 48;
 
-/** One line; never throws: bytes that are no command are shown as such. */
+/** Describes an entry in one line. Never throws: undecodable data is reported as such. */
 export function summarizePayload(entry: Entry): string {
   switch (entry.entryType) {
     case EntryType.EntryConfChange:
     case EntryType.EntryConfChangeV2:
       return orUnknown(entry, () => summarizeChange(entry));
     case EntryType.EntryNormal:
-      // What a leader begins its term with.
+      // A leader begins its term with an empty entry.
       return entry.data.length === 0 ? "empty" : orUnknown(entry, () => summarizeCommand(entry.data));
     default:
       return `unknown type ${entry.entryType}, ${entry.data.length} bytes`;
@@ -130,12 +130,12 @@ function orUnknown(entry: Entry, describe: () => string): string {
   }
 }
 
-/** Text as text, everything else in hexadecimal; what is left out is counted. */
+/** Formats the start of a value as text or hexadecimal, with the full length if it is truncated. */
 function shown(value: Uint8Array): string {
   const head = value.subarray(0, SHOWN_BYTES);
   const more = value.length > head.length ? ` … ${value.length} bytes` : "";
   try {
-    // The cut may fall into a character: what is incomplete at the end is not shown.
+    // The cut may split a character. Streaming mode omits the incomplete one.
     const text = new TextDecoder("utf-8", { fatal: true }).decode(head, { stream: more !== "" });
     return `${JSON.stringify(text)}${more}`;
   } catch {

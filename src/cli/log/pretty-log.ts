@@ -10,10 +10,10 @@ const LEVELS: ReadonlyMap<unknown, readonly [name: string, colour: Colour]> = ne
   [50, ["error", "red"]],
   [60, ["fatal", "red"]],
 ]);
-/** The same in every line, or shown in a place of their own. */
+/** Fields that are the same in every line, or have their own column. */
 const HIDDEN_FIELDS: ReadonlySet<string> = new Set(["level", "time", "pid", "node", "msg"]);
 
-/** @param line one JSON object, as pino writes it. Other lines are returned as they are. */
+/** Formats one line of pino's JSON output. Returns any other line unchanged. */
 export function prettyLine(line: string, paint: Paint): string {
   const fields = fieldsOf(line);
   if (fields === undefined) return line;
@@ -38,7 +38,7 @@ function fieldsOf(line: string): Readonly<Record<string, unknown>> | undefined {
 function shown(value: unknown): string {
   if (typeof value === "string") return /[\s"=]/.test(value) || value === "" ? JSON.stringify(value) : value;
   if (typeof value !== "object" || value === null) return String(value);
-  // Errors by their message, addresses as host:port.
+  // Show errors as their message, and addresses as host:port.
   if ("message" in value && typeof value.message === "string") return JSON.stringify(value.message);
   if ("host" in value && "port" in value) return `${String(value.host)}:${String(value.port)}`;
   return JSON.stringify(value);

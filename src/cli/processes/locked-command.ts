@@ -9,26 +9,26 @@ import { LOCK_KEY_VARIABLE, LOCK_REVISION_VARIABLE } from "../arguments.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
 import { type StopSignals, signalStatus } from "./stop-signals.js";
 
-/** What is asked of the lock here. */
+/** The parts of a lock that `runLocked` uses. */
 export interface HeldLock extends Pick<Lock, "key" | "revision" | "signal"> {
   readonly lease: Pick<Lock["lease"], "marginMs">;
 }
 
 export interface LockedCommandOptions {
   /**
-   * The command gets a session of its own, and whatever it has started there ends with it. Not where it may need the terminal, which
-   * it would lose.
+   * Runs the command in its own session, so that its descendants can be stopped with it. Must be false if the command may need
+   * the terminal, because a new session has none.
    */
   readonly ownSession: boolean;
-  /** Takes a sentence for the person who waits. */
+  /** Receives messages for the user. */
   readonly note: (text: string) => void;
 }
 
-/** Whatever is left of the session so long after the command has ended at a signal is killed. */
+/** Processes that remain in the session this long after a signalled command has exited are killed. */
 const SESSION_GRACE_MS = 10_000;
 const SESSION_CHECK_MS = 50;
 
-/** Resolves with the exit status of the command, when it has ended; if it was told to end, so has what it had started. */
+/** Resolves with the command's exit status. If the command was signalled and has its own session, also waits for its descendants. */
 export async function runLocked(
   [file = "", ...args]: readonly string[],
   lock: HeldLock,
@@ -52,7 +52,7 @@ export async function runLocked(
       try {
         process.kill(target, signal);
       } catch (error) {
-        // It belongs to another user, as with sudo: it is waited for as long as it takes.
+        // The process may belong to another user, as with sudo. Wait for it, however long it takes.
         if (!isGone(error)) note(`${file} cannot be signalled to end: ${messageOf(error)}`);
       }
     }
@@ -72,7 +72,7 @@ export async function runLocked(
   signals.second.addEventListener("abort", kill, { once: true });
   try {
     const status = await ended;
-    // What a command leaves behind when it ends by itself is meant to go on.
+    // If the command exited by itself, its background processes are meant to keep running.
     const wasSignalled = lock.signal.aborted || signals.first.aborted;
     if (ownSession && wasSignalled && pid !== undefined) {
       killing ??= setTimeout(kill, SESSION_GRACE_MS);
@@ -103,8 +103,8 @@ function hasEnded({ exitCode, signalCode }: ChildProcess): boolean {
 }
 
 /**
- * The process groups that still run in a session: `timeout`, for one, makes a group of its own. A zombie has ended: it only waits
- * for its parent to reap it, which in some containers never happens.
+ * Returns the process groups that are still running in a session. There can be several: `timeout`, for example, creates its own.
+ * Zombies count as exited, because some containers never reap them.
  */
 function groupsOf(session: number): number[] {
   if (!existsSync("/proc/self/stat")) return isRunning(session) ? [session] : [];
@@ -124,7 +124,10 @@ function isRunning(group: number): boolean {
   }
 }
 
-/** State, parent, group and session stand behind the name, which may hold anything. Empty when it has gone meanwhile. */
+/**
+ * Returns the state, parent, group and session of a process, or nothing if it is gone. These fields follow the name, which may
+ * contain any character.
+ */
 function statusOf(process: string): string[] {
   try {
     const text = readFileSync(`/proc/${process}/stat`, "latin1");

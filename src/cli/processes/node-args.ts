@@ -1,4 +1,4 @@
-// The arguments of `placement-center start` for one node of a cluster that this command runs itself.
+// Builds the `placement-center start` arguments for a node that this program spawns.
 
 export interface NodeArgs {
   readonly id: number;
@@ -6,7 +6,7 @@ export interface NodeArgs {
   readonly http: string;
   readonly data: string;
   readonly clusterId: string;
-  /** The members that the cluster begins with; undefined for a node that is added to a running one. */
+  /** The initial members of the cluster. Undefined if the node joins a running cluster. */
   readonly members: readonly { readonly id: number; readonly listen: string }[] | undefined;
 }
 

@@ -1,4 +1,4 @@
-// One node as a child process: started from dist/, watched, stopped cleanly or killed. Its logs go to a file.
+// Runs a node as a child process from dist/, and monitors, stops or kills it. Its logs go to a file.
 
 import { type ChildProcess, fork } from "node:child_process";
 import { closeSync, openSync, renameSync, rmSync, statSync } from "node:fs";
@@ -10,12 +10,15 @@ import { CommandError, ExitStatus } from "../exit-status.js";
 import { isNodeReport, type StopRequest } from "./supervision.js";
 
 const MAIN = fileURLToPath(new URL("../main.js", import.meta.url));
-/** At the next start a longer log is put aside, replacing the one that was put aside before. */
+/** A larger log is rotated at the next start. Only one old log is kept. */
 const MAX_LOG_BYTES = 16 * 1024 * 1024;
 const START_DEADLINE_MS = 30_000;
-/** LMDB waits for the disk in this pool, which file and DNS look-ups share. Node's own default is 4. */
+/** The size of libuv's thread pool, which LMDB's disk I/O shares with file access and DNS lookups. Node's default is 4. */
 const IO_THREADS = "8";
-/** Room for what thousands of calls under way hold: with Node's own 16 MiB, collecting garbage takes a third of a busy node's CPU. */
+/**
+ * Fits the allocations of thousands of calls in flight. With Node's default of 16 MiB, garbage collection takes a third of a busy
+ * node's CPU.
+ */
 const YOUNG_GENERATION = "--max-semi-space-size=32";
 
 export interface ExitReport {
@@ -24,23 +27,23 @@ export interface ExitReport {
 }
 
 export interface NodeProcessOptions {
-  /** For messages: `node 2`. */
+  /** The name in messages, such as `node 2`. */
   readonly name: string;
-  /** Of `placement-center start`, without the word `start`. */
+  /** The arguments that follow `placement-center start`. */
   readonly args: readonly string[];
   readonly logFile: string;
 }
 
-/** Every child that runs, so that none outlives this process when it ends in an unforeseen way. */
+/** All running children. They are killed on exit, so that none outlives an unexpected end of this process. */
 const running = new Set<ChildProcess>();
 process.on("exit", () => {
   for (const child of running) child.kill("SIGKILL");
 });
 
 export class NodeProcess {
-  /** Resolves when the node listens. Rejects with a {@link CommandError} when it does not come so far. */
+  /** Resolves when the node is listening. Rejects with a {@link CommandError} if it fails to start. */
   readonly listening: Promise<void>;
-  /** Resolves when the process has ended, however. */
+  /** Resolves when the process has exited, for any reason. */
   readonly exited: Promise<ExitReport>;
   readonly name: string;
   readonly logFile: string;
@@ -52,11 +55,11 @@ export class NodeProcess {
     const log = openLog(logFile);
     const child = fork(MAIN, ["start", ...args], {
       stdio: ["ignore", log, log, "ipc"],
-      // Its arguments say everything: what is set for a node of its own elsewhere is not meant for this one.
+      // The arguments configure the child completely. Settings in the environment are meant for some other node.
       env: {
         UV_THREADPOOL_SIZE: IO_THREADS,
         ...withoutSettings(process.env),
-        // The last one counts: what is set by hand wins.
+        // The last option wins, so the user's NODE_OPTIONS take precedence.
         NODE_OPTIONS: `${YOUNG_GENERATION} ${process.env["NODE_OPTIONS"] ?? ""}`.trim(),
       },
       execArgv: [],
@@ -77,13 +80,13 @@ export class NodeProcess {
         resolve(this.#exit);
       };
       child.once("exit", (code, signal) => end({ code, signal }));
-      // A process that could not be started at all never exits.
+      // A process that failed to spawn emits no `exit` event.
       child.once("error", () => {
         if (child.pid === undefined) end({ code: null, signal: null });
       });
     });
     this.listening = this.#waitUntilListening();
-    // A caller that does not wait for it learns the same from `exited`.
+    // Avoid an unhandled rejection. A caller that does not await this sees the failure in `exited`.
     this.listening.catch(() => {});
   }
 
@@ -95,12 +98,12 @@ export class NodeProcess {
     return this.#exit === undefined;
   }
 
-  /** How it ended; undefined while it runs. */
+  /** The exit code or signal. Undefined while the process is running. */
   get exit(): ExitReport | undefined {
     return this.#exit;
   }
 
-  /** True when it ended unexpectedly. */
+  /** True if the process exited without a call to `stop` or `kill`. */
   get diedUnexpectedly(): boolean {
     return this.#exit !== undefined && !this.#stopRequested;
   }
@@ -122,7 +125,7 @@ export class NodeProcess {
     return inTime;
   }
 
-  /** SIGKILL: what a crash or a power cut of this process would be. Resolves when it is gone. */
+  /** Sends SIGKILL, which simulates a crash. Resolves when the process has exited. */
   async kill(): Promise<void> {
     this.#stopRequested = true;
     this.#child.kill("SIGKILL");
@@ -153,7 +156,7 @@ export class NodeProcess {
   }
 }
 
-/** "ended with exit status 1", "was killed by SIGKILL". */
+/** Describes an exit, such as "ended with exit status 1" or "was killed by SIGKILL". */
 export function describeExit({ code, signal }: ExitReport): string {
   if (signal !== null) return `was killed by ${signal}`;
   if (code !== null) return `ended with exit status ${code}`;

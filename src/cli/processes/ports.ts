@@ -1,8 +1,8 @@
-// Whether TCP ports can be had, asked before processes are started: a sentence is better than a dead child.
+// Checks that TCP ports are free before processes are started, so that the user gets a clear message instead of a dead child.
 
 import { createServer } from "node:net";
 
-/** The error code of an attempt to listen, e.g. `EADDRINUSE`; undefined when the port can be had. */
+/** Tries to listen on a port. Returns the error code, such as `EADDRINUSE`, or undefined if the port is free. */
 export function listenProblem(host: string, port: number): Promise<string | undefined> {
   return new Promise((resolve) => {
     const probe = createServer();
@@ -11,11 +11,14 @@ export function listenProblem(host: string, port: number): Promise<string | unde
   });
 }
 
-/** Below those that systems give to outgoing connections, one of which could otherwise take a port before it is used. */
+/** This range is below the ephemeral ports, so that an outgoing connection cannot take a port before the node binds it. */
 const FIRST = 12_000;
 const END = 32_000;
 
-/** Ports that were free a moment ago, all different. @throws Error when none can be had at all. */
+/**
+ * Returns distinct ports that were free a moment ago.
+ * @throws Error if listening fails for any reason other than a port in use
+ */
 export async function findFreePorts(host: string, count: number): Promise<number[]> {
   const ports = new Set<number>();
   while (ports.size < count) {

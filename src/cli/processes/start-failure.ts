@@ -1,5 +1,5 @@
-// Why a node could not start, or go on, as a sentence that says what to do. What is not known here is a bug, and keeps
-// its stack.
+// Turns a node's startup and fatal errors into actionable messages. An unrecognized startup error is a bug, and keeps its stack
+// trace.
 
 import { TlsConfigInvalid } from "../../embed/tls.js";
 import { DataLossDetected, NodeRemoved } from "../../node/errors.js";
@@ -12,7 +12,7 @@ import { CommandError, ExitStatus } from "../exit-status.js";
 export function describeStartFailure(error: unknown): unknown {
   if (error instanceof PlacementConfigInvalid) return new CommandError(ExitStatus.usage, error.message);
   if (error instanceof TlsConfigInvalid || error instanceof AccessConfigInvalid) {
-    // A file may not be there yet, or be in the middle of being replaced: then it helps to start again.
+    // A file may not exist yet, or be in the middle of a rotation. A restart can then help, so this is not a usage error.
     return new CommandError(error.cause === undefined ? ExitStatus.usage : ExitStatus.failed, error.message);
   }
   if (error instanceof ListenError || error instanceof StorageFault) {
@@ -31,7 +31,7 @@ export function describeStartFailure(error: unknown): unknown {
   return error;
 }
 
-/** Why a node that ran has ended. */
+/** Describes the fatal error of a node that was running. */
 export function describeFatalFailure(failure: Error): CommandError {
   const message = `the node has failed for good: ${failure.message}`;
   if (!(failure instanceof DataLossDetected)) return new CommandError(ExitStatus.failed, message, "fatal");

@@ -1,12 +1,12 @@
-// Ctrl-C and its relatives, as one request to stop that may be repeated more urgently.
+// Turns Ctrl-C and similar signals into a stop request, and a repeated signal into a more urgent one.
 
 import { constants } from "node:os";
 
-/** What a terminal sends to every process in it: at Ctrl-C, and when its window is closed. */
+/** The signals that a terminal sends to all its processes, on Ctrl-C and when its window is closed. */
 export const TERMINAL_SIGNALS: readonly NodeJS.Signals[] = ["SIGINT", "SIGHUP"];
 export const STOP_SIGNALS: readonly NodeJS.Signals[] = ["SIGTERM", ...TERMINAL_SIGNALS];
 
-/** npm passes on what its terminal has sent to this process already: signals this close to the first belong to it. */
+/** npm forwards signals that the terminal has already sent to this process. A signal this soon after the first is a duplicate. */
 const SAME_REQUEST_MS = 1_000;
 
 export function signalStatus(signal: NodeJS.Signals): number {
@@ -14,17 +14,20 @@ export function signalStatus(signal: NodeJS.Signals): number {
 }
 
 export interface StopSignals {
-  /** Fires at the first signal. */
+  /** Aborted by the first signal. */
   readonly first: AbortSignal;
-  /** For a command that ends at the first signal with its work undone, as shells say which signal ended a command. */
+  /** The exit status for a command that the first signal interrupts: 128 plus the signal number, as in shells. */
   readonly exitStatus: number;
-  /** Fires at the second, if it comes a second later or more. */
+  /** Aborted by another signal at least one second after the first. */
   readonly second: AbortSignal;
-  /** Gives the signals back to Node, which ends the process at the next one. */
+  /** Removes the handlers, so that the next signal ends the process. */
   release(): void;
 }
 
-/** @param ignored signals that are to do nothing at all. */
+/**
+ * Installs handlers for the stop signals.
+ * @param ignored signals that have no effect
+ */
 export function listenForStop(ignored: readonly NodeJS.Signals[] = []): StopSignals {
   const first = new AbortController();
   const second = new AbortController();

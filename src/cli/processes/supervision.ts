@@ -1,12 +1,12 @@
-// What a node's process and the process that started it say to each other over Node's IPC channel. When the channel closes, the
-// parent is gone, even by SIGKILL, and the node stops: no process is left to stop it.
+// The messages between a node's process and its parent, over Node's IPC channel. The channel closes when the parent dies, even by
+// SIGKILL. The node then stops, because no process is left to stop it.
 
-/** From the node. */
+/** A message from the node to its supervisor. */
 export type NodeReport =
   | { readonly kind: "listening" }
   | { readonly kind: "failed"; readonly message: string; readonly exitStatus: number };
 
-/** To the node. */
+/** A message from the supervisor to the node. */
 export type StopRequest = { readonly kind: "stop" };
 
 export function isNodeReport(value: unknown): value is NodeReport {
@@ -29,18 +29,18 @@ function hasKind(value: unknown): value is { kind: unknown } {
   return typeof value === "object" && value !== null && "kind" in value;
 }
 
-/** True when another process started this one and watches over it. */
+/** Returns true if this process has a supervisor that is still connected. */
 export function isSupervised(): boolean {
   return process.send !== undefined && process.connected;
 }
 
-/** Tells the supervising process; without one, or when it is gone, nothing happens. */
+/** Sends a report to the supervisor. Does nothing if none is connected. */
 export function reportToSupervisor(report: NodeReport): void {
-  // A channel that closes meanwhile reports an error to the callback: the disconnect event deals with it.
+  // Ignore the error if the channel has just closed. The disconnect event handles that.
   if (isSupervised()) process.send?.(report, () => {});
 }
 
-/** Calls `stop` when the supervisor asks for it or is gone. The channel alone does not keep this process alive. */
+/** Calls `stop` when the supervisor requests it or disconnects. The channel alone does not keep this process alive. */
 export function onSupervisorStop(stop: () => void): void {
   if (!isSupervised()) return;
   process.on("message", (message) => {

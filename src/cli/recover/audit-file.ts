@@ -1,4 +1,4 @@
-// What was done to a data folder by hand, when, by whom and how it was confirmed: kept in the folder for later questions.
+// Writes an audit file into the data folder. It records a manual change, its time, its user and how it was confirmed.
 
 import { hostname, userInfo } from "node:os";
 import { join } from "node:path";
@@ -9,12 +9,12 @@ import type { RewriteFacts, Rewritten } from "../../storage/tools/membership-rew
 import { membersOf } from "../log/format.js";
 import { toJsonLine } from "../output.js";
 
-/** How the operator confirmed it. */
+/** The way in which the operator confirmed the change. */
 export type Confirmation = "flag" | "typed";
 
 /**
- * Written twice, under one name: before the change, and when it is done. Returns the path.
- * @param startedAt names the file, so that it must be the same both times.
+ * Writes the audit file and returns its path. Called twice: before the change and after it.
+ * @param startedAt determines the file name, so it must be the same in both calls
  */
 export async function writeAudit(
   folder: string,

@@ -1,4 +1,4 @@
-// Makes a stopped node the beginning of a cluster again when the others are lost for good.
+// Rewrites the membership of a stopped node, so that it can restart the cluster after the other nodes are permanently lost.
 
 import { dirname, resolve } from "node:path";
 import { FolderLock } from "../../storage/folder-lock.js";
@@ -17,9 +17,9 @@ export interface RecoverRequest {
   readonly folder: string;
   /** Default: group 0. */
   readonly group?: bigint | undefined;
-  /** Undefined: this node alone. */
+  /** The new members. Undefined if this node is to be the only one. */
   readonly members: ReadonlyMap<bigint, string> | undefined;
-  /** Of this node, when it is reached elsewhere than before. */
+  /** The new address of this node, if it has changed. */
   readonly address: string | undefined;
   readonly newClusterId: string | undefined;
 }
@@ -31,8 +31,10 @@ export interface Recovered {
 }
 
 /**
- * @param confirm is shown what would be done, and says whether and how that was agreed to.
- * @throws CommandError, with nothing changed, unless it was agreed to and can be done; but `auditUnwritable` after the change
+ * Rewrites the membership after confirmation, and writes an audit file.
+ * @param confirm receives the planned change, and returns how it was confirmed or throws
+ * @throws CommandError if the change is not confirmed or not possible. Nothing has changed, unless the reason is
+ *   `auditUnwritable`.
  */
 export async function recover(
   request: RecoverRequest,
@@ -41,7 +43,7 @@ export async function recover(
   let lock: FolderLock | undefined;
   let rewrite: MembershipRewrite | undefined;
   try {
-    // The data folder as well as the log in it: a node takes both.
+    // Lock the data folder as well as the log in it, as a node does.
     lock = await FolderLock.acquire(request.folder);
     requireDataFolder(request.folder);
     rewrite = await MembershipRewrite.open(request.folder, request.group);
@@ -66,7 +68,7 @@ export async function recover(
   }
 }
 
-/** Other tools also take the log's own folder. Here its lock would be taken twice, and the folder seem to be in use. */
+/** Rejects the log's own folder, which other tools accept. Here it would be locked twice, and appear to be in use. */
 function requireDataFolder(folder: string): void {
   if (resolve(dirname(findLogFile(folder))) !== resolve(folder)) return;
   throw new CommandError(

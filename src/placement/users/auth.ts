@@ -1,5 +1,5 @@
-// Users, roles, and the keys that these open, by etcd's rules and in its words. Part of the replicated state: it changes by
-// commands alone. All of it is one small record in the description of the store, and so in every snapshot and backup.
+// Users, roles and their key permissions, with etcd's rules and error messages. They are replicated state, and change only
+// through commands. They are stored as one small record in the store's description, and so are part of every snapshot and backup.
 
 import { clone, create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { assertNever } from "../../core/errors.js";
@@ -19,7 +19,7 @@ import { LOGIN_KEYS_BYTES, MAX_AUTH_BYTES, MAX_AUTH_NAME_BYTES, MAX_LOGIN_KEYS }
 
 export const ROOT = "root";
 
-/** What is wrong with a change. etcd's clients compare these sentences. */
+/** The error messages for rejected changes. etcd's clients compare these strings. */
 export const AUTH_PROBLEMS = {
   noRootUser: "etcdserver: root user does not exist",
   noRootRole: "etcdserver: root user does not have root role",
@@ -32,7 +32,7 @@ export const AUTH_PROBLEMS = {
   roleNotGranted: "etcdserver: role is not granted to the user",
   permissionNotGiven: "etcdserver: permission not given",
   permissionNotGranted: "etcdserver: permission is not granted to the role",
-  /** Also changes that would lock all users out. */
+  /** Also used for changes that would lock all users out. */
   invalid: "etcdserver: invalid auth management",
   nameTooLong: `a name has more than ${MAX_AUTH_NAME_BYTES} bytes: choose a shorter one`,
   tooMuch: `users and roles have more than ${MAX_AUTH_BYTES / 1024} KiB together: delete some, or give several users one role`,
@@ -45,12 +45,12 @@ export class KvAuth {
   #encoded: Uint8Array = NO_BYTES;
   readonly #listeners = new Set<() => void>();
 
-  /** To be read only. */
+  /** The current state. Callers must not modify it. */
   get state(): AuthState {
     return this.#state;
   }
 
-  /** As the store keeps it; empty: there never was anything. */
+  /** The state as the store saves it. Empty if it has never been changed. */
   get encoded(): Uint8Array {
     return this.#encoded;
   }
@@ -63,10 +63,10 @@ export class KvAuth {
     this.#adopt(fromBinary(KvAuthSchema, encoded), encoded);
   }
 
-  /** Whole, or not at all. Returns what is wrong. */
+  /** Applies a change atomically. Returns the error message if it is rejected. */
   apply(command: AuthCommand): Problem | undefined {
     const next = clone(KvAuthSchema, this.#state);
-    // A login changes nothing for other users.
+    // A login key does not affect other users, so it keeps the revision.
     if (command.change.case !== "addLoginKey") next.revision += 1n;
     const problem = change(next, command);
     if (problem !== undefined) return problem;
@@ -77,13 +77,13 @@ export class KvAuth {
   }
 
   /**
-   * Why a leader proposes no such change: no user could log in after it, not even to delete a user. What else is wrong is found out when
-   * it is applied.
+   * Checks, before the leader proposes a change, that it leaves space for login keys. Otherwise no user could log in, not even to
+   * delete a user. All other errors are detected when the change is applied.
    */
   spaceProblem(asked: AuthCommand["change"]): Problem | undefined {
     const next = { ...clone(KvAuthSchema, this.#state), loginKeys: [] };
     if (asked.case === "userChangePassword") {
-      // A higher number may be longer, and a user with a password may always have another.
+      // Exclude the growth of `since`, whose encoding may get longer: replacing a password must always be possible.
       for (const user of next.users) if (user.name === asked.value.name) user.since = next.revision;
     }
     const before = toBinary(KvAuthSchema, next).length;
@@ -92,7 +92,7 @@ export class KvAuth {
     return after > before && after > MAX_AUTH_BYTES - LOGIN_KEYS_BYTES ? AUTH_PROBLEMS.tooMuch : undefined;
   }
 
-  /** Told at once, before any client hears of what comes after the change. */
+  /** Calls `listener` synchronously on each change, before any client sees a later result. */
   onChange(listener: () => void): Cancel {
     this.#listeners.add(listener);
     return () => this.#listeners.delete(listener);
@@ -105,7 +105,7 @@ export class KvAuth {
   }
 }
 
-/** The same users, who all have to log in again. */
+/** Returns the same state without login keys, so that all users must log in again. */
 export function withoutLogins(encoded: Uint8Array): Uint8Array {
   return toBinary(KvAuthSchema, { ...fromBinary(KvAuthSchema, encoded), loginKeys: [] });
 }
@@ -122,7 +122,7 @@ function change(state: AuthState, { change: asked }: Pick<AuthCommand, "change">
     }
     case "disable":
       state.enabled = false;
-      // What was handed out is worth nothing when users are enabled again.
+      // Existing login tokens must not become valid again when authentication is re-enabled.
       state.loginKeys = [];
       return undefined;
     case "userAdd": {

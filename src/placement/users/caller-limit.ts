@@ -1,8 +1,8 @@
-// Lets a few pieces of work of each caller be under way, and the others wait: many calls of one do not delay the others.
+// Limits the tasks in flight per caller and queues the rest, so that one busy caller does not delay the others.
 
 interface Caller {
   underWay: number;
-  /** In the order in which they came. Each begins when one that is under way has ended. */
+  /** The queued tasks, oldest first. One starts whenever a task in flight finishes. */
   readonly waiting: (() => void)[];
 }
 
@@ -10,8 +10,8 @@ export class CallerLimit {
   readonly #callers = new Map<string, Caller>();
 
   /**
-   * @param maxUnderWay of each caller
-   * @param maxWaiting of each caller
+   * @param maxUnderWay the maximum number of tasks in flight per caller
+   * @param maxWaiting the maximum number of queued tasks per caller
    */
   constructor(
     private readonly maxUnderWay: number,
@@ -19,7 +19,7 @@ export class CallerLimit {
     private readonly refusal: () => Error,
   ) {}
 
-  /** Rejects as the work does, or with the refusal when too much waits. */
+  /** Runs `work` when the caller has capacity. Rejects with `refusal()` if the caller's queue is full. */
   async run<T>(name: string, work: () => Promise<T>): Promise<T> {
     const caller = this.#callers.get(name) ?? { underWay: 0, waiting: [] };
     this.#callers.set(name, caller);

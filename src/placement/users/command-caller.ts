@@ -22,7 +22,7 @@ export interface AccessState {
   readonly leases: Pick<KvLeases, "get">;
 }
 
-/** @param authRevision at which the request was authorized; undefined while users are disabled */
+/** @param authRevision the revision at which the request was authorized; undefined while users are disabled */
 export function callerOf({ user, limits }: Identity, authRevision: bigint | undefined): KvCaller {
   return create(KvCallerSchema, {
     authRevision: authRevision ?? 0n,
@@ -40,7 +40,10 @@ export function withCaller(command: Uint8Array, caller: KvCaller): Uint8Array {
   return joined;
 }
 
-/** Deterministic. A command without a caller comes from a node itself, or from a store without access control. */
+/**
+ * Checks deterministically whether a command is denied. A command without a caller comes from a node itself, or from a store
+ * without access control, and is always allowed.
+ */
 export function commandDenial(state: AccessState, { caller, command }: KvCommand): Denial {
   return caller === undefined ? Denial.NONE : denialOf(state, caller, leaseIdsOf(command));
 }

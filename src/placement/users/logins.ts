@@ -1,6 +1,6 @@
-// What users show once they have logged in: their name and an end, signed by the leader of that moment. Only its memory has the key
-// for that. Every node has the public half, from the replicated state: so any node knows the user, also after a restart, and
-// a reader of a log or a backup cannot make a login.
+// Login tokens. A token holds a user name and an expiry time, signed by the current leader, whose private key exists only in its
+// memory. The public key is replicated, so any node can verify a token, even after a restart, but a reader of a log or backup
+// cannot forge one.
 
 import { createPublicKey, generateKeyPairSync, type KeyObject, sign, verify } from "node:crypto";
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
@@ -12,17 +12,17 @@ import {
   type KvUser,
 } from "../../gen/records_pb.js";
 
-/** Clients log in again by themselves when their login has ended. */
+/** The lifetime of a token. Clients log in again automatically when it expires. */
 const LOGIN_MS = 12 * 60 * 60 * 1_000;
-/** So that a leader needs a new one twice a day. */
+/** The lifetime of a key. A key must outlive the tokens that it signs, so a leader needs a new one twice a day. */
 const KEY_MS = 2 * LOGIN_MS;
 const MAX_READ = 10_000;
 const NEVER = { endsAtMs: 0n };
 
-/** A leader's. */
+/** The key pair with which a leader signs login tokens. */
 export class LoginKey {
   readonly #private: KeyObject;
-  /** Replicated to all nodes. */
+  /** The public part, which is replicated to all nodes. */
   readonly record;
 
   constructor(nowMs: number) {
@@ -35,7 +35,7 @@ export class LoginKey {
     });
   }
 
-  /** Whether all nodes have it, for as long as a login lasts that begins now. */
+  /** Returns true if the key is in the replicated state, and stays valid for the lifetime of a token that is issued now. */
   serves({ loginKeys }: AuthState, nowMs: number): boolean {
     const { endsAtMs } = loginKeys.find(({ publicKey }) => isSame(publicKey, this.record.publicKey)) ?? NEVER;
     return endsAtMs >= BigInt(nowMs + LOGIN_MS);
@@ -51,11 +51,14 @@ export class LoginKey {
   }
 }
 
-/** Knows again what was signed. */
+/** Verifies login tokens and caches the results. */
 export class Logins {
   readonly #read = new Map<string, KvLogin>();
 
-  /** Whose login it is; undefined: it is no login, or has ended, or the user was changed since. */
+  /**
+   * Returns the user of a token. Returns undefined if the token is invalid or expired, or the user has been deleted or given a
+   * new password since.
+   */
   userOf(token: string, { users, loginKeys }: AuthState, nowMs: number): KvUser | undefined {
     const login = this.#read.get(token) ?? this.#verify(token, loginKeys);
     if (login === undefined || login.endsAtMs <= BigInt(nowMs)) return undefined;
@@ -63,7 +66,7 @@ export class Logins {
     return users.find(({ name, since }) => name === login.user && since === login.since);
   }
 
-  /** Whether it may be the login of a user that this node has not applied yet. */
+  /** Returns true if the token may depend on a user or login key that this node has not applied yet. */
   mayBeNewUser(token: string, { revision, loginKeys }: AuthState, nowMs: number): boolean {
     const login = this.#read.get(token) ?? readLogin(partsOf(token).body);
     if (login === undefined || login.endsAtMs <= BigInt(nowMs)) return false;
@@ -83,7 +86,7 @@ export class Logins {
   }
 }
 
-/** Nothing, for a token of another kind. */
+/** Splits a login token. Both parts are empty for a token of another kind. */
 function partsOf(token: string): { readonly body: Buffer; readonly signature: Buffer } {
   const [body = "", signature = ""] = token.includes(".") ? token.split(".") : [];
   return { body: Buffer.from(body, "base64url"), signature: Buffer.from(signature, "base64url") };

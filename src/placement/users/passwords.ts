@@ -1,6 +1,5 @@
-// Passwords: what is kept of them, and whether one is right. The hashing takes its time on purpose, in a thread of its own, one
-// after the other: the disk needs these threads too. Callers take turns, so that a client that guesses passwords does not keep
-// others from theirs.
+// Hashes and verifies passwords. Hashing is deliberately slow, and runs in the thread pool one password at a time, because disk
+// I/O needs those threads too. Callers take turns, so a client that guesses passwords cannot starve the others.
 
 import { createHmac, randomBytes, type ScryptOptions, scrypt, timingSafeEqual } from "node:crypto";
 import { promisify } from "node:util";
@@ -9,13 +8,13 @@ import { RoundRobin } from "./round-robin.js";
 
 const derive = promisify<string, Buffer, number, ScryptOptions, Buffer>(scrypt);
 
-/** 16 MiB, and about a fifth of a second: what OWASP advises. */
+/** OWASP's recommended cost: 16 MiB and about 200 ms. */
 const SCRYPT_COST = { N: 2 ** 14, r: 8, p: 5 };
 const SALT_BYTES = 16;
 const HASH_BYTES = 32;
 const MAX_WAITING = 100;
 const MAX_KNOWN = 1_000;
-/** For a user that does not exist: checking it takes as long as any other. */
+/** Stands in for the hash of an unknown user, so that the check takes as long as for any other. */
 const UNKNOWN_USER_HASH = formatHash(randomBytes(SALT_BYTES), randomBytes(HASH_BYTES));
 
 export class Passwords {
@@ -23,22 +22,30 @@ export class Passwords {
     MAX_WAITING,
     () => new RaftNodeError("inboxFull", `${MAX_WAITING} passwords wait to be checked already; retry later`),
   );
-  /** Passwords that were right, so that a client that logs in again and again need not wait: under a key that is gone with this process. */
+  /**
+   * Caches verified passwords, so that repeated logins are fast. The values are HMACs under a key that exists only in this
+   * process.
+   */
   readonly #known = new Map<string, Buffer>();
   readonly #key = randomBytes(HASH_BYTES);
-  /** Those that are not done yet. All clients of a user come back at once when a node is restarted, and share one. */
+  /** The checks in flight. After a node restarts, all clients of a user log in at once and share one check. */
   readonly #checks = new Map<string, Promise<boolean>>();
 
-  /** What is kept of a password. @param caller from where it came @throws RaftNodeError `inboxFull` */
+  /**
+   * Returns the salted hash to store for a password.
+   * @param caller identifies the client, for fair queuing
+   * @throws RaftNodeError `inboxFull`
+   */
   async hash(password: string, caller = ""): Promise<string> {
     const salt = randomBytes(SALT_BYTES);
     return formatHash(salt, await this.#derive(password, salt, SCRYPT_COST, caller));
   }
 
   /**
-   * @param kept what `hash` gave; undefined or empty: there is none, and no password is right
-   * @param name whose it is: who does not exist must not be told from others by the time that it takes
-   * @param caller as for `hash`
+   * Returns true if the password matches the stored hash.
+   * @param kept the result of `hash`; if undefined or empty, no password matches
+   * @param name the user's name; keeps the checks of unknown users separate, so that timing does not reveal which users exist
+   * @param caller identifies the client, for fair queuing
    * @throws RaftNodeError `inboxFull`
    */
   async isRight(password: string, kept: string | undefined, name: string, caller = ""): Promise<boolean> {

@@ -1,4 +1,4 @@
-// Which keys the roles of a user permit it to read and write.
+// Computes the keys that a user's roles allow it to read and write.
 
 import { type Permission, Permission_Type } from "../../gen/etcd/auth_pb.js";
 import type { KvAuth as AuthState, KvUser } from "../../gen/records_pb.js";
@@ -11,7 +11,7 @@ export interface UserPermissions {
   readonly writable: readonly KeySpan[];
 }
 
-/** Every change of the auth state replaces all of its objects. */
+/** Needs no invalidation, because every change to the auth state replaces all of its objects. */
 const cache = new WeakMap<KvUser, UserPermissions>();
 
 /** Ignores the role `root`, which needs no permissions. */

@@ -1,5 +1,4 @@
-// Work that is done one piece after the other, for many callers: of each in turn, so that a caller with many requests delays only
-// itself.
+// Runs tasks one at a time, taking callers in turn, so that a caller with many requests delays only itself.
 
 interface Waiting {
   readonly begin: () => Promise<void>;
@@ -7,18 +6,21 @@ interface Waiting {
 }
 
 export class RoundRobin {
-  /** By caller, in the order of their turns. No list is empty. */
+  /** The queue of each caller, in the order of their turns. No queue is empty. */
   readonly #waiting = new Map<string, Waiting[]>();
   #count = 0;
   #isBusy = false;
 
-  /** @param maxCount pieces that wait or are done at a time, for all callers together */
+  /** @param maxCount the maximum number of queued and running tasks across all callers */
   constructor(
     private readonly maxCount: number,
     private readonly refusal: () => Error,
   ) {}
 
-  /** Rejects with the refusal when there is no room, and as soon as a caller with fewer pieces there needs it. */
+  /**
+   * Queues `work`. Rejects with `refusal()` if there is no capacity, or if the task is evicted for a caller with fewer queued
+   * tasks.
+   */
   take<T>(caller: string, work: () => Promise<T>): Promise<T> {
     return new Promise((resolve, reject) => {
       const refuse = (): void => reject(this.refusal());
@@ -34,7 +36,10 @@ export class RoundRobin {
     });
   }
 
-  /** @param ownCount of the caller that needs it */
+  /**
+   * Evicts the newest task of the longest queue, if that is fair. Returns true if it did.
+   * @param ownCount the queue length of the caller that needs the capacity
+   */
   #makeRoom(ownCount: number): boolean {
     let most: Waiting[] = [];
     for (const list of this.#waiting.values()) if (list.length > most.length) most = list;
@@ -46,7 +51,7 @@ export class RoundRobin {
 
   async #run(): Promise<void> {
     this.#isBusy = true;
-    // What is put back comes again, behind the others.
+    // Map iteration visits a re-inserted caller again, after the others.
     for (const [caller, own] of this.#waiting) {
       this.#waiting.delete(caller);
       const next = own.shift();

@@ -1,4 +1,5 @@
-// The users of the store, for the node's rules of access: who shows a login, and which requests its roles open.
+// Connects the store's users to the node's access control: finds the user of a login token, and the requests that its roles
+// allow.
 
 import type { DescMethod, Message } from "@bufbuild/protobuf";
 import { isMessage } from "@bufbuild/protobuf";
@@ -16,7 +17,7 @@ import { permissionsOf } from "./permissions.js";
 export interface StoreUsersOptions {
   readonly auth: Pick<KvAuth, "state" | "onChange">;
   readonly leases: Pick<KvLeases, "get">;
-  /** Milliseconds since 1970. */
+  /** Returns the Unix time in milliseconds. */
   readonly now?: (() => number) | undefined;
 }
 
@@ -85,7 +86,7 @@ function storeUser(
   };
 }
 
-/** Spans that meet become one: a request may go across. */
+/** Merges overlapping and adjacent spans, because a request may cover several. */
 function merged(spans: readonly Span[]): readonly Span[] {
   const joined: Span[] = [];
   for (const { start, end } of [...spans].sort((a, b) => Buffer.compare(a.start, b.start))) {
@@ -100,7 +101,7 @@ function merged(spans: readonly Span[]): readonly Span[] {
 }
 
 function contains(open: Span, { start, end }: Span): boolean {
-  // No key is empty, and etcd's clients grant all keys from the first possible one on.
+  // Keys are never empty, and etcd's clients grant all keys as a range that starts at the first possible key.
   if (Buffer.compare(open.start, start.length === 0 ? FIRST_KEY : start) > 0) return false;
   return open.end === undefined || (end !== undefined && Buffer.compare(end, open.end) <= 0);
 }
