@@ -120,7 +120,7 @@ async function advanceLog(parts: RecoveryParts): Promise<void> {
   const index = snapshot?.metadata?.index ?? 0n;
   if (snapshot === undefined || index < stateMachine.appliedIndex) {
     throw new InvariantViolation(
-      `the state machine is at index ${stateMachine.appliedIndex}, behind the last entry ${log.storage.lastIndex()} ` +
+      `the state machine is at index ${stateMachine.appliedIndex}, beyond the last entry ${log.storage.lastIndex()} ` +
         "of the log: the log has lost entries, or the files of two nodes are mixed",
     );
   }
