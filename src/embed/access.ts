@@ -1,5 +1,5 @@
-// Access control of a node: its file of tokens, its own token, and the rules for those who come without one, joined to
-// the listeners, the pages of operators and the connections to other nodes.
+// Access control for a node. Applies its token file, its own peer token and the rules for callers without a token to the
+// listeners, the operator pages and the connections to other nodes.
 
 import { stat } from "node:fs/promises";
 import type { Message } from "@bufbuild/protobuf";
@@ -26,34 +26,37 @@ import { messageOf } from "../util/thrown.js";
 import { WatchedFile } from "./files/watched-file.js";
 import { isLoopbackHost, type TlsOptions } from "./tls.js";
 
-/** Who may do what; see docs/security.md. */
+/** Options for authentication and authorization. See docs/security.md. */
 export interface AccessOptions {
   /**
-   * TOML: `[[token]]` with `name`, `roles`, `sha256`. Read again while the node runs. Absent: there are no tokens, and
-   * callers from this machine, or with a verified certificate, may do everything.
+   * Path of a TOML file of `[[token]]` tables with `name`, `roles` and `sha256`. It is reloaded while the node runs. Without it
+   * there are no tokens, and callers on this machine or with a verified certificate have full access.
    */
   readonly tokensFile?: string | undefined;
-  /** Holds the token, with the role `peer`, that this node shows to others. Needed with tokens, unless TLS is mutual. */
+  /**
+   * Path of a file with the token (role `peer`) that this node presents to other nodes. Required with tokens, unless TLS is
+   * mutual.
+   */
   readonly peerTokenFile?: string | undefined;
-  /** Callers without token and certificate may do everything, wherever they are. Default false. */
+  /** Gives full access to callers without a token or certificate, from any address. Default false. */
   readonly anonymous?: boolean | undefined;
-  /** The roles that open the embedder's own services, by full name. Default: `admin`. */
+  /** The roles that may call your own services, by full service name. Default: `admin`. */
   readonly serviceRoles?: ServiceRoles | undefined;
-  /** How often the files are looked at. Default 2,000. */
+  /** How often the files are checked for changes. Default 2,000. */
   readonly reloadIntervalMs?: number | undefined;
 }
 
-/** What a store adds to the rules of access. */
+/** Access rules that a store adds to the node's own. */
 export interface StoreRules {
-  /** Which keys a request reads and writes, for tokens that are limited to some, or to reading. */
+  /** Returns the keys that a request reads and writes. Used for tokens that are read-only or limited to some keys. */
   readonly keyUses: KeyUses;
-  /** Turns a rejection into the error that the clients of a method know. Default: it is passed on as it is. */
+  /** Converts a rejection into the error that the method's clients expect. By default it is passed on unchanged. */
   readonly translateError?: ErrorTranslator | undefined;
-  /** Default: a rejected request ends its stream. */
+  /** Handles a rejected request in a stream. By default the rejection ends the stream. */
   readonly filterRequest?: RequestFilter | undefined;
-  /** @deprecated the old name of `translateError` */
+  /** @deprecated Use `translateError`. */
   readonly wording?: ErrorTranslator | undefined;
-  /** @deprecated the old name of `filterRequest` */
+  /** @deprecated Use `filterRequest`. */
   readonly withhold?: RequestFilter | undefined;
   /** The users of the store. Default: none. */
   readonly users?: StoreUsers | undefined;
@@ -63,13 +66,13 @@ export interface NodeAccessOptions {
   readonly access?: AccessOptions | undefined;
   readonly tls?: TlsOptions | undefined;
   readonly insecurePeers?: boolean | undefined;
-  /** Where this node is reached, by what that is called. */
+  /** The addresses of this node, by option name. */
   readonly addresses: Readonly<Record<string, HostAndPort | undefined>>;
-  /** Undefined as long as there is no store. */
+  /** Returns undefined until the store is open. */
   readonly rules?: (() => StoreRules | undefined) | undefined;
-  /** Resolves when the store here has everything that was acknowledged. */
+  /** Resolves when the local store has every acknowledged write. */
   readonly catchUp?: (() => Promise<unknown>) | undefined;
-  /** Other nodes belong to the cluster, or may. */
+  /** Whether the cluster has, or may have, other nodes. */
   readonly hasPeers: boolean;
   readonly clock: Clock;
   readonly logger: Logger;
@@ -96,7 +99,7 @@ export class NodeAccess {
     this.#peerToken = peerToken;
   }
 
-  /** @throws AccessConfigInvalid when a file is of no use, or callers could not be authenticated */
+  /** @throws AccessConfigInvalid if a file is unreadable or invalid, or if callers could not be authenticated */
   static async load(options: NodeAccessOptions): Promise<NodeAccess> {
     const { access = {}, tls, clock, logger } = options;
     requireAuthentication(options);
@@ -129,7 +132,7 @@ export class NodeAccess {
     const peerToken = await open(access.peerTokenFile, "peer token file", parseTokenFile, () => {});
     control = new AccessControl({
       tokens: tokens?.current,
-      // A sender that is trusted as a peer without TLS could have any entry written to the log.
+      // With `insecurePeers`, any sender can already write any entry to the log by posing as a peer.
       anonymous: access.anonymous === true || (tokens === undefined && options.insecurePeers === true),
       serviceRoles: access.serviceRoles,
       keyUses: (method, request) => options.rules?.()?.keyUses(method, request),
@@ -150,46 +153,46 @@ export class NodeAccess {
     return new NodeAccess(control, tls, tokens, peerToken);
   }
 
-  /** For the listeners. */
+  /** The guard that the listeners run for each call. */
   readonly guard: CallGuard = (call, requestBytes) =>
     needsNoAuthentication(call.method)
       ? UNAUTHENTICATED
       : this.#control.admitCall(call.method, this.#caller(call.connection, call), requestBytes);
 
-  /** Authorizes a unary call once more that was accepted. @throws ConnectError as the guard does */
+  /** Authorizes an accepted unary call again. @throws ConnectError like `guard` */
   reauthorize({ method, values, requestHeader }: HandlerContext, request: Message): void {
     const call = guardedCall({ method, contextValues: values, header: requestHeader });
     this.#control.authorizeCall(method, this.#caller(call.connection, call))?.authorizeRequest?.(request);
   }
 
-  /** Who makes a call that was accepted. @throws ServiceError `unauthenticated` when the token was withdrawn meanwhile */
+  /** Returns the caller of an accepted call. @throws ServiceError `unauthenticated` if its token has since been revoked */
   identify({ values, requestHeader }: HandlerContext): Identity {
     const { connection, ...headers } = shownWith({ contextValues: values, header: requestHeader });
     return this.#control.identify(this.#caller(connection, headers));
   }
 
-  /** For the pages of operators: why not, if not. */
+  /** Authorizes a request for an operator page. Returns the rejection, or undefined if the request is allowed. */
   authorizePage(path: string, request: NodeRequest): ServiceError | undefined {
     return this.#control.authorizePage(path, this.#caller(connectionOfRequest(request), request.headers));
   }
 
-  /** When permissions may have changed. */
+  /** Authorizes the open streams again. Call it when permissions may have changed. */
   authorizeStreams(): void {
     this.#control.authorizeStreams();
   }
 
-  /** Undefined: there are none. */
+  /** Undefined if no tokens are configured. */
   get tokens(): TokenTable | undefined {
     return this.#control.tokens;
   }
 
-  /** What this node shows to other nodes. */
+  /** Returns the Authorization header that this node sends to other nodes. */
   readonly authorization = (): string | undefined => {
     const token = this.#peerToken?.current;
     return token === undefined ? undefined : bearer(token);
   };
 
-  /** What was counted, for a scrape. */
+  /** Writes the access control metrics. */
   writeMetrics(text: PrometheusText): void {
     text.gauge(
       "access_tokens",
@@ -209,7 +212,7 @@ export class NodeAccess {
     }
   }
 
-  /** Looks at the files now. Resolves with whether any of them has changed. */
+  /** Reloads the files now. Resolves with true if any of them has changed. */
   async reload(): Promise<boolean> {
     const changed = await Promise.all([this.#tokens?.reload(), this.#peerToken?.reload()]);
     return changed.includes(true);
@@ -231,13 +234,13 @@ export class NodeAccess {
     const names = this.#tls?.peerNames;
     const isPeer =
       isCertified && (names === undefined || certificateNames.some((name) => names.includes(name)));
-    // A web page whose name was made to lead here comes from this machine too, and so does what a proxy on it passes on.
+    // Check the Host header too: DNS rebinding and local proxies also produce requests from the loopback address.
     const isLocal = isLoopback(remoteAddress) && (host === undefined || isLocalHostHeader(host));
     return { remoteAddress, isLocal, isCertified, isPeer, authorization };
   }
 }
 
-/** The file of tokens holds hashes; this one holds a secret: every reader of it can use it. */
+/** Unlike the token file, which holds hashes, the peer token file holds a secret that any reader can use. */
 async function warnIfReadable(path: string, logger: Logger): Promise<void> {
   const { mode } = await stat(path).catch(() => ({ mode: 0 }));
   if ((mode & READABLE_BY_ALL) === 0) return;
@@ -247,13 +250,13 @@ async function warnIfReadable(path: string, logger: Logger): Promise<void> {
   );
 }
 
-/** Whether a Host header, with or without a port, names this machine from within. */
+/** Whether a Host header, with or without a port, names a loopback host. */
 function isLocalHostHeader(host: string): boolean {
   const [, name = ""] = /^(\[[^\]]*\]|[^:]*)(:\d*)?$/.exec(host) ?? [];
   return isLoopbackHost(name.replace(/^\[(.*)\]$/, "$1").toLowerCase());
 }
 
-/** @throws AccessConfigInvalid when clients or peers could not be accepted, or could not be authenticated */
+/** @throws AccessConfigInvalid if peers would reject this node, or if remote callers could not be authenticated */
 function requireAuthentication({
   access = {},
   tls,

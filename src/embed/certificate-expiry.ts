@@ -1,13 +1,13 @@
-// Finds out when certificates expire, and warns in the log from 14 days before.
+// Determines when certificates expire, and logs warnings during the last 14 days.
 
 import { X509Certificate } from "node:crypto";
 import type { Logger } from "../node/ports.js";
 
-/** Milliseconds since the epoch. */
+/** When a node's certificates expire, in milliseconds since the epoch. */
 export interface CertificateExpiry {
-  /** The earliest end in this node's certificate and its chain. */
+  /** The earliest expiry of this node's certificate and its chain. */
   readonly certificateMs: number;
-  /** The earliest end among the authorities; absent without a file of them. */
+  /** The earliest expiry of the CA certificates. Absent if there is no CA file. */
   readonly authorityMs?: number | undefined;
 }
 
@@ -29,17 +29,17 @@ export function expiryOf({ cert, ca }: { readonly cert: string; readonly ca?: st
   };
 }
 
-/** Warns once a day from 14 days before the end on, and as an error after it. */
+/** Logs once a day: a warning during the last 14 days before expiry, and an error afterwards. */
 export class ExpiryWarnings {
   #warnedMs = Number.NEGATIVE_INFINITY;
 
   constructor(
     private readonly logger: Logger,
-    /** Milliseconds since the epoch. */
+    /** Returns the time in milliseconds since the epoch. */
     private readonly dateMs: () => number,
   ) {}
 
-  /** To be called for renewed certificates, so that a warning about them is not held back. */
+  /** Call this after certificates are renewed, so that a warning about the new ones is not suppressed. */
   reset(): void {
     this.#warnedMs = Number.NEGATIVE_INFINITY;
   }
@@ -47,7 +47,7 @@ export class ExpiryWarnings {
   check({ certificateMs, authorityMs = Number.POSITIVE_INFINITY }: CertificateExpiry): void {
     const nowMs = this.dateMs();
     const ends = [{ endMs: certificateMs, words: CERTIFICATE }];
-    // One that was left in the file after its successor came must not hide what is said of the certificate in use.
+    // An old CA certificate that was left in the file must not hide the warning about the node's certificate.
     if (authorityMs < certificateMs) ends.push({ endMs: authorityMs, words: AUTHORITY });
     const due = ends.filter(({ endMs }) => endMs - nowMs <= WARN_BEFORE_MS);
     if (due.length === 0 || nowMs - this.#warnedMs < DAY_MS) return;
@@ -65,7 +65,7 @@ function earliestExpiry(pem: string): number {
   return Math.min(...blocks.map(expiryOfCertificate));
 }
 
-/** Certificates were validated before: what cannot be parsed here is ignored. */
+/** Ignores a certificate that cannot be parsed, because certificates were validated earlier. */
 function expiryOfCertificate(pem: string): number {
   try {
     return new Date(new X509Certificate(pem).validTo).getTime();

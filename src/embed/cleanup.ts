@@ -1,21 +1,24 @@
-// Closes what was opened, in the opposite order.
+// Closes resources in the reverse order of their opening.
 
 import type { Logger } from "../node/ports.js";
 
-/** What has to be undone, last things first. */
+/** A stack of cleanup steps. */
 export class Cleanup {
   readonly #steps = new Set<() => Promise<void>>();
-  /** Set once `run` has begun. */
+  /** Set once `run` has started. */
   #logger: Logger | undefined;
 
-  /** Returns how to drop the step, when another owner closes it. What was opened while all else closes is closed at once. */
+  /**
+   * Adds a step, or runs it at once if cleanup has started. Returns a function that removes the step, for when another owner
+   * takes over the resource.
+   */
   add(step: () => Promise<void>): () => void {
     if (this.#logger !== undefined) void attempt(step, this.#logger);
     else this.#steps.add(step);
     return () => this.#steps.delete(step);
   }
 
-  /** Every step is tried, whatever becomes of those before it. */
+  /** Runs every step, even if earlier ones fail. */
   async run(logger: Logger): Promise<void> {
     this.#logger = logger;
     for (const step of [...this.#steps].reverse()) {

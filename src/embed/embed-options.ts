@@ -1,4 +1,4 @@
-// What a program says of the node that it embeds.
+// The options of `embedRaftNode`.
 
 import type { Machine } from "../machine/machine.js";
 import type { TypedStateMachine } from "../machine/typed-state-machine.js";
@@ -11,17 +11,20 @@ import type { ProbePages } from "./http/operator-http.js";
 import type { WebFiles } from "./http/web-files.js";
 import type { MembersOption } from "./node-options.js";
 
-/** `log`, `snapshots` and the state machine's folder are made in `dataDir`. */
+/**
+ * The options of `embedRaftNode` for a state machine that works on bytes. The node creates `log`, `snapshots` and the state
+ * machine's folder in `dataDir`.
+ */
 export interface EmbedOptions<M extends StateMachine>
   extends HostOptions,
     GroupOptions<M>,
     SoleGroupOptions<M> {
   /**
-   * The members of a new cluster, this node among them, the same on each of them. Only looked at while the folder is blank.
-   * Empty or absent: the node waits until it is added to a cluster that runs.
+   * The members of a new cluster, including this node. The list must be the same on every member, and is only used while the data
+   * folder is blank. If it is empty or absent, the node waits to be added to a running cluster.
    */
   readonly members?: MembersOption | undefined;
-  /** What `http` serves besides: methods of `routes` under paths of their own, in plain JSON, and pages for probes. */
+  /** Additional endpoints on the `http` listener: methods of `routes` as plain JSON under custom paths, and probe pages. */
   readonly gateway?: HttpGateway | undefined;
 }
 
@@ -30,12 +33,12 @@ export interface EmbedMachineOptions<M extends Machine>
   extends Omit<EmbedOptions<TypedStateMachine<M["types"]>>, keyof GroupOptions<StateMachine>>,
     MachineGroupOptions<M> {}
 
-/** For programs that know another product's HTTP. */
+/** Additional HTTP endpoints, for clients that were written for another product's HTTP API. */
 export interface HttpGateway {
-  /** Which method of `routes` a POST to a path calls. */
+  /** Maps each path to the method of `routes` that a POST to it calls. */
   readonly paths: GatewayPaths;
-  /** Open to all, as `/readyz` is, on both listeners. */
+  /** Probe pages. Like `/readyz`, they are served on both listeners without authentication. */
   readonly probes: ProbePages;
-  /** For browsers, on `http` alone. Default: none. */
+  /** Static files for browsers, served only on `http`. Default: none. */
   readonly files?: WebFiles | undefined;
 }

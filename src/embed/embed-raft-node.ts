@@ -1,4 +1,4 @@
-// One call that makes a running node out of a state machine and a folder: a process with a single group, number 0.
+// Starts a node from a state machine and a data folder. The process runs a single group, group 0.
 
 import type { Machine } from "../machine/machine.js";
 import type { StateMachine } from "../node/ports.js";
@@ -26,11 +26,15 @@ export function embedRaftNode<M extends Machine>(
   options: EmbedMachineOptions<M>,
 ): Promise<EmbeddedReplica<M>>;
 /**
- * Starts a node with a state machine that works on bytes.
- * @throws RaftNodeError `invalidArgument` naming an option that cannot be; TlsConfigInvalid when certificates are of no use, or
- *   missing although they are needed; AccessConfigInvalid when tokens are; ListenError when an address cannot be had; NodeRemoved
- *   when the group has gone on without this node; StorageFault when the folder is damaged, in use, or another node's or
- *   cluster's; what `stateMachine` throws. Their messages are sentences for operators. Nothing is left open.
+ * Starts a node with a state machine that works on bytes. If it fails, nothing is left open, and the error's message is written
+ * for operators.
+ * @throws RaftNodeError `invalidArgument` for an invalid option
+ * @throws TlsConfigInvalid if certificates are invalid, or required but missing
+ * @throws AccessConfigInvalid if tokens are invalid, or required but missing
+ * @throws ListenError if an address cannot be bound
+ * @throws NodeRemoved if this node was removed from the group
+ * @throws StorageFault if the folder is damaged, in use, or belongs to another node or cluster
+ * @throws any error that `stateMachine` throws
  */
 export function embedRaftNode<M extends StateMachine>(options: EmbedOptions<M>): Promise<EmbeddedNode<M>>;
 export async function embedRaftNode<M extends StateMachine>(

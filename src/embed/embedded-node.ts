@@ -1,4 +1,4 @@
-// What a program has of the node that it embeds, and what its services are built from.
+// The interface of an embedded node, and the context from which its services are built.
 
 import type { Message } from "@bufbuild/protobuf";
 import type { HandlerContext } from "@connectrpc/connect";
@@ -20,76 +20,81 @@ import type { OpenFilesView } from "./host/monitoring/open-files.js";
 import type { AdapterOptions, MountOptions } from "./mount/adapter-options.js";
 import type { DialledRpcView } from "./peer-dialer.js";
 
-/** What the process counts, whatever runs in it. */
+/** Metrics of the process as a whole, independent of its groups. */
 export interface ProcessMetricsView {
-  /** Per peer and RPC; its type says which of etcd's names stands for what. */
+  /** Metrics per peer and RPC. `TransportMetricsView` lists the corresponding etcd metric names. */
   readonly transport: TransportMetricsView;
-  /** Calls that were passed on to the leader, and others between nodes that are not raft's. */
+  /** Calls forwarded to the leader, and other calls between nodes that are not Raft messages. */
   readonly forwarded: readonly DialledRpcView[];
-  /** How much later than due a timer of this process fired, sampled every 50 ms. */
+  /** How late a timer of this process fired, sampled every 50 ms. */
   readonly eventLoopDelay: HistogramView;
-  /** Files and connections of this process; absent where the system does not say. */
+  /** Open files and connections of this process. Absent if the operating system does not report them. */
   readonly openFiles?: OpenFilesView | undefined;
-  /** When this node's certificates end; absent without TLS. */
+  /** When this node's certificates expire. Absent without TLS. */
   readonly certificates?: CertificateExpiry | undefined;
 }
 
-/** A copy of everything that is counted, for an exporter or a status page. */
+/** A copy of all metrics of a node, for an exporter or a status page. */
 export interface EmbedMetricsView extends ProcessMetricsView {
   readonly node: NodeMetricsView;
-  /** The log's file and its writer; each batch is one fsync. */
+  /** Statistics of the log file and its writer. Each batch is one fsync. */
   readonly log: LmdbStorageStats;
 }
 
-/** What services are built from. */
+/** The parts of a running node from which services are built. */
 export interface EmbedContext<M extends StateMachine> {
   readonly node: RaftNode;
   readonly stateMachine: M;
-  /** Has calls done at the leader, from any node. */
+  /** Runs calls on the leader, from any node. */
   readonly calls: LeaderCalls;
-  /** Which commands all members can read, for a state machine that has `commandFormats`. */
+  /** Checks which command formats all members can read, if the state machine has `commandFormats`. */
   readonly formats: Pick<CommandFormatMonitor, "require">;
-  /** Changes of membership, as RaftAdminService makes them. */
+  /** The membership changes that RaftAdminService offers. */
   readonly membershipCalls: MembershipCalls;
-  /** Where clients reach each member, by its address in the membership. Asks the others now and then; never fails. */
+  /**
+   * Returns each member's client address, keyed by its address in the membership. Queries the other members occasionally, and
+   * never rejects.
+   */
   readonly clientsAddresses: () => Promise<ReadonlyMap<string, string>>;
   readonly logger: Logger;
-  /** Those that the node knows now; undefined: it has none. */
+  /** Returns the node's current tokens, or undefined if none are configured. */
   readonly tokens: () => Pick<TokenTable, "find"> | undefined;
   /**
-   * For a unary call that has taken its time before it changes something: its caller may have lost the right to it meanwhile.
-   * @throws ConnectError that the caller is to get
+   * Authorizes a unary call again. Use it before a long-running call changes anything, because the caller may have lost its
+   * permission in the meantime.
+   * @throws ConnectError to be returned to the caller
    */
   readonly reauthorize: (context: HandlerContext, request: Message) => void;
   /** Returns the caller of an accepted call. @throws ServiceError `unauthenticated` if its token is no longer valid */
   readonly identify: (context: HandlerContext) => Identity;
-  /** Never waits; takes some microseconds. */
+  /** Returns the current metrics. It never waits, and takes a few microseconds. */
   readonly metrics: () => EmbedMetricsView;
 }
 
-/** The member of a group that runs here. */
+/** The local member of a Raft group. */
 export interface RaftGroup<M extends StateMachine> extends EmbedContext<M> {
   /** 0 in a process with a single group. */
   readonly groupId: GroupId;
   /**
-   * Writes a command, on whichever node this is: has it done by the leader and waits out elections. Resolves with what the state
-   * machine returned, when the command is on the disks of a majority and applied at the leader.
-   * @throws RaftNodeError whose `mayBeApplied` says whether the command can be sent again; `code` says why:
-   *   `noLeader`: none was found in time. `outcomeUnknown`, `deadlineExceeded`, `aborted`, `nodeStopped`: the command may be
-   *   applied, now or later. `inboxFull`, `noSpace`, `tooLarge`, `invalidArgument`, `notMember`: as they say.
+   * Writes a command from any node, forwarding it to the leader and waiting for elections if necessary. Resolves with the state
+   * machine's result once the command is durable on a majority and applied on the leader.
+   * @throws RaftNodeError whose `mayBeApplied` tells whether it is safe to retry. The code `noLeader` means that no leader was
+   *   found in time. After `outcomeUnknown`, `deadlineExceeded`, `aborted` or `nodeStopped`, the command may be applied, now or
+   *   later. The other codes are `inboxFull`, `noSpace`, `tooLarge`, `invalidArgument` and `notMember`.
    */
   write(command: Uint8Array | string, options?: StateCallOptions): Promise<WriteResult>;
   /**
-   * Calls `reader` with the state machine of this node when that contains every write that was acknowledged before, on any
-   * node, and resolves with what it returns. Elections are waited out.
-   * @throws RaftNodeError: `noLeader`, `deadlineExceeded`, `aborted`, `nodeStopped`, `notMember`; what `reader` throws.
+   * Calls `reader` with the local state machine once it contains every write that any node acknowledged before the call. Resolves
+   * with the result of `reader`. Waits for elections if necessary.
+   * @throws RaftNodeError `noLeader`, `deadlineExceeded`, `aborted`, `nodeStopped` or `notMember`, or any error that `reader`
+   *   throws
    */
   read<T>(reader: (stateMachine: M) => T | Promise<T>, options?: StateReadOptions): Promise<T>;
 }
 
-/** What a program has of the process that runs its groups. */
+/** Controls the process that runs the groups: its listeners, reloads and shutdown. */
 export interface RunningProcess extends AsyncDisposable {
-  /** Where the listeners are bound. With `listen: false`, `address` is the advertised address. */
+  /** The address to which the main listener is bound. With `listen: false`, it is the advertised address. */
   readonly address: HostAndPort;
   readonly httpAddress: HostAndPort | undefined;
   readonly clientsAddress: HostAndPort | undefined;
@@ -99,17 +104,18 @@ export interface RunningProcess extends AsyncDisposable {
    */
   adapterOptions(options?: MountOptions): AdapterOptions;
   /**
-   * Reads the certificates again now; it happens by itself every `tls.reloadIntervalMs`. Resolves with
-   * whether they were renewed; files that do not fit together are logged and change nothing.
+   * Reloads the certificates now, which also happens every `tls.reloadIntervalMs`. Resolves with true if they were renewed. Files
+   * that do not match each other are logged and ignored.
    */
   reloadTls(): Promise<boolean>;
-  /** Reads the tokens again now, as happens by itself every `access.reloadIntervalMs`. Resolves with whether they are new. */
+  /** Reloads the tokens now, which also happens every `access.reloadIntervalMs`. Resolves with true if they have changed. */
   reloadAccess(): Promise<boolean>;
   /**
-   * Transfers leadership, lets open calls end, and closes everything; a second call waits for the first.
-   * What the disk holds is complete at any moment: a process that is killed instead loses nothing either. `await using` calls it.
+   * Transfers leadership, lets calls in flight finish, and closes everything. A second call waits for the first. `await using`
+   * calls it. The data on disk is always complete, so killing the process instead loses nothing either.
    */
   close(): Promise<void>;
 }
 
+/** A running node with a single group, as returned by `embedRaftNode`. */
 export interface EmbeddedNode<M extends StateMachine> extends RaftGroup<M>, RunningProcess {}

@@ -1,6 +1,6 @@
-// Remembers for every member the id of its data folder and the newest term that it was seen in. A node that comes back with another
-// folder, or with an older copy of its own, lacks votes and entries that the others rely on. Requests between nodes have a header
-// with what the sender remembers, so that such a node learns from any other that it has lost data.
+// Remembers each member's data folder id and the highest term seen from it. A node that comes back with a different folder, or an
+// older copy of its own, lacks votes and entries that the others rely on. Every request between nodes carries the sender's
+// records in a header, so that such a node learns from any peer that it has lost data.
 
 import { randomBytes } from "node:crypto";
 import { join } from "node:path";
@@ -11,16 +11,16 @@ import { REBUILD_REMEDY, StorageFault } from "../storage/storage-fault.js";
 import { DurableTextFile } from "./files/durable-text-file.js";
 
 interface StoreIdentity {
-  /** Random, made with the folder. */
+  /** A random id, generated when the folder is created. */
   readonly id: string;
-  /** Its disk held this term, or a newer one. */
+  /** The store has persisted at least this term. */
   readonly term: Term;
 }
 
 interface IdentityClaims {
-  /** The membership that its author has applied. */
+  /** The index of the membership that the sender has applied. */
   readonly asOf: LogIndex;
-  /** Its own among them. */
+  /** Includes the sender's own store. */
   readonly stores: ReadonlyMap<NodeId, StoreIdentity>;
 }
 
@@ -33,12 +33,12 @@ export type Rejection =
   | { readonly kind: "dataLoss"; readonly problem: string };
 
 export interface MemberIdentitiesOptions {
-  /** The folder of the log: a node that loses it has a new store. */
+  /** The log's folder. A node that loses it gets a new store identity. */
   readonly dir: string;
   readonly self: NodeId;
-  /** As of what the log holds. Absent: that is told later, and until then all known nodes are members. */
+  /** The membership in the log. If absent, all known nodes count as members until `adopt` is called. */
   readonly membership?: Membership | undefined;
-  /** The term that this node's disk holds now. Undefined: it is unknown, and not checked. */
+  /** Returns the term on this node's disk, or undefined if it is unknown, which skips the term check. */
   readonly durableTerm: () => Term | undefined;
   readonly logger: Logger;
 }
@@ -69,7 +69,7 @@ export class MemberIdentities {
     this.#known = known;
   }
 
-  /** @throws StorageFault when the file makes no sense; errors of the file system */
+  /** @throws StorageFault if the file is invalid, or a file system error */
   static async open(options: MemberIdentitiesOptions): Promise<MemberIdentities> {
     const { dir, self, membership, logger } = options;
     const file = new DurableTextFile(join(dir, FILE), logger);
@@ -84,7 +84,7 @@ export class MemberIdentities {
     const stores = new MemberIdentities(options, file, id, known);
     if (membership === undefined) stores.#members = new Set(known.keys());
     else stores.#setMembership(membership);
-    // Before it is sent to peers.
+    // A new id must be durable before it is sent to peers.
     if (saved === undefined) await file.write(stores.identityHeader());
     return stores;
   }
@@ -93,12 +93,12 @@ export class MemberIdentities {
     return this.#members;
   }
 
-  /** Resolves when everything is on the disk. */
+  /** Resolves when all pending writes are durable. */
   close(): Promise<void> {
     return this.#file.idle();
   }
 
-  /** Goes with every request to another node. */
+  /** Returns the header that is sent with every request to another node. */
   identityHeader(): string {
     const term = this.#options.durableTerm() ?? 0n;
     if (this.#ownHeader?.term !== term) {
@@ -114,11 +114,14 @@ export class MemberIdentities {
     this.#changed();
   }
 
-  /** Checks the identity header of a request, and learns from it. A rejection: the request must not be handled. */
+  /**
+   * Checks the identity header of a request and records new information from it. If it returns a rejection, the request must not
+   * be handled.
+   */
   verifyPeer(from: NodeId, text: string): Rejection | undefined {
     if (this.#lastHeaders.get(from) === text) return undefined;
     const claims = parseClaims(text);
-    // From a version without this header.
+    // Older versions do not send this header.
     if (claims === undefined) return undefined;
     const rejection = this.#rejectWrongFolder(from, claims) ?? this.#rejectRemoved(from, claims);
     if (rejection !== undefined) return rejection;
@@ -136,7 +139,7 @@ export class MemberIdentities {
   #rejectWrongFolder(from: NodeId, { asOf, stores }: IdentityClaims): Rejection | undefined {
     const { self, durableTerm } = this.#options;
     const own = stores.get(self);
-    // Only members can stop this node by what they claim. A node with an empty log knows no members yet.
+    // Only a member's claims can stop this node. A node with an empty log knows no members yet.
     const kind = this.#members.size === 0 || this.#members.has(from) ? "dataLoss" : "unknownPeer";
     const term = durableTerm();
     if (own?.id === this.#id && term !== undefined && own.term > term) {
@@ -164,7 +167,7 @@ export class MemberIdentities {
     };
   }
 
-  /** Returns whether there was anything new. */
+  /** Returns whether any record has changed. */
   #learn(from: NodeId, { asOf, stores }: IdentityClaims): boolean {
     let isNew = false;
     for (const [id, told] of stores) {
@@ -186,7 +189,7 @@ export class MemberIdentities {
   }
 }
 
-/** `57;1=0011223344556677.9,2=8899aabbccddeeff.9`: as of index 57, each member's store and term. */
+/** Formats the membership index and each member's store id and term, as in `57;1=0011223344556677.9,2=8899aabbccddeeff.9`. */
 function formatClaims({ asOf, stores }: IdentityClaims): string {
   const each = sortedIds(stores.keys()).map((id) => {
     const store = stores.get(id);

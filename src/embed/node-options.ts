@@ -1,5 +1,5 @@
-// The ids and addresses of a node, as programs write them: ids as numbers or bigints, addresses as text or parts. What cannot be
-// is named in a sentence that says what would be right.
+// Validates and normalizes a node's options. Ids may be numbers or bigints, and addresses may be strings or objects. Each error
+// message says what a valid value looks like.
 
 import { existsSync } from "node:fs";
 import { join } from "node:path";
@@ -20,26 +20,26 @@ import { FORWARDING } from "../services/leader/forwarding.js";
 import { completeSpaceLimits, type SpaceLimits } from "../storage/space-guard.js";
 import { canonicalAddress } from "../util/same-address.js";
 
-/** 1 or higher; a number as long as it has no more digits than numbers keep. */
+/** An id, as a bigint or safe integer. Node ids start at 1, and group ids at 0. */
 export type IdOption = NodeId | number;
 
-/** `127.0.0.1:7001`, or its parts. Port 0: any free one. */
+/** An address, as a string such as `127.0.0.1:7001` or as `{ host, port }`. Port 0 selects a free port. */
 export type AddressOption = string | HostAndPort;
 
-/** By id, or as a list. */
+/** The members of a group, as a map from id to address or as a list. */
 export type MembersOption =
   | ReadonlyMap<IdOption, string>
   | readonly { readonly id: IdOption; readonly address: string }[];
 
-/** Makes the error that is thrown for a mistake. */
+/** Creates the error that is thrown for an invalid value. */
 export type CreateError = (message: string) => Error;
 
 const MAX_MEMBERS = 100;
-/** In the folder of a group, or of the process, and not the state machine's. */
+/** Folder names that the node uses itself, so the state machine cannot. */
 const OWN_FOLDERS: readonly unknown[] = ["log", "snapshots"];
 const MAX_ID = (1n << 64n) - 1n;
 
-/** Values come from programs without types too. */
+/** Accepts `unknown`, because callers may be plain JavaScript. */
 export function readId(value: unknown, name: string, createError: CreateError): NodeId {
   return readUint64(value, name, 1n, createError);
 }
@@ -54,7 +54,7 @@ function readUint64(value: unknown, name: string, least: bigint, createError: Cr
   return id;
 }
 
-/** Of a group. Unlike nodes, groups begin with 0. */
+/** Unlike node ids, group ids start at 0. */
 export function readGroupId(value: unknown, createError: CreateError): GroupId {
   return readUint64(value, "id", 0n, createError);
 }
@@ -69,7 +69,7 @@ export function readAddress(value: unknown, name: string, createError: CreateErr
   return parts;
 }
 
-/** One that others can reach. */
+/** Throws unless the value is an address that other nodes can dial. */
 export function requireDialable(value: unknown, name: string, createError: CreateError): void {
   const address = readAddress(value, name, createError);
   const problem = addressProblem(formatAddress(address));
@@ -92,12 +92,12 @@ export function readMembers(value: unknown, createError: CreateError): ReadonlyM
   return members;
 }
 
-/** Later they are not looked at any more, and the cluster may have other members. */
+/** Whether the data folder is blank. Afterwards `members` is ignored, and the cluster's membership may have changed. */
 export function needsMembers({ dataDir }: Pick<GivenHostOptions, "dataDir">): boolean {
   return !existsSync(join(dataDir, "log"));
 }
 
-/** Whether a cluster can begin with these members, as node `self` is told them. */
+/** Throws unless node `self` can start a cluster with these members. */
 export function checkMembers(
   self: NodeId,
   members: ReadonlyMap<NodeId, string>,
@@ -134,7 +134,7 @@ export function requireDistinct(
   }
 }
 
-/** What is checked of the options of a process; the rest is validated where it is used. */
+/** The process options that are validated here. The rest are validated where they are used. */
 export interface GivenHostOptions {
   readonly id: IdOption;
   readonly clusterId: string;
@@ -148,7 +148,7 @@ export interface GivenHostOptions {
   readonly log?: { readonly space?: Partial<SpaceLimits> | undefined } | undefined;
 }
 
-/** The same of one of its groups. */
+/** The group options that are validated here. */
 export interface GivenGroupOptions {
   readonly stateMachine: unknown;
   readonly stateDir?: string | undefined;
@@ -177,7 +177,7 @@ export type CheckedNodeOptions<O extends GivenNodeOptions> = Omit<CheckedOptions
   readonly members: MemberList;
 };
 
-/** @throws RaftNodeError `invalidArgument` naming the option; nothing has been touched. */
+/** Has no side effects. @throws RaftNodeError `invalidArgument` naming the option */
 export function checkNodeOptions<O extends GivenNodeOptions>(options: O): CheckedNodeOptions<O> {
   const checked = checkHostOptions(options);
   checkGroupOptions(options);
@@ -186,7 +186,7 @@ export function checkNodeOptions<O extends GivenNodeOptions>(options: O): Checke
   return { ...checked, members: memberList(members) };
 }
 
-/** @throws RaftNodeError `invalidArgument` naming the option; nothing has been touched. */
+/** Has no side effects. @throws RaftNodeError `invalidArgument` naming the option */
 export function checkHostOptions<O extends GivenHostOptions>(options: O): CheckedOptions<O> {
   const { http, clients, advertise, shutdownGraceMs = 0 } = options;
   const id = readId(options.id, "id", invalid);
@@ -227,7 +227,7 @@ export function checkGroupOptions(options: GivenGroupOptions): void {
       throw invalid(`callBudget.${name} must be greater than 0, is ${value}`);
     }
   }
-  // The node completes these again, when its log has begun with members that may have to be corrected, too.
+  // The node validates these too, but only after its log was bootstrapped with members that may also need correcting.
   completeTickInterval(options.tickIntervalMs);
   completeLimits(options.nodeLimits);
   completeCompaction(options.compaction);

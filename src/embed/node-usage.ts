@@ -1,4 +1,4 @@
-// What a node uses and has done, in the form in which it tells others.
+// Converts a node's resource usage and recent load to protobuf messages.
 
 import type { MessageInitShape } from "@bufbuild/protobuf";
 import type { LoadIntervalSchema, NodeUsageSchema } from "../gen/service_pb.js";

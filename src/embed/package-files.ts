@@ -1,8 +1,8 @@
-// Finds the package's own files. This module has to lie one folder below src/: the CommonJS bundle counts on it.
+// Finds the package's own files. This module must stay one folder below src/, because the CommonJS bundle relies on that.
 
 import { readFileSync } from "node:fs";
 
-/** Undefined where this code was bundled into a CommonJS program, which does not know where it lies. */
+/** Returns undefined if this code was bundled into a CommonJS program, which has no `import.meta.url`. */
 export function packageFile(path: string): URL | undefined {
   try {
     return new URL(`../../${path}`, import.meta.url);
@@ -11,7 +11,7 @@ export function packageFile(path: string): URL | undefined {
   }
 }
 
-/** Unknown where this code was bundled into a program of its own. */
+/** Returns "unknown" if this code was bundled into another program. */
 export function packageVersion(): string {
   try {
     const file = packageFile("package.json");

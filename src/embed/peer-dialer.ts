@@ -1,5 +1,5 @@
-// Connect transports to other nodes by address, each on HTTP/2 sessions that are kept and reused. Distinguishes calls that never
-// left this process from those with an unknown outcome.
+// Connect transports to other nodes, by address, over reused HTTP/2 sessions. Distinguishes calls that never left this process
+// from calls with an unknown outcome.
 
 import type { OutgoingHttpHeaders, SecureClientSessionOptions } from "node:http2";
 import type { Transport } from "@connectrpc/connect";
@@ -26,27 +26,28 @@ import { errorDetail } from "../services/connect-errors.js";
 import { NEEDS_RESPONSE_HEADERS, type PeerDialer } from "../services/leader/forwarding.js";
 import { RpcMetrics, type RpcMetricsView } from "../transport/transport-metrics.js";
 
+/** The options of `ConnectDialer`. */
 export interface ConnectDialerOptions {
   readonly clock?: Clock | undefined;
-  /** In [0, 1); for jitter. Default: `Math.random`. */
+  /** Returns a number in [0, 1), used for jitter. Default: `Math.random`. */
   readonly random?: (() => number) | undefined;
   readonly limits?: Partial<TransportLimits> | undefined;
-  /** Present: TLS. Asked anew for every dial, so renewed certificates need no restart. */
+  /** Enables TLS. It is called for every new connection, so renewed certificates need no restart. */
   readonly tls?: (() => SecureClientSessionOptions) | undefined;
-  /** The header of this name, for every call that does not bring its own. Asked anew for every call. */
+  /** Returns the Authorization header for calls that do not set their own. It is called for every call. */
   readonly authorization?: (() => string | undefined) | undefined;
-  /** Sessions kept at most; the one that was used least recently goes first. Default 64. */
+  /** The maximum number of addresses with open sessions. The least recently used one is closed first. Default 64. */
   readonly maxSessions?: number | undefined;
 }
 
-/** Calls of one RPC to one node since it was dialled; a stream of answers has ended here when it has begun. */
+/** Metrics of one RPC to one node since that node was dialled. A streaming call counts as finished once its response has started. */
 export interface DialledRpcView extends Pick<RpcMetricsView, "calls" | "failures" | "inFlight" | "duration"> {
   readonly address: string;
   readonly rpc: string;
 }
 
 interface Dialled {
-  /** Of small calls. */
+  /** The session for small calls. */
   readonly session: Http2Session;
   readonly streams: SessionPool;
   readonly exchange: ExchangeBySize;
@@ -55,15 +56,16 @@ interface Dialled {
   readonly rpcs: ReadonlyMap<string, RpcMetrics>;
 }
 
-/** Only calls of these services share a stream: an application's routes may need any feature of Connect. */
+/** Only calls to these services share a stream, because an application's routes may need any feature of Connect. */
 const BUILT_IN = /^(?:raftnode\.v1|etcdserverpb)\./;
 
+/** A `PeerDialer` that reaches other nodes with Connect over reused HTTP/2 sessions. */
 export class ConnectDialer implements PeerDialer {
   readonly #options: ConnectDialerOptions;
   readonly #limits: TransportLimits;
-  /** In the order of use. */
+  /** Least recently used first. */
   readonly #dialled = new Map<string, Dialled>();
-  /** Whose place is the last already. */
+  /** The most recently used address, which is already last in the map. */
   #newest: string | undefined;
   readonly #closing = new Set<Promise<void>>();
   #closed = false;
@@ -92,7 +94,7 @@ export class ConnectDialer implements PeerDialer {
     return transport;
   }
 
-  /** What was called, by address and RPC; bounded, as the sessions are. */
+  /** Returns call metrics by address and RPC. They are dropped with their sessions, so their number is bounded. */
   metrics(): readonly DialledRpcView[] {
     return [...this.#dialled].flatMap(([address, { rpcs }]) =>
       [...rpcs].map(([rpc, counts]) => {
@@ -103,7 +105,7 @@ export class ConnectDialer implements PeerDialer {
   }
 
   neverSent(error: unknown): boolean {
-    // A bare Connect code may come from a proxy; only what was seen here is proof.
+    // A bare Connect code may come from a proxy, so only a local error proves that nothing was sent.
     const localError = error instanceof ConnectError ? error.cause : error;
     if (!(localError instanceof Error) || localError instanceof ConnectError) return false;
     if (localError instanceof DeadlineBeforeSending) return true;
@@ -111,7 +113,7 @@ export class ConnectDialer implements PeerDialer {
     return failure === "refused" || failure === "closing";
   }
 
-  /** Lets calls that are under way finish, within the limits' `closeGraceMs`. */
+  /** Closes all sessions. Calls in flight have up to `limits.closeGraceMs` to finish. */
   async close(): Promise<void> {
     this.#closed = true;
     for (const dialled of this.#dialled.values()) this.#close(dialled);
@@ -179,7 +181,7 @@ export class ConnectDialer implements PeerDialer {
     });
   }
 
-  /** Before what a call brings itself, which goes first. @throws TransportError: nothing was sent */
+  /** Returns the default header, which a call's own headers override. @throws TransportError before anything is sent */
   #authorization(): Record<string, string> {
     try {
       const authorization = this.#options.authorization?.();
@@ -221,12 +223,12 @@ function sourceOf(session: Http2Session): StreamSource {
   };
 }
 
-/** Whatever a session failed of, and even if that was long ago: this call had no stream. */
+/** Marks a session error as `refused`. Whatever its cause, this call never got a stream. */
 function refused(error: unknown): never {
   throw new TransportError("refused", describeError(error), error);
 }
 
-/** An error that names its reason is the other node's answer, whatever its code may stand for between peers. */
+/** An error with a reason is a response from the other node, so it counts as `rejected` whatever its code. */
 function failureReason(error: unknown): FailureClass {
   return errorDetail(error) === undefined ? classifyFailure(error) : "rejected";
 }

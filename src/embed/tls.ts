@@ -1,5 +1,5 @@
-// Certificates of a node: read from files, checked, and read again while the node runs. And the rule that nothing leaves this
-// machine unencrypted unless that is configured.
+// Loads and validates a node's certificates, and reloads them while it runs. Also enforces that no traffic leaves the machine
+// unencrypted unless that is configured.
 
 import { X509Certificate } from "node:crypto";
 import { isIPv6 } from "node:net";
@@ -12,47 +12,50 @@ import { Reloader } from "./files/reloader.js";
 import { readPem } from "./files/text-file.js";
 
 /**
- * TLS that must not be used as it is configured; the message is a sentence for operators. The `cause` is what is wrong with a file, which
- * may be put right meanwhile; without one it is a setting.
+ * Thrown when the TLS configuration is invalid. The message is written for operators. If a file is the problem, `cause` is set
+ * and the file may be fixed later. Without a `cause`, a setting is wrong.
  */
 export class TlsConfigInvalid extends Error {
   override readonly name = "TlsConfigInvalid";
 }
 
-/** The files are PEM. They are read again while the node runs: replacing them renews the certificates. */
+/**
+ * The PEM files and settings for a node's TLS. The files are reloaded while the node runs, so replacing them renews the
+ * certificates.
+ */
 export interface TlsOptions {
-  /** The certificate of this node, with its chain. Its names must hold the host that others dial. */
+  /** This node's certificate, with its chain. It must be valid for the host that others dial. */
   readonly certFile: string;
   readonly keyFile: string;
   /**
-   * The authorities that sign peers and clients. Present: mutual TLS, nothing gets in without a certificate of theirs. Absent:
-   * this node verifies others by the authorities that Node.js trusts, but clients that connect to it need no certificate: only
-   * tokens tell who calls.
+   * The CA certificates that sign peers and clients. Setting it enables mutual TLS, so every caller needs a certificate from one
+   * of them. Without it, this node verifies other nodes against the CAs that Node.js trusts, and its callers need no certificate
+   * and are identified only by tokens.
    */
   readonly caFile?: string | undefined;
   /**
-   * With `caFile`: clients may also come without a certificate; their tokens say who they are. A caller with a certificate of one
-   * of these authorities is a peer, or counts as a client with a certificate. Default false.
+   * Also accepts clients without a certificate, which are then identified by their tokens. A caller with a valid certificate is
+   * still a peer or a certified client. Requires `caFile`. Default false.
    */
   readonly optionalClientCertificates?: boolean | undefined;
-  /** Names of which a peer's certificate must hold one (common name or DNS name). Default: any. Needs `caFile`. */
+  /** A peer's certificate must have one of these names as its common name or as a DNS name. Requires `caFile`. Default: any name. */
   readonly peerNames?: readonly string[] | undefined;
-  /** How often the files are looked at. 0 or Infinity: only by `reloadTls()`. Default 10,000. */
+  /** How often the files are checked for changes. With 0 or Infinity, only `reloadTls()` reloads them. Default 10,000. */
   readonly reloadIntervalMs?: number | undefined;
 }
 
-/** PEM texts, as Node.js takes them for servers and for clients. */
+/** PEM strings, as Node.js accepts them for servers and clients. */
 export interface TlsMaterial {
   readonly cert: string;
   readonly key: string;
   readonly ca?: string;
 }
 
-/** What a client of a cluster with TLS shows and trusts; PEM texts. */
+/** The TLS settings of a client, as PEM strings. */
 export interface ClientTls {
-  /** Default: the authorities that Node.js trusts. */
+  /** The CA certificates to trust. Default: those that Node.js trusts. */
   readonly ca?: string | undefined;
-  /** For clusters with mutual TLS; goes with `key`. */
+  /** The client certificate for a cluster with mutual TLS. Requires `key`. */
   readonly cert?: string | undefined;
   readonly key?: string | undefined;
 }
@@ -60,7 +63,7 @@ export interface ClientTls {
 export interface CertificatesOptions {
   readonly clock: Clock;
   readonly logger: Logger;
-  /** Milliseconds since the epoch. Default: `Date.now`. */
+  /** Returns the time in milliseconds since the epoch. Default: `Date.now`. */
   readonly dateMs?: (() => number) | undefined;
 }
 
@@ -74,7 +77,7 @@ export class Certificates {
   readonly #expiryWatch: ExpiryWarnings;
   #current: TlsMaterial;
   #expiry: CertificateExpiry;
-  /** A refused pair of files is told once, not at every look. */
+  /** The last problem with the files, kept so that it is logged only once. */
   #refusal: string | undefined;
   #cancelCheck: Cancel = () => {};
   #isClosed = false;
@@ -110,12 +113,12 @@ export class Certificates {
     return new Certificates(files, options, material);
   }
 
-  /** As of the last time that the files made sense. */
+  /** The last valid certificates. */
   get current(): TlsMaterial {
     return this.#current;
   }
 
-  /** When the current ones end. */
+  /** When the current certificates expire. */
   get expiry(): CertificateExpiry {
     return this.#expiry;
   }
@@ -125,9 +128,8 @@ export class Certificates {
   }
 
   /**
-   * Looks at the files now. Resolves with whether they were renewed. Files that do not fit together, as while they
-   * are being replaced, change nothing: they are logged once and looked at again later. Connections that are open
-   * keep what they were opened with.
+   * Checks the files now, and resolves with true if the certificates were renewed. Files that do not match, as happens while they
+   * are being replaced, are logged once and checked again later. Open connections keep their old certificates.
    */
   reload(): Promise<boolean> {
     return this.#reloader.reload();
@@ -148,7 +150,7 @@ export class Certificates {
       const found = await read(this.#files);
       const nowMs = (this.#options.dateMs ?? Date.now)();
       const problem = found.cert === cert ? undefined : dateProblem(found.cert, nowMs);
-      // Authorities often issue in advance. The authorities in the file do not wait for that.
+      // Certificates are often issued before they are valid. Keep the current one until then, but use the new CA file at once.
       const isKept = problem !== undefined && dateProblem(cert, nowMs) === undefined;
       const material = isKept ? { ...found, cert, key } : found;
       this.#refuse(isKept ? `${this.#files.certFile} ${problem}` : undefined);
@@ -169,7 +171,7 @@ export class Certificates {
     }
   }
 
-  /** No other reload may run: the files have not changed then. @param cert undefined: none is waited for */
+  /** Schedules a reload for when `cert` becomes valid, because no other reload may run then. Undefined only cancels the timer. */
   #reloadWhenValid(cert: string | undefined, nowMs: number): void {
     this.#cancelCheck();
     const waitMs = cert === undefined ? 0 : Date.parse(new X509Certificate(cert).validFrom) - nowMs;
@@ -177,7 +179,7 @@ export class Certificates {
       this.#cancelCheck = this.#options.clock.after(waitMs, () => void this.reload());
   }
 
-  /** @param refusal what is wrong with the files; undefined: nothing */
+  /** @param refusal the problem with the files, or undefined if there is none */
   #refuse(refusal: string | undefined): void {
     if (refusal !== undefined && refusal !== this.#refusal) {
       const message = "the renewed certificates cannot be used: the previous ones stay in use";
@@ -207,7 +209,7 @@ async function readPart(path: string, what: string): Promise<string> {
   }
 }
 
-/** @throws TlsConfigInvalid naming `where` when certificate and key are none, or not a pair. */
+/** @throws TlsConfigInvalid naming `where` if the certificate or key is invalid, or if they do not match */
 function requireUsable({ cert, key }: TlsMaterial, where: string): void {
   requireCertificate(cert, where);
   try {
@@ -220,7 +222,7 @@ function requireUsable({ cert, key }: TlsMaterial, where: string): void {
   }
 }
 
-/** Why the certificate is not valid now; undefined: it is. */
+/** Returns why the certificate is not valid now, or undefined if it is. */
 function dateProblem(cert: string, nowMs: number): string | undefined {
   const { validFrom, validTo } = new X509Certificate(cert);
   if (Date.parse(validTo) <= nowMs) return `has expired on ${validTo}`;
@@ -237,7 +239,7 @@ function requireCertificate(pem: string, where: string): void {
   }
 }
 
-/** Lists of peer names are mostly the same on every node: a node that is not on its own will be refused by the others. */
+/** All nodes usually share one list of peer names, so a node that is missing from its own list will be rejected by the others. */
 function warnOfOwnName({ cert }: TlsMaterial, { certFile, peerNames }: TlsOptions, logger: Logger): void {
   if (peerNames === undefined) return;
   const { subject, subjectAltName = "" } = new X509Certificate(cert);
@@ -252,14 +254,14 @@ function warnOfOwnName({ cert }: TlsMaterial, { certFile, peerNames }: TlsOption
   );
 }
 
-/** Options of a TLS listener: with an authority, only clients that it signed get in, unless certificates are optional. */
+/** Returns the options of a TLS listener. With a CA, clients need a certificate from it unless certificates are optional. */
 export function serverTls({ cert, key, ca }: TlsMaterial, optionalClientCertificates = false) {
   return ca === undefined
     ? { cert, key }
     : { cert, key, ca, requestCert: true, rejectUnauthorized: !optionalClientCertificates };
 }
 
-/** What a client connects with. @throws TlsConfigInvalid when certificate and key do not fit or one is missing. */
+/** Returns the TLS options of a client. @throws TlsConfigInvalid if the certificate and key do not match, or one is missing */
 export function clientTls({ ca, cert, key }: ClientTls): { ca?: string; cert?: string; key?: string } {
   if (ca !== undefined) requireCertificate(ca, "the authorities of the cluster");
   if (cert === undefined && key === undefined) return ca === undefined ? {} : { ca };
@@ -273,8 +275,8 @@ export function clientTls({ ca, cert, key }: ClientTls): { ca?: string; cert?: s
 }
 
 /**
- * Without TLS, everything has to stay on this machine.
- * @throws TlsConfigInvalid naming the address that does not.
+ * Without TLS, all traffic must stay on this machine.
+ * @throws TlsConfigInvalid naming the first address that is not a loopback address
  */
 export function requireLoopback(addresses: Readonly<Record<string, HostAndPort | undefined>>): void {
   for (const [name, address] of Object.entries(addresses)) {
@@ -286,7 +288,7 @@ export function requireLoopback(addresses: Readonly<Record<string, HostAndPort |
   }
 }
 
-/** Whether what listens there, or is dialled there, stays on this machine. */
+/** Whether the host is a loopback name or address. */
 export function isLoopbackHost(host: string): boolean {
   if (isIPv6(host)) return host === "::1" || /^::ffff:127\./i.test(host);
   return host === "localhost" || /^127\.\d+\.\d+\.\d+$/.test(host);

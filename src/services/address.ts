@@ -1,5 +1,6 @@
 // Parses and formats `host:port`, the form of addresses in the membership and on the command line.
 
+/** A network address. An IPv6 host has no brackets. */
 export interface HostAndPort {
   readonly host: string;
   readonly port: number;

@@ -47,6 +47,7 @@ export interface LogLevelControl {
   change(level: string): Promise<void>;
 }
 
+/** The options of `adminRoutes`. */
 export interface AdminRoutesOptions extends MembershipCallsOptions {
   readonly node: AdministeredNode;
   /** Without it, `LogLevel` fails with `unsupported`. */

@@ -19,6 +19,7 @@ export interface WritableNode {
   ): Promise<{ readonly index: LogIndex; readonly result: Uint8Array }>;
 }
 
+/** The options of `clientRoutes`. */
 export interface ClientRoutesOptions {
   readonly node: WritableNode;
   readonly calls: LeaderCalls;

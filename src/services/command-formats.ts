@@ -40,6 +40,7 @@ interface MemberFormat {
   readonly format: number | undefined;
 }
 
+/** Enables a newer command format once every member of the group can read it. */
 export class CommandFormatMonitor {
   readonly #options: CommandFormatMonitorOptions;
   readonly #cancels: readonly Cancel[];

@@ -36,11 +36,13 @@ export const SERVICE_REASONS = [
   "permissionDenied",
 ] as const;
 
+/** The reason of a `ServiceError`. docs/errors.md describes each one. */
 export type ServiceReason = (typeof SERVICE_REASONS)[number] | "notMember";
 
 /** The values of `ErrorDetail.reason`. `internal` stands for every unexpected error. */
 export type ErrorReason = RaftNodeErrorCode | ServiceReason | "internal";
 
+/** An error that originates in a service rather than in the node. `reason` identifies it. */
 export class ServiceError extends Error {
   override readonly name: string = "ServiceError";
   constructor(
@@ -68,6 +70,7 @@ export class RulesChanged extends ServiceError {
   }
 }
 
+/** An entry of `ERROR_TABLE`, which describes how one error reason is reported to clients. */
 export interface ErrorRow {
   readonly code: Code;
   /** The outcome of a write. Errors of reads have none. */
@@ -93,6 +96,7 @@ export const NO_LEADER_RETRY_MS = 250;
 
 const { APPLIED, NOT_APPLIED, UNKNOWN, UNSPECIFIED } = ErrorDetail_Outcome;
 
+/** Maps each error reason to its Connect code, the outcome of a write, and whether the error is transient. */
 export const ERROR_TABLE: Readonly<Record<ErrorReason, ErrorRow>> = {
   notLeader: { code: Code.FailedPrecondition, outcome: NOT_APPLIED, passes: true },
   proposalDropped: { code: Code.Unavailable, outcome: NOT_APPLIED, passes: true },
@@ -205,7 +209,7 @@ export function isRetryable(error: unknown): boolean {
   return isLeft || ERROR_TABLE[detail.reason].passes;
 }
 
-/** Returns the outcome of a failed write. What the error itself states takes precedence over its reason. */
+/** Returns the outcome of a failed write. An outcome stated by the error itself takes precedence over its reason. */
 export function outcomeOf(error: unknown): ErrorDetail_Outcome {
   const detail = errorDetail(error);
   if (detail !== undefined) return detail.outcome;

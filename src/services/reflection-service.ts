@@ -15,6 +15,7 @@ import { RaftNodeError } from "../node/errors.js";
 import { untilAborted } from "../util/until-aborted.js";
 import type { LeaderCalls } from "./leader/leader-calls.js";
 
+/** The options of `reflectionRoutes`. */
 export interface ReflectionRoutesOptions {
   readonly calls: LeaderCalls;
   /** The services to describe, besides reflection itself. */

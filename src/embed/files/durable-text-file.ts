@@ -14,7 +14,7 @@ export class DurableTextFile {
     private readonly logger: Logger,
   ) {}
 
-  /** Undefined: there is none yet. */
+  /** Resolves with undefined if the file does not exist yet. */
   async read(): Promise<string | undefined> {
     try {
       return await readFile(this.file, "utf8");
@@ -24,7 +24,7 @@ export class DurableTextFile {
     }
   }
 
-  /** Resolves when it is on the disk. */
+  /** Resolves when the text is durable. */
   async write(text: string): Promise<void> {
     const unfinished = `${this.file}.tmp`;
     try {
@@ -43,7 +43,7 @@ export class DurableTextFile {
     await syncFolder(dirname(this.file));
   }
 
-  /** Soon, and once for all that is asked for meanwhile. A failure is only logged. */
+  /** Writes in the background, coalescing calls that arrive during a write. Failures are only logged. */
   writeSoon(text: () => string): void {
     this.#pending = text;
     this.#writing ??= this.#writePending().finally(() => {
@@ -51,7 +51,7 @@ export class DurableTextFile {
     });
   }
 
-  /** Resolves when nothing is being written any more. */
+  /** Resolves when background writes have finished. */
   async idle(): Promise<void> {
     await this.#writing;
   }

@@ -1,4 +1,4 @@
-// Looks at files at an interval, and whenever it is asked to: one look at a time.
+// Checks files for changes at an interval and on demand, one check at a time.
 
 import type { Cancel, Clock } from "../../node/ports.js";
 
@@ -6,7 +6,7 @@ export class Reloader {
   readonly #stop: Cancel;
   #underWay: Promise<boolean> | undefined;
 
-  /** @param look resolves with whether there was something new; never rejects */
+  /** @param look resolves with true if something has changed. It must not reject. */
   constructor(
     clock: Clock,
     intervalMs: number,
@@ -18,7 +18,7 @@ export class Reloader {
   }
 
   async reload(): Promise<boolean> {
-    // A look under way may have read a file before it changed.
+    // A check in flight may have read the file before it changed, so run another one after it.
     const underWay = (this.#underWay ?? Promise.resolve(false)).then(() => this.look());
     this.#underWay = underWay;
     const isNew = await underWay;

@@ -1,46 +1,46 @@
-// Reads text files that were written by hand: UTF-8, or UTF-16 as PowerShell writes it, with or without a byte order mark. Other
-// encodings are refused: replacement characters would end up in names of folders and clusters.
+// Reads hand-written text files: UTF-8, or UTF-16 as PowerShell writes it, with or without a byte order mark. Other encodings are
+// rejected, because replacement characters would end up in folder and cluster names.
 
 import { isUtf8 } from "node:buffer";
 import { readFileSync } from "node:fs";
 import { readFile } from "node:fs/promises";
 
-/** A file that is not a text file; the message has file, line and cause. */
+/** Thrown for a file that is not valid text. The message names the file, the line and the cause. */
 export class TextInvalid extends Error {
   override readonly name = "TextInvalid";
 }
 
 type Encoding = "utf8" | "utf16le" | "utf16be";
 
-/** How a line of TOML begins that has a comment, as far as the comment. */
+/** Matches a line of TOML up to the start of its comment. */
 const TOML_COMMENT = /^(?:[^#"']|"(?:[^"\\]|\\.)*"|'[^']*')*#/;
 
 export interface TextOptions {
-  /** What is no text may stand in comments: people write them in whatever code page they have. */
+  /** Allows invalid bytes in TOML comments, which people write in their local code page. */
   readonly isToml?: boolean;
 }
 
 const LINE_FEED = 0x0a;
 
-/** @throws TextInvalid; the error of the file system when the file cannot be read */
+/** @throws TextInvalid, or the file system's error if the file cannot be read */
 export async function readTextFile(path: string, options?: TextOptions): Promise<string> {
   return decodeText(await readFile(path), path, options);
 }
 
-/** As `readTextFile`, for commands. */
+/** Synchronous version of `readTextFile`, for the command line. */
 export function readTextFileSync(path: string | URL, options?: TextOptions): string {
   return decodeText(readFileSync(path), String(path), options);
 }
 
 /**
- * A file of certificates or keys: people keep notes beside them, in whatever code page they had, and only what is ASCII counts.
- * @throws the error of the file system when the file cannot be read
+ * Reads a file of certificates or keys. Only its ASCII content matters, so notes in any code page are tolerated.
+ * @throws the file system's error if the file cannot be read
  */
 export async function readPem(path: string): Promise<string> {
   return decode(await readFile(path));
 }
 
-/** As `readPem`, for commands. */
+/** Synchronous version of `readPem`, for the command line. */
 export function readPemSync(path: string): string {
   return decode(readFileSync(path));
 }
@@ -61,7 +61,7 @@ export function decodeText(bytes: Buffer, file: string, { isToml = false }: Text
   );
 }
 
-/** `text` as it can be written behind what a file holds already. */
+/** Encodes `text` in the encoding of `bytes`, so that it can be appended to that file. */
 export function encodeAs(text: string, bytes: Buffer): Buffer {
   const encoding = encodingOf(bytes);
   if (encoding === "utf8") return Buffer.from(text);
@@ -69,7 +69,7 @@ export function encodeAs(text: string, bytes: Buffer): Buffer {
   return encoding === "utf16be" ? encoded.swap16() : encoded;
 }
 
-/** Without the mark; what is in no encoding becomes U+FFFD. */
+/** Strips the byte order mark. Invalid bytes become U+FFFD. */
 function decode(bytes: Buffer): string {
   const encoding = encodingOf(bytes);
   const even = bytes.subarray(0, bytes.length - (bytes.length % 2));

@@ -1,5 +1,5 @@
-// A small file that is reloaded when its contents change while the node runs. Contents are compared and not modification times,
-// which say nothing when a symbolic link is switched to another folder. Invalid contents are logged once, and not used.
+// A small file that is reloaded when it changes while the node runs. It compares contents, because modification times are
+// unreliable when a symbolic link is switched to another folder. Invalid contents are logged once and ignored.
 
 import type { Clock, Logger } from "../../node/ports.js";
 import { messageOf } from "../../util/thrown.js";
@@ -8,9 +8,9 @@ import { readTextFile } from "./text-file.js";
 
 export interface WatchedFileOptions<T> {
   readonly path: string;
-  /** For logs and messages: `file of tokens`. */
+  /** The file's name in logs and messages, such as `token file`. */
   readonly what: string;
-  /** @throws an Error whose message is a sentence for operators */
+  /** @throws an Error whose message is written for operators */
   readonly parse: (text: string, path: string) => T;
   readonly onChange: (value: T) => void;
   readonly clock: Clock;
@@ -33,28 +33,28 @@ export class WatchedFile<T> {
     this.#reloader = new Reloader(options.clock, options.intervalMs, () => this.#reload());
   }
 
-  /** @throws what `parse` throws; the error of the file system when the file cannot be read */
+  /** @throws any error that `parse` throws, or the file system's error if the file cannot be read */
   static async open<T>(options: WatchedFileOptions<T>): Promise<WatchedFile<T>> {
     const text = await readTextFile(options.path, { isToml: true });
     return new WatchedFile(options, text, options.parse(text, options.path));
   }
 
-  /** As of the last time that the file made sense. */
+  /** The last valid contents. */
   get current(): T {
     return this.#current;
   }
 
-  /** Whether the file has changed since, and is of no use as it stands. */
+  /** Whether the file is currently invalid or unreadable. */
   get isFailing(): boolean {
     return this.#refusal !== undefined;
   }
 
-  /** Contents that were refused, since the node started. */
+  /** The number of rejected contents since the node started. */
   get failures(): number {
     return this.#failures;
   }
 
-  /** Looks now. Resolves with whether there was something new that makes sense; never rejects. */
+  /** Checks the file now. Resolves with true if it has new, valid contents. Never rejects. */
   reload(): Promise<boolean> {
     return this.#reloader.reload();
   }

@@ -1,4 +1,4 @@
-// What a program and its services are given of a group.
+// Builds the context that a group passes to the application and its services.
 
 import type { GroupId } from "../../core/types.js";
 import type { StateMachine } from "../../node/ports.js";
@@ -41,7 +41,7 @@ export function groupContext<M extends StateMachine>(
   };
 }
 
-/** A process that is to be a member does not have the group yet: it is asked for its id, and can say nothing of formats. */
+/** Only group 0 checks command formats. A joining process does not have the other groups yet, so it is only asked for its id. */
 export function membershipOptions(
   id: GroupId,
   host: HostProcess,

@@ -1,4 +1,4 @@
-// Calls of one group to its members on other processes: a header names the group.
+// Dials a group's members in other processes, adding a header that names the group.
 
 import type { Transport } from "@connectrpc/connect";
 import type { GroupId } from "../../core/types.js";

@@ -1,9 +1,9 @@
-// What is logged of one group among many says which. What all groups say at once, as when the disk is slow, is said a few times.
+// Loggers that add the group id to each message. Messages that all groups log at once, as with a slow disk, are rate-limited.
 
 import type { GroupId } from "../../core/types.js";
 import type { Clock, Logger } from "../../node/ports.js";
 
-/** So often the same message is logged within this time; what comes beyond that is logged at debug level. */
+/** How often the same message is logged per period. Further occurrences are logged at debug level. */
 const MAX_TIMES = 10;
 const PERIOD_MS = 10_000;
 
@@ -17,7 +17,7 @@ export class GroupLoggers {
     private readonly clock: Pick<Clock, "nowMs">,
   ) {}
 
-  /** Group 0 is mostly the only one, and logs as it always has. Of the others, what goes well is a detail. */
+  /** Group 0 is usually the only group, so it logs unchanged. Other groups log their info messages at debug level. */
   of(groupId: GroupId): Logger {
     const { logger } = this;
     if (groupId === 0n) return logger;

@@ -1,4 +1,4 @@
-// Everything that a group and its process count, as one object and as the page `/metrics`.
+// The metrics of a group and its process, as an object and as the `/metrics` page.
 
 import { withJson } from "../../core/json-view.js";
 import type { StateMachine } from "../../node/ports.js";
@@ -28,7 +28,7 @@ export function metricsOf<M extends StateMachine>(
     });
 }
 
-/** Of a process with a single group. */
+/** Returns the function that renders `/metrics` for a process with a single group. */
 export function metricsPage<M extends StateMachine>(
   { access, version, options }: HostProcess,
   { prometheus }: GroupSettings<M>,

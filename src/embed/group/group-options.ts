@@ -1,4 +1,4 @@
-// What a program says of one group that a process runs.
+// The options of one group in a process.
 
 import type { ConnectRouter } from "@connectrpc/connect";
 import type { NodeLimits, RaftOptions } from "../../node/options.js";
@@ -10,39 +10,40 @@ import type { PrometheusText } from "../../services/monitoring/prometheus-text.j
 import type { StoreRules } from "../access.js";
 import type { RaftGroup } from "../embedded-node.js";
 
+/** The options of one Raft group with a state machine that works on bytes. */
 export interface GroupOptions<M extends StateMachine> {
   /**
-   * Opens the state machine in a folder of its own. The node closes it. One that is kept in memory has no need of the
-   * folder: `() => new MemoryStateMachine(new Counter())`.
+   * Opens the state machine in its own folder. The node closes it. An in-memory state machine can ignore the folder:
+   * `() => new MemoryStateMachine(new Counter())`.
    */
   readonly stateMachine: (dir: string) => M | Promise<M>;
-  /** The name of that folder, not `log`, `snapshots` or `groups`: those are the node's own. Default `state`. */
+  /** The name of the state machine's folder. `log`, `snapshots` and `groups` are reserved. Default `state`. */
   readonly stateDir?: string | undefined;
-  /** Further services, on both listeners; RaftAdminService and RaftMetricsService are there already. */
+  /** Additional services for both listeners. RaftAdminService and RaftMetricsService are always served. */
   readonly routes?: ((replica: RaftGroup<M>) => (router: ConnectRouter) => void) | undefined;
   /** Called each time the group has been opened in this process, before `routes`. If it throws, the group is closed. */
   readonly onOpen?: ((group: RaftGroup<M>) => void) | undefined;
   readonly tickIntervalMs?: number | undefined;
   readonly raft?: RaftOptions | undefined;
-  /** Whether the leader may answer reads by its lease; the same on all nodes. See `RaftNodeOptions.leaseReads`. */
+  /** Whether the leader may serve reads under its lease. Must be the same on all nodes. See `RaftNodeOptions.leaseReads`. */
   readonly leaseReads?: boolean | undefined;
   /** Whether a leader whose process has ended is replaced without waiting for the election timeout. Default true. */
   readonly fastFailover?: boolean | undefined;
   readonly nodeLimits?: Partial<NodeLimits> | undefined;
-  /** When the log is compacted, and how much of it stays for peers that are a little behind. */
+  /** When the log is compacted, and how much of it is kept for peers that lag slightly. */
   readonly compaction?: Partial<CompactionOptions> | undefined;
   readonly callBudget?: Partial<CallBudgetLimits> | undefined;
-  /** What a node that does not lead does with writes and linearizable reads. Default `forward`. */
+  /** How a node that is not the leader handles writes and linearizable reads. Default `forward`. */
   readonly forwarding?: Forwarding | undefined;
 }
 
-/** What a process with a single group says of it besides. */
+/** Additional options for a process with a single group. */
 export interface SoleGroupOptions<M extends StateMachine> {
-  /** Which requests tokens may make that are limited to some keys, or to reading. Default: none. */
+  /** Returns the rules for tokens that are read-only or limited to some keys. Default: none. */
   readonly storeRules?: ((stateMachine: M) => StoreRules) | undefined;
-  /** What `/metrics` shows besides everything that the node counts by itself. */
+  /** Adds your own metrics to `/metrics`. */
   readonly prometheus?: ((stateMachine: M) => (text: PrometheusText) => void) | undefined;
 }
 
-/** All that the steps by which a group is opened ask for. */
+/** All options that are needed to open a group. */
 export interface GroupSettings<M extends StateMachine> extends GroupOptions<M>, SoleGroupOptions<M> {}

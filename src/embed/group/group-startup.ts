@@ -1,4 +1,4 @@
-// What every step of opening a group has at hand.
+// The state shared by the steps that open a group.
 
 import type { GroupId } from "../../core/types.js";
 import type { InitialMember } from "../../node/membership/initialize.js";
@@ -13,18 +13,22 @@ export interface GroupStartup<M extends StateMachine> {
   readonly options: GroupSettings<M>;
   readonly begin: GroupBootstrap;
   readonly logger: Logger;
-  /** Steps add what undoes them, and leaves the other groups alone. */
+  /** Each step registers its cleanup here. Running it does not affect other groups. */
   readonly cleanup: Cleanup;
 }
 
-/** What a group begins with, the same on each of its members. Only looked at while its log is blank. */
+/**
+ * The initial members and state of a group. They must be the same on every member, and are only used while the group's log is
+ * blank.
+ */
 export interface GroupBootstrap {
-  /** Empty: it waits until the leader brings it in. */
+  /** If empty, the member waits for the leader to add it. */
   readonly members: readonly InitialMember[];
-  /** The body of a snapshot, as the state machine restores it. Default: a blank state. */
+  /** The initial state, as a snapshot body that the state machine can restore. Default: a blank state. */
   readonly state?: SnapshotBody | undefined;
-  /** What members compare to know that they have the same `state`. Default: its digest. */
+  /** An id that members compare to verify that they have the same `state`. Default: the digest of `state`. */
   readonly stateId?: string | undefined;
 }
 
+/** The contents of a snapshot, as one buffer or a sequence of chunks. */
 export type SnapshotBody = Uint8Array | Iterable<Uint8Array> | AsyncIterable<Uint8Array>;

@@ -18,6 +18,7 @@ export interface MachineGroup<M extends Machine = Machine>
   extends RaftGroup<TypedStateMachine<M["types"]>>,
     Replica<M> {}
 
+/** The options of one Raft group that runs a typed machine. */
 export interface MachineGroupOptions<M extends Machine = Machine>
   extends Omit<GroupOptions<TypedStateMachine<M["types"]>>, "stateMachine" | "routes" | "onOpen"> {
   /** The result of `defineMachine` or `defineDurableMachine`. */

@@ -1,4 +1,4 @@
-// The third step of opening a group: what it serves to clients and operators.
+// The third step of opening a group: mounts its services for clients and operators.
 
 import type { DescService } from "@bufbuild/protobuf";
 import { type ConnectRouter, createConnectRouter } from "@connectrpc/connect";
@@ -24,7 +24,7 @@ export interface GroupServices {
   readonly readiness: Readiness;
 }
 
-/** @param onRoutesError is told what the `routes` of the program throw. If it returns, the group is served without them */
+/** @param onRoutesError receives any error from the application's `routes`. If it returns, the group is served without them. */
 export function mountServices<M extends StateMachine>(
   { id, host, options, cleanup }: GroupStartup<M>,
   { dialer }: StartedNode<M>,
@@ -74,7 +74,7 @@ export function mountServices<M extends StateMachine>(
   };
 }
 
-/** Of everything that these mount. */
+/** Returns all services that `mounts` register. */
 function servicesOf(mounts: readonly ((router: ConnectRouter) => void)[]): readonly DescService[] {
   const router = createConnectRouter();
   for (const mount of mounts) mount(router);

@@ -1,4 +1,4 @@
-// Opens one group of a process: its storage, its node, and, when they are first called, its services.
+// Opens one group of a process: its storage, its node and, on first use, its services.
 
 import type { GroupId } from "../../core/types.js";
 import type { StateMachine } from "../../node/ports.js";
@@ -14,30 +14,30 @@ import { type GroupServices, mountServices } from "./mount-services.js";
 import { openStorage } from "./open-storage.js";
 import { type StartedNode, startNode } from "./start-node.js";
 
-/** A caller waits for it, and can ask another node. */
+/** Kept short, because a caller is waiting and can try another node. */
 const CATCH_UP_DEADLINE_MS = 5_000;
 
 export interface OpenGroup<M extends StateMachine> {
-  /** What a program has of it. */
+  /** The group as the application sees it. */
   readonly group: RaftGroup<M>;
   readonly started: StartedNode<M>;
-  /** Made when first asked for: most groups are never called by clients. @throws what `routes` throws */
+  /** Created on first use, because clients never call most groups. @throws any error that `routes` throws */
   readonly services: () => GroupServices;
-  /** For calls that name the group, from clients. */
+  /** The routes for client calls that name this group. */
   readonly clientRoutes: Routes;
-  /** The same, and what only peers call. */
+  /** The client routes plus the routes for peers. */
   readonly routes: Routes;
-  /** Stops the node and lets go of its files; hands nothing over. */
+  /** Stops the node and closes its files, without transferring leadership. */
   close(): Promise<void>;
 }
 
-/** @throws ServiceError `notMember`: no time helps; RaftNodeError */
+/** @throws ServiceError `notMember` if waiting cannot help, or RaftNodeError */
 async function catchUp<M extends StateMachine>({ node, calls }: StartedNode<M>): Promise<void> {
   if (node.leaderId === undefined) calls.requireMember();
   await node.readIndex({ deadlineMs: CATCH_UP_DEADLINE_MS });
 }
 
-/** When this throws, nothing of the group is left open. @throws as `embedRaftNode` */
+/** Leaves nothing of the group open if it fails. @throws the same errors as `embedRaftNode` */
 export async function openGroup<M extends StateMachine>(
   host: HostProcess,
   id: GroupId,
@@ -65,7 +65,7 @@ export async function openGroup<M extends StateMachine>(
       services ??= mountServices(startup, started, group, onRoutesError);
       return services;
     };
-    // Within a call, a throw would break a connection that calls to other groups share.
+    // Throwing during a call would break a connection that is shared with calls to other groups.
     const logRoutesError = (error: unknown): void =>
       logger.error({ error }, "the routes of a group could not be mounted: it is served without them");
     options.onOpen?.(group);

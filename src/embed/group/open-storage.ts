@@ -1,4 +1,4 @@
-// The first step of opening a group: what it keeps on the disk.
+// The first step of opening a group: opens its snapshots, log and state machine.
 
 import { createHash } from "node:crypto";
 import { join } from "node:path";
@@ -23,13 +23,13 @@ export interface GroupStorage<M extends StateMachine> {
   readonly log: GroupLog;
   readonly snapshots: SnapshotFiles;
   readonly stateMachine: M;
-  /** What the store adds to the rules of access. */
+  /** The access rules that the store adds. */
   readonly rules: StoreRules | undefined;
-  /** From here on the caller closes it all. */
+  /** Transfers ownership to the caller, which must then close the storage. */
   readonly release: () => void;
 }
 
-/** @throws StorageFault; RaftNodeError `invalidArgument`; what `options.stateMachine` throws */
+/** @throws StorageFault, RaftNodeError `invalidArgument`, or any error that `options.stateMachine` throws */
 export async function openStorage<M extends StateMachine>({
   id,
   host,
@@ -41,7 +41,7 @@ export async function openStorage<M extends StateMachine>({
   const folder = groupFolder(host.options.dataDir, id);
   const snapshots = await SnapshotFiles.open(join(folder, "snapshots"), {
     space: host.snapshotSpace,
-    // Nothing is received before the node runs.
+    // `stateMachine` is set by then: no snapshot is received before the node runs.
     isStateOnDisk: () => stateMachine.inMemory !== true,
     canDropLatest: (index) => {
       const { snapshots: made } = completeCompaction(options.compaction, stateMachine.inMemory);
@@ -54,7 +54,7 @@ export async function openStorage<M extends StateMachine>({
   const hasState = begin.state !== undefined;
   const log = await host.logs.openGroup(id, { snapshots, bootstrap: hasState ? undefined : bootstrap });
   const keepLogOpen = cleanup.add(() => log.close());
-  // A member of group 0 has not voted before it was started with members, unless it waits to join others.
+  // A member of group 0 can only have voted with a blank log if it is waiting to join an existing cluster.
   const isReturning = log.membership.awaitedIndex !== undefined;
   const isNew = log.isBlank && !isReturning && (id !== 0n || !hasVoted(log));
   const lacksState = hasState && awaitsInitialState(log.membership.bootstrapId, log.storage.lastIndex());
@@ -81,8 +81,8 @@ function hasVoted({ storage }: GroupLog): boolean {
 }
 
 /**
- * Begins the log with the first snapshot of the group, as if its leader had sent it. That is right too when this member has
- * voted before it was told what the group begins with.
+ * Starts the log with the group's first snapshot, as if the leader had sent it. This is also correct if the member voted before
+ * it learned the group's initial state.
  */
 async function bootstrapLog(
   log: GroupLog,
@@ -97,7 +97,7 @@ async function bootstrapLog(
   await log.append({ snapshot, entries: [], hardState, mustSync: true });
 }
 
-/** Written anew after a crash: the log has not begun before it is whole. */
+/** After a crash the snapshot is simply written again, because the log only starts once it is complete. */
 function firstSnapshot(
   snapshots: SnapshotFiles,
   record: MembershipRecord,
@@ -117,7 +117,7 @@ function firstSnapshot(
       await sink(chunk);
       if (stateId === undefined) digest.update(chunk);
     }
-    // A stream can be read only once. The file has its description after the body, so this is in time.
+    // A stream can be read only once, so the id is set here. That is early enough: the file's metadata follows its body.
     membership.bootstrapId = bootstrapIdOf(confState, stateId ?? digest.digest("hex"));
   });
 }

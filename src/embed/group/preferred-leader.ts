@@ -1,14 +1,14 @@
-// Gives the voter that should lead a group a head start in elections: leaders are spread evenly from the first election on, and few
-// votes are split.
+// Gives a group's preferred leader a head start in elections. This spreads leaders evenly from the first election on, and reduces
+// split votes.
 
 import { DEFAULT_CONFIG } from "../../core/config.js";
 import { defined } from "../../core/defined.js";
 import type { RaftOptions } from "../../node/options.js";
 
-/** Long enough to be elected in. */
+/** Long enough to win an election. */
 const HEAD_START_TICKS = 3;
 
-/** Where a program has chosen when elections begin, that holds. */
+/** Sets the election timeout range, unless the application has configured one. */
 export function electionTicks(raft: RaftOptions = {}, isPreferredLeader: boolean): RaftOptions {
   if (raft.minElectionTick !== undefined || raft.maxElectionTick !== undefined) return raft;
   const { electionTick } = { ...DEFAULT_CONFIG, ...defined(raft) };

@@ -1,4 +1,4 @@
-// How much a node had to do in the last minutes, for graphs that show what was before the page was opened.
+// Records a node's load over the last few minutes, so that graphs can show the time before their page was opened.
 
 import { maxOf } from "../../core/types.js";
 import type { NodeMetricsView } from "../../node/metrics.js";
@@ -9,13 +9,13 @@ const INTERVAL_MS = 5_000;
 const KEPT_INTERVALS = 60;
 
 export interface LoadInterval {
-  /** How long ago it ended. */
+  /** How long ago the interval ended. */
   readonly ageMs: number;
   readonly lengthMs: number;
-  /** Writes that this node proposed and that were answered, and how long all of these took together. */
+  /** The number of completed writes that this node proposed. `writesMs` is their total duration. */
   readonly writes: number;
   readonly writesMs: number;
-  /** At its end: what is committed and the slowest member lacks, as this node knows it while it leads. */
+  /** The committed entries that the slowest member lacked at the end of the interval. Only known on the leader. */
   readonly lagEntries: bigint;
 }
 
@@ -43,7 +43,7 @@ export class RecentLoad {
     });
   }
 
-  /** The oldest first. */
+  /** Returns the intervals, oldest first. */
   view(): readonly LoadInterval[] {
     const nowMs = this.clock.nowMs();
     return this.#intervals.map(({ endMs, ...interval }) => ({ ...interval, ageMs: nowMs - endMs }));
@@ -54,7 +54,7 @@ export class RecentLoad {
   }
 }
 
-/** Of who has not answered since this node leads, it knows nothing: such a member may have everything. */
+/** Skips members that have not responded since this node became leader, because they may be up to date. */
 function lagOf({ commit, progress }: Pick<NodeStatus, "commit" | "progress">): bigint {
   return progress.reduce((most, { matched }) => (matched === 0n ? most : maxOf(most, commit - matched)), 0n);
 }

@@ -1,4 +1,4 @@
-// The second step of opening a group: its node, and how calls reach the leader.
+// The second step of opening a group: starts its node and sets up forwarding to the leader.
 
 import { fromRecord } from "../../node/membership/membership.js";
 import type { PeerInbox, StateMachine } from "../../node/ports.js";
@@ -14,15 +14,15 @@ import { StateCalls } from "./state-calls.js";
 
 export interface StartedNode<M extends StateMachine> {
   readonly node: RaftNode;
-  /** What the network knows of the node. */
+  /** The node's interface to the network. */
   readonly inbox: PeerInbox;
-  /** For calls to this group on other processes. */
+  /** Dials this group in other processes. */
   readonly dialer: PeerDialer;
   readonly calls: LeaderCalls;
   readonly stateCalls: StateCalls<M>;
 }
 
-/** @throws NodeRemoved when the group has gone on without this node; StorageFault */
+/** @throws NodeRemoved if this node was removed from the group, or StorageFault */
 export async function startNode<M extends StateMachine>(
   { id, host, options, logger, cleanup }: GroupStartup<M>,
   { log, snapshots, stateMachine, rules, release }: GroupStorage<M>,
@@ -47,7 +47,7 @@ export async function startNode<M extends StateMachine>(
       inbox = given;
       return network.transport.group(id, given, snapshots);
     },
-    // Older members of group 0 know nothing of sleep, and a single group costs little while it is awake.
+    // Group 0 never sleeps: older members do not support it, and one awake group costs little.
     liveness: id === 0n ? undefined : network.transport.liveness,
     tickIntervalMs: options.tickIntervalMs,
     raft: id === 0n ? options.raft : electionTicks(options.raft, isPreferredLeader),
@@ -60,11 +60,11 @@ export async function startNode<M extends StateMachine>(
     limits: options.nodeLimits,
     compaction: options.compaction,
   });
-  // From here on the node closes its own parts.
+  // From here on the node closes its storage.
   release();
   host.groupTotals.add(node);
   cleanup.add(async () => host.groupTotals.close(node));
-  // Leadership was transferred before, or cannot be: not to be waited for twice.
+  // Leadership has already been transferred if that was possible, so do not wait again.
   cleanup.add(() => node.stop({ handOverMs: 0 }));
   if (inbox === undefined) throw new TypeError("the node was started without a transport");
   const durableTerm = () => node.durableTerm;

@@ -1,5 +1,5 @@
-// Writes and reads of the program that embeds a node, on any node: they take the ways of the services, to the leader and over
-// elections, without a client in between.
+// Writes and reads by the embedding application, on any node. They use the same forwarding and election handling as the services,
+// without a client in between.
 
 import { create } from "@bufbuild/protobuf";
 import { Code, ConnectError, type HandlerContext } from "@connectrpc/connect";
@@ -29,10 +29,11 @@ import { onAbortOf } from "../../util/shared-signal.js";
 
 export type { StateCallOptions, StateReadOptions };
 
+/** The result of a committed and applied command. */
 export interface WriteResult {
-  /** What the state machine returned. */
+  /** The value that the state machine returned. */
   readonly result: Buffer;
-  /** Of the command, in the log. */
+  /** The command's log index. */
   readonly index: LogIndex;
 }
 
@@ -42,7 +43,7 @@ const LEVELS = {
   serializable: ReadConsistency.SERIALIZABLE,
 } as const;
 
-/** Codes of peers that do not know the call, or know this node not well enough to take it. */
+/** Error codes from peers that do not implement the call or do not accept it from this node. */
 const REFUSALS: ReadonlySet<Code> = new Set([
   Code.Unimplemented,
   Code.InvalidArgument,
@@ -50,7 +51,7 @@ const REFUSALS: ReadonlySet<Code> = new Set([
   Code.Unauthenticated,
 ]);
 
-/** A call of this process came over no connection; it ends with its caller's signal, or with the node. */
+/** A placeholder for local calls, which have no connection. They end with the caller's signal or with the node. */
 const NO_CONNECTION: Connection = {
   remoteAddress: "",
   isEncrypted: false,
@@ -85,7 +86,7 @@ export class StateCalls<M extends StateMachine> {
     return withJson({ result: Buffer.from(result.buffer, result.byteOffset, result.length), index });
   }
 
-  /** @throws RaftNodeError; what `reader` throws */
+  /** @throws RaftNodeError, or any error that `reader` throws */
   async read<T>(reader: (stateMachine: M) => T | Promise<T>, options: StateReadOptions = {}): Promise<T> {
     const { consistency = "linearizable", maxStalenessMs } = options;
     if (LEVELS[consistency] === undefined) {
@@ -94,12 +95,12 @@ export class StateCalls<M extends StateMachine> {
     }
     const { calls, stateMachine } = this.options;
     const level = {
-      // To the services 0 means any age.
+      // The services treat a staleness of 0 as unlimited, so use a linearizable read instead.
       consistency:
         maxStalenessMs === undefined || maxStalenessMs > 0 ? LEVELS[consistency] : LEVELS.linearizable,
       maxStalenessMs,
     };
-    // A part of the call, so that `close` waits for it; what it throws is the caller's own.
+    // `reader` runs inside the call so that `close` waits for it. Its errors reach the caller unchanged.
     const [seen] = await this.#call("read", options, (context) =>
       calls.read(context, level, () => Promise.allSettled([(async () => reader(stateMachine))()])),
     );
@@ -107,7 +108,7 @@ export class StateCalls<M extends StateMachine> {
     return seen.value;
   }
 
-  /** Does a command at the leader; one that another node has sent on: here, or not at all. */
+  /** Runs a command on the leader. A forwarded command is never forwarded again. */
   take(request: WriteRequest, context: HandlerContext): Promise<WriteResponse> {
     const { node, calls } = this.options;
     const operation: LeaderOperation<WriteResponse> = {
@@ -147,7 +148,7 @@ export class StateCalls<M extends StateMachine> {
       return await run(context);
     } catch (error) {
       const own = fromConnectError(error);
-      // While it waited for a leader.
+      // The caller may have cancelled while the call waited for a leader.
       if (own instanceof RaftNodeError && own.code === "noLeader") requireWanted(signal);
       throw own;
     } finally {
@@ -156,7 +157,7 @@ export class StateCalls<M extends StateMachine> {
   }
 }
 
-/** @throws RaftNodeError `aborted`: the caller has given up before anything was done */
+/** @throws RaftNodeError `aborted` if the caller cancelled before anything was done */
 function requireWanted(signal: AbortSignal | undefined): void {
   if (signal?.aborted !== true) return;
   const detail = { cause: signal.reason, mayBeApplied: false };
@@ -172,7 +173,10 @@ function forPeers(call: ForwardOptions, { id, clusterId }: RaftNode): ForwardOpt
   return { ...call, headers };
 }
 
-/** The leader did not take the command in: certain not to be applied, and gone when that node has been upgraded or set right. */
+/**
+ * Converts the leader's rejection of a forwarded command to `noLeader`. The command was certainly not applied, and the error goes
+ * away once that node is upgraded or reconfigured.
+ */
 function refusal(error: unknown, node: RaftNode): ConnectError | undefined {
   if (!(error instanceof ConnectError) || error.details.length > 0 || !REFUSALS.has(error.code))
     return undefined;

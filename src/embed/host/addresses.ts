@@ -1,4 +1,4 @@
-// Where a process is reached.
+// The addresses at which a process is reached.
 
 import { hostname } from "node:os";
 import { formatAddress, type HostAndPort, splitAddress } from "../../services/address.js";
@@ -16,7 +16,7 @@ export function advertisedAddress({ advertise, listen }: AddressOptions): string
   return formatAddress({ host: isWildcard(listen.host) ? hostname() : listen.host, port: listen.port });
 }
 
-/** The address of `clients` for callers that reach the process at `address`; undefined: nowhere. */
+/** Returns the `clients` address for callers that reach the process at `address`, or undefined if they cannot reach it. */
 export function clientsAddressAt(
   address: string,
   { clients }: Pick<AddressOptions, "clients">,
@@ -32,7 +32,7 @@ function isWildcard(host: string): boolean {
   return host === "0.0.0.0" || host === "::";
 }
 
-/** Every one, by the option that it comes from. */
+/** Returns all addresses of the process, by option name. */
 export function addressesOf(options: AddressOptions): Readonly<Record<string, HostAndPort | undefined>> {
   const { listen, http, clients } = options;
   const advertised = splitAddress(advertisedAddress(options));

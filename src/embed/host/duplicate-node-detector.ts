@@ -13,7 +13,7 @@ export interface DuplicateNodeDetectorOptions {
 
 interface ObservedNode {
   readonly newest: string;
-  /** The process before it. */
+  /** The incarnation before `newest`. */
   readonly previous: string | undefined;
   readonly sinceMs: number;
   /** Whether the last request came from the newest process. */
@@ -23,10 +23,10 @@ interface ObservedNode {
   duplicateMs: number;
 }
 
-/** Requests of a process that has ended may arrive so long after the first request of the next one. */
+/** How long requests from a stopped process may still arrive after the first request from its successor. */
 const MAX_DELIVERY_MS = 10_000;
 const LOG_INTERVAL_MS = 60_000;
-/** For so long after the last sign of it a node is reported as duplicate. */
+/** How long a node is reported as a duplicate after the last evidence. */
 const REPORT_MS = 30_000;
 
 export class DuplicateNodeDetector {
@@ -58,7 +58,7 @@ export class DuplicateNodeDetector {
     return false;
   }
 
-  /** Members for which two processes have sent requests lately. */
+  /** The members for which two processes have sent requests recently. */
   get members(): readonly NodeId[] {
     const nowMs = this.options.clock.nowMs();
     return sortedIds(

@@ -1,5 +1,6 @@
-// A number that grows with the terms of a process's groups. Peers remember the highest that they heard of: a folder that shows a
-// lower one is an older copy, and lacks votes and entries that the others rely on. It is on the disk before it is sent to peers.
+// A counter that grows with the terms of a process's groups. Peers remember the highest value that they have seen. A data folder
+// with a lower value is an older copy, and lacks votes and entries that the others rely on. Each value is durable before it is
+// sent to peers.
 
 import { join } from "node:path";
 import type { Term } from "../../core/types.js";
@@ -8,16 +9,16 @@ import { REBUILD_REMEDY, StorageFault } from "../../storage/storage-fault.js";
 import { DurableTextFile } from "../files/durable-text-file.js";
 
 export interface FolderEpochOptions {
-  /** The folder of the log. */
+  /** The log's folder. */
   readonly dir: string;
-  /** Of all groups but group 0, which shows its own term. */
+  /** Returns the terms of all groups except group 0, which reports its own term. */
   readonly terms: () => Iterable<Term>;
   readonly clock: Pick<Clock, "nowMs">;
   readonly logger: Logger;
 }
 
 const FILE = "epoch";
-/** Peers speak up long before: a copy does not catch up with what they remember by elections of its own. */
+/** Peers reject an old copy much sooner than this, so its own elections cannot raise its epoch to the value that they remember. */
 const CHECK_INTERVAL_MS = 10_000;
 
 export class FolderEpoch {
@@ -33,7 +34,7 @@ export class FolderEpoch {
     this.#checkedMs = options.clock.nowMs();
   }
 
-  /** @throws StorageFault when the file makes no sense */
+  /** @throws StorageFault if the file does not contain a number */
   static async open(options: FolderEpochOptions): Promise<FolderEpoch> {
     const path = join(options.dir, FILE);
     const file = new DurableTextFile(path, options.logger);
@@ -46,13 +47,13 @@ export class FolderEpoch {
     });
   }
 
-  /** As of the disk. */
+  /** The latest durable value. */
   get current(): bigint {
     if (this.options.clock.nowMs() - this.#checkedMs >= CHECK_INTERVAL_MS) this.#refresh();
     return this.value;
   }
 
-  /** Resolves when nothing is being written any more. */
+  /** Resolves when the write in flight, if any, has finished. */
   async idle(): Promise<void> {
     await this.#writing;
   }

@@ -1,5 +1,5 @@
-// What a process and its peers remember of each other's data folders, for all groups together: see MemberIdentities. With a folder
-// goes the term of group 0, and the folder's epoch for all other groups.
+// Tracks the data folder identities of a process and its peers across all groups (see MemberIdentities). The term reported for a
+// folder is the term of group 0 plus the folder's epoch, which stands for all other groups.
 
 import { create } from "@bufbuild/protobuf";
 import type { GroupId, NodeId, Term } from "../../core/types.js";
@@ -10,10 +10,10 @@ import { MemberIdentities, type Rejection } from "../member-identities.js";
 import { FolderEpoch } from "./folder-epoch.js";
 
 export interface HostIdentitiesOptions {
-  /** The folder of the log: a process that loses it has a new store. */
+  /** The log's folder. A process that loses it gets a new store identity. */
   readonly dir: string;
   readonly self: NodeId;
-  /** The folder has a group 0, open or not. */
+  /** Whether the folder contains group 0, open or not. */
   readonly hasGroup0: boolean;
   readonly clock: Pick<Clock, "nowMs">;
   readonly logger: Logger;
@@ -27,9 +27,9 @@ interface KnownGroup {
 export class HostIdentities {
   readonly #identities: MemberIdentities;
   readonly #groups: Map<GroupId, KnownGroup>;
-  /** In how many groups each is a member. */
+  /** The number of groups that each node is a member of. */
   readonly #groupsOf = new Map<NodeId, number>();
-  /** Members that were known before the start: they count as members until the members of all groups are known. */
+  /** The members known before startup. They count as members until all groups are open. */
   #knownBefore: readonly NodeId[];
 
   private constructor(
@@ -43,15 +43,15 @@ export class HostIdentities {
     this.#count(this.#knownBefore, 1);
   }
 
-  /** @throws StorageFault when a file makes no sense; errors of the file system */
+  /** @throws StorageFault if a file is invalid, or a file system error */
   static async open(options: HostIdentitiesOptions): Promise<HostIdentities> {
     const groups = new Map<GroupId, KnownGroup>();
     const terms = () => [...groups].flatMap(([id, { durableTerm }]) => (id === 0n ? [] : durableTerm()));
     const epoch = await FolderEpoch.open({ ...options, terms });
-    /** Of group 0, as last seen. Undefined: it was not opened yet. */
+    /** The last known term of group 0. Undefined until the group has been opened. */
     let term = options.hasGroup0 ? undefined : 0n;
     const durableTerm = (): Term | undefined => {
-      // A group that is closed has a term all the same.
+      // Keep the last term after the group is closed.
       term = groups.get(0n)?.durableTerm() ?? term;
       return term === undefined ? undefined : term + epoch.current;
     };
@@ -62,14 +62,14 @@ export class HostIdentities {
     return this.#groupsOf.has(id);
   }
 
-  /** All groups that were found on the disk are open. */
+  /** Call this once all groups found on disk are open. */
   allOpen(): void {
     const before = this.#knownBefore;
     this.#knownBefore = [];
     if (this.#count(before, -1)) this.#tell();
   }
 
-  /** A group has these members now. */
+  /** Records the current members of a group. */
   adopt(id: GroupId, membership: Membership, durableTerm: () => Term): void {
     const before = this.#groups.get(id);
     this.#groups.set(id, { membership, durableTerm });
@@ -78,14 +78,14 @@ export class HostIdentities {
     if (joined || left || id === 0n) this.#tell();
   }
 
-  /** A group is not open any more. Its members stay known until others are. */
+  /** Forgets a group that was closed. Its members stay known until the next membership update. */
   forget(id: GroupId): void {
     const before = this.#groups.get(id);
     this.#groups.delete(id);
     if (before !== undefined) this.#count(memberIds(before.membership), -1);
   }
 
-  /** Goes with every request to another process. */
+  /** Returns the header that is sent with every request to another process. */
   identityHeader(): string {
     return this.#identities.identityHeader();
   }
@@ -94,7 +94,7 @@ export class HostIdentities {
     return this.#identities.verifyPeer(from, identityHeader);
   }
 
-  /** Resolves when everything is on the disk. */
+  /** Resolves when all pending writes are durable. */
   async close(): Promise<void> {
     await Promise.all([this.epoch.idle(), this.#identities.close()]);
   }

@@ -1,4 +1,4 @@
-// How a process and its peers know and reach each other: one transport, and one memory of data folders, for all groups.
+// The peer network of a process. All groups share one transport and one record of data folder identities.
 
 import type { SecureClientSessionOptions } from "node:http2";
 import type { Clock, Logger } from "../../node/ports.js";
@@ -21,7 +21,7 @@ export interface HostNetwork {
 export interface HostNetworkOptions {
   readonly options: ListeningOptions;
   readonly incarnation: string;
-  /** The folder has a group 0, open or not. */
+  /** Whether the folder contains group 0, open or not. */
   readonly hasGroup0: boolean;
   readonly tls: (() => SecureClientSessionOptions) | undefined;
   readonly authorization: () => string | undefined;
@@ -30,7 +30,7 @@ export interface HostNetworkOptions {
   readonly cleanup: Cleanup;
 }
 
-/** The folder of the log must be there. @throws StorageFault */
+/** The log's folder must exist. @throws StorageFault */
 export async function openNetwork({
   options,
   cleanup,

@@ -1,4 +1,4 @@
-// What a program says of a process that runs nodes, however many there are in it.
+// The options of a process, however many groups it runs.
 
 import type { NodeId } from "../../core/types.js";
 import type { Logger } from "../../node/ports.js";
@@ -11,10 +11,11 @@ import type { AccessOptions } from "../access.js";
 import type { AddressOption, IdOption } from "../node-options.js";
 import type { TlsOptions } from "../tls.js";
 
+/** The process-wide options that `embedRaftNode` and `startRaftHost` share. */
 export interface HostOptions {
-  /** The folder of this process alone: logs, snapshots and states are kept in it. */
+  /** The folder for logs, snapshots and state. It must not be shared with another process. */
   readonly dataDir: string;
-  /** 1 or higher, unique in the cluster, for ever: a removed node's id is not used again. */
+  /** The node's id: 1 or higher, and unique in the cluster. Never reuse the id of a removed node. */
   readonly id: IdOption;
   readonly clusterId: string;
   /**
@@ -22,40 +23,43 @@ export interface HostOptions {
    * node does not listen: pass its `adapterOptions()` to your own server.
    */
   readonly listen: AddressOption | false;
-  /** `host:port` where others reach `listen`. Default: this node's address in `members`, else made from `listen`. */
+  /**
+   * The `host:port` at which others reach `listen`. Defaults to this node's address in `members`, or else is derived from
+   * `listen`.
+   */
   readonly advertise?: string | undefined;
-  /** HTTP/1.1 for JSON. Default: none. */
+  /** An HTTP/1.1 address for JSON calls. Default: none. */
   readonly http?: AddressOption | undefined;
   /**
-   * For clients alone: what `listen` serves, without what peers need. HTTP/2 and, without TLS, what `http` serves too.
-   * Default: none.
+   * An address for clients only. It serves the same as `listen` over HTTP/2, except the peer services. Without TLS it also serves
+   * the same as `http`. Default: none.
    */
   readonly clients?: AddressOption | undefined;
   /**
-   * Certificates, for both listeners and for the connections to other nodes: all nodes of a cluster have TLS, or none.
-   * Default: none, and then `listen`, `http` and `advertise` must stay on this machine.
+   * Certificates for the listeners and for connections to other nodes. Either all nodes of a cluster use TLS or none does.
+   * Without it (the default), `listen`, `http` and `advertise` must be loopback addresses.
    */
   readonly tls?: TlsOptions | undefined;
   /**
-   * Without TLS, let peers and clients on other machines in: the network between them is trusted. Without tokens,
-   * every machine on it may do everything. Default false.
+   * Accepts peers and clients from other machines without TLS. Use it only on a trusted network: without tokens, every machine on
+   * it has full access. Default false.
    */
   readonly insecurePeers?: boolean | undefined;
-  /** Who may do what. Default: who calls from this machine, or with a verified certificate, may do everything. */
+  /** Access control. By default, callers on this machine or with a verified certificate have full access. */
   readonly access?: AccessOptions | undefined;
   readonly logger?: Logger | undefined;
-  /** How RaftAdminService.LogLevel changes how much that logs. Default: it does not. */
+  /** Lets RaftAdminService.LogLevel change the level of `logger`. By default the level cannot be changed. */
   readonly logLevel?: LogLevelControl | undefined;
-  /** How much room the log may take, and how much must be left for it; see the options of `LmdbStorage`. */
+  /** The log's quota and the free disk space that it requires. See the options of `LmdbStorage`. */
   readonly log?: Pick<LmdbStorageOptions, "space" | "freeBytes" | "compactFileBytes"> | undefined;
   readonly transportLimits?: Partial<TransportLimits> | undefined;
-  /** How long open calls may take to end when the node is closed. Default 2,000. */
+  /** How long calls in flight may take to finish when the node is closed. Default 2,000. */
   readonly shutdownGraceMs?: number | undefined;
 }
 
-/** As they were checked. */
+/** The host options after validation. */
 export type CheckedHostOptions = Omit<HostOptions, "id" | "listen" | "http" | "clients"> & {
-  /** After which a silent process counts as lost; only where there are many groups. */
+  /** How long a process may be silent before it counts as lost. Only set in a process with many groups. */
   readonly electionTimeoutMs?: number | undefined;
   readonly id: NodeId;
   /** Undefined if the application's server serves the node. `advertise` is set then. */
@@ -64,7 +68,7 @@ export type CheckedHostOptions = Omit<HostOptions, "id" | "listen" | "http" | "c
   readonly clients: HostAndPort | undefined;
 };
 
-/** With the addresses that are held for this process. */
+/** The validated options, with the addresses that this process has reserved. */
 export type ListeningOptions = CheckedHostOptions & {
   readonly listen: ListenTarget | undefined;
   readonly http: ListenTarget | undefined;

@@ -1,5 +1,5 @@
-// What a process has once, however many groups it runs: its addresses, certificates, access control, folder, log, and
-// connections to other processes.
+// The resources that all groups of a process share: addresses, certificates, access control, data folder, log, and connections to
+// other processes.
 
 import { randomBytes } from "node:crypto";
 import { systemClock } from "../../node/loop/system-clock.js";
@@ -34,46 +34,46 @@ import { withSharedIntervals } from "./shared-intervals.js";
 export interface HostProcess {
   readonly options: ListeningOptions;
   readonly clock: Clock;
-  /** By which the groups tick together. */
+  /** The clock that makes the groups tick together. */
   readonly groupClock: Clock;
   readonly logger: Logger;
   readonly groupLoggers: GroupLoggers;
   /** Undefined if OpenTelemetry is not installed. */
   readonly tracing: Tracing | undefined;
   readonly groupTotals: GroupTotals;
-  /** Of this run of the process. */
+  /** Identifies this run of the process. */
   readonly incarnation: string;
-  /** Undefined: without TLS. */
+  /** Undefined without TLS. */
   readonly certificates: Certificates | undefined;
   readonly access: NodeAccess;
-  /** What the store in group 0 adds to the rules of access. */
+  /** Installs the access rules of the store in group 0. */
   readonly useRules: (rules: StoreRules | undefined) => void;
-  /** How that store gets everything that was acknowledged, once its node runs. */
+  /** Sets the function that brings that store up to date with all acknowledged writes. Called once its node runs. */
   readonly catchUpBy: (run: () => Promise<unknown>) => void;
-  /** Of all groups, in one file. */
+  /** The logs of all groups, in one file. */
   readonly logs: GroupLogs;
-  /** For the snapshots of all groups. */
+  /** The disk space for the snapshots of all groups. */
   readonly snapshotSpace: SnapshotSpace;
   readonly network: HostNetwork;
-  /** For calls to other processes. */
+  /** Dials other processes. */
   readonly dialer: ConnectDialer;
   readonly eventLoopDelay: EventLoopDelay;
   readonly openFiles: OpenFiles;
   readonly diskProbe: DiskProbe;
-  /** Of the program. */
+  /** The package version. */
   readonly version: string;
-  /** Resolves if no group can go on: a write to the log has failed, or the folder lacks what others rely on. */
+  /** Resolves when all groups must stop: a log write has failed, or the folder has lost data that others rely on. */
   readonly fatal: Promise<Error>;
   readonly fail: (error: Error) => void;
-  /** Steps add what undoes them. */
+  /** Each startup step registers its cleanup here. */
   readonly cleanup: Cleanup;
 }
 
 const ADVISED_THREADS = 8;
 
 /**
- * Why a process could not start with these options, as far as that shows without its addresses and its folder: each a
- * TlsConfigInvalid or AccessConfigInvalid.
+ * Returns the errors that would prevent startup with these options, without binding addresses or opening the data folder. Each is
+ * a TlsConfigInvalid or AccessConfigInvalid.
  */
 export async function findStartProblems(
   options: CheckedHostOptions,
@@ -93,9 +93,10 @@ export async function findStartProblems(
 }
 
 /**
- * Prepares the process and has `start` do the rest. When that throws, everything is closed again.
- * @param hasPeers other processes belong to the cluster, or may
- * @throws TlsConfigInvalid, AccessConfigInvalid, ListenError; StorageFault when the folder is in use; what `start` throws
+ * Sets up the shared resources and then calls `start`. If anything throws, they are closed again.
+ * @param hasPeers whether the cluster has, or may have, other processes
+ * @throws TlsConfigInvalid, AccessConfigInvalid, ListenError, StorageFault if the folder is in use, or any error that `start`
+ *   throws
  */
 export async function prepareProcess<T>(
   options: CheckedHostOptions,
@@ -107,7 +108,7 @@ export async function prepareProcess<T>(
   requireTls(options);
   const cleanup = new Cleanup();
   try {
-    // Before the disk is touched: that an address is taken is the commonest mistake of all.
+    // Do this before touching the disk, because an address in use is the most common mistake.
     const listening = await reserveAddresses(options, cleanup);
     const incarnation = randomBytes(8).toString("hex");
     const common: StartContext = { options: listening, clock: systemClock, logger, incarnation, cleanup };
@@ -135,7 +136,7 @@ export async function prepareProcess<T>(
   }
 }
 
-/** What every step is given. */
+/** The context that every startup step receives. */
 type StartContext = Pick<HostProcess, "options" | "clock" | "logger" | "incarnation" | "cleanup">;
 
 async function loadCertificates({
@@ -186,7 +187,7 @@ async function openFolder({
   const { dataDir, id, clusterId, log } = options;
   requireOwnFolder(dataDir);
   await makeFolderDurable(dataDir);
-  // Before anything in the folder is tidied up: it may be in use.
+  // Lock the folder before cleaning anything up, because another process may be using it.
   const lock = await FolderLock.acquire(dataDir);
   cleanup.add(() => lock.release());
   let fail: (error: Error) => void = () => {};
@@ -239,12 +240,12 @@ function watchProcess({
   return { eventLoopDelay, openFiles };
 }
 
-/** @throws TlsConfigInvalid when other machines could reach the process without it */
+/** @throws TlsConfigInvalid if other machines could reach the process without TLS */
 function requireTls(options: CheckedHostOptions): void {
   if (options.tls === undefined && options.insecurePeers !== true) requireLoopback(addressesOf(options));
 }
 
-/** What files can change while the process runs. */
+/** Returns the methods that reload certificates and tokens while the process runs. */
 export function reloads({
   certificates,
   access,
@@ -267,7 +268,7 @@ async function reserveAddresses(options: CheckedHostOptions, cleanup: Cleanup): 
   return { ...options, listen, http, clients };
 }
 
-/** Every commit of LMDB holds a thread of libuv's pool while the disk works; files and names need some too. */
+/** Each LMDB commit occupies a thread of libuv's pool until the disk is done. File access and DNS lookups need threads too. */
 function adviseThreads(logger: Logger): void {
   const { UV_THREADPOOL_SIZE = "4" } = process.env;
   const threads = Number(UV_THREADPOOL_SIZE);

@@ -1,4 +1,4 @@
-// What a process with many groups serves as a whole: its id, its groups, and the settings that they share.
+// The process-wide services of a process with many groups: its id, its groups and their shared settings.
 
 import { create } from "@bufbuild/protobuf";
 import {
@@ -23,7 +23,7 @@ import type { GroupView } from "./raft-host.js";
 
 export interface ManagedHost {
   groups(): readonly GroupView[];
-  /** Of this process, as its groups know it; undefined: it is a member of none. */
+  /** Returns this process's address in its groups' memberships, or undefined if it is not a member of any. */
   memberAddress(): string | undefined;
   balanceLeaders(): Promise<BalanceResult>;
 }
@@ -61,8 +61,8 @@ export function hostServiceRoutes(host: HostProcess, managed: ManagedHost): Rout
 }
 
 /**
- * For calls that name no group, where there is no group 0. A process is asked for its id before it is added to a group; the log
- * level is one for all groups, and so is who may do what.
+ * Routes for calls that name no group, in a process without group 0. A process must report its id before it is added to a group,
+ * and the log level and access control apply to all groups.
  */
 export function routesWithoutGroup(host: HostProcess): Routes {
   const answered = async <T>(answer: () => T | Promise<T>): Promise<T> => {

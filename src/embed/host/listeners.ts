@@ -1,4 +1,4 @@
-// From here on the process can be reached.
+// Opens the listeners of a process, which makes it reachable.
 
 import { MAX_DELAY_MS } from "../../node/loop/system-clock.js";
 import type { NodeHandler } from "../../rpc/adapters/pages.js";
@@ -19,18 +19,18 @@ import type { HostProcess } from "./host-process.js";
 
 const DEFAULT_SHUTDOWN_GRACE_MS = 2_000;
 
-/** What is served. */
+/** The routes and pages that the listeners serve. */
 export interface ListenerServices {
-  /** For `listen`, where peers come too. */
+  /** The routes for `listen`, which serves peers as well as clients. */
   readonly routes: Routes;
   readonly routesOfGroup?: RoutesOfGroup | undefined;
   readonly clientRoutes: Routes;
   readonly clientRoutesOfGroup?: RoutesOfGroup | undefined;
   /** Probes, metrics and the status page. */
   readonly pages: NodeHandler;
-  /** Methods under paths of their own, in plain JSON. */
+  /** Methods served as plain JSON under custom paths. */
   readonly gateway?: GatewayPaths | undefined;
-  /** For browsers, on `http` alone. */
+  /** Static files for browsers, served only on `http`. */
   readonly files?: WebFiles | undefined;
 }
 
@@ -96,7 +96,7 @@ export async function openListeners(
   };
 }
 
-/** How long open calls may take to end. */
+/** Returns how long calls in flight may take to finish at shutdown. */
 export function shutdownGraceMs(options: { readonly shutdownGraceMs?: number | undefined }): number {
   return Math.min(options.shutdownGraceMs ?? DEFAULT_SHUTDOWN_GRACE_MS, MAX_DELAY_MS);
 }

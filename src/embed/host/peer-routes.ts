@@ -1,4 +1,4 @@
-// What a process serves to its peers: messages for all groups, and for each group the calls that its members send on.
+// The routes that a process serves to its peers: Raft messages for all groups, and each group's forwarded calls.
 
 import { DataLossDetected } from "../../node/errors.js";
 import type { StateMachine } from "../../node/ports.js";
@@ -12,7 +12,7 @@ import type { OpenUnknownGroup } from "../../transport/peers/unknown-groups.js";
 import type { StartedNode } from "../group/start-node.js";
 import type { HostProcess } from "./host-process.js";
 
-/** Messages of all groups come by one way. @param onUnknownGroup absent: no peer brings a group */
+/** Returns the routes that carry the messages of all groups. @param onUnknownGroup if absent, peers cannot create groups here */
 export function peerRoutes(host: HostProcess, onUnknownGroup?: OpenUnknownGroup): Routes {
   const { clock, logger, network } = host;
   const { received, transport } = network;
@@ -27,7 +27,7 @@ export function peerRoutes(host: HostProcess, onUnknownGroup?: OpenUnknownGroup)
   });
 }
 
-/** What the members of one group ask it by name. */
+/** Returns the routes for peer calls that name one group. */
 export function memberRoutes<M extends StateMachine>(
   host: HostProcess,
   { node, inbox, stateCalls }: StartedNode<M>,

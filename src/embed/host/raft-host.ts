@@ -1,4 +1,4 @@
-// What a program has of a process that runs many groups, and what it says of them.
+// The interface and options of a process that runs many groups.
 
 import type { GroupId, LogIndex, NodeId, Term } from "../../core/types.js";
 import type { Machine } from "../../machine/machine.js";
@@ -16,24 +16,27 @@ import type { BalanceResult } from "./groups/leader-balance.js";
 import type { HostOptions } from "./host-options.js";
 import type { HostMetricsView } from "./monitoring/host-metrics.js";
 
-/** In `dataDir`, all groups share one log; `groups/7` has the snapshots and the state of group 7. */
+/**
+ * The options of `startRaftHost` for state machines that work on bytes. All groups share one log in `dataDir`, and `groups/7`
+ * holds the snapshots and state of group 7.
+ */
 export interface RaftHostOptions<M extends StateMachine> extends HostOptions {
   /**
-   * What a group is made of. Asked when a group is created, found on the disk at the start, or brought by a peer. `host` is the one
-   * that is starting: state machines that split off groups need it.
+   * Returns the options of a group. It is called when a group is created, found on disk at startup, or introduced by a peer.
+   * State machines that split off groups need `host`, which may still be starting.
    */
   readonly group: (groupId: GroupId, host: RaftHost<M>) => GroupOptions<M>;
   /**
-   * For so long a process may be silent before its groups hold elections: as long as the election timeout of most groups. Default
+   * How long a process may be silent before its groups hold elections. Set it to the election timeout of most groups. Default
    * 1,000.
    */
   readonly electionTimeoutMs?: number | undefined;
   /**
-   * Whether this process transfers leadership of groups by itself, so that leaders are spread evenly over the processes. Default
-   * true. Where it does, a leader that was chosen by hand does not stay.
+   * Whether this process transfers leadership automatically to spread leaders evenly over the processes. This also undoes manual
+   * leader transfers. Default true.
    */
   readonly balanceLeaders?: boolean | undefined;
-  /** The pages that `http` has for browsers: `on`, `read-only` or `off`. They hold no data. Default `on`. */
+  /** The web console on the `http` listener: `on`, `read-only` or `off`. Its files contain no data. Default `on`. */
   readonly console?: ConsoleMode | undefined;
 }
 
@@ -53,37 +56,40 @@ export type MachineHost<M extends Machine = Machine> = RaftHost<
   MachineGroup<M>
 >;
 
-/** The same on each member. */
+/** The options of `RaftHost.createGroup`. They must be the same on every member. */
 export interface CreateGroupOptions {
-  /** 0 or higher, unique in the cluster, for ever: the id of a removed group is not used again. */
+  /** The group's id: 0 or higher, and unique in the cluster. Never reuse the id of a removed group. */
   readonly id: IdOption;
   /**
-   * The members that the group begins with, this process among them. Only looked at while it is blank here. Absent: it waits until
-   * the leader of the group adds this process, unless it is here already.
+   * The initial members, including this process. They are only used while the local replica is blank. If absent, a new replica
+   * waits for the group's leader to add this process.
    */
   readonly members?: MembersOption | undefined;
   /**
-   * The body of a snapshot, which the state machine restores before it starts. Members compare it byte for byte; one that is given
-   * none gets it from the leader. Default: a blank state.
+   * The initial state, as a snapshot body that the state machine restores before it starts. It must be byte for byte the same on
+   * all members. A member that is given none receives it from the leader. Default: a blank state.
    */
   readonly state?: SnapshotBody | undefined;
 }
 
+/** The options of `RaftHost.splitGroup`. */
 export interface SplitGroupOptions {
   /** The group whose command is being applied. */
   readonly parent: IdOption;
-  /** Of the new group: unique in the cluster, and the same on each member. Put it into the command. */
+  /** The id of the new group. It must be unique in the cluster and the same on every member, so include it in the command. */
   readonly id: IdOption;
   /** The part of the parent's state that moves, as the body of a snapshot. */
   readonly state: SnapshotBody;
 }
 
+/** The status of one group, as this process sees it. */
 export interface GroupView {
   readonly id: GroupId;
   /**
-   * - `opening`: its state is being read.
+   * The state of the local replica.
+   * - `opening`: its state is being loaded.
    * - `running`
-   * - `removed`: the other members go on without this process; `removeGroup` deletes what is left here.
+   * - `removed`: this process was removed from the group. `removeGroup` deletes the remaining data.
    * - `failed`: `error` says why. `createGroup` opens it again.
    */
   readonly state: GroupState | "removed";
@@ -91,35 +97,38 @@ export interface GroupView {
   readonly isLeader: boolean;
   /** Why the replica in this process cannot serve although it runs. Undefined if it can. */
   readonly impairment?: Impairment | undefined;
-  /** As it is known here. */
+  /** The leader, if this process knows one. */
   readonly leaderId: NodeId | undefined;
-  /** As it is known here; 0 if it could not be opened, or waits to be added. */
+  /** The local term. 0 if the group could not be opened or is waiting to be added. */
   readonly term: Term;
-  /** The last index that is committed, as it is known here, and the last that is applied here; 0 if it could not be opened. */
+  /** The local commit index. Like `applied`, it is 0 if the group could not be opened. */
   readonly commit: LogIndex;
   readonly applied: LogIndex;
-  /** The members that this process, as their leader, brings up by a snapshot. */
+  /** The members to which this process, as leader, is sending a snapshot. */
   readonly snapshotReceivers: readonly NodeId[];
-  /** Nothing happens in it, and nothing is sent until something does. */
+  /** Whether the group is idle and sends no messages until there is work. */
   readonly isAsleep: boolean;
-  /** The members, as they are known here; none if it could not be opened. */
+  /** The voters known to this process. Empty if the group could not be opened. */
   readonly voters: readonly NodeId[];
   readonly learners: readonly NodeId[];
-  /** Where the group reaches each member. */
+  /** Each member's address in the group's membership. */
   readonly addresses: ReadonlyMap<NodeId, string>;
-  /** Identifies the members and the state that the group began with here. Undefined: unknown. */
+  /** Identifies the initial members and state of the local replica. Undefined if unknown. */
   readonly bootstrapId: bigint | undefined;
-  /** Processes whose replicas have another bootstrap id. */
+  /** The processes whose replicas have a different bootstrap id. */
   readonly mismatchedPeers: readonly NodeId[];
 }
 
+/** A running process that hosts many Raft groups, as returned by `startRaftHost`. */
 export interface RaftHost<M extends StateMachine, Group = RaftGroup<M>> extends RunningProcess {
   readonly id: NodeId;
   readonly clusterId: string;
   /**
-   * Begins a group, or joins one. To be called on each member, in any order; again, also after a crash: the same group.
-   * @throws RaftNodeError `invalidArgument` for members that make no sense; StorageFault: `removed` if the group was removed here,
-   *   others when its files are damaged; what `group` and the state machine throw. Nothing is left open.
+   * Creates a group or joins one. Call it on every member, in any order. Repeating the call, even after a crash, returns the same
+   * group. If it fails, nothing is left open.
+   * @throws RaftNodeError `invalidArgument` for invalid members
+   * @throws StorageFault `removed` if the group was removed here, or another StorageFault if its files are damaged
+   * @throws any error that the `group` option or the state machine throws
    */
   createGroup(options: CreateGroupOptions): Promise<Group>;
   /**
@@ -129,22 +138,22 @@ export interface RaftHost<M extends StateMachine, Group = RaftGroup<M>> extends 
    * @throws RaftNodeError `invalidArgument` outside of the parent's `apply`. If the promise rejects, the parent fails here.
    */
   splitGroup(options: SplitGroupOptions): Promise<void>;
-  /** Undefined: it is not open here. */
+  /** Returns a group, or undefined if it is not open in this process. */
   group(id: IdOption): Group | undefined;
-  /** All that are here, in the order of their ids. */
+  /** Returns the status of all groups in this process, ordered by id. */
   groups(): readonly GroupView[];
   /**
-   * Stops the member of a group that runs here and deletes its data. The others are not notified: first remove this member
-   * from the group, by `node.removeNode` on the leader. The group returns only when its leader adds this process as a learner.
+   * Stops the local member of a group and deletes its data. The other members are not notified, so first call `node.removeNode`
+   * on the leader. The group only comes back if its leader adds this process as a learner.
    */
   removeGroup(id: IdOption): Promise<void>;
   /**
-   * Transfers leadership, now, of the groups that others should lead and can. Those that others lead are theirs: to be called on
-   * each process.
+   * Transfers leadership now to each group's preferred leader, if that is ready. It only affects groups that this process leads,
+   * so call it on every process.
    */
   balanceLeaders(): Promise<BalanceResult>;
-  /** Adds up all groups: takes a millisecond for a thousand. */
+  /** Returns the metrics summed over all groups. Takes about a millisecond per thousand groups. */
   metrics(): HostMetricsView;
-  /** Resolves if no group can go on: a write to the log has failed, for one. The process should end. */
+  /** Resolves when all groups have stopped because of an error, such as a failed log write. The process should then exit. */
   readonly fatal: Promise<Error>;
 }

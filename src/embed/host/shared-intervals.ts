@@ -1,5 +1,5 @@
-// One timer for all that recurs in the same period. The groups of a process so tick together, and what they send then shares
-// messages.
+// Shares one timer among all callbacks with the same period. This makes the groups of a process tick together, so that their
+// messages can be batched.
 
 import type { Cancel, Clock } from "../../node/ports.js";
 
@@ -8,7 +8,7 @@ interface Interval {
   readonly cancel: Cancel;
 }
 
-/** A clock whose `every` may run something for the first time before a whole period has passed. */
+/** Returns a clock with shared intervals. The first run of an `every` callback may come before a full period has passed. */
 export function withSharedIntervals(clock: Clock): Clock {
   const intervals = new Map<number, Interval>();
   const begin = (periodMs: number): Interval => {
@@ -26,7 +26,7 @@ export function withSharedIntervals(clock: Clock): Clock {
     soon: (run) => clock.soon(run),
     every(periodMs, run) {
       const { runs, cancel } = intervals.get(periodMs) ?? begin(periodMs);
-      // The same function may be given twice.
+      // Wrap it, because the same function may be registered twice.
       const own = (): void => run();
       runs.add(own);
       return () => {

@@ -1,4 +1,4 @@
-// One call that starts a process for many groups: one listener, one log, one connection to each peer.
+// Starts a process for many groups, with one listener, one log and one connection to each peer.
 
 import type { GroupId, NodeId } from "../../core/types.js";
 import type { Machine } from "../../machine/machine.js";
@@ -44,13 +44,14 @@ import type {
 
 /**
  * Starts a process whose groups run a machine from `defineMachine` or `defineDurableMachine`, and opens the groups in its folder.
- * @throws as `embedRaftNode`, for problems that affect all groups. `groups()` reports the problems of single groups.
+ * @throws the same errors as `embedRaftNode`, for problems that affect all groups. `groups()` reports the problems of single
+ *   groups.
  */
 export function startRaftHost<M extends Machine>(options: MachineHostOptions<M>): Promise<MachineHost<M>>;
 /**
- * Starts a process that runs groups, and opens those that are in its folder. One that cannot be opened leaves the others alone;
- * `groups()` says why.
- * @throws as `embedRaftNode`, for what concerns all groups. Nothing is left open.
+ * Starts a process whose groups run state machines that work on bytes, and opens the groups in its folder. A group that cannot be
+ * opened does not affect the others, and `groups()` reports why.
+ * @throws the same errors as `embedRaftNode`, for problems that affect all groups. Nothing is left open.
  */
 export function startRaftHost<M extends StateMachine>(
   options: RaftHostOptions<M> & { readonly machine?: undefined },
@@ -105,7 +106,7 @@ export async function startRaftHost<M extends StateMachine>(
   });
 }
 
-/** What only a process with many groups is told. */
+/** Validates the options that only `startRaftHost` has. */
 function checkOwnOptions<M extends StateMachine>({
   group,
   electionTimeoutMs = 1,
@@ -140,7 +141,7 @@ function balanceOf<M extends StateMachine>(host: HostProcess, groups: HostedGrou
   return balance;
 }
 
-/** From here on the process can be reached. */
+/** Opens the listeners, which makes the process reachable. */
 function serveGroups<M extends StateMachine>(
   host: HostProcess,
   groups: HostedGroups<M>,
@@ -193,14 +194,14 @@ function bootstrapOf(
 ): { readonly id: GroupId; readonly begin: GroupBootstrap } {
   const id = readGroupId(given, invalid);
   const members = readMembers(named, invalid);
-  // Later they are not looked at any more, and the group may have other members.
-  // A command that splits a group this way is also applied by the parent's other members, which must not fail.
+  // Members are not checked for an existing group: they are ignored then, and its membership may have changed. A command that
+  // splits a group this way is also applied by the parent's other members, which must not fail.
   const isBystander = state !== undefined && !members.has(self);
   if (!isHere(id) && !isBystander) checkMembers(self, members, invalid);
   if (state !== undefined && members.size === 0) {
     throw invalid(`group ${id} has a state to begin with, but no members: name them`);
   }
-  // Without this process among them, it waits until their leader brings it in.
+  // If this process is not an initial member, it waits for the leader to add it.
   return { id, begin: members.has(self) ? { members: memberList(members), state } : { members: [] } };
 }
 

@@ -1,17 +1,19 @@
-// The files of the console and the playground, as the build has put them into dist/.
+// Serves the built files of the console and the playground from dist/.
 
 import { existsSync } from "node:fs";
 import { readFile } from "node:fs/promises";
 import { packageFile } from "../package-files.js";
 import type { WebFile, WebFiles } from "./web-files.js";
 
-/**
- * - `on`: shows what the caller may see, and offers what the caller may do.
- * - `read-only`: offers nothing that changes anything.
- * - `off`: there is none.
- */
+/** The values of `ConsoleMode`. */
 export const CONSOLE_MODES = ["on", "read-only", "off"] as const;
 
+/**
+ * The mode of the web console.
+ * - `on`: shows the data and offers the actions that the caller has permission for.
+ * - `read-only`: offers no actions that change anything.
+ * - `off`: the console is not served.
+ */
 export type ConsoleMode = (typeof CONSOLE_MODES)[number];
 
 const TYPES: Readonly<Record<string, string>> = {
@@ -27,12 +29,15 @@ const PAGES: Readonly<Record<string, string>> = {
   "/playground/": "playground/index.html",
 };
 
-/** Undefined: the console is off, or was left behind. @param hasGroups for a process with many groups, which has other pages */
+/**
+ * Returns undefined if the console is off or was left out of a bundle.
+ * @param hasGroups selects the pages for a process with many groups
+ */
 export function consoleFiles(mode: ConsoleMode, hasGroups = false): WebFiles | undefined {
   const dist = mode === "off" ? undefined : packageFile("dist/");
   if (dist === undefined) return undefined;
   return (path) => {
-    // What the page loads is named from there.
+    // The page's relative URLs need the trailing slash.
     if (path === "/playground") return { location: "playground/" };
     const [, folder, name] = FILE.exec(path) ?? [];
     const file = PAGES[path] ?? (folder && `${folder}/${name}`);

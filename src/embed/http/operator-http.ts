@@ -1,4 +1,4 @@
-// Serves the pages of operators and probes on both listeners, beside the Connect routes.
+// Serves the operator pages and probes on both listeners, next to the Connect routes.
 
 import type { Logger } from "../../node/ports.js";
 import type { NodeHandler, NodeRequest, NodeResponse } from "../../rpc/adapters/pages.js";
@@ -13,24 +13,24 @@ import type { Readiness } from "../../services/monitoring/readiness.js";
 
 export interface OperatorHandlerOptions extends OperatorPagesOptions {
   readonly logger: Logger;
-  /** Why a page is not shown; undefined: it is. Not asked for probes. */
+  /** Returns the rejection, or undefined if the page may be shown. It is not called for probes. */
   readonly authorize: (path: string, request: NodeRequest) => ServiceError | undefined;
-  /** Further pages that are open to all. */
+  /** Additional pages that need no authentication. */
   readonly probes?: ReadonlyMap<string, () => Promise<Page>> | undefined;
 }
 
-/** Pages of an embedder that are open to all. */
+/** Your own probe pages, by path. They are served without authentication. */
 export type ProbePages = ReadonlyMap<string, (readiness: Readiness) => Promise<Page>>;
 
-/** The same, told whose readiness it is. */
+/** Binds probe pages to a node's readiness. */
 export function pagesOf(probes: ProbePages, readiness: Readiness): ReadonlyMap<string, () => Promise<Page>> {
   return new Map([...probes].map(([path, page]) => [path, () => page(readiness)]));
 }
 
-/** Open to all: probes have no token, and are told nothing but whether the node is well. */
+/** These need no authentication: probes have no token, and only learn whether the node is healthy. */
 const PROBES: readonly string[] = ["/livez", "/readyz"];
 
-/** Answers whatever is no route: a page, or 404. Never throws. */
+/** Returns the handler for requests that match no route. It responds with a page or 404, and never throws. */
 export function operatorHandler({
   logger,
   authorize,
@@ -42,7 +42,7 @@ export function operatorHandler({
     const path = (request.url ?? "").split("?", 1)[0] ?? "";
     const probe = probes?.get(path);
     if (!isHead && request.method !== "GET" && probe === undefined && !OPERATOR_PATHS.includes(path)) {
-      // By this status clients of services learn that there is no such service.
+      // RPC clients interpret 404 as an unknown service.
       send(response, 404, "text/plain; charset=utf-8", NO_SUCH_PATH, isHead);
       return;
     }
@@ -97,7 +97,7 @@ function send(
     "cache-control": "no-store",
     ...more,
   };
-  // The two kinds of responses declare this method differently.
+  // The HTTP/1.1 and HTTP/2 response types declare this method differently.
   if ("stream" in response) response.writeHead(status, headers);
   else response.writeHead(status, headers);
   response.end(isHead ? "" : body);

@@ -1,5 +1,5 @@
-// Everything that an embedded node counts, as Prometheus reads it: etcd's names with another prefix, where etcd
-// has the same thing. docs/metrics.md has the list.
+// Renders the metrics of an embedded node for Prometheus. Metrics that etcd also has use etcd's names with a different prefix.
+// docs/metrics.md lists them all.
 
 import type { NodeMetricsView } from "../../node/metrics.js";
 import type { SpaceState } from "../../node/ports.js";
@@ -13,23 +13,23 @@ import type { OpenFilesView } from "../host/monitoring/open-files.js";
 import type { DialledRpcView } from "../peer-dialer.js";
 
 export const METRICS_PREFIX = "raftnode_";
-/** Read off once: clocks are set while a process runs, and another start would look like a restart. */
+/** Computed once, because the system clock can be adjusted and a changed start time would look like a restart. */
 const START_SECONDS = performance.timeOrigin / 1_000;
 
 export interface PrometheusInput {
-  /** Absent: there are many nodes, and `metrics` has their sums. */
+  /** Absent in a process with many groups, where `metrics` holds their sums. */
   readonly status?: NodeStatus | undefined;
   readonly metrics: Omit<EmbedMetricsView, "log"> & {
     readonly log: LogFileStats & { readonly entries?: number };
   };
-  /** What the log may take before new commands are refused. */
+  /** The log size above which new commands are rejected. */
   readonly quotaBytes: number;
   readonly version: string;
-  /** What the embedder has to add. */
+  /** Writes the application's own metrics. */
   readonly more?: ((text: PrometheusText) => void) | undefined;
 }
 
-/** The text of a scrape. */
+/** Returns the response body for a scrape. */
 export function prometheusText({ status, metrics, quotaBytes, version, more }: PrometheusInput): string {
   const text = new PrometheusText(METRICS_PREFIX);
   text.gauge("build_info", "The version of the package and of Node.js.", 1, {
@@ -137,7 +137,7 @@ function writeStatus(text: PrometheusText, status: NodeStatus): void {
   );
   writeHealth(text, status.state === "running", status.space);
   text.gauge("server_term", "The current term.", status.term);
-  // Gauges, as in etcd: after a restart they begin at what is on disk.
+  // These are gauges, as in etcd: after a restart they resume from the values on disk.
   text.gauge("server_proposals_committed_total", "The commit index of this node.", status.commit);
   text.gauge("server_proposals_applied_total", "The applied index of this node.", status.applied);
   text.gauge(
@@ -148,7 +148,7 @@ function writeStatus(text: PrometheusText, status: NodeStatus): void {
   text.gauge("server_reads_pending", "Linearizable reads that are not answered yet.", status.pendingReads);
 }
 
-/** Of a node, or of a process with many. */
+/** Writes the health gauges of a node, or of a process with many groups. */
 export function writeHealth(text: PrometheusText, isRunning: boolean, space: SpaceState): void {
   text.gauge(
     "server_running",
@@ -336,7 +336,7 @@ function writeForwarded(
   text.histogram("network_forwarded_duration_seconds", "Duration of forwarded calls.", duration, labels);
 }
 
-/** Under the names that every Prometheus client uses. */
+/** Writes the process metrics under the standard names of Prometheus clients. */
 function writeProcess(text: PrometheusText, openFiles: OpenFilesView | undefined): void {
   const { user, system } = process.cpuUsage();
   const { rss, heapUsed, external } = process.memoryUsage();

@@ -1,4 +1,4 @@
-// Serves files to browsers: pages that may load nothing but what comes from this node, and may be shown in no other page.
+// Serves static files to browsers. Pages may only load resources from this node, and cannot be framed.
 
 import { createHash } from "node:crypto";
 import { promisify } from "node:util";
@@ -12,12 +12,12 @@ export interface WebFile {
   readonly content: Uint8Array;
 }
 
-/** Where it is instead, seen from the path that was asked for. */
+/** A redirect. `location` is relative to the requested path. */
 export interface MovedFile {
   readonly location: string;
 }
 
-/** Files that are open to all, by path; undefined: there is none. */
+/** Looks up a static file by path, and returns undefined if there is none. The files are served without authentication. */
 export type WebFiles = (path: string) => Promise<WebFile> | MovedFile | undefined;
 
 const HEADERS = {
@@ -28,7 +28,7 @@ const HEADERS = {
   "cross-origin-resource-policy": "same-origin",
   "referrer-policy": "no-referrer",
   "x-content-type-options": "nosniff",
-  // Asked for each time, and sent when it is another one: nodes are upgraded under an open page.
+  // Browsers must revalidate each time, because a node can be upgraded while a page is open.
   "cache-control": "no-cache",
   vary: "accept-encoding",
 };
@@ -42,7 +42,7 @@ interface CachedFile {
   readonly etag: string;
 }
 
-/** @param next answers for every other path */
+/** @param next handles all other paths */
 export function webFileHandler(files: WebFiles, next: NodeHandler, logger: Logger): NodeHandler {
   const cache = new Map<string, Promise<CachedFile>>();
   return (request, response) => {
@@ -98,7 +98,7 @@ function respond(
   body: Uint8Array | string = "",
 ): void {
   if (response.destroyed || response.headersSent) return;
-  // The two kinds of responses declare this method differently.
+  // The HTTP/1.1 and HTTP/2 response types declare this method differently.
   if ("stream" in response) response.writeHead(status, headers);
   else response.writeHead(status, headers);
   response.end(body);

@@ -1,4 +1,4 @@
-// What an application passes to `connectNodeAdapter` or `fastifyConnectPlugin` to serve a node from its own server.
+// The options that an application passes to `connectNodeAdapter` or `fastifyConnectPlugin` to serve a node from its own server.
 
 import type { ServerResponse } from "node:http";
 import type { Http2ServerResponse } from "node:http2";
@@ -20,10 +20,11 @@ import type { MountedRoutes } from "./mounted-routes.js";
 
 type NodeResponse = ServerResponse | Http2ServerResponse;
 
+/** The options of `adapterOptions()`. */
 export interface MountOptions {
   /**
-   * For `startRaftHost`: the services that the `routes` of its groups register. The server needs their paths at the start, when
-   * the groups may not exist yet.
+   * The services that the groups of `startRaftHost` register in their `routes`. The server needs their paths at startup, when the
+   * groups may not exist yet.
    */
   readonly services?: readonly DescService[] | undefined;
 }

@@ -126,7 +126,7 @@ export class MountedRoutes {
   }
 }
 
-/** Enforces what the node's own listener would have enforced in the TLS handshake. @throws ConnectError */
+/** Enforces the checks that the node's own listener would have made in the TLS handshake. @throws ConnectError */
 function checkServer(connection: Connection, tls: TlsOptions | undefined): void {
   if (connection === connectionKey.defaultValue) {
     throw new ConnectError(

@@ -1,5 +1,5 @@
-// etcd's Auth service: users and roles of the store, and their logins. Where the node has tokens of its own, the name of one is a
-// user too, and the token itself both the password and what is shown from then on.
+// etcd's Auth service: the store's users, roles and logins. If the node has access tokens, a token's name is also a user, and the
+// token is both its password and its auth token.
 
 import type { DescMessage, DescMethodUnary, MessageShape } from "@bufbuild/protobuf";
 import { Code, type HandlerContext, type ServiceImpl } from "@connectrpc/connect";
@@ -20,7 +20,7 @@ import { type EtcdParts, etcdHeader } from "./etcd-parts.js";
 
 type Change = AuthCommand["change"];
 
-/** Of one address. More than one, because most take no longer than their way to the leader. */
+/** Concurrent logins per address. More than one, because most logins take no longer than the trip to the leader. */
 const MAX_LOGINS = 4;
 const MAX_WAITING_LOGINS = 1_000;
 
@@ -28,12 +28,15 @@ export function etcdAuth(parts: EtcdParts): ServiceImpl<typeof Auth> {
   const { node, machine, calls, writer, tokens, reauthorize } = parts;
   const { auth } = machine;
   const passwords = new Passwords();
-  /** The leader lets addresses take turns, and all that come by way of one node have one. So each node sends few on of each address. */
+  /**
+   * The leader serves addresses in turn, and all logins forwarded by one node share its address. So each node forwards only a few
+   * per client address.
+   */
   const logins = new CallerLimit(MAX_LOGINS, MAX_WAITING_LOGINS, () =>
     etcdError("etcdserver: too many requests", Code.ResourceExhausted, "inboxFull"),
   );
   let loginKey = new LoginKey(Date.now());
-  /** While a new one is on its way to the other nodes. */
+  /** Set while a new login key is being replicated. */
   let keyChange: Promise<void> | undefined;
 
   const header = () => etcdHeader(parts, machine.revision);
@@ -50,8 +53,8 @@ export function etcdAuth(parts: EtcdParts): ServiceImpl<typeof Auth> {
         await calls.write(context, {
           here: async (call) => {
             const change = await changeOf(request, addressOf(context));
-            // Passwords are hashed one after the other, so seconds may have passed: a user who was deleted by now changes nothing
-            // more.
+            // Passwords are hashed one at a time, so seconds may have passed. A caller who was deleted meanwhile must not change
+            // anything.
             await node.readIndex(call);
             reauthorize(context, request);
             const problem = auth.spaceProblem(change);
@@ -66,20 +69,20 @@ export function etcdAuth(parts: EtcdParts): ServiceImpl<typeof Auth> {
   const reads = <T>(context: HandlerContext, answer: () => T) =>
     withEtcdErrors(() => calls.read(context, {}, () => ({ header: header(), ...answer() })));
 
-  /** What stands in the log instead of the password. */
+  /** Returns the fields that replace the password in the log. */
   const hashed = async (password: string, caller: string) => {
     if (password === "") throw new RaftNodeError("invalidArgument", "the password is empty: give one");
     return { password: "", hashedPassword: await passwords.hash(password, caller) };
   };
 
   const changeKey = async () => {
-    // Never an old one again: what it had signed would be worth something once more.
+    // Never reuse an old key, because the tokens that it signed would become valid again.
     loginKey = new LoginKey(Date.now());
-    // With a deadline of its own: more than one login may wait for it.
+    // Uses its own deadline, because several logins may be waiting for it.
     await propose({ case: "addLoginKey", value: loginKey.record }, {});
   };
 
-  /** One that every node knows. The store keeps few: if each login made one, they would soon end all earlier logins. */
+  /** Returns a key that every node knows. The store keeps only a few, so a new key per login would soon invalidate earlier logins. */
   const currentKey = async (): Promise<LoginKey> => {
     if (!loginKey.serves(auth.state, Date.now())) {
       keyChange ??= changeKey().finally(() => {
@@ -92,7 +95,7 @@ export function etcdAuth(parts: EtcdParts): ServiceImpl<typeof Auth> {
 
   const login = async ({ name, password }: AuthenticateRequest, caller: string): Promise<string> => {
     if (!auth.state.enabled) throw tokens() === undefined ? notEnabled() : wrongPassword();
-    // As it is now: what a change makes of it meanwhile is another user, whose password was not shown.
+    // Read the user first. If it changes during the password check, the token must not be valid for the changed user.
     const user = auth.user(name);
     const isRight = await passwords.isRight(password, user?.passwordHash, name, caller);
     if (!isRight || user === undefined) throw wrongPassword();
@@ -113,7 +116,7 @@ export function etcdAuth(parts: EtcdParts): ServiceImpl<typeof Auth> {
           });
         const isLimited = !context.requestHeader.has(FORWARDED_HEADER);
         const { token } = await (isLimited ? logins.run(caller, authenticate) : authenticate());
-        // The client comes back with it at once: by then this node knows the user as the leader does.
+        // The client uses the token at once, so this node must first catch up with the leader's view of the user.
         await calls.own(context, (call) => node.readIndex(call));
         return { header: header(), token };
       }),
@@ -162,7 +165,7 @@ export function etcdAuth(parts: EtcdParts): ServiceImpl<typeof Auth> {
   };
 }
 
-/** From where a call came: from a client, or from the node that it was sent to. */
+/** Returns the address of the client, or of the node that forwarded the call. */
 function addressOf({ values }: HandlerContext): string {
   return values.get(connectionKey).remoteAddress;
 }

@@ -1,5 +1,5 @@
-// etcd's Cluster service: who belongs to the group, and changes of that, on the calls of RaftAdminService. A new member has its id
-// from its operator, who has started it already: so the node at the address that etcd's clients name is asked for it.
+// etcd's Cluster service: lists and changes the membership through the calls of RaftAdminService. A new member is already running
+// with an id chosen by its operator, so the node at the given address is asked for its id.
 
 import { create } from "@bufbuild/protobuf";
 import { Code, type HandlerContext, type ServiceImpl } from "@connectrpc/connect";
@@ -25,7 +25,7 @@ export function etcdCluster(parts: EtcdParts): ServiceImpl<typeof Cluster> {
   const answer = async (membership = membershipMessage(node.membership)) => {
     const clientsAt = await clientsAddresses();
     return {
-      // etcd names no revision here.
+      // etcd sets no revision here.
       header: etcdHeader(parts, 0n),
       members: membership.members.map(({ id, address, learner }) => ({
         ID: id,
@@ -37,7 +37,7 @@ export function etcdCluster(parts: EtcdParts): ServiceImpl<typeof Cluster> {
     };
   };
 
-  /** Where etcd has words for what is wrong with a member, these. */
+  /** Runs a membership change, and uses etcd's error if the member does not exist. */
   const change = (id: bigint, context: HandlerContext, run: () => Promise<MembershipResponse>) =>
     withEtcdErrors(async () => {
       try {
@@ -45,7 +45,7 @@ export function etcdCluster(parts: EtcdParts): ServiceImpl<typeof Cluster> {
       } catch (error) {
         if (errorDetail(error)?.reason !== "membershipRefused") throw error;
         const isKnown = () => isMember(node.membership, id);
-        // This node may lag, and clients take a member that is not found for one that is removed.
+        // Confirm with a linearizable read: this node may lag, and clients treat "not found" as "removed".
         if (isKnown() || (await calls.read(context, {}, isKnown).catch(() => true))) throw error;
         throw etcdError("etcdserver: member not found", Code.NotFound);
       }

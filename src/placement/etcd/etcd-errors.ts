@@ -1,4 +1,4 @@
-// Errors as etcd's clients know them: they compare the sentence, and decide by the code whether to try again.
+// Translates errors for etcd's clients, which compare the message and use the code to decide whether to retry.
 
 import type { DescMethod } from "@bufbuild/protobuf";
 import { Code, ConnectError } from "@connectrpc/connect";
@@ -7,7 +7,7 @@ import { ErrorDetail_Outcome, ErrorDetailSchema } from "../../gen/service_pb.js"
 import { type ErrorReason, errorDetail, isKnownReason, RulesChanged } from "../../services/connect-errors.js";
 import { AUTH_PROBLEMS } from "../users/auth.js";
 
-/** Without a sentence: etcd has none. */
+/** A code and etcd's message. The message is omitted if etcd has none. */
 type Known = readonly [Code, string?];
 
 const SERVER_STOPPED: Known = [Code.Unavailable, "etcdserver: server stopped"];
@@ -15,13 +15,13 @@ const TIMED_OUT: Known = [Code.Unavailable, "etcdserver: request timed out"];
 
 const ETCD_PACKAGES = ["etcdserverpb.", "v3lockpb.", "v3electionpb."];
 
-/** What is not listed keeps its own sentence: etcd has none for it. */
+/** Errors with other reasons keep their own message, because etcd has no equivalent. */
 const BY_REASON: Readonly<Partial<Record<ErrorReason, Known>>> = {
   compacted: [Code.OutOfRange, "etcdserver: mvcc: required revision has been compacted"],
   leaseNotFound: [Code.NotFound, "etcdserver: requested lease not found"],
   noLeader: [Code.Unavailable, "etcdserver: no leader"],
   notLeader: [Code.FailedPrecondition, "etcdserver: not leader"],
-  // A member of etcd that was removed is gone, and clients go on at another one.
+  // A removed etcd member is unreachable, so clients move on to another one.
   notMember: [Code.Unavailable],
   proposalDropped: [Code.Unavailable, "etcdserver: leader changed"],
   readDropped: [Code.Unavailable, "etcdserver: leader changed"],
@@ -49,14 +49,14 @@ const PRECONDITIONS = [
   AUTH_PROBLEMS.permissionNotGranted,
 ];
 
-/** Where the reason alone does not say it. */
+/** Errors that the reason alone does not identify. */
 const BY_SENTENCE: ReadonlyMap<string, Known> = new Map<string, Known>([
   ...PRECONDITIONS.map((sentence): [string, Known] => [sentence, [Code.FailedPrecondition, sentence]]),
-  // etcd's clients log in again, and call again.
+  // This error makes etcd's clients log in again and retry.
   [RulesChanged.sentence, [Code.InvalidArgument, "etcdserver: revision of auth store is old"]],
 ]);
 
-/** The detail stays: a node that forwarded the call decides by it. */
+/** Keeps the error detail, which a forwarding node needs. */
 function toEtcdError(error: unknown): unknown {
   const detail = errorDetail(error);
   const { rawMessage } = ConnectError.from(error);
@@ -71,8 +71,8 @@ function findKnownError(reason: string, message: string): Known | undefined {
 }
 
 /**
- * What was not done, in etcd's words. With a detail: without one, a node that has forwarded the call would take its outcome for
- * unknown.
+ * Creates an error with etcd's message for a request that was not applied. Without the detail, a forwarding node would treat the
+ * outcome as unknown.
  */
 export function etcdError(
   sentence: string,
@@ -87,11 +87,12 @@ export function futureRevision(): ConnectError {
   return etcdError("etcdserver: mvcc: required revision is a future revision", Code.OutOfRange);
 }
 
-/** For the guard, which refuses calls before they reach a service. */
+/** Translates the errors of the guard, which rejects calls before they reach a service. */
 export function etcdRefusal(method: DescMethod, refusal: ConnectError, isAnonymous: boolean): ConnectError {
   if (!ETCD_PACKAGES.some((name) => method.parent.typeName.startsWith(name))) return refusal;
   if (isAnonymous) return etcdError(AUTH_PROBLEMS.userEmpty, Code.InvalidArgument, "unauthenticated");
-  // Clients go on with their watches after this code alone. They log in for each new stream; those for Java do if the sentence begins so.
+  // Clients resume watches only after this code, and log in for each new stream. Java clients do so only if the message starts
+  // like this.
   if (method === Watch.method.watch && errorDetail(refusal)?.reason === "unauthenticated")
     return etcdError("etcdserver: permission denied: log in again", Code.Unavailable, "unauthenticated");
   return ConnectError.from(toEtcdError(refusal));

@@ -1,4 +1,4 @@
-// Where etcd's own HTTP gateway has each method: curl, and programs without gRPC, find them here.
+// The paths of etcd's HTTP gateway, for curl and programs without gRPC.
 
 import type { DescMethod } from "@bufbuild/protobuf";
 import type { HttpGateway } from "../../embed/embed-options.js";
@@ -66,7 +66,7 @@ const METHODS: Readonly<Record<string, DescMethod>> = {
   "election/resign": Election.method.resign,
 };
 
-/** As load balancers and `etcdctl` look at them. */
+/** The probes that load balancers and `etcdctl` expect. */
 const PROBES: HttpGateway["probes"] = new Map([
   ["/version", async () => json(200, { etcdserver: ETCD_API_VERSION, etcdcluster: ETCD_STORAGE_VERSION })],
   ["/health", health],

@@ -1,4 +1,4 @@
-// etcd's Lock and Election services: the node waits in the client's place.
+// etcd's Lock and Election services. The node waits on the client's behalf.
 
 import { create } from "@bufbuild/protobuf";
 import { Code, ConnectError, type HandlerContext, type ServiceImpl } from "@connectrpc/connect";
@@ -21,7 +21,7 @@ import { type EtcdParts, etcdHeader } from "./etcd-parts.js";
 import { cleanUp, EtcdQueue, type QueueEntry } from "./etcd-queue.js";
 import type { EtcdStore } from "./etcd-store.js";
 
-/** For clients that bring no lease: how long others wait at most when the client never comes back. */
+/** The TTL of the lease for a client that has none. It bounds how long others wait if that client disappears. */
 const OWN_LEASE_MS = 60_000;
 
 export function etcdLock(parts: EtcdParts, store: EtcdStore): ServiceImpl<typeof Lock> {
@@ -86,10 +86,7 @@ export function etcdElection(parts: EtcdParts, store: EtcdStore): ServiceImpl<ty
   };
 }
 
-/**
- * Provides a lease for callers without one: it lives for as long as the client waits, and its whole time after that if it had its
- * turn.
- */
+/** Provides a lease for callers without one. The lease is renewed while the client waits, and has its full TTL left on success. */
 function leaseProvider(parts: EtcdParts) {
   const leases = leaseCalls(parts);
   return async <T>(
@@ -101,14 +98,14 @@ function leaseProvider(parts: EtcdParts) {
     const request = create(GrantLeaseRequestSchema, { ttlMs: OWN_LEASE_MS });
     const { leaseId = 0n } = await leases.grantLease(request, context);
     const keep = () => leases.keepLease(create(KeepLeaseRequestSchema, { leaseId }), context);
-    // One that fails is followed by another, and a lease that is lost is found out by its key.
+    // A failed renewal is retried at the next interval. A lost lease is detected when its key is missing.
     const stop = parts.clock.every(OWN_LEASE_MS / 3, () => void Promise.resolve(keep()).catch(() => {}));
     try {
       const result = await run(BigInt.asIntN(64, leaseId));
       await keep();
       return result;
     } catch (error) {
-      // The client does not know the lease, and a key that was still on its way to the queue would keep others waiting.
+      // Revoke the lease: the client does not know it, and a key whose write was still in flight would block others.
       const revocation = create(RevokeLeaseRequestSchema, { leaseId });
       await cleanUp(context, async (own) => leases.revokeLease(revocation, own));
       throw error;
@@ -118,7 +115,7 @@ function leaseProvider(parts: EtcdParts) {
   };
 }
 
-/** It has the revision of the write, which this node may not have applied yet. */
+/** Returns the transaction's header. It has the revision of the write, which this node may not have applied yet. */
 function headerOf({ header }: TxnResponse): Pick<TxnResponse, "header"> {
   return header === undefined ? {} : { header };
 }

@@ -1,4 +1,4 @@
-// etcd's Maintenance service, as far as it has a meaning here: how a node is, and who leads.
+// The parts of etcd's Maintenance service that apply here, such as node status and leader transfer.
 
 import { create } from "@bufbuild/protobuf";
 import { Code, type ServiceImpl } from "@connectrpc/connect";
@@ -17,7 +17,7 @@ import { etcdError, streamWithEtcdErrors, withEtcdErrors } from "./etcd-errors.j
 import { type EtcdParts, etcdHeader } from "./etcd-parts.js";
 import type { EtcdStore } from "./etcd-store.js";
 
-/** Whose API this is. Clients look at it to learn what they may use. */
+/** The etcd version whose API is served. Clients check it to learn which features they may use. */
 export const ETCD_API_VERSION = "3.5.21";
 export const ETCD_STORAGE_VERSION = "3.5.0";
 
@@ -28,7 +28,7 @@ export function etcdMaintenance(
   const { calls, node, machine } = parts;
   const downloads = new SnapshotDownloads(node);
 
-  /** A file for `placement-center snapshot restore`. */
+  /** Streams a backup file for `placement-center snapshot restore`. */
   async function* backup(signal: AbortSignal) {
     requireState(node);
     let trailer: Uint8Array = NO_BYTES;
@@ -104,7 +104,7 @@ export function etcdMaintenance(
           return {
             header: etcdHeader(parts, machine.revision),
             hash,
-            // As in etcd, where nothing was ever compacted.
+            // Like etcd, report -1 if nothing was ever compacted.
             compactRevision: machine.compactedRevision || -1n,
             hashRevision: revision,
           };

@@ -1,4 +1,4 @@
-// What all services of etcd's API are built from, and the header that stands in each of their answers.
+// The dependencies of all etcd services, and the header of their responses.
 
 import { createHash } from "node:crypto";
 import type { EmbedContext } from "../../embed/embedded-node.js";
@@ -14,25 +14,25 @@ export interface EtcdParts {
   readonly node: RaftNode;
   readonly calls: LeaderCalls;
   readonly machine: KvStateMachine;
-  /** The same as that of KvService. */
+  /** The same writer that KvService uses. */
   readonly writer: KvWriter;
   readonly clock: Clock;
   readonly maxValueBytes: number;
-  /** What the node proposes at most. */
+  /** The size limit of a proposed command. */
   readonly maxCommandBytes: number;
-  /** As in PlacementConfig. */
+  /** See PlacementConfig. */
   readonly watchProgressIntervalMs?: number | undefined;
-  /** Undefined: every client that can connect may do everything. */
+  /** Returns undefined if no tokens are configured. */
   readonly tokens: EmbedContext<KvStateMachine>["tokens"];
   readonly reauthorize: EmbedContext<KvStateMachine>["reauthorize"];
-  /** Changes of membership, as RaftAdminService makes them. */
+  /** The membership changes that RaftAdminService offers. */
   readonly membershipCalls: MembershipCalls;
   readonly clientsAddresses: EmbedContext<KvStateMachine>["clientsAddresses"];
-  /** How the addresses of members are reached. */
+  /** The scheme of the members' URLs. */
   readonly scheme: "http" | "https";
 }
 
-/** @param revision that the answer is of */
+/** @param revision the revision that the response reflects */
 export function etcdHeader({ node }: Pick<EtcdParts, "node">, revision: bigint): ResponseHeader {
   return {
     $typeName: "etcdserverpb.ResponseHeader",
@@ -45,7 +45,7 @@ export function etcdHeader({ node }: Pick<EtcdParts, "node">, revision: bigint):
 
 let known: { readonly name: string; readonly id: bigint } | undefined;
 
-/** etcd's clusters have numbers, ours have names. */
+/** Derives a numeric cluster id, as etcd has, from the cluster's name. */
 function etcdClusterId(name: string): bigint {
   if (known?.name !== name) {
     known = { name, id: createHash("sha256").update(name).digest().readBigUInt64BE() };

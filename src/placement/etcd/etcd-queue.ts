@@ -1,5 +1,5 @@
-// Locks and elections, as etcd's own client libraries make them: a client that wants one writes a key of its own below the name,
-// and the oldest key has it. So a lock that one program takes by an RPC keeps out another one that takes it by keys.
+// Locks and elections, implemented as in etcd's client libraries: each client writes its own key under the name, and the oldest
+// key is the holder. A lock taken by RPC therefore also excludes clients that take it by writing keys.
 
 import { create } from "@bufbuild/protobuf";
 import { Code, ConnectError, createHandlerContext, type HandlerContext } from "@connectrpc/connect";
@@ -36,21 +36,21 @@ const SLASH = Buffer.from("/");
 const PROGRESS_INTERVAL_MS = 1_000;
 const CLEAN_UP_TIMEOUT_MS = 5_000;
 
-/** A key that waits, or has its turn. */
+/** The key of a waiter or of the holder. */
 export interface QueueEntry {
   readonly key: Uint8Array;
-  /** At which it was created: it identifies this entry. */
+  /** The key's create revision, which identifies this entry. */
   readonly revision: bigint;
 }
 
 interface OwnQueueEntry extends QueueEntry {
-  /** At which this call has written it: a later one has a higher one. */
+  /** The revision at which this call wrote the key. A later call has a higher one. */
   readonly written: bigint;
 }
 
 interface Found {
   readonly kv: KeyValue | undefined;
-  /** Has the revision at which it was looked for. */
+  /** Holds the revision of the read. */
   readonly header: ResponseHeader | undefined;
 }
 
@@ -61,8 +61,8 @@ export class EtcdQueue {
   ) {}
 
   /**
-   * The place of this lease below the name. One that it has already is kept, and written again.
-   * @param value undefined: a new place has none, another one keeps its own
+   * Adds this lease's entry to the queue of `name`. An existing entry keeps its position and is written again.
+   * @param value if undefined, a new entry has an empty value and an existing one keeps its value
    */
   async enter(
     name: Uint8Array,
@@ -85,7 +85,7 @@ export class EtcdQueue {
     return { key, revision: known?.createRevision ?? written, written };
   }
 
-  /** Does something only while the key is the one that was created at this revision. */
+  /** Runs `request` only if the key's create revision is still `revision`. */
   ifCreatedAt(
     revision: bigint,
     key: Uint8Array,
@@ -105,8 +105,8 @@ export class EtcdQueue {
   }
 
   /**
-   * Resolves when every older key below the name is gone. Waits for as long as the client does, and this node serves.
-   * @throws ConnectError when this key is gone before
+   * Resolves when every older key under the name is gone. Waits as long as the client does and this node is serving.
+   * @throws ConnectError if this key is deleted first
    */
   async turn(name: Uint8Array, place: OwnQueueEntry, context: HandlerContext): Promise<void> {
     const wait = async function* (this: EtcdQueue, signal: AbortSignal) {
@@ -121,8 +121,8 @@ export class EtcdQueue {
   }
 
   /**
-   * Lets those behind it pass at once. Where that fails, they pass when the lease of this one ends. Other calls of the same
-   * client may have the same place: it stays if one came later, or may have been told that it has its turn.
+   * Deletes the entry so that later waiters proceed at once. If that fails, they proceed when its lease expires. Other calls of
+   * the same client may share the entry, so it stays if a later call wrote it, or if another call may already hold the lock.
    */
   #leave(name: Uint8Array, { key, revision, written }: OwnQueueEntry, given: HandlerContext): Promise<void> {
     const { GREATER } = Compare_CompareResult;
@@ -154,7 +154,7 @@ export class EtcdQueue {
       const { kv: before, header } = await this.#newest(name, revision - 1n, context);
       if (before === undefined) break;
       const isGone = ({ kind }: WatchEvent) => kind === WatchEvent_Kind.DELETE;
-      // Not from its own revision on: that may be compacted already.
+      // Do not watch from the key's own revision, which may already be compacted.
       const seen = header?.revision ?? 0n;
       await this.#changed(etcdSpan(before.key, NO_BYTES), seen + 1n, signal, isGone);
       signal.throwIfAborted();
@@ -164,14 +164,14 @@ export class EtcdQueue {
     throw new ConnectError("etcdserver: requested lease not found", Code.NotFound);
   }
 
-  /** Its holder: the oldest key below the name. */
+  /** Returns the holder, which is the oldest key under the name. */
   async holder(name: Uint8Array, context: HandlerContext): Promise<Found> {
     const range = this.#below(name, RangeRequest_SortOrder.ASCEND);
     const { kvs, header } = await this.store.range(create(RangeRequestSchema, range), context);
     return { kv: kvs[0], header };
   }
 
-  /** The holder, now and whenever it or its value changes. Without a holder nothing is sent. */
+  /** Streams the holder, now and whenever it or its value changes. Nothing is sent while there is no holder. */
   holders(name: Uint8Array, context: HandlerContext): AsyncIterable<LeaderResponse> {
     const follow = async function* (this: EtcdQueue, signal: AbortSignal) {
       let told = 0n;
@@ -189,7 +189,7 @@ export class EtcdQueue {
   }
 
   async #newest(name: Uint8Array, upTo: bigint, context: HandlerContext): Promise<Found> {
-    // As a bound, 0 would be none.
+    // A maximum revision of 0 would mean no limit.
     if (upTo === 0n) return { kv: undefined, header: undefined };
     const range = { ...this.#below(name, RangeRequest_SortOrder.DESCEND), maxCreateRevision: upTo };
     const { kvs, header } = await this.store.range(create(RangeRequestSchema, range), context);
@@ -198,14 +198,12 @@ export class EtcdQueue {
 
   #below(name: Uint8Array, sortOrder: RangeRequest_SortOrder) {
     const key = Buffer.concat([name, SLASH]);
-    // "0" comes right behind "/".
+    // "0" is the character after "/".
     const rangeEnd = Buffer.concat([name, Buffer.from("0")]);
     return { key, rangeEnd, sortTarget: RangeRequest_SortTarget.CREATE, sortOrder, limit: 1n };
   }
 
-  /**
-   * Resolves at the first change that `concerns`, or when the revision was compacted: what is there has to be looked at again.
-   */
+  /** Resolves at the first change that matches `concerns`, or if the revision was compacted. The caller must then read again. */
   async #changed(
     span: KeySpan,
     fromRevision: bigint,
@@ -252,7 +250,7 @@ function transaction(
   return create(TxnRequestSchema, { compare, success: operations(success), failure: operations(failure) });
 }
 
-/** Does something more for a client whose own call may have ended, as another call of its; a failure is ignored. */
+/** Runs cleanup in a new call with the client's identity, because its own call may have ended. Failures are ignored. */
 export async function cleanUp(
   { service, method, protocolName, requestMethod, url, requestHeader, values }: HandlerContext,
   run: (context: HandlerContext) => Promise<unknown>,

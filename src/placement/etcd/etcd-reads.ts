@@ -31,9 +31,9 @@ import { futureRevision } from "./etcd-errors.js";
 const MIB = 1024 * 1024;
 /** A range ends with the entry that reaches this size. */
 const MAX_RANGE_BYTES = 64 * MIB;
-/** Of the encoded response. It leaves a margin for that entry, and for sizes that were estimated. */
+/** The size limit of the encoded response. It leaves a margin for that last entry and for estimated sizes. */
 export const MAX_RANGE_RESPONSE_BYTES = 2 * MAX_RANGE_BYTES + MAX_VALUE_BYTES;
-/** Together with the result of the write, they must fit into a forwarded response. */
+/** These ranges must fit into a forwarded response, together with the result of the write. */
 const MAX_EARLIER_RANGE_BYTES = 3 * MIB;
 
 export interface Checksum {
@@ -41,7 +41,7 @@ export interface Checksum {
   readonly revision: bigint;
 }
 
-/** @throws RaftNodeError `tooLarge`; as `readerAt` */
+/** @throws RaftNodeError `tooLarge`, or the errors of `readerAt` */
 export function* readEtcdRange(view: KvReadView, request: RangeRequest): Work<RangeResponse> {
   const query = { ...etcdRangeQuery(request, ETCD_ENTRY_BYTES), maxBytes: MAX_RANGE_BYTES };
   const range = yield* readRange(readerAt(view, request.revision), query);
@@ -49,7 +49,7 @@ export function* readEtcdRange(view: KvReadView, request: RangeRequest): Work<Ra
   return yield* etcdRangeResponse(range);
 }
 
-/** Of a transaction that does not write. @throws as `readEtcdRange` */
+/** Executes a read-only transaction. @throws the errors of `readEtcdRange` */
 export function* readEtcdTxn(view: KvReadView, request: TxnRequest): Work<TxnResponse> {
   const txn = etcdTransaction(request, ETCD_ENTRY_BYTES);
   const result = yield* readTransaction(view, (revision) => readerAt(view, revision), txn, MAX_RANGE_BYTES);
@@ -65,9 +65,9 @@ export interface EarlierRanges {
 }
 
 /**
- * Earlier revisions do not change, and nodes keep different ones. So the leader reads them before it proposes the transaction,
- * whichever branches will be taken.
- * @throws as `readEtcdRange`
+ * Reads a transaction's ranges at earlier revisions. Those revisions never change, but nodes keep different ones. So the leader
+ * reads them before it proposes the transaction, whichever branches will be taken.
+ * @throws the errors of `readEtcdRange`
  */
 export function* readEarlierRanges(view: KvReadView, request: TxnRequest): Work<EarlierRanges> {
   const responses = new Map<RangeRequest, RangeResponse>();
@@ -127,7 +127,7 @@ function withPlaceholders(txn: TxnRequest, earlier: RangeRequest[]): TxnRequest 
   return { ...txn, success: txn.success.map(replace), failure: txn.failure.map(replace) };
 }
 
-/** A checksum of all keys and records of a revision, which is the same on every node. @throws as `readerAt` */
+/** Computes a checksum of all keys and records at a revision, which is the same on every node. @throws the errors of `readerAt` */
 export function* readChecksum(view: KvReadView, revision: bigint): Work<Checksum> {
   let hash = 0;
   for (const chunk of readerAt(view, revision).scan(prefixSpan(""))) {
@@ -138,7 +138,10 @@ export function* readChecksum(view: KvReadView, revision: bigint): Work<Checksum
   return { hash, revision: revision > 0n ? revision : view.revision };
 }
 
-/** @param revision 0 or less: the present one. @throws ServiceError `compacted`; etcd's error for a future revision */
+/**
+ * @param revision 0 or less means the current revision
+ * @throws ServiceError `compacted`, or etcd's error for a future revision
+ */
 function readerAt(view: KvReadView, revision: bigint): KvReader {
   if (revision > view.revision) throw futureRevision();
   return revision > 0n ? view.at(revision) : view.reader;

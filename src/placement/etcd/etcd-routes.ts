@@ -1,4 +1,4 @@
-// etcd's v3 API on the store of the placement center, for clients and tools that know etcd.
+// Serves etcd's v3 API from the placement center's store, for etcd's clients and tools.
 
 import type { ConnectRouter } from "@connectrpc/connect";
 import { Election } from "../../gen/etcd/election_pb.js";
@@ -15,10 +15,10 @@ import { MAX_RANGE_RESPONSE_BYTES } from "./etcd-reads.js";
 import { EtcdStore } from "./etcd-store.js";
 import { etcdWatch } from "./etcd-watch.js";
 
-/** Mounts etcd's services on a Connect router. What is not served answers Unimplemented. */
+/** Mounts etcd's services on a Connect router. Unsupported methods respond with Unimplemented. */
 export function etcdRoutes(parts: EtcdParts): (router: ConnectRouter) => void {
   const store = new EtcdStore(parts);
-  // Each port has a router of its own, and what these two count and keep is of the whole node.
+  // Each port has its own router, but the state and limits of these two services apply to the whole node.
   const auth = etcdAuth(parts);
   const maintenance = etcdMaintenance(parts, store);
   return (router) => {

@@ -1,4 +1,4 @@
-// Reads and transactions by etcd's rules: what its KV service offers, and its locks and elections are made of.
+// Reads and transactions with etcd's semantics. The KV service, locks and elections are built on them.
 
 import { isUtf8 } from "node:buffer";
 import { create } from "@bufbuild/protobuf";
@@ -59,17 +59,17 @@ import {
 /** A key that no client would choose. */
 const NO_KEY = "\0";
 
-/** Its methods throw what LeaderCalls does. */
+/** Its methods throw the errors of LeaderCalls. */
 export class EtcdStore {
   constructor(private readonly parts: EtcdParts) {}
 
-  /** From this node's own state; unless `serializable`, once the leader has confirmed it. */
+  /** Reads from the local state. Unless the request is `serializable`, the leader first confirms that the state is current. */
   async range(request: RangeRequest, context: HandlerContext): Promise<RangeResponse> {
     const { calls, machine, reauthorize } = this.parts;
     calls.local("read", context, () => refuse(etcdRangeProblem(request)));
     if (machine.revision === 0n) {
       await this.begin(request, context);
-      // Users may have been enabled meanwhile, or this node has heard of them only now.
+      // Authentication may have been enabled meanwhile, or this node may only now have applied that.
       reauthorize(context, request);
     }
     const consistency = request.serializable ? ReadConsistency.SERIALIZABLE : ReadConsistency.LINEARIZABLE;
@@ -85,8 +85,8 @@ export class EtcdStore {
   }
 
   /**
-   * Before a store in which nothing was ever written is read: 0 is no revision that clients could go on from.
-   * @param keys that the caller may read
+   * Advances an empty store past revision 0 before it is read, because clients cannot resume from 0.
+   * @param keys a range that the caller may read
    */
   async begin({ key, rangeEnd }: Pick<RangeRequest, "key" | "rangeEnd">, context: HandlerContext) {
     const { calls } = this.parts;
@@ -94,7 +94,7 @@ export class EtcdStore {
     try {
       await calls.write(context, {
         here: (call) => this.#skipFirstRevision(call),
-        // It begins before it answers.
+        // The leader advances the revision before it responds to a range.
         there: async (transport, call) => void (await callUnary(transport, KV.method.range, request, call)),
       });
       await calls.read(context, {}, () => {});
@@ -103,7 +103,7 @@ export class EtcdStore {
     }
   }
 
-  /** At the leader. */
+  /** Runs a transaction on the leader, or locally if it is read-only. */
   async txn(request: TxnRequest, context: HandlerContext): Promise<TxnResponse> {
     const { calls, machine, writer, maxValueBytes, maxCommandBytes } = this.parts;
     calls.local("write", context, () => checkTxn(request, maxValueBytes));
@@ -129,11 +129,11 @@ export class EtcdStore {
     });
   }
 
-  /** As a range is read: without the log, and from this node's own state. */
+  /** Runs a read-only transaction like a range: from the local state, without the log. */
   #readTxn(request: TxnRequest, context: HandlerContext): Promise<TxnResponse> {
     const { parts } = this;
     const operations = operationsOf(request);
-    // A client that only compares wants the present state.
+    // A transaction that only compares needs the current state.
     const isSerializable =
       operations.length > 0 &&
       operations.every(({ case: kind, value }) => kind === "requestRange" && value.serializable);
@@ -160,7 +160,7 @@ export class EtcdStore {
     return this.#read(context, (view) => readEarlierRanges(view, request));
   }
 
-  /** At the leader. Most puts are nothing but a Set, which is written and applied for a fraction of a transaction's price. */
+  /** Runs a put on the leader. Most puts become a Set command, which is much cheaper than a transaction. */
   put(request: PutRequest, context: HandlerContext): Promise<PutResponse> {
     const { calls, machine, writer, maxValueBytes } = this.parts;
     const isText = isUtf8(request.key);
@@ -194,14 +194,14 @@ export class EtcdStore {
     throw new Error("the store responded to a deletion with another operation");
   }
 
-  /** A transaction of one operation. */
+  /** Runs one operation as a transaction. */
   async single(request: RequestOp["request"], context: HandlerContext): Promise<ResponseOp["response"]> {
     const success = [create(RequestOpSchema, { request })];
     const { responses } = await this.txn(create(TxnRequestSchema, { success }), context);
     return responses[0]?.response ?? { case: undefined };
   }
 
-  /** At the leader, for every node. */
+  /** Proposes a compaction on the leader, so that it applies to every node. */
   async compact(request: CompactionRequest, context: HandlerContext): Promise<CompactionResponse> {
     const { calls, writer } = this.parts;
     return calls.write(context, {
@@ -216,24 +216,24 @@ export class EtcdStore {
   }
 
   /**
-   * A checksum of every key and what it had at a revision, the same on every node.
-   * @param given 0n: now
+   * Returns a checksum of all keys and their records at a revision. It is the same on every node.
+   * @param given the revision, or 0n for the current one
    */
   async hash(given: bigint, context: HandlerContext): Promise<Checksum> {
     return this.#read(context, (view) => readChecksum(view, given));
   }
 
   /**
-   * A new etcd is at revision 1, and clients rely on that: a client that campaigns or wants a lock creates a key, and waits for
-   * those that were created before. For a key of revision 1, that would be up to revision 0, which means "up to any".
+   * A new etcd starts at revision 1, and clients rely on that. To campaign or lock, a client creates a key and waits for all
+   * older keys. If its key had revision 1, it would wait for keys up to revision 0, which means no limit.
    */
   async #skipFirstRevision(call: ProposeOptions): Promise<void> {
     const { machine, node, writer } = this.parts;
     if (machine.revision > 0n) return;
-    // A new leader may not have applied yet what was written.
+    // A new leader may not have applied earlier writes yet.
     await node.readIndex(call);
     if (machine.revision > 0n) return;
-    // Until every member has reported its version, only a key that comes and goes can use up a revision.
+    // Until every member has reported its version, the only way to use up a revision is to write and delete a key.
     const commands = (await writer.supports(MULTI_VERSION))
       ? [encodeEtcdTxn(create(TxnRequestSchema))]
       : [encodeSet(NO_KEY, new Uint8Array(0)), encodeDelete(NO_KEY)];
@@ -267,7 +267,7 @@ function completed(txn: TxnResponse, header: ResponseHeader): Work<TxnResponse> 
   return preEncoded(TxnResponseSchema, withHeaders(txn, header), entriesOfTxn(txn));
 }
 
-/** In etcd's answers, each operation has the header of the whole. */
+/** In etcd's responses, each operation repeats the transaction's header. */
 function withHeaders(txn: TxnResponse, header: ResponseHeader): TxnResponse {
   txn.header = header;
   for (const { response } of txn.responses) {
@@ -277,7 +277,7 @@ function withHeaders(txn: TxnResponse, header: ResponseHeader): TxnResponse {
   return txn;
 }
 
-/** Whether a Set does the same. What cannot be done at all is no such put: the transaction refuses it in etcd's words. */
+/** Whether a Set command has the same effect. Invalid puts go through a transaction, which rejects them with etcd's message. */
 function isPlainPut(request: PutRequest, maxValueBytes: number): boolean {
   const { key, value, prevKv, ignoreValue, ignoreLease } = request;
   if (prevKv || ignoreValue || ignoreLease || value.length > maxValueBytes) return false;
@@ -294,7 +294,7 @@ function checkTxn(txn: TxnRequest, maxValueBytes: number): void {
   }
 }
 
-/** Whichever branches are taken. */
+/** Returns the operations of all branches, including nested ones. */
 function operationsOf({ success, failure }: TxnRequest): RequestOp["request"][] {
   return [...success, ...failure].flatMap(({ request }) =>
     request.case === "requestTxn" ? operationsOf(request.value) : [request],

@@ -1,5 +1,5 @@
-// Which keys a request is about: one, those with a prefix, or an interval. Keys are ordered by their UTF-8 bytes, as
-// LMDB orders them; the order of JavaScript strings differs beyond U+FFFF.
+// The keys that a request covers: one key, a prefix or an interval. Keys are ordered by their UTF-8 bytes, as in LMDB. The order
+// of JavaScript strings differs beyond U+FFFF.
 
 import { isUtf8 } from "node:buffer";
 import type { KeyRange } from "../../gen/service_pb.js";
@@ -7,18 +7,18 @@ import { keyBytes } from "./kv-key.js";
 import { type CommandLimits, keyProblem, LIMITS } from "./kv-limits.js";
 
 export interface KeySpan {
-  /** The first key that may belong. */
+  /** The inclusive start. */
   readonly start: Buffer;
-  /** The key behind the last one; undefined: no end. */
+  /** The exclusive end. Undefined if there is none. */
   readonly end: Buffer | undefined;
-  /** If the span is this key alone. */
+  /** Set if the span is a single key. */
   readonly key?: string;
-  /** If the span is all keys that begin like this. */
+  /** Set if the span is all keys with this prefix. */
   readonly prefix?: string;
   includes(key: string): boolean;
 }
 
-/** What is wrong with a range, as a sentence; undefined when nothing is. Every node must decide alike. */
+/** Returns an error message, or undefined if the range is valid. Every node must reach the same result. */
 export function keyRangeProblem(range: KeyRange | undefined, limits = LIMITS): string | undefined {
   const chosen = range?.range;
   switch (chosen?.case) {
@@ -38,7 +38,7 @@ export function keyRangeProblem(range: KeyRange | undefined, limits = LIMITS): s
   }
 }
 
-/** Only for ranges without a `keyRangeProblem`. */
+/** The range must have passed `keyRangeProblem`. */
 export function keySpan(range: KeyRange | undefined): KeySpan {
   const chosen = range?.range;
   switch (chosen?.case) {
@@ -55,10 +55,10 @@ export function keySpan(range: KeyRange | undefined): KeySpan {
   }
 }
 
-/** @param end the key behind the last one; undefined: no end */
+/** @param end the exclusive end, or undefined for none */
 export function intervalSpan(start: Buffer, end: Buffer | undefined): KeySpan {
   if (end !== undefined && isUtf8(start)) {
-    // As clients of etcd say it.
+    // etcd's clients express a prefix as an interval.
     const alike = prefixSpan(start.toString("utf8"));
     if (alike.end?.equals(end) === true) return alike;
   }
@@ -67,7 +67,7 @@ export function intervalSpan(start: Buffer, end: Buffer | undefined): KeySpan {
 
 export function singleSpan(only: string): KeySpan {
   const start = keyBytes(only);
-  // Nothing lies between a key and the same key with a zero byte behind it.
+  // No key sorts between a key and the same key followed by a zero byte.
   return { start, end: Buffer.concat([start, Buffer.alloc(1)]), key: only, includes: (key) => key === only };
 }
 
@@ -75,7 +75,7 @@ export function prefixSpan(prefix: string): KeySpan {
   const start = keyBytes(prefix);
   const last = start.at(-1);
   if (last === undefined) return { start, end: undefined, prefix, includes: () => true };
-  // Prefixes end with a character, and no byte of those is 0xff, so that adding one always works.
+  // A prefix ends with a UTF-8 character, which never contains 0xff, so adding one cannot overflow.
   const end = Buffer.concat([start.subarray(0, -1), Buffer.of(last + 1)]);
   return { start, end, prefix, includes: (key) => key.startsWith(prefix) };
 }

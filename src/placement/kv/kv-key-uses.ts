@@ -1,5 +1,5 @@
-// Which keys every request of every API of the store reads and writes, for tokens that are limited to some of them. A request
-// that is not listed here is refused to these.
+// The keys that each request of the store's APIs reads and writes, for tokens that are limited to some keys. Such tokens cannot
+// make requests that are not listed here.
 
 import {
   type DescMessage,
@@ -22,7 +22,7 @@ type Leases = Pick<KvLeases, "get">;
 type Uses = (request: Message, leases: Leases) => readonly SpanUse[] | undefined;
 
 export interface SpanUse extends KeyUse {
-  /** Undefined: no key. */
+  /** Undefined if no key is involved. */
   readonly span: KeySpan | undefined;
 }
 
@@ -87,14 +87,14 @@ const RULES: ReadonlyMap<string, Uses> = new Map([
   rule(election.ResignRequestSchema, ({ leader }, leases) => place(leader, leases)),
   rule(election.LeaderRequestSchema, ({ name }) => [reads(queueSpan(name))]),
 
-  // How nodes are, and where: nothing of the store.
+  // These reveal the status and addresses of nodes, but nothing from the store.
   rule(etcd.MemberListRequestSchema, () => []),
   rule(etcd.StatusRequestSchema, () => []),
   rule(etcd.AlarmRequestSchema, () => []),
   rule(etcd.AuthStatusRequestSchema, () => []),
 ]);
 
-/** @param leases those of the node that is asked. A forwarded call is authorized once more, at the leader. */
+/** @param leases the leases of this node. A forwarded call is authorized again on the leader. */
 export function kvKeyUses(
   leases: Leases,
 ): (method: DescMethod, request: Message) => readonly SpanUse[] | undefined {
@@ -116,9 +116,9 @@ function uses(span: KeySpan, isWrite: boolean): SpanUse {
 
 const reads = (span: KeySpan) => uses(span, false);
 const writes = (span: KeySpan) => uses(span, true);
-/** A write that also tells what was there. */
+/** A write that reveals the previous state also needs read permission. */
 const alsoReads = (span: KeySpan, isTold: boolean) => (isTold ? [reads(span)] : []);
-/** Changes the store, and no key. */
+/** A write to the store that changes no key. */
 const WRITES_NOTHING: SpanUse = { span: undefined, isWrite: true, isWithin: () => true };
 
 function keysOf(leases: Leases, id: bigint): readonly string[] {
@@ -188,12 +188,12 @@ function etcdOperation({ request }: etcd.RequestOp, leases: Leases): readonly Sp
   }
 }
 
-/** Clients that wait for a lock, or campaign, have a key each below its name. */
+/** Each client that waits for a lock or campaigns has a key under the name. */
 function queueSpan(name: Uint8Array): KeySpan {
   return prefixSpan(`${keyText(name)}/`);
 }
 
-/** Read as well, and so is a place: a leader that is sent such a call step by step finds comparisons in it. */
+/** Like `place`, this also needs read permission, because the call reaches the leader as transactions with comparisons. */
 function queue(name: Uint8Array, lease: bigint, leases: Leases): readonly SpanUse[] {
   const span = queueSpan(name);
   return [reads(span), writes(span), ...leased(leases, lease)];

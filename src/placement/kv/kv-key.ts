@@ -1,5 +1,5 @@
-// Keys are bytes, as in etcd. In memory they are strings, which maps find by their content: UTF-8 as it reads, and every
-// byte that is no part of it as a lone surrogate, U+DC80 to U+DCFF, so that it comes back as it was.
+// Keys are bytes, as in etcd. In memory they are strings, so that maps compare them by content. Valid UTF-8 is decoded normally,
+// and every other byte becomes a lone surrogate from U+DC80 to U+DCFF, which makes the conversion lossless.
 
 import { isUtf8 } from "node:buffer";
 
@@ -27,7 +27,7 @@ export function keyText(bytes: Uint8Array): string {
   return text + key.toString("utf8", start);
 }
 
-/** What `keyText` was given. */
+/** The inverse of `keyText`. */
 export function keyBytes(text: string): Buffer {
   if (text.isWellFormed()) return Buffer.from(text, "utf8");
   const bytes = Buffer.allocUnsafe(text.length * MAX_BYTES_PER_UNIT);
@@ -35,7 +35,7 @@ export function keyBytes(text: string): Buffer {
   let start = 0;
   for (let at = 0; at < text.length; at += 1) {
     const unit = text.charCodeAt(at);
-    // The second half of a pair is no escape.
+    // The second half of a surrogate pair is not an escape.
     if (unit >= 0xd800 && unit < ESCAPE) at += 1;
     if (unit < ESCAPE || unit > LAST_ESCAPE) continue;
     if (start < at) length += bytes.write(text.slice(start, at), length, "utf8");
@@ -55,7 +55,7 @@ export function binaryKey(text: string): string {
   return converted.binary;
 }
 
-/** What `binaryKey` was given. */
+/** The inverse of `binaryKey`. */
 export function keyOfBinary(binary: string): string {
   return ASCII.test(binary) ? binary : keyText(Buffer.from(binary, "latin1"));
 }
@@ -65,7 +65,7 @@ export function keyLength(text: string): number {
   return binaryKey(text).length;
 }
 
-/** How many bytes from here on are one character; 0: none. */
+/** Returns the length of the UTF-8 character at `at`, or 0 if there is no valid one. */
 function sequenceAt(key: Buffer, at: number): number {
   const first = key[at] ?? 0;
   if (first < 0x80) return 1;

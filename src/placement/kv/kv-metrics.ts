@@ -1,4 +1,4 @@
-// What the key-value store adds to a scrape.
+// The Prometheus metrics of the key-value store.
 
 import type { PrometheusText } from "../../services/monitoring/prometheus-text.js";
 import type { KvStateMachine } from "./kv-state-machine.js";

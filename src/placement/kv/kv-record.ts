@@ -1,4 +1,4 @@
-// A record of the store as the services show it.
+// Converts the store's records to the messages of its services.
 
 import type { KvRecord } from "../../gen/records_pb.js";
 import type { KeyValue } from "../../gen/service_pb.js";

@@ -1,5 +1,5 @@
-// KvService: the client's view of the key-value store. Writes go through the leader's log, wherever they were sent
-// to; reads are answered from this node's own state, linearizable ones once the leader has confirmed an index.
+// KvService, the client API of the key-value store. Writes go through the leader's log, whichever node receives them. Reads are
+// served from the local state, and linearizable ones first wait for the leader to confirm an index.
 
 import { create } from "@bufbuild/protobuf";
 import type { ConnectRouter, HandlerContext } from "@connectrpc/connect";
@@ -43,10 +43,11 @@ import { leaseCalls } from "./leases/kv-lease-calls.js";
 import { checkRange, readRangePage } from "./ranges/kv-range-pages.js";
 import { limitTxnResponse, splitResponse, txnResponseProblem } from "./ranges/kv-response-limits.js";
 
+/** The options of `kvRoutes`. */
 export interface KvRoutesOptions {
   readonly node: ProposingNode;
   readonly calls: LeaderCalls;
-  /** The EmbedContext's: finds out whether all members can read what is written, where the state does not say so yet. */
+  /** `EmbedContext.formats`. It checks whether all members can read a command format that the state does not allow yet. */
   readonly formats?: Pick<CommandFormatMonitor, "require"> | undefined;
   readonly machine: Pick<
     KvStateMachine,
@@ -64,10 +65,10 @@ export interface KvRoutesOptions {
     IdentifiedStore;
   /** Default 1.5 MiB. */
   readonly maxValueBytes?: number | undefined;
-  /** Watches on this node at a time; more are refused with `inboxFull`. Default 10,000. */
+  /** The maximum number of concurrent watches on this node. More are rejected with `inboxFull`. Default 10,000. */
   readonly maxWatches?: number | undefined;
   readonly clock?: Clock | undefined;
-  /** Where other services write to the same store: the one that they use. Default: one of its own. */
+  /** The writer to share with other services that write to the same store. By default a new one is created. */
   readonly writer?: KvWriter | undefined;
 }
 
@@ -142,7 +143,7 @@ export function kvRoutes(options: KvRoutesOptions): (router: ConnectRouter) => v
           here: async (call) => {
             const { writeId } = request;
             const isNew = writeId === undefined || machine.sessions.admit(writeId).kind === "new";
-            // Of a repeated one the answer is known, whatever it would read now.
+            // A retried transaction returns its recorded result, so its current size does not matter.
             const problem = isNew ? txnResponseProblem(machine, request) : undefined;
             if (problem !== undefined) throw new RaftNodeError("tooLarge", problem);
             const options = { ...call, essential: storesNothing(request) };
@@ -176,7 +177,7 @@ export function kvRoutes(options: KvRoutesOptions): (router: ConnectRouter) => v
       },
       range: async (request, context) => {
         const { revision } = calls.local("read", context, () => checkRange(request));
-        // This node may not be as far as the one that gave the page before.
+        // This node may lag behind the one that served the previous page.
         const isBehind = revision !== undefined && revision > machine.revision;
         return calls.read(context, isBehind ? {} : request, () =>
           runInTurns(readRangePage(machine, request), clock, context),
@@ -192,7 +193,7 @@ class Watches {
   #count = 0;
 
   constructor(private readonly options: KvRoutesOptions) {
-    // A removed node hears of no more changes: its watches find out now, not at their next mark.
+    // A removed node receives no more changes, so notify its watches now instead of at their next progress mark.
     options.node.on("membership", ({ removed }) => removed && options.machine.history.wakeAll());
   }
 
@@ -235,8 +236,8 @@ class Watches {
   }
 
   /**
-   * A revision that is news here may come from a node that is ahead of this one. If the leader does not have it either, it is of
-   * a store that is gone: a watch that waited for it here would miss all that is written until then.
+   * A revision that is unknown here may come from a node that is ahead. If the leader does not have it either, it belongs to a
+   * former store, and a watch that waited for it would miss every write until then.
    */
   async #requireExisting(fromRevision: bigint, context: HandlerContext): Promise<void> {
     const { machine, calls } = this.options;
@@ -268,12 +269,12 @@ function checkTxn(request: TxnRequest, maxValueBytes: number): void {
   }
 }
 
-/** What only deletes is taken even when space is short. */
+/** A transaction that stores nothing is accepted even when space is short. */
 function storesNothing({ success, failure }: TxnRequest): boolean {
   return [...success, ...failure].every(({ operation }) => operation.case !== "set");
 }
 
-/** Of a lost answer the store remembers that the transaction was applied, not which of its lists. */
+/** If a result was not kept, the store knows that the transaction was applied, but not which branch. */
 function txnError({ compare }: TxnRequest, error: unknown): unknown {
   if (compare.length === 0 || reasonOf(error) !== "answerLost") return error;
   return new ServiceError(

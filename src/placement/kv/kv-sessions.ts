@@ -34,7 +34,7 @@ const LIMITS: SessionLimits = {
 
 export type Admission = SessionAdmission<Uint8Array>;
 
-/** What is wrong with a write id, as a sentence; undefined when nothing is. */
+/** Returns an error message, or undefined if the write id is valid. */
 export function writeIdProblem({ clientId, sequence, finishedBelow }: WriteId): string | undefined {
   if (clientId.length !== CLIENT_ID_BYTES) {
     return `client_id has ${clientId.length} bytes: give ${CLIENT_ID_BYTES} random ones, the same for all writes of a client`;
@@ -66,7 +66,7 @@ export class KvSessions {
     return this.#sessions.forgottenRevision;
   }
 
-  /** Replaces all sessions with stored ones. @throws what `fromBinary` throws */
+  /** Replaces all sessions with stored ones. @throws the errors of `fromBinary` */
   load(state: KvStoreState, bodies: Iterable<Uint8Array>): void {
     this.#sessions.load([...bodies].map(decodeSession), state.forgottenRevision);
     this.#dirty = new Set();
@@ -137,7 +137,7 @@ function answerLost(revision: bigint): Uint8Array {
   return toBinary(KvResultSchema, create(KvResultSchema, result));
 }
 
-/** A character for each byte. */
+/** Returns the id as a string with one character per byte. */
 function nameOf(clientId: Uint8Array): string {
   return Buffer.from(clientId.buffer, clientId.byteOffset, clientId.byteLength).toString("latin1");
 }

@@ -34,27 +34,29 @@ import { type KvPage, type KvRangeQuery, type KvReadView, KvState } from "./kv-s
 import { runInSlices, type Work } from "./kv-work.js";
 import type { LeaseReader } from "./leases/kv-leases.js";
 
+/** The options of `KvStateMachine.open`. */
 export interface KvStateMachineOptions extends KvWriteLimits {
-  /** A folder of its own; made if it does not exist. */
+  /** The store's own folder. It is created if it does not exist. */
   readonly dir: string;
   readonly logger?: Logger | undefined;
   /** How much history this node keeps at most, for watches and for reads of earlier revisions. */
   readonly history?: Partial<KvHistoryLimits> | undefined;
 }
 
+/** The key-value store as a replicated state machine, persisted in LMDB. */
 export class KvStateMachine implements StateMachine {
   readonly reuseRestoreBuffer = true;
-  /** @deprecated the old name of `reuseRestoreBuffer` */
+  /** @deprecated Use `reuseRestoreBuffer`. */
   readonly restoreKeepsNoChunks = true;
   readonly commandFormats: CommandFormats;
   readonly #dir: string;
   readonly #logger: Logger | undefined;
   readonly #state: KvState;
-  /** Undefined for the moment in which one file takes the place of another. */
+  /** Undefined while the file is being replaced. */
   #store: KvStore | undefined;
   readonly #writes: KvWriteBehind;
   readonly #compaction: KvFileCompaction;
-  /** As of the last call of `apply` that has ended. */
+  /** The index of the last completed call to `apply`. */
   #appliedIndex: LogIndex = 0n;
   #isCleaning = false;
   /** The file is being closed or replaced, so nothing more may be written to it. */
@@ -96,8 +98,8 @@ export class KvStateMachine implements StateMachine {
   }
 
   /**
-   * Opens what is in `dir`, or begins blank.
-   * @throws StorageFault, with what to do about it; errors of the file system.
+   * Opens the store in `dir`, or creates a blank one.
+   * @throws StorageFault, whose message includes a remedy, or a file system error
    */
   static async open(options: KvStateMachineOptions): Promise<KvStateMachine> {
     await makeFolderDurable(options.dir);
@@ -121,22 +123,22 @@ export class KvStateMachine implements StateMachine {
     return minOf(this.#writes.durableIndex, this.#appliedIndex);
   }
 
-  /** Of the last write applied; 0 for a store that was never written to. */
+  /** The revision of the last applied write, or 0 if the store was never written to. */
   get revision(): bigint {
     return this.#state.revision;
   }
 
-  /** Earlier revisions were compacted, on every node; 0n: none were. */
+  /** Revisions before this one were compacted on every node. 0n if there was no compaction. */
   get compactedRevision(): bigint {
     return this.#state.compactedRevision;
   }
 
-  /** With which the store began each time that it was restored from a backup. */
+  /** The first revision after each restore from a backup. */
   get restoredRevisions(): readonly bigint[] {
     return this.#state.restoredRevisions;
   }
 
-  /** Each restore of the same backup begins with another revision. */
+  /** Identifies the last restore. Each restore of the same backup starts at a different revision. */
   get origin(): bigint {
     return this.restoredRevisions.at(-1) ?? 0n;
   }
@@ -146,37 +148,37 @@ export class KvStateMachine implements StateMachine {
     return this.#state.storeId;
   }
 
-  /** How many keys there are. */
+  /** The number of keys. */
   get recordCount(): bigint {
     return this.#state.recordCount;
   }
 
-  /** How many clients' writes are remembered, so that they take effect once. */
+  /** The number of clients whose writes are remembered for deduplication. */
   get sessionCount(): number {
     return this.#state.sessions.count;
   }
 
-  /** Of the file on disk, free pages included. 0 while the file is being replaced. */
+  /** The size of the file on disk, including free pages. 0 while the file is being replaced. */
   get fileBytes(): number {
     return statSync(storePath(this.#dir), { throwIfNoEntry: false })?.size ?? 0;
   }
 
-  /** To be read only. */
+  /** A read-only view of the leases. */
   get leases(): LeaseReader {
     return this.#state.leases;
   }
 
-  /** To be asked only. */
+  /** A read-only view of the sessions. */
   get sessions(): Pick<KvSessions, "admit"> {
     return this.#state.sessions;
   }
 
-  /** To be read only. */
+  /** A read-only view of the users and roles. */
   get auth(): Pick<KvAuth, "state" | "user" | "spaceProblem" | "onChange"> {
     return this.#state.auth;
   }
 
-  /** To be read only. */
+  /** The history of changes. Callers must not modify it. */
   get history(): KvHistory {
     return this.#state.history;
   }
@@ -186,8 +188,9 @@ export class KvStateMachine implements StateMachine {
   }
 
   /**
-   * The first entries of a span in key order, as of `revision` or an earlier one. It reads without a pause: use `read` for much.
-   * @throws StorageFault; ServiceError `compacted`
+   * Returns the first entries of a span in key order, at the current revision or an earlier one. It does not pause, so use `read`
+   * for large ranges.
+   * @throws StorageFault, or ServiceError `compacted`
    */
   range(query: KvRangeQuery): KvPage {
     return this.#state.range(query);
@@ -198,7 +201,7 @@ export class KvStateMachine implements StateMachine {
     return this.#state.read(work);
   }
 
-  /** The record of a key as of `revision`. Do not change its bytes. @throws StorageFault */
+  /** Returns the current record of a key. Do not modify its bytes. @throws StorageFault */
   get(key: string): KvRecord | undefined {
     return this.#state.get(key);
   }
@@ -242,7 +245,7 @@ export class KvStateMachine implements StateMachine {
 
   clear(): Promise<void> {
     return this.#replaceStore(async (path) => {
-      // First of all: the disk may be full.
+      // Delete the old file first, because the disk may be full.
       await rm(path);
       await beginBlank(this.#dir);
     });
@@ -275,7 +278,7 @@ export class KvStateMachine implements StateMachine {
   async #replaceStore(replace: (path: string) => Promise<void>): Promise<void> {
     this.#isStopping = true;
     await this.#compaction.stop();
-    // Nothing is applied meanwhile, so from here on no write begins by itself.
+    // Nothing is applied meanwhile, so no background write starts after this flush.
     await this.flush();
     const old = this.#openStore();
     this.#store = undefined;
@@ -326,7 +329,7 @@ export class KvStateMachine implements StateMachine {
     }
   }
 
-  /** Between two slices of work that changes the tables. */
+  /** Pauses between two slices of work that changes the tables. */
   async #pause(): Promise<void> {
     this.#writes.schedule();
     await new Promise<void>((resolve) => systemClock.soon(resolve));

@@ -35,10 +35,10 @@ import type { TableFile } from "./tables/rows.js";
 /** A part of a span of keys. */
 export interface KvRangeQuery {
   readonly span: KeySpan;
-  /** Undefined: the present one. */
+  /** Defaults to the current revision. */
   readonly revision?: bigint | undefined;
   readonly limit: number;
-  /** Of keys and values. The first entry always fits. */
+  /** The size limit for keys and values. The first entry always fits. */
   readonly maxBytes: number;
   readonly keysOnly: boolean;
 }
@@ -47,14 +47,17 @@ export interface KvPage {
   readonly entries: readonly KeyValue[];
   /** Whether `limit` or `maxBytes` left entries out. */
   readonly more: boolean;
-  /** Of keys and values, approximately. */
+  /** The approximate size of the keys and values. */
   readonly bytes: number;
 }
 
 /** The store as it was when a read began. It stays so until the read ends, whatever is written or compacted. */
 export interface KvReadView extends ComparedStore {
   readonly revision: bigint;
-  /** @param revision not above that of the view. @throws ServiceError `compacted` */
+  /**
+   * @param revision must not be above the view's revision
+   * @throws ServiceError `compacted`
+   */
   at(revision: bigint): KvReader;
 }
 
@@ -70,11 +73,11 @@ export class KvState {
   commandFormat = 1;
   storeId = 0n;
   compactedRevision = 0n;
-  /** With which it began each time that it was restored from a backup. */
+  /** The first revision after each restore from a backup. */
   restoredRevisions: readonly bigint[] = [];
   readonly #file: (() => TableFile) | undefined;
   readonly #arena = new ValueArena();
-  /** By the command that is being applied. */
+  /** The net number of records added by the command that is being applied. */
   #addedRecords = 0;
   #loads = 0;
 
@@ -84,7 +87,7 @@ export class KvState {
     this.history = new KvHistory(history, systemClock, this.versions);
   }
 
-  /** Of the last write applied. */
+  /** The revision of the last applied write. */
   get revision(): bigint {
     return this.history.head;
   }
@@ -111,7 +114,7 @@ export class KvState {
     return this.versions.recordAt(key, this.revision);
   }
 
-  /** @throws what `work` throws; RaftNodeError `readDropped` if a snapshot replaces the state meanwhile */
+  /** @throws any error that `work` throws, or RaftNodeError `readDropped` if a snapshot replaces the state meanwhile */
   *read<T>(work: (view: KvReadView) => Work<T>): Work<T> {
     const { revision, restoredRevisions } = this;
     const loads = this.#loads;

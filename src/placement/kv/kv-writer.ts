@@ -1,4 +1,4 @@
-// Has commands of the store applied, for every service that writes to it: one clock for leases, one way to refuse.
+// Proposes the store's commands for all services that write to it, so that they share one lease clock and one set of errors.
 
 import type { HandlerContext } from "@connectrpc/connect";
 import type { LogIndex } from "../../core/types.js";
@@ -24,7 +24,7 @@ import { decodeInSlices, SLICE_BYTES } from "./commands/sliced-protobuf.js";
 import { runInTurns } from "./kv-work.js";
 import { Lessor, type LessorNode, type LessorOptions, leaseNotFound } from "./leases/kv-lessor.js";
 
-/** What is asked of the node here; a RaftNode fits. */
+/** The part of RaftNode that the writer needs. */
 export interface ProposingNode extends LessorNode {
   /** Resolves when the node has stopped. */
   readonly stopped: Promise<void>;
@@ -47,12 +47,12 @@ export interface KvWriterOptions {
   readonly machine: LessorOptions["machine"];
   /** Without it, commands do not name their callers. */
   readonly access?: StoreAccess | undefined;
-  /** The EmbedContext's: finds out what all members can read, where the state does not say so yet. */
+  /** `EmbedContext.formats`. It checks whether all members can read a command format that the state does not allow yet. */
   readonly formats?: Pick<CommandFormatMonitor, "require"> | undefined;
   readonly clock?: Clock | undefined;
 }
 
-/** One for each node: two would let each other's leases expire. */
+/** Create only one per node, because two would let each other's leases expire. */
 export class KvWriter {
   readonly lessor: Lessor;
   readonly #options: KvWriterOptions;
@@ -65,8 +65,9 @@ export class KvWriter {
   }
 
   /**
-   * On the leader. @throws RaftNodeError as `propose`, and when the store refuses the command; ServiceError
-   * @param format of the command; see `NEWEST_COMMAND_FORMAT`
+   * Proposes a command. Call it on the leader.
+   * @param format the command's format (see `NEWEST_COMMAND_FORMAT`)
+   * @throws the errors of `RaftNode.propose`, or RaftNodeError or ServiceError if the store rejects the command
    */
   propose(command: Uint8Array, call: ProposeOptions & AuthorizedCall, format = 1): Promise<KvResult> {
     const { allowed } = this.#options.machine.commandFormats;
@@ -75,7 +76,7 @@ export class KvWriter {
     return this.#requireFormat(needed).then(() => this.#propose(command, call));
   }
 
-  /** Renews a lease, if the caller may write the keys that it has now. @throws as `Lessor.keep` */
+  /** Renews a lease, if the caller may write its current keys. @throws the errors of `Lessor.keep` */
   keepLease(id: bigint, call: ProposeOptions & AuthorizedCall): Promise<number> {
     return this.lessor.keep(id, call, () => {
       const { access } = this.#options;
@@ -84,7 +85,10 @@ export class KvWriter {
     });
   }
 
-  /** Has every node forget what was before a revision. Refused when that is forgotten already, or to come. @throws as `propose` */
+  /**
+   * Compacts the history before `revision` on every node. It is refused if that revision is already compacted or in the future.
+   * @throws the errors of `propose`
+   */
   compact(revision: bigint, call: ProposeOptions = {}): Promise<KvResult> {
     return this.propose(encodeCompact(revision), { ...call, essential: true }, COMPACTIONS);
   }
@@ -109,7 +113,7 @@ export class KvWriter {
     return callerOf(access.identify(authorized.context), authorized.rulesRevision);
   }
 
-  /** On the leader: whether every member is known to read commands of this format. */
+  /** Whether every member is known to support this command format. Call it on the leader. */
   async supports(format: number): Promise<boolean> {
     const { commandFormats } = this.#options.machine;
     if (commandFormats.allowed < format) await this.#requireFormat(format).catch(() => undefined);

@@ -1,4 +1,4 @@
-// Which roles open which RPC and which page. What is not listed is for administrators.
+// The roles that each RPC and page requires. Anything that is not listed requires `admin`.
 
 import type { DescMethod } from "@bufbuild/protobuf";
 import { Election } from "../../gen/etcd/election_pb.js";
@@ -15,23 +15,25 @@ import {
   RaftMetricsService,
 } from "../../gen/service_pb.js";
 
-/**
- * - `client`: reads and writes the store.
- * - `metrics`: sees what nodes count and know, changes nothing.
- * - `admin`: whatever clients and operators may do.
- * - `peer`: speaks as a node of the cluster.
- */
+/** The values of `AccessRole`. */
 export const ACCESS_ROLES = ["client", "metrics", "admin", "peer"] as const;
 
+/**
+ * A role that a token grants.
+ * - `client`: reads and writes the store.
+ * - `metrics`: reads the metrics and status of nodes, and changes nothing.
+ * - `admin`: does everything that clients and operators may do.
+ * - `peer`: acts as a node of the cluster.
+ */
 export type AccessRole = (typeof ACCESS_ROLES)[number];
 
-/** By the full name of a service, as in `raftnode.v1.KvService`. */
+/** The roles that may call each service, by its full name, such as `raftnode.v1.KvService`. */
 export type ServiceRoles = Readonly<Record<string, readonly AccessRole[]>>;
 
-/** Every probe and every client asks whether a node is well; nothing is told but that. */
+/** Used for calls that every probe and client needs, such as health checks. */
 const ALL_ROLES: readonly AccessRole[] = ACCESS_ROLES;
 
-/** Everything in the store. */
+/** The roles that may access the whole store. */
 const STORE_ROLES: readonly AccessRole[] = ["client", "admin"];
 
 const BY_SERVICE: ServiceRoles = {
@@ -42,7 +44,7 @@ const BY_SERVICE: ServiceRoles = {
   [Lock.typeName]: STORE_ROLES,
   [Election.typeName]: STORE_ROLES,
   [RaftClientService.typeName]: ["client", "admin"],
-  // Nodes ask each other before they change the membership.
+  // Nodes query each other before they change the membership.
   [RaftMetricsService.typeName]: ["metrics", "admin", "peer"],
   [RaftAdminService.typeName]: ["admin"],
   [RaftHostService.typeName]: ["admin"],
@@ -54,13 +56,13 @@ const BY_SERVICE: ServiceRoles = {
 };
 
 const BY_METHOD: ServiceRoles = {
-  // Clients follow the leader, and learn where the members are.
+  // Clients need these to find the leader and the members.
   [methodName(RaftMetricsService.method.members)]: ALL_ROLES,
   [methodName(RaftMetricsService.method.leader)]: ALL_ROLES,
   [methodName(Cluster.method.memberList)]: ALL_ROLES,
   [methodName(RaftHostService.method.groups)]: ["metrics", "admin", "peer"],
   [methodName(RaftHostService.method.processes)]: ["metrics", "admin", "peer"],
-  // Users may look at themselves.
+  // Users may read their own account and roles.
   [methodName(Auth.method.userGet)]: ["client", "admin"],
   [methodName(Auth.method.roleGet)]: ["client", "admin"],
   [methodName(Auth.method.authStatus)]: ["client", "admin"],
@@ -69,10 +71,10 @@ const BY_METHOD: ServiceRoles = {
   [methodName(PlacementCenterService.method.sendRaftConfChange)]: ["admin", "peer"],
 };
 
-/** The roles of which one is needed for the pages of operators; probes are open to all. */
+/** The operator pages require one of these roles. Probes require none. */
 export const PAGE_ROLES: readonly AccessRole[] = ["metrics", "admin"];
 
-/** The roles of which one is needed. @param services those of the embedder's own services. */
+/** Returns the roles that may call a method. @param services the roles for the application's own services */
 export function rolesFor(method: DescMethod, services: ServiceRoles = {}): readonly AccessRole[] {
   const { typeName } = method.parent;
   return services[typeName] ?? BY_METHOD[methodName(method)] ?? BY_SERVICE[typeName] ?? ["admin"];
@@ -82,12 +84,12 @@ export function isOpenToAll(roles: readonly AccessRole[]): boolean {
   return ACCESS_ROLES.every((role) => roles.includes(role));
 }
 
-/** By these methods callers become known: callers have no token yet. */
+/** Whether this is a login method, whose callers have no token yet. */
 export function needsNoAuthentication(method: DescMethod): boolean {
   return method === Auth.method.authenticate;
 }
 
-/** `raftnode.v1.KvService/Get` */
+/** Returns a method's full name, such as `raftnode.v1.KvService/Get`. */
 export function methodName(method: DescMethod): string {
   return `${method.parent.typeName}/${method.name}`;
 }

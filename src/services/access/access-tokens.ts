@@ -6,8 +6,8 @@ import { parse, TomlError } from "smol-toml";
 import { ACCESS_ROLES, type AccessRole } from "./access-policy.js";
 
 /**
- * A token or a token file is invalid. The message is meant for operators. At the start of a node, an error with a `cause` is
- * about a file, which can be fixed in place; an error without one is about a setting.
+ * Thrown when a token or a token file is invalid. The message is written for operators. At startup, an error with a `cause` is
+ * about a file, which can be fixed in place. An error without one is about a setting.
  */
 export class AccessConfigInvalid extends Error {
   override readonly name = "AccessConfigInvalid";

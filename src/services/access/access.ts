@@ -71,7 +71,7 @@ export interface RefusalCount {
 
 /** The permission of a call that was accepted. */
 export interface CallPermission {
-  /** Authorizes a message of the call. Absent: all are accepted. @throws ConnectError as `authorizeCall` */
+  /** Authorizes a message of the call. If absent, all messages are accepted. @throws ConnectError like `authorizeCall` */
   readonly authorizeRequest?: (request: Message) => void;
   /** Notifies the listener once when the permission is withdrawn. */
   onWithdrawn(listener: (error: ConnectError) => void): Cancel;

@@ -40,7 +40,7 @@ export interface StoreUser {
   readonly limits: CallLimits | undefined;
 }
 
-/** What is known about a caller. */
+/** The name and permissions of an authenticated caller. */
 export interface Identity {
   readonly name: string;
   /** The name of the token or the user. */

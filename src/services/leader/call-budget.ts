@@ -6,6 +6,7 @@ import type { CallEnding, Clock } from "../../node/ports.js";
 import type { CallOptions } from "../../node/requests/calls.js";
 import { lazyContextOf } from "./lazy-call-context.js";
 
+/** The default and maximum deadlines of calls. */
 export interface CallBudgetLimits {
   /** The deadline for calls that have none. Default 5 s. */
   readonly defaultDeadlineMs: number;

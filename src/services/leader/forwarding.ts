@@ -20,13 +20,14 @@ import type { RoutedNode } from "./leader-calls.js";
 import { givenRequestId, REQUEST_ID_HEADER } from "./request-id.js";
 import { ForwardedCallLost } from "./unknown-outcome.js";
 
+/** The values of `Forwarding`. */
+export const FORWARDING = ["forward", "refuse"] as const;
+
 /**
- * How a follower handles writes and linearizable reads:
+ * How a follower handles writes and linearizable reads.
  * - `forward`: it serves them through the leader, and waits for elections to end.
  * - `refuse`: it responds at once with `notLeader` (FailedPrecondition) and the leader's address.
  */
-export const FORWARDING = ["forward", "refuse"] as const;
-
 export type Forwarding = (typeof FORWARDING)[number];
 
 /** Marks a forwarded call, which is never forwarded again. */
@@ -52,7 +53,7 @@ export interface PeerDialer {
 export interface LeaderOperation<T> {
   /** Set it if `here` only passes its options to the node. They then need no signal, which is cheaper. */
   readonly withoutSignal?: boolean;
-  /** @deprecated the old name of `withoutSignal` */
+  /** @deprecated Use `withoutSignal`. */
   readonly lean?: boolean;
   /** The operation is idempotent, like a write with an id, so it may run again after an unknown outcome. */
   readonly repeatable?: boolean;
@@ -64,6 +65,7 @@ export interface LeaderOperation<T> {
   there(transport: Transport, options: ForwardOptions): Promise<T>;
 }
 
+/** The call options that `LeaderOperation.there` must pass on to the leader. */
 export interface ForwardOptions {
   readonly signal: AbortSignal;
   readonly timeoutMs: number;

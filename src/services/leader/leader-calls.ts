@@ -64,6 +64,7 @@ export interface ReadLevel {
   readonly maxStalenessMs?: number | undefined;
 }
 
+/** The options of `LeaderCalls`. */
 export interface LeaderCallsOptions {
   /** Default `forward`. */
   readonly forwarding?: Forwarding | undefined;
@@ -88,6 +89,10 @@ const DRAIN_POLL_MS = 5;
 const IN_USE_MS = 1_000;
 const NO_LEADER: LeaderView = { leaderId: undefined, leaderAddress: undefined };
 
+/**
+ * Runs service calls on the right node: writes on the leader, and linearizable reads locally once the leader has confirmed an
+ * index.
+ */
 export class LeaderCalls {
   readonly #node: RoutedNode;
   readonly #refusesToForward: boolean;

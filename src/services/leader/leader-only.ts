@@ -1,4 +1,4 @@
-// For services that only the leader serves: the other nodes respond with the leader's address.
+// Restricts a service to the leader. The other nodes respond with the leader's address.
 
 import type { Interceptor } from "@connectrpc/connect";
 import type { NodeId } from "../../core/types.js";

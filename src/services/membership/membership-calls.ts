@@ -1,5 +1,5 @@
-// Changes of membership as calls, done by the leader wherever they were sent to: by RaftAdminService, and by whatever else lets
-// operators change the membership.
+// Membership changes as calls that run on the leader, whichever node receives them. RaftAdminService and other operator APIs
+// share them.
 
 import { create, type DescMessage, type DescMethodUnary, type MessageShape } from "@bufbuild/protobuf";
 import type { HandlerContext } from "@connectrpc/connect";
@@ -29,11 +29,14 @@ import { idAt, type MemberAddress, requireReachable } from "./reachability.js";
 
 export interface ForceOptions extends CallOptions {
   readonly force?: boolean | undefined;
-  /** A leader that loses its vote by the change transfers leadership first; `notLeader`: the next one is to be asked. */
+  /**
+   * A leader that would lose its vote first transfers leadership. The call then fails with `notLeader`, so retry on the new
+   * leader.
+   */
   readonly handOver?: boolean | undefined;
 }
 
-/** What is asked of the node here; a RaftNode fits. */
+/** The part of a RaftNode that these calls use. */
 export interface ChangedNode {
   readonly clusterId: string;
   readonly membership: Membership;
@@ -47,20 +50,20 @@ export interface ChangedNode {
 export interface MembershipCallsOptions {
   readonly node: ChangedNode;
   readonly calls: LeaderCalls;
-  /** How the addresses of new members are tried out. */
+  /** Dials new members to check their addresses. */
   readonly dialer: PeerDialer;
-  /** What members must be able to read; see `CommandFormats.allowed`. */
+  /** Returns the command format that members must be able to read; see `CommandFormats.allowed`. */
   readonly commandFormat?: (() => number | undefined) | undefined;
 }
 
-/** As in RaftAdminService, and one more. */
+/** The membership calls of RaftAdminService, plus `idAt`. */
 export interface MembershipCalls {
   addLearner(request: AddLearnerRequest, context: HandlerContext): Promise<MembershipResponse>;
   promoteLearner(request: PromoteLearnerRequest, context: HandlerContext): Promise<MembershipResponse>;
   removeNode(request: RemoveNodeRequest, context: HandlerContext): Promise<MembershipResponse>;
   changeMembership(request: ChangeMembershipRequest, context: HandlerContext): Promise<MembershipResponse>;
   updateAddress(request: UpdateAddressRequest, context: HandlerContext): Promise<MembershipResponse>;
-  /** Which node of this cluster, member or not, answers at an address. */
+  /** Returns the id of this cluster's node at an address, whether or not it is a member. */
   idAt(address: string, context: HandlerContext): Promise<NodeId>;
 }
 
@@ -142,7 +145,7 @@ function requireMembers(members: readonly Member[], moving: readonly MemberAddre
   if (members.some(({ id }) => id === 0n)) {
     throw new RaftNodeError("invalidArgument", "a member has no id: ids are 1 or higher");
   }
-  // An earlier version may have let members in at what would not pass now: they may stay there.
+  // Only new addresses are checked, because an earlier version may have accepted addresses that are invalid now.
   for (const { id, address } of moving) {
     const problem = addressProblem(address);
     if (problem !== undefined) {
@@ -151,7 +154,7 @@ function requireMembers(members: readonly Member[], moving: readonly MemberAddre
   }
 }
 
-/** Members with a new address, or with their first one. */
+/** Returns the members whose address is new or has changed. */
 function changedAddresses(membership: Membership, members: readonly Member[]): readonly MemberAddress[] {
   return members.filter(
     ({ id, address }) => address !== "" && !isSameAddress(membership.addresses.get(id), address),

@@ -58,7 +58,7 @@ async function checkMember(
 
 /**
  * Returns the id of the node at an address.
- * @throws RaftNodeError as `requireReachable`
+ * @throws RaftNodeError like `requireReachable`
  */
 export async function idAt(
   address: string,

@@ -11,6 +11,7 @@ import { delay } from "../../util/delay.js";
 import type { LeaderCalls } from "../leader/leader-calls.js";
 import type { Readiness } from "./readiness.js";
 
+/** The options of `healthRoutes`. */
 export interface HealthRoutesOptions {
   readonly readiness: Readiness;
   readonly calls: LeaderCalls;

@@ -1,4 +1,5 @@
-// RaftMetricsService: what this node knows, from memory. Never waits for the disk, a quorum or another node.
+// RaftMetricsService reports this node's state from memory, without waiting for the disk or a quorum. Only `Cluster` queries
+// other nodes.
 
 import { create, equals, type MessageInitShape } from "@bufbuild/protobuf";
 import type { ConnectRouter } from "@connectrpc/connect";
@@ -21,34 +22,35 @@ import type { LeaderCalls } from "../leader/leader-calls.js";
 import { membershipMessage } from "../membership/membership-message.js";
 import { clusterReport } from "./cluster-report.js";
 
-/** What is asked of the node here; a RaftNode fits. */
+/** The part of a RaftNode that this service uses. */
 export interface ObservedNode {
   status(): NodeStatus;
 }
 
+/** The options of `metricsRoutes`. */
 export interface MetricsRoutesOptions {
   readonly node: ObservedNode;
   readonly calls: LeaderCalls;
-  /** Of the program, for operators. */
+  /** The program's version, shown to operators. */
   readonly version: string;
-  /** See `CommandFormats.newest`. Default 0: unknown. */
+  /** See `CommandFormats.newest`. Default 0, which means unknown. */
   readonly commandFormat?: number | undefined;
   /** See `StateMachine.origin`. */
   readonly stateOrigin?: (() => bigint | undefined) | undefined;
-  /** Chosen by this process at its start. */
+  /** An id that this process chose at startup. */
   readonly incarnation?: string | undefined;
-  /** Of the listener for clients alone, for clients that reach the node at an address. Default: there is none. */
+  /** Returns the address of the client-only listener for clients that reach the node at `address`. Default: no such listener. */
   readonly clientsAddressAt?: ((address: string) => string | undefined) | undefined;
-  /** Members for which two processes run. */
+  /** Returns the members for which two processes are running. */
   readonly duplicateNodes?: (() => readonly NodeId[]) | undefined;
-  /** What the process knows of its disk and its work. Default: nothing. */
+  /** Returns the process's resource usage. By default none is reported. */
   readonly usage?: (() => MessageInitShape<typeof NodeUsageSchema>) | undefined;
-  /** What it had to do in the last minutes. Default: nothing. */
+  /** Returns the node's load over the last few minutes. By default none is reported. */
   readonly load?: (() => readonly MessageInitShape<typeof LoadIntervalSchema>[]) | undefined;
-  /** By which other nodes are asked; `Cluster` is not served without. */
+  /** Dials other nodes. Without it, `Cluster` fails with `unsupported`. */
   readonly dialer?: PeerDialer | undefined;
   readonly clock: Clock;
-  /** Watches at a time; more are refused. Default 1,000. */
+  /** The maximum number of concurrent watches. Default 1,000. */
   readonly maxWatches?: number | undefined;
 }
 
@@ -86,7 +88,7 @@ export function metricsRoutes(options: MetricsRoutesOptions): (router: ConnectRo
       let last: MetricsResponse | undefined;
       while (!signal.aborted) {
         const now = metrics(node.status(), options);
-        // A slow client gets fewer, each as of the moment at which it could be sent.
+        // A slow client gets fewer updates, each current at the time it is sent.
         if (last === undefined || !equals(MetricsResponseSchema, last, now)) yield now;
         last = now;
         await delay(clock, intervalMs, signal);

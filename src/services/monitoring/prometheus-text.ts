@@ -9,10 +9,12 @@ export interface HistogramValues {
   readonly sumMs: number;
 }
 
+/** The labels of a Prometheus sample, by name. */
 export type Labels = Readonly<Record<string, string>>;
 
 export const PROMETHEUS_CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8";
 
+/** Builds a page of metrics in Prometheus's text format. */
 export class PrometheusText {
   /** The lines by metric name, because the samples of one metric must be adjacent. */
   readonly #families = new Map<string, string[]>();

@@ -1,50 +1,56 @@
-// Whether this node should be sent clients: for probes, load balancers and the health service. Looked at when asked;
-// another node is asked only until this one has caught up with it after its start.
+// Determines whether this node should receive client traffic, for probes, load balancers and the health service. The checks run
+// on demand, and contact the leader only until this node has caught up after startup.
 
 import type { RaftNode } from "../../node/raft-node.js";
 import type { NodeStatus } from "../../node/status.js";
 import { messageOf } from "../../util/thrown.js";
 
+/** The result of one readiness check. */
 export interface ReadinessCheck {
-  /** - `running`: it has neither failed nor begun to stop, and it is not impaired.
-   *  - `member`: it belongs to the group. One that was removed may know a leader for long.
-   *  - `leader`: it knows one.
-   *  - `applied`: since its start it has had everything that was acknowledged, and its state is close to what it knows to be committed.
-   *  - `space`: its log has room for at least deletes.
-   *  - `disk`: a small file in its folder can be written and flushed.
-   *  - `groups`: of a process with many, all that it found at its start have been opened and have caught up, or cannot. */
+  /**
+   * The condition that was checked.
+   * - `running`: the node has not failed, is not stopping, and is not impaired.
+   * - `member`: it belongs to the group. A removed node may still know a leader for a long time.
+   * - `leader`: it knows a leader.
+   * - `applied`: it has caught up with all acknowledged writes since startup, and its applied index is close to its commit index.
+   * - `space`: its log has enough free space for at least deletions.
+   * - `disk`: a small file in its folder can be written and flushed.
+   * - `groups`: in a process with many groups, all those found at startup are open and have caught up, or are unable to.
+   */
   readonly name: "running" | "member" | "leader" | "applied" | "space" | "disk" | "groups";
   readonly ok: boolean;
   readonly detail: string;
 }
 
+/** The results of all readiness checks. `ready` is true if all of them passed. */
 export interface ReadinessReport {
   readonly ready: boolean;
   readonly checks: readonly ReadinessCheck[];
 }
 
 export interface ReadinessReports {
-  /** Whether the process should be left alone. A node that has failed can only be started again. */
+  /** False if the node has failed and the process must be restarted. */
   readonly alive: boolean;
   check(): Promise<ReadinessReport>;
 }
 
+/** The options of `Readiness`. */
 export interface ReadinessOptions {
   /** Without `readIndex`, catching up is not checked. */
   readonly node: { status(): NodeStatus } & Partial<Pick<RaftNode, "readIndex">>;
-  /** Rejects, within a bounded time, when the disk takes no writes. */
+  /** Rejects within a bounded time if the disk is not writable. */
   readonly probeDisk: () => Promise<void>;
-  /** Entries that are committed and not applied, above which a node is not ready. Default 5,000. */
+  /** The maximum number of committed but unapplied entries on a ready node. Default 5,000. */
   readonly maxApplyLag?: number | undefined;
 }
 
 const DEFAULT_MAX_APPLY_LAG = 5_000;
-/** Probes wait for it. */
+/** Kept short, because probes wait for it. */
 const CATCH_UP_DEADLINE_MS = 1_000;
 
 /**
- * Whether a node has had, at any time since its start, everything that was acknowledged. Its own commit index does not tell: the leader's
- * heartbeats name none beyond the entries that are known to be here.
+ * Tracks whether a node has caught up with all acknowledged writes at some point since startup. Its own commit index cannot show
+ * that, because the leader's heartbeats never name an index beyond the entries that the node is known to have.
  */
 export class CatchUp {
   #isDone: boolean;
@@ -54,7 +60,7 @@ export class CatchUp {
     this.#isDone = node.readIndex === undefined;
   }
 
-  /** Asks the leader, if there is one and it is still to be found out. Ends within a second. */
+  /** Queries the leader, if there is one and the node has not caught up yet. Resolves within a second. */
   async check(hasLeader: boolean): Promise<boolean> {
     if (!this.#isDone && hasLeader) {
       this.#checking ??= this.#refresh().finally(() => {
@@ -70,11 +76,12 @@ export class CatchUp {
       await this.node.readIndex?.({ deadlineMs: CATCH_UP_DEADLINE_MS });
       this.#isDone = true;
     } catch {
-      // The next look asks again.
+      // The next check retries.
     }
   }
 }
 
+/** Checks whether a node is ready to serve clients. */
 export class Readiness implements ReadinessReports {
   readonly #catchUp: CatchUp;
 

@@ -1,4 +1,4 @@
-// The groups of a process, and of several together, page by page in the order of their ids.
+// Lists the groups of one or several processes in pages, ordered by id.
 
 import { create } from "@bufbuild/protobuf";
 import { type NodeId, sortedIds } from "../../../core/types.js";
@@ -15,7 +15,7 @@ import type { GroupView } from "../raft-host.js";
 
 export interface GroupPage {
   readonly groups: readonly GroupReport[];
-  /** Where to go on; 0: that was all. */
+  /** The id at which the next page starts, or 0 if this is the last page. */
   readonly nextId: bigint;
 }
 
@@ -28,12 +28,12 @@ const STATES: Readonly<Record<GroupView["state"], GroupState>> = {
   removed: GroupState.REMOVED,
 };
 
-/** How many groups a page has at most. */
+/** Returns the maximum number of groups in a page. */
 export function pageSize({ limit }: Pick<GroupsRequest, "limit">): number {
   return limit === 0 ? MAX_GROUPS : Math.min(limit, MAX_GROUPS);
 }
 
-/** @param groups of process `self`, in the order of their ids */
+/** @param groups the groups of process `self`, ordered by id */
 export function pageOfGroups(
   self: NodeId,
   groups: readonly GroupView[],
@@ -48,9 +48,9 @@ export function pageOfGroups(
   };
 }
 
-/** Pages of several processes that begin at the same id: one with every report of each of its groups. */
+/** Merges pages from several processes that start at the same id. The result has all reports for each group that it includes. */
 export function mergePages(pages: readonly GroupPage[], most: number): GroupPage {
-  // Beyond the end of any page, groups may lack a report.
+  // Groups beyond the end of any page may lack a report.
   const [end] = sortedIds(pages.flatMap(({ nextId }) => (nextId === 0n ? [] : nextId)));
   const reports = pages.flatMap(({ groups }) => groups);
   const ids = sortedIds(new Set(reports.map(({ id }) => id))).filter((id) => end === undefined || id < end);
@@ -61,7 +61,7 @@ export function mergePages(pages: readonly GroupPage[], most: number): GroupPage
   return { groups, nextId };
 }
 
-/** Worth an operator's attention. */
+/** Whether the group needs an operator's attention. */
 export function isUnhealthy({ state, leaderId, impairment, mismatchedPeers }: GroupView): boolean {
   if (impairment !== undefined || mismatchedPeers.length > 0) return true;
   return state === "failed" || state === "removed" || (state === "running" && leaderId === undefined);

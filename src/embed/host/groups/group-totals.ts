@@ -1,5 +1,5 @@
-// What all groups of a process have counted together since it started. What a closed group has counted stays in the sums:
-// Prometheus takes a counter that falls for one that was reset.
+// Sums the metrics of all groups since the process started. Closed groups stay in the sums, because Prometheus treats a falling
+// counter as a reset.
 
 import {
   type CounterName,
@@ -20,7 +20,7 @@ export class GroupTotals {
     this.#open.add(node);
   }
 
-  /** The node has stopped, and counts nothing any more. */
+  /** Keeps the final metrics of a node that has stopped. */
   close(node: CountingNode): void {
     if (this.#open.delete(node)) this.#closed = sumOf(this.#closed, [node.metrics]);
   }

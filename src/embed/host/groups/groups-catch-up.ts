@@ -1,11 +1,12 @@
-// Whether a process that was restarted has for its groups what the others have: before that, the next one must not be stopped.
+// Tracks whether a restarted process has caught up in all its groups. A rolling restart must not stop the next process before
+// then.
 
 import type { StateMachine } from "../../../node/ports.js";
 import type { RaftNode } from "../../../node/raft-node.js";
 import { CatchUp } from "../../../services/monitoring/readiness.js";
 import type { HostedGroups } from "./hosted-groups.js";
 
-/** A group that has no leader for longer after the start is not waited for: it may lack its majority for good. */
+/** How long after startup to wait for a group without a leader. The group may have lost its majority permanently. */
 const LEADER_GRACE_MS = 10_000;
 
 export class GroupsCatchUp<M extends StateMachine> {
@@ -14,7 +15,7 @@ export class GroupsCatchUp<M extends StateMachine> {
 
   constructor(private readonly groups: Pick<HostedGroups<M>, "list" | "openForMs">) {}
 
-  /** How many groups are still to catch up; once it is none, new ones are not looked at. Ends within a second. */
+  /** Counts the groups that have yet to catch up, within a second. Once the count reaches zero, new groups are not checked. */
   async countMissing(): Promise<number> {
     const { openForMs } = this.groups;
     if (this.#isDone || openForMs === undefined) return 0;

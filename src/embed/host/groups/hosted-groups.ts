@@ -1,4 +1,4 @@
-// The groups of a process: opens, finds, removes and closes them. What becomes of one is nothing to the others.
+// Opens, finds, removes and closes the groups of a process. A failure of one group does not affect the others.
 
 import { existsSync } from "node:fs";
 import { rm } from "node:fs/promises";
@@ -19,9 +19,10 @@ import type { HostProcess } from "../host-process.js";
 import { shutdownGraceMs } from "../listeners.js";
 
 /**
- * - `opening`: its state is not there yet.
+ * The state of a group in this process.
+ * - `opening`: its state is not loaded yet.
  * - `running`
- * - `failed`: `error` says why. It does nothing any more, and can be opened again.
+ * - `failed`: it has stopped, and `error` says why. It can be opened again.
  */
 export type GroupState = "opening" | "running" | "failed";
 
@@ -29,7 +30,7 @@ export interface HostedGroup<M extends StateMachine> {
   readonly id: GroupId;
   readonly state: GroupState;
   readonly error: Error | undefined;
-  /** Undefined while it is opened or removed, and when that has failed. */
+  /** Undefined while the group is being opened or removed, and if that has failed. */
   readonly open: OpenGroup<M> | undefined;
 }
 
@@ -41,9 +42,9 @@ interface Place<M extends StateMachine> {
   opening: Promise<OpenGroup<M>>;
 }
 
-/** Opened side by side when a process starts: most of the time goes to the disk. */
+/** How many groups are opened concurrently at startup. Opening mostly waits for the disk. */
 const MAX_CONCURRENT_OPENS = 16;
-/** That peers can bring: each takes up memory and files. */
+/** Limits the groups that peers can create here, because each one uses memory and files. */
 const MAX_GROUPS = 100_000;
 
 export class HostedGroups<M extends StateMachine> {
@@ -51,10 +52,10 @@ export class HostedGroups<M extends StateMachine> {
   readonly #settingsOf: (id: GroupId) => GroupSettings<M>;
   readonly #places = new Map<GroupId, Place<M>>();
   readonly #removing = new Map<GroupId, Promise<void>>();
-  /** When all that were found at the start had been opened, or could not be. */
+  /** When all groups found at startup had been opened or had failed to open. */
   #openedMs: number | undefined;
   #isClosing = false;
-  /** Why no group can go on. */
+  /** The error that has stopped all groups. */
   #fatal: Error | undefined;
   #closing: Promise<void> | undefined;
 
@@ -69,10 +70,10 @@ export class HostedGroups<M extends StateMachine> {
   }
 
   /**
-   * Opens a group, or begins it; one that is open, or about to be, is the same for all callers. One that has failed is opened
-   * anew, and so is one that waits for its members and is told them: a peer may have brought it, or a crash left it, before it
-   * had begun.
-   * @throws as `embedRaftNode`; StorageFault `removed`; why no group can go on
+   * Opens or creates a group. Callers share a group that is already open or opening. A failed group is reopened. So is a group
+   * that is still waiting for its members when they are passed now: a peer may have created it, or a crash may have interrupted
+   * its bootstrap.
+   * @throws the same errors as `embedRaftNode`, StorageFault `removed`, or the error that has stopped all groups
    */
   async open(id: GroupId, begin: GroupBootstrap): Promise<OpenGroup<M>> {
     const open = await this.#openOnce(id, begin);
@@ -92,7 +93,7 @@ export class HostedGroups<M extends StateMachine> {
     if (known !== undefined && known.state !== "failed") {
       const open = await known.opening;
       if (!lacks(open, begin)) return open;
-      // A caller that was told at the same time may have been quicker.
+      // A concurrent caller may have reopened the group first.
       if (this.#isClosing || this.#removing.has(id) || this.#places.get(id) !== known)
         return this.#openOnce(id, begin);
     }
@@ -107,23 +108,23 @@ export class HostedGroups<M extends StateMachine> {
       return place.open;
     } catch (error) {
       fail(place, error);
-      // What never was a group here is none that has failed.
+      // Do not list a group as failed if it never existed here.
       if (!this.#host.logs.groupIds.includes(id)) this.#places.delete(id);
       throw error;
     }
   }
 
-  /** Those that were found at the start are not all there yet. */
+  /** Whether the groups found at startup are still being opened. */
   get isOpening(): boolean {
     return this.#openedMs === undefined;
   }
 
-  /** How long all of those have been open, or could not be opened; undefined: they are not all there yet. */
+  /** The time since the groups found at startup were all opened or failed to open. Undefined until then. */
   get openForMs(): number | undefined {
     return this.#openedMs === undefined ? undefined : this.#host.clock.nowMs() - this.#openedMs;
   }
 
-  /** Opens those that are on the disk. Whatever stands in the way of one is logged, and seen in `list`. */
+  /** Opens the groups on disk. A failure to open one is logged and shown by `list`. */
   async openAll(): Promise<void> {
     const { logs, logger, network } = this.#host;
     await this.#removeLeftovers();
@@ -144,8 +145,8 @@ export class HostedGroups<M extends StateMachine> {
   }
 
   /**
-   * A peer has messages for a group that is not here: it is to be a member, and its leader sends it the state. What stands in the way
-   * is logged, now and then: the peer tries again.
+   * Creates a replica when a peer sends messages for a group that is not here. The leader then sends it the state. Failures are
+   * only logged, with a rate limit, because the peer retries.
    */
   async join(id: GroupId, invitation?: Invitation): Promise<void> {
     const { logs, groupLoggers } = this.#host;
@@ -181,12 +182,12 @@ export class HostedGroups<M extends StateMachine> {
     return sortedIds(this.#places.keys()).flatMap((id) => this.#places.get(id) ?? []);
   }
 
-  /** Leaves a tombstone, so that only an invitation brings the group back. It can be repeated. */
+  /** Removes a group and leaves a tombstone, so that only an invitation brings it back. Idempotent. */
   remove(id: GroupId): Promise<void> {
     return this.#removing.get(id) ?? this.#whileRemoving(id, () => this.#remove(id));
   }
 
-  /** The group is not opened meanwhile. */
+  /** Keeps the group from being opened while `work` runs. */
   #whileRemoving(id: GroupId, work: () => Promise<void>): Promise<void> {
     const removing = work().finally(() => this.#removing.delete(id));
     this.#removing.set(id, removing);
@@ -216,7 +217,7 @@ export class HostedGroups<M extends StateMachine> {
     logger.info(fields, "this process was added to the group again, and starts an empty replica");
   }
 
-  /** Transfers leadership of all groups that are led here, lets open calls end, and closes the process with all its groups. */
+  /** Transfers leadership of all groups led here, lets calls in flight finish, and closes the process and its groups. */
   close(): Promise<void> {
     this.#closing ??= this.#close();
     return this.#closing;
@@ -245,12 +246,12 @@ export class HostedGroups<M extends StateMachine> {
       );
     }
     const { logs, options } = this.#host;
-    // One that was begun in this turn, before this, has its place only then.
+    // A group whose opening started earlier in this turn is only registered after a microtask.
     await Promise.resolve();
     const place = this.#places.get(id);
     const open = await place?.opening.catch(() => undefined);
     await open?.started.node.handOver();
-    // Calls to it are answered from now on as for a group that is not here.
+    // From now on, calls to the group are handled like calls to an unknown group.
     if (place !== undefined) place.open = undefined;
     await open?.close();
     try {
@@ -263,7 +264,7 @@ export class HostedGroups<M extends StateMachine> {
     await rm(groupFolder(options.dataDir, id), { recursive: true, force: true });
   }
 
-  /** A crash may have come between the tombstone of a group and the end of its files. What cannot be deleted does no harm. */
+  /** Deletes the files of removed groups, which remain after a crash just after the tombstone was written. Failures are harmless. */
   async #removeLeftovers(): Promise<void> {
     const { logs, logger, options } = this.#host;
     const logFailure = (error: unknown) => {

@@ -1,5 +1,5 @@
-// Spreads the leaders of many groups over the processes. The preferred leader of a group follows from its id, so that all
-// processes agree without messages; each transfers leadership of those of its groups that prefer another one.
+// Spreads the leaders of many groups over the processes. A group's preferred leader is derived from its id, so all processes
+// agree without exchanging messages. Each process hands over the groups that it leads but that prefer another process.
 
 import type { ProgressStatus } from "../../../core/status.js";
 import type { GroupId, NodeId } from "../../../core/types.js";
@@ -11,7 +11,7 @@ import type { NodeStatus } from "../../../node/status.js";
 import { delay } from "../../../util/delay.js";
 import { isSameAddress } from "../../../util/same-address.js";
 
-/** What is asked of a group's member here; a RaftNode fits. */
+/** The part of RaftNode that balancing needs. */
 export interface BalancedNode {
   readonly isLeader: boolean;
   readonly membership: Pick<Membership, "voters" | "votersOutgoing" | "addresses">;
@@ -30,39 +30,40 @@ export interface BalancedGroup {
 export interface LeaderBalanceOptions {
   readonly self: NodeId;
   readonly groups: () => readonly BalancedGroup[];
-  /** Where the other processes are reached. */
+  /** Returns the addresses of the other processes. */
   readonly addresses: () => ReadonlyMap<NodeId, string>;
   readonly liveness: PeerLiveness;
   readonly clock: Clock;
   readonly logger: Logger;
 }
 
+/** The outcome of one round of leader balancing. */
 export interface BalanceResult {
-  /** Groups that another process leads now. */
+  /** The number of groups whose leadership was transferred. */
   readonly moved: number;
-  /** Groups that would be led elsewhere if their member there were ready. */
+  /** The number of groups that were not transferred because their preferred leader was not ready. */
   readonly waiting: number;
 }
 
 const ROUND_INTERVAL_MS = 5_000;
-/** A process that has just come has enough to do with catching up, and may go again. */
+/** A process that has just started is busy catching up, and may stop again. */
 const SETTLE_MS = 10_000;
-/** One after the other, a thousand would take long; all at once, clients would notice. */
+/** Transferring a thousand groups one by one would be slow, and transferring all at once would disturb clients. */
 const MAX_CONCURRENT_TRANSFERS = 8;
 const PAUSE_MS = 100;
 const TRANSFER_DEADLINE_MS = 2_000;
-/** After a round as late as this, the process is busy, and so is the machine perhaps. */
+/** A round that starts this late is skipped, because the process, and perhaps the machine, is busy. */
 const BUSY_DELAY_MS = 250;
 
 /**
- * Fractions of 2^64 whose multiples lie evenly, whatever the distance between the ids, and independently of each other: those of the
- * first, second and third choice (the R3 sequence of M. Roberts).
+ * Multipliers for the first, second and third choice, as fractions of 2^64 (the R3 sequence of M. Roberts). Their multiples are
+ * evenly and independently distributed, whatever the distance between the ids.
  */
 const STEPS = [0xd1b5_4a32_d192_ed03n, 0xabc9_8388_fb8f_ac03n, 0x8cb9_2ba7_2f3d_8dd7n];
 
 /**
- * The preferred leader of a group, among the processes that may lead it. What one process led goes to all others evenly while it
- * is away, and nothing else moves. Undefined: there is none.
+ * Returns the preferred leader of a group among the voters that may lead it, or undefined if there is none. While a process is
+ * down, its groups are spread evenly over the others and no other group moves.
  */
 export function preferredLeader(
   id: GroupId,
@@ -98,7 +99,7 @@ export class LeaderBalance {
     });
   }
 
-  /** From now on by itself, while nothing else is the matter. */
+  /** Starts periodic rounds, which are skipped while the process is busy or has only just started. */
   start(): void {
     if (this.#stopped) return;
     const { clock, liveness } = this.#options;
@@ -112,7 +113,7 @@ export class LeaderBalance {
     });
   }
 
-  /** Once, now: transfers all that can be. One round at a time; calls that come meanwhile join it. */
+  /** Runs one round now and transfers every group that it can. A call during a round joins that round. */
   run(): Promise<BalanceResult> {
     return this.#run((id) => this.#options.liveness.isAlive(id));
   }
@@ -150,7 +151,7 @@ export class LeaderBalance {
         const hasMoved = !isSameAddress(node.membership.addresses.get(to), addresses.get(to));
         if (!hasMoved && isReady(node, to) && (await this.#move(node, to))) moved += 1;
         else waiting += 1;
-        // Each group whose leader changes is awake for a while: so many more would keep the processes from all else.
+        // A leader change keeps a group awake for a while. Too many awake groups would starve all other work.
         await delay(clock, PAUSE_MS);
       }
     };
@@ -164,13 +165,16 @@ export class LeaderBalance {
       await node.transferLeadership(to, { deadlineMs: TRANSFER_DEADLINE_MS });
       return true;
     } catch {
-      // This process still leads it, or another one does: the next round sees.
+      // The next round checks again which process leads the group.
       return false;
     }
   }
 }
 
-/** It has all that is committed, so that it takes over at once, and room for more; nothing else changes in the group. */
+/**
+ * Whether the target can take over at once: it has all committed entries and free space, and no transfer or membership change is
+ * in progress.
+ */
 function isReady(node: BalancedNode, to: NodeId): boolean {
   const { progress, commit, firstIndex, transferringTo } = node.status();
   const target = progress.find(({ id }) => id === to);

@@ -48,7 +48,7 @@ async function createChild<M extends StateMachine>(
     // Equal states need not have equal snapshots, so the parent identifies the state.
     await groups.open(id, { members, state, stateId: `split ${parent}` });
   } catch (error) {
-    // A new group that has its state on disk fails by itself, not with its parent.
+    // Once the new group's state is on disk, its failure does not fail the parent.
     const isOwnFailure = groups.find(id)?.state === "failed" && logs.hasBegun(id);
     if (!isOwnFailure && !logs.isRemoved(id)) throw error;
     groupLoggers

@@ -1,5 +1,5 @@
-// Checks that a node's folder can be written to, by a small file that is written and flushed. The result is cached for a few
-// seconds, so that many probes cost the disk no more than one.
+// Checks that a node's folder is writable by writing and flushing a small file. The result is cached for a few seconds, so that
+// frequent probes do not load the disk.
 
 import { open } from "node:fs/promises";
 import { join } from "node:path";
@@ -11,7 +11,7 @@ const DEADLINE_MS = 2_000;
 
 export class DiskProbe {
   #last: { readonly atMs: number; readonly outcome: Promise<void> } | undefined;
-  /** One at a time: on a disk that hangs, each would hold a thread for ever. */
+  /** Only one write runs at a time, because on a hung disk each would block a thread forever. */
   #writing: Promise<void> | undefined;
 
   constructor(
@@ -19,7 +19,7 @@ export class DiskProbe {
     private readonly clock: Clock,
   ) {}
 
-  /** Rejects when the file cannot be written, or not within two seconds. */
+  /** Rejects if the file cannot be written within two seconds. */
   probe(): Promise<void> {
     const nowMs = this.clock.nowMs();
     if (this.#last === undefined || nowMs - this.#last.atMs >= CACHE_MS) {
@@ -39,7 +39,7 @@ export class DiskProbe {
       writing.then(cancel, cancel);
     });
     const outcome = Promise.race([writing, late]);
-    // Callers handle the rejection; there may be none by then.
+    // Avoids an unhandled rejection if no caller is waiting any more.
     outcome.catch(() => undefined);
     return outcome;
   }

@@ -1,5 +1,5 @@
-// How late this process comes to what is due: a timer that ought to fire every 50 ms, and how much later it does.
-// Everything on the event loop waits as long, elections and heartbeats too.
+// Measures event loop delay as the lateness of a 50 ms timer. Everything on the event loop is delayed equally, including
+// elections and heartbeats.
 
 import { Histogram, type HistogramView } from "../../../node/metrics.js";
 import type { Cancel, Clock } from "../../../node/ports.js";

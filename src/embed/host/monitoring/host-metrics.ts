@@ -1,4 +1,5 @@
-// Everything that a process with many groups counts: of the groups the sums, so that thousands cost a scrape no more than a few.
+// The metrics of a process with many groups. Group metrics are summed, so a scrape is no larger for thousands of groups than for
+// a few.
 
 import { withJson } from "../../../core/json-view.js";
 import type { NodeMetricsView } from "../../../node/metrics.js";
@@ -9,24 +10,26 @@ import { prometheusText, writeHealth } from "../../http/prometheus.js";
 import type { HostProcess } from "../host-process.js";
 import type { GroupView } from "../raft-host.js";
 
+/** The number of groups in a process, by state. */
 export interface GroupCounts {
   readonly running: number;
   readonly opening: number;
   readonly failed: number;
-  /** The others go on without this process. */
+  /** Groups from which this process was removed. */
   readonly removed: number;
-  /** Led by this process. */
+  /** Groups that this process leads. */
   readonly led: number;
-  /** Running, and no leader is known. */
+  /** Running groups without a known leader. */
   readonly withoutLeader: number;
   readonly asleep: number;
-  /** Running, but the replica in this process cannot serve. */
+  /** Running groups whose replica in this process cannot serve. */
   readonly impaired: number;
 }
 
+/** A copy of all metrics of a process with many groups. */
 export interface HostMetricsView extends ProcessMetricsView {
   readonly groups: GroupCounts;
-  /** Of all groups together since the process started, also of those that are closed or removed by now. */
+  /** Totals over all groups since the process started, including groups that were closed or removed. */
   readonly nodes: NodeMetricsView;
   readonly log: GroupLogsStats;
 }
@@ -61,7 +64,7 @@ export function countGroups(groups: readonly GroupView[]): GroupCounts {
   };
 }
 
-/** The page `/metrics`. @param isRunning groups can go on */
+/** Renders the `/metrics` page. @param isRunning false after a fatal error of the process */
 export function hostMetricsPage(
   { access, logs, version }: HostProcess,
   metrics: HostMetricsView,

@@ -1,4 +1,4 @@
-// What a process with many groups tells operators and probes: how it is as a whole, and which groups need attention.
+// Readiness and status of a process with many groups: its overall health, and which groups need attention.
 
 import type { StateMachine } from "../../../node/ports.js";
 import {
@@ -13,7 +13,7 @@ import type { HostProcess } from "../host-process.js";
 import type { GroupView } from "../raft-host.js";
 import { countGroups } from "./host-metrics.js";
 
-/** Of those that are not well, so many are named. */
+/** The maximum number of unhealthy groups on the status page. */
 const MAX_NAMED = 100;
 
 export class HostReadiness<M extends StateMachine> implements ReadinessReports {
@@ -34,7 +34,7 @@ export class HostReadiness<M extends StateMachine> implements ReadinessReports {
     return !this.#isFatal;
   }
 
-  /** A group that is not well is no reason to keep clients from the others. */
+  /** An unhealthy group does not fail the check, because clients can still use the other groups. */
   async check() {
     const { logs, diskProbe } = this.host;
     const { space } = logs;
@@ -72,7 +72,7 @@ function groupsDetail(isOpening: boolean, missing: number, impaired: number): st
     : "the groups in the data folder are open, and have caught up";
 }
 
-/** For the status page. */
+/** Returns the contents of the status page. */
 export function hostStatus({ options, incarnation }: HostProcess, groups: readonly GroupView[]): object {
   const unhealthy = groups
     .filter(isUnhealthy)
@@ -89,7 +89,7 @@ export function hostStatus({ options, incarnation }: HostProcess, groups: readon
     incarnation,
     groups: countGroups(groups),
     unhealthy,
-    // The former name.
+    // The former name of `unhealthy`.
     unwell: unhealthy,
   };
 }

@@ -1,21 +1,22 @@
-// How many files and connections this process has open, and how many it may. With none to spare it cannot open a file, and
-// new connections are dropped before any code here hears of them.
+// Monitors the process's open file descriptors and their limit. At the limit, files cannot be opened and new connections are
+// dropped before any code here sees them.
 
 import { readFileSync } from "node:fs";
 import { readdir } from "node:fs/promises";
 import type { Cancel, Clock, Logger } from "../../../node/ports.js";
 
+/** The number of file descriptors that the process has open, including connections, and their limit. */
 export interface OpenFilesView {
   readonly open: number;
-  /** Undefined where the system does not say. */
+  /** Undefined if the operating system does not report the limit. */
   readonly max: number | undefined;
 }
 
 const CHECK_INTERVAL_MS = 5_000;
-/** Few are left when this part is in use, and enough are again below the other. */
+/** An error is logged when usage reaches the high watermark, and cleared when it falls below the low one. */
 const HIGH_WATERMARK = 0.9;
 const LOW_WATERMARK = 0.8;
-/** This process, or the whole machine, has none left. */
+/** The process or the whole machine has run out of descriptors. */
 const LIMIT_ERRORS = new Set(["EMFILE", "ENFILE"]);
 
 export class OpenFiles {
@@ -32,7 +33,7 @@ export class OpenFiles {
     void this.check();
   }
 
-  /** As of the last look; undefined where the system does not say. */
+  /** The result of the last check. Undefined if the operating system does not report it. */
   get view(): OpenFilesView | undefined {
     return this.#open === undefined ? undefined : { open: this.#open, max: this.#max };
   }
@@ -44,7 +45,7 @@ export class OpenFiles {
   /** Never rejects. */
   async check(): Promise<void> {
     try {
-      // One of them is the folder's own.
+      // Exclude the descriptor that reads the directory.
       this.#open = (await readdir("/dev/fd")).length - 1;
       this.#update(this.#open / (this.#max ?? Number.POSITIVE_INFINITY));
     } catch (error) {

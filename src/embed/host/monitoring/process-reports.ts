@@ -1,4 +1,4 @@
-// What a process says of itself as a whole, and what the others say that it knows.
+// Builds the report of this process, and collects the reports of the other processes that it knows.
 
 import { create } from "@bufbuild/protobuf";
 import { type Client, createClient, type HandlerContext } from "@connectrpc/connect";
@@ -17,7 +17,7 @@ import type { HostProcess } from "../host-process.js";
 import type { GroupView } from "../raft-host.js";
 import { countGroups } from "./host-metrics.js";
 
-/** What concerns all groups. */
+/** Returns the metrics that apply to the whole process. */
 export function processMetrics(host: HostProcess): MetricsResponse {
   const { options, version, incarnation, logs, certificates, network } = host;
   const { id, clusterId } = options;
@@ -34,7 +34,7 @@ export function processMetrics(host: HostProcess): MetricsResponse {
   });
 }
 
-/** @param memberAddress where its groups reach it */
+/** @param memberAddress this process's address in its groups' memberships */
 export function ownReport(
   host: HostProcess,
   groups: readonly GroupView[],
@@ -42,14 +42,14 @@ export function ownReport(
 ): ProcessReport {
   return create(ProcessReportSchema, {
     id: host.options.id,
-    // Commands call it there. What is made from `listen` may be a name that only this machine knows.
+    // The command line dials this address. One derived from `listen` may be a name that only this machine can resolve.
     address: host.options.advertise ?? memberAddress ?? advertisedAddress(host.options),
     metrics: processMetrics(host),
     groups: countGroups(groups),
   });
 }
 
-/** One for each process with a member in any group that is open here. Never throws. */
+/** Returns a report for every other process that is a member of a group open here. Never throws. */
 export function reportsOfOthers(host: HostProcess, context: HandlerContext): Promise<ProcessReport[]> {
   return queryPeers(host, context, async (client, options, { id, address }) => {
     const queriedAtMs = Date.now();
@@ -67,7 +67,7 @@ export function reportsOfOthers(host: HostProcess, context: HandlerContext): Pro
   });
 }
 
-/** Calls the other processes at once, on behalf of a caller. */
+/** Calls all other processes concurrently on behalf of a caller. */
 export function queryPeers<T>(
   { options, network, dialer }: HostProcess,
   context: HandlerContext,

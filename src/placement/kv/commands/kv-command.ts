@@ -1,4 +1,4 @@
-// Commands and results of the key-value store as bytes, and what a command does to the store. Pure.
+// Encodes the commands and results of the key-value store, and applies commands to it. Pure.
 
 import { create, fromBinary, type MessageInitShape, toBinary } from "@bufbuild/protobuf";
 import { assertNever } from "../../../core/errors.js";
@@ -53,33 +53,33 @@ import {
 import { encodeInSlices, entriesOfResult, MANY_ENTRIES } from "./sliced-protobuf.js";
 
 /**
- * Formats of commands. Another one begins with every command, or part of one, that earlier programs do not know: they would
- * do nothing where others do something. 1: up to leases.
+ * Command formats. Every new command or field needs a new format, because older versions would ignore it and their state would
+ * diverge. Format 1 covers everything up to leases.
  */
 export const RANGE_DELETIONS = 2;
-/** These two came after programs that say 2. */
+/** These commands were added after versions that report format 2. */
 export const ETCD_TRANSACTIONS = 3;
 export const COMPACTIONS = 3;
 export const AUTH_CHANGES = 3;
-/** No other commands, but sessions that know what was forgotten before them. */
+/** Adds no commands. Sessions record the revision up to which earlier sessions were forgotten. */
 export const LINKED_SESSIONS = 4;
 /** Revisions on disk, etcd's limits, lease checkpoints, and permissions that are checked when a command is applied. */
 export const MULTI_VERSION = 5;
 export const NEWEST_COMMAND_FORMAT = MULTI_VERSION;
 
 export interface WriteOptions {
-  /** Only if the key was last written at this revision; 0n: only if it does not exist. */
+  /** Writes only if the key was last modified at this revision. 0n requires that the key does not exist. */
   readonly ifModRevision?: bigint | undefined;
-  /** Takes effect once, however often it is in the log. */
+  /** Makes the write take effect once, however often it appears in the log. */
   readonly writeId?: WriteId | undefined;
 }
 
 export interface SetOptions extends WriteOptions {
-  /** The key goes when this lease does; 0n: it stays. */
+  /** The key is deleted when this lease ends. 0n means no lease. */
   readonly leaseId?: bigint | undefined;
 }
 
-/** @param key as bytes only from format 5 on */
+/** @param key may be bytes only from format 5 on */
 export function encodeSet(key: string | Uint8Array, value: Uint8Array, options: SetOptions = {}): Uint8Array {
   return encodeSetCommand(key, value, options.ifModRevision, options.writeId, options.leaseId);
 }
@@ -95,7 +95,7 @@ export function encodeDeleteRange(request: DeleteRangeRequest): Uint8Array {
   return encode({ case: "deleteRange", value }, writeId);
 }
 
-/** Only when every member reads it. */
+/** Propose this only when every member supports the format. */
 export function encodeAllowFormat(format: number, storeId = 0n): Uint8Array {
   const command = { case: "allowFormat", value: format } as const;
   return toBinary(KvCommandSchema, create(KvCommandSchema, { command, storeId }));
@@ -121,7 +121,7 @@ export function encodeGrantLease(leaseId: bigint, ttlMs: number, writeId?: Write
   return encode({ case: "grantLease", value: { leaseId, ttlMs: BigInt(ttlMs) } }, writeId);
 }
 
-/** @param expiredInTerm of the leader that found the lease expired; without it a client wants the lease to end */
+/** @param expiredInTerm the term of the leader that found the lease expired. Omit it when a client revokes the lease. */
 export function encodeRevokeLease(leaseId: bigint, writeId?: WriteId, expiredInTerm = 0n): Uint8Array {
   return encode({ case: "revokeLease", value: { leaseId, expiredInTerm } }, writeId);
 }
@@ -147,26 +147,26 @@ export function decodeResult(bytes: Uint8Array): KvResult {
   return readWriteResult(bytes) ?? fromBinary(KvResultSchema, bytes);
 }
 
-/** What a command works on. All its writes have one revision, which `revision` is from the first one on. */
+/** The store as a command sees it. All writes of a command share one revision, which `revision` holds after the first write. */
 export interface KvView {
   revision: bigint;
-  /** The newest format of commands that may be in the log. */
+  /** The newest command format that may be in the log. */
   commandFormat: number;
-  /** Of that format. */
+  /** The limits of that format. */
   limits: CommandLimits;
-  /** As in KvStoreState. */
+  /** See KvStoreState. */
   storeId: bigint;
-  /** What came before this revision is forgotten on every node. */
+  /** History before this revision is discarded on every node. */
   compactedRevision: bigint;
-  /** With which the store began each time that it was restored from a backup. */
+  /** The first revision after each restore from a backup. */
   readonly restoredRevisions: readonly bigint[];
   readonly leases: KvLeases;
   readonly auth: KvAuth;
-  /** Sees the writes of the command too. */
+  /** Also sees the command's own writes. */
   readonly reader: KvReader;
   /**
-   * @param leaseId one that exists; 0n: none
-   * @param previous the present record of the key
+   * @param leaseId an existing lease, or 0n for none
+   * @param previous the key's current record
    */
   put(key: string, value: Uint8Array, leaseId: bigint, previous: KvRecord | undefined): void;
   remove(key: string, previous: KvRecord): void;
@@ -187,9 +187,9 @@ export function exceedsEarlierLimits(data: Uint8Array): boolean {
 }
 
 /**
- * Applies one encoded KvCommand and returns the encoded KvResult. Deterministic, and total: bytes that are no
- * command, and keys that may not be, come back as `rejected` and change nothing.
- * @throws only what `view` throws.
+ * Applies one encoded KvCommand and returns the encoded KvResult. It is deterministic and accepts any input: malformed commands
+ * and invalid keys are returned as `rejected` and change nothing.
+ * @throws only errors from `view`
  */
 export function* applyEncodedCommand(
   view: KvView,
@@ -229,8 +229,8 @@ export function* applyEncodedCommand(
 }
 
 /**
- * Why a store that the members have written to in this format of commands is not for this program, as a clause; undefined: it is.
- * A node that skipped unknown commands would have another state than the others.
+ * Returns a clause that says why this version cannot use a store in this command format, or undefined if it can. A node that
+ * skipped unknown commands would diverge from the others.
  */
 export function commandFormatProblem(format: number): string | undefined {
   if (format <= NEWEST_COMMAND_FORMAT) return undefined;
@@ -318,7 +318,7 @@ function* apply(view: KvView, { command, storeId }: KvCommand, index: bigint, te
 
 function* etcdTxn(view: KvView, txn: EtcdTxnRequest): Work<KvResult> {
   const isEmpty = txn.success.length === 0 && txn.failure.length === 0;
-  // This is how a new store gets to revision 1, at which etcd begins.
+  // This brings a new store to revision 1, where etcd starts.
   if (isEmpty && view.revision === 0n && view.commandFormat >= MULTI_VERSION) view.revision = 1n;
   const outcome = yield* applyEtcdTxn(view, txn);
   return { ...newResult(view.revision, false), ...outcome };

@@ -8,13 +8,13 @@ import { compareModRevision } from "./kv-restores.js";
 
 export type Relation = "equal" | "notEqual" | "less" | "greater";
 
-/** The numbers of a key that does not exist are 0, and no comparison of its value holds. */
+/** A missing key has 0 in all numeric fields, and fails every comparison of its value. */
 export type Operand =
   | { readonly field: "value"; readonly value: Uint8Array }
   | { readonly field: "version" | "createRevision" | "modRevision" | "lease"; readonly value: bigint };
 
 export interface Comparison {
-  /** Every key of the span must compare so. An empty span compares as a key that does not exist. */
+  /** The comparison must hold for every key in the span. An empty span compares like a missing key. */
   readonly span: KeySpan;
   readonly relation: Relation;
   readonly operand: Operand;
@@ -22,7 +22,7 @@ export interface Comparison {
 
 export interface ComparedStore {
   readonly reader: KvReader;
-  /** With which the store began each time that it was restored from a backup. */
+  /** The first revision after each restore from a backup. */
   readonly restoredRevisions: readonly bigint[];
 }
 

@@ -6,18 +6,18 @@ import type { Work } from "../kv-work.js";
 import type { KeyRecord } from "../tables/kv-reader.js";
 import type { KvView } from "./kv-command.js";
 
-/** Of an entry in a message, in addition to its key and value. */
+/** The size of an entry in a message, in addition to its key and value. */
 const OVERHEAD_BYTES = 48;
 
 export interface Deletion {
   readonly span: KeySpan;
   /** Whether the deleted entries are part of the response. */
   readonly returnsPrevious: boolean;
-  /** 0 or absent: every key. */
+  /** If 0 or absent, every key is deleted. */
   readonly limit?: number | undefined;
 }
 
-/** What the bounded deletions of one command may still delete. */
+/** Tracks how much the bounded deletions of one command may still delete. */
 export class DeletionBudget {
   #keys = MAX_DELETED_KEYS;
   #bytes = MAX_DELETED_BYTES;

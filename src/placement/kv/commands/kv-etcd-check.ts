@@ -1,5 +1,5 @@
-// What is wrong with a transaction of etcd's v3 API by itself, whatever the store holds. Every node must decide alike. The
-// sentences that begin with `etcdserver:` are those that etcd's clients compare with.
+// Validates transactions of etcd's v3 API, independently of the store's contents. Every node must reach the same result. etcd's
+// clients compare the messages that begin with `etcdserver:`.
 
 import {
   type Compare,
@@ -32,7 +32,7 @@ const INVALID_SORT_OPTION = "etcdserver: invalid sort option";
 
 const MAX_TXN_NESTING = 47;
 
-/** In `Compare.target_union`, what belongs to each target. */
+/** The case of `Compare.target_union` for each target. */
 export const COMPARED = {
   [Compare_CompareTarget.VERSION]: "version",
   [Compare_CompareTarget.CREATE]: "createRevision",
@@ -41,7 +41,10 @@ export const COMPARED = {
   [Compare_CompareTarget.LEASE]: "lease",
 } as const;
 
-/** Of a range by itself, or before its transaction is proposed: earlier versions let the sort options of those into the log. */
+/**
+ * Validates a range request. Ranges in a transaction are only checked before it is proposed, because earlier versions let invalid
+ * sort options into the log.
+ */
 export function etcdRangeProblem({ key, sortOrder, sortTarget }: RangeRequest): string | undefined {
   if (key.length === 0) return KEY_NOT_PROVIDED;
   const isKnown =
@@ -63,7 +66,7 @@ function nestingOf({ success, failure }: TxnRequest): number {
   return Math.max(0, ...nested);
 }
 
-/** As a sentence; undefined: nothing. */
+/** Returns an error message, or undefined if the transaction is valid. */
 export function etcdTxnProblem(txn: TxnRequest, limits = LIMITS): string | undefined {
   const problem = shapeProblem(txn, MAX_TXN_OPERATIONS, limits);
   if (problem !== undefined) return problem;
@@ -71,7 +74,7 @@ export function etcdTxnProblem(txn: TxnRequest, limits = LIMITS): string | undef
   return branches.includes(undefined) ? DUPLICATE_KEY : undefined;
 }
 
-/** @param room how many parts each list may have; what one list takes, the transactions within it lack */
+/** @param room the maximum length of each list. Nested transactions get what their parent's longest list leaves. */
 function shapeProblem(
   { compare, success, failure }: TxnRequest,
   room: number,
@@ -114,13 +117,13 @@ function operationProblem({ request }: RequestOp, room: number, limits: CommandL
   }
 }
 
-/** What a list of operations may write, whichever branches are taken within it. */
+/** The keys that a list of operations may write, whichever nested branches are taken. */
 interface Writes {
   readonly puts: ReadonlySet<string>;
   readonly deletes: readonly KeySpan[];
 }
 
-/** Undefined: a key could be written twice. Only one branch of a transaction is done, so both may write the same. */
+/** Returns undefined if a key could be written twice. Only one branch of a transaction runs, so both may write the same key. */
 function writesOf(operations: readonly RequestOp[]): Writes | undefined {
   const puts = new Set<string>();
   const deletes: KeySpan[] = [];

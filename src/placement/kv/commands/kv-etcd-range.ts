@@ -13,7 +13,7 @@ import { intervalSpan, type KeySpan, singleSpan } from "../kv-key-range.js";
 import type { Work } from "../kv-work.js";
 import type { RangeQuery, RangeResult } from "../ranges/kv-range.js";
 
-/** Of an encoded KeyValue, in addition to its key and value. An estimate. */
+/** The estimated size of an encoded KeyValue, in addition to its key and value. */
 export const ETCD_ENTRY_BYTES = 40;
 
 const SLICE_ENTRIES = 1_024;
@@ -25,7 +25,7 @@ const SORTS: Readonly<Partial<Record<RangeRequest_SortTarget, RangeQuery["sortBy
   [RangeRequest_SortTarget.VALUE]: (a, b) => Buffer.compare(a.value, b.value),
 };
 
-/** @param rangeEnd empty: one key; a zero byte: from `key` to the last; else the key behind the last one */
+/** @param rangeEnd the exclusive end. Empty selects only `key`, and a zero byte selects all keys from `key` on. */
 export function etcdSpan(key: Uint8Array, rangeEnd: Uint8Array): KeySpan {
   if (rangeEnd.length === 0) return singleSpan(keyText(key));
   const isOpen = rangeEnd.length === 1 && rangeEnd[0] === 0;
@@ -34,7 +34,7 @@ export function etcdSpan(key: Uint8Array, rangeEnd: Uint8Array): KeySpan {
 
 export function etcdKeyValue(key: string, record: Omit<KvRecord, "$typeName">): EtcdKeyValue {
   const { value, createRevision, modRevision, version, leaseId } = record;
-  // Not by `create`, which costs as much as the rest of a read.
+  // Uses a literal, because `create` costs as much as the rest of a read.
   return {
     $typeName: "mvccpb.KeyValue",
     key: keyBytes(key),
@@ -46,7 +46,7 @@ export function etcdKeyValue(key: string, record: Omit<KvRecord, "$typeName">): 
   };
 }
 
-/** Whether one key is asked for as it is now, with nothing that would change the answer. */
+/** Whether the request reads one key at the current revision, with no options that change the response. */
 export function isPlainGet(request: RangeRequest): boolean {
   const { rangeEnd, revision, keysOnly, countOnly } = request;
   return rangeEnd.length === 0 && revision <= 0n && !keysOnly && !countOnly && !hasBounds(request);
@@ -54,7 +54,7 @@ export function isPlainGet(request: RangeRequest): boolean {
 
 /**
  * An unknown sort target means the key, and an unknown order is ascending: earlier versions let both into the log.
- * @param entryBytes as in RangeQuery
+ * @param entryBytes see RangeQuery
  */
 export function etcdRangeQuery(request: RangeRequest, entryBytes: number): RangeQuery {
   const { key, rangeEnd, limit, keysOnly, countOnly, sortTarget, sortOrder } = request;
@@ -72,7 +72,7 @@ export function etcdRangeQuery(request: RangeRequest, entryBytes: number): Range
   };
 }
 
-/** Without a header. */
+/** Builds the response, without a header. */
 export function* etcdRangeResponse({ entries, more, count }: RangeResult): Work<RangeResponse> {
   const kvs: EtcdKeyValue[] = [];
   for (const { key, record } of entries) if (kvs.push(etcdKeyValue(key, record)) % SLICE_ENTRIES === 0) yield;

@@ -59,7 +59,7 @@ export function* applyEtcdTxn(
   };
 }
 
-/** @param entryBytes as in RangeQuery */
+/** @param entryBytes see RangeQuery */
 export function etcdTransaction({ compare, success, failure }: TxnRequest, entryBytes: number): Transaction {
   const operations = (list: readonly RequestOp[]): Operation[] =>
     list.flatMap((one) => operationOf(one, entryBytes) ?? []);
@@ -110,7 +110,7 @@ function operationOf({ request }: RequestOp, entryBytes: number): Operation | un
   }
 }
 
-/** Without headers. The messages are literals, because `create` would cost more than the writes. */
+/** Builds the response, without headers. The messages are literals, because `create` would cost more than the writes. */
 export function* etcdTxnResponse({ succeeded, results }: TransactionResult): Work<TxnResponse> {
   const responses: ResponseOp[] = [];
   for (const result of results)

@@ -1,14 +1,14 @@
-// What a restore from a backup does to revisions. The old store went on after the backup: its clients know revisions that the
-// restored one never had. So the restored store skips more revisions than the old one can have used.
+// How a restore from a backup affects revisions. The old store kept running after the backup, so its clients know revisions that
+// the restored store never had. The restored store therefore skips more revisions than the old one can have used.
 
-/** Years of writes. All members must have the same, for as long as there are stores that were restored. */
+/** Enough for years of writes. It must be the same on all members for as long as restored stores exist. */
 export const SKIPPED_REVISIONS = 1_000_000_000n;
 
 /**
- * How the revision of a key's last write relates to one that a client knows: below, at (0) or above it. If the client's was left
- * out, all that is there counts as written since: nothing need be as it was then.
- * @param modRevision 0n: the key does not exist
- * @param restored with which the store began each time that it was restored
+ * Compares a key's mod revision with a revision that a client knows, and returns -1, 0 or 1. If a restore skipped the client's
+ * revision, every existing key counts as modified since, because any of them may differ.
+ * @param modRevision 0n if the key does not exist
+ * @param restored the first revision after each restore
  */
 export function compareModRevision(modRevision: bigint, known: bigint, restored: readonly bigint[]): number {
   const isSkipped = restored.some((first) => known < first && known > first - SKIPPED_REVISIONS);

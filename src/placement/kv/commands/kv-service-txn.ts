@@ -38,7 +38,7 @@ const RELATIONS: Readonly<Record<Compare_Relation, Relation>> = {
   [Compare_Relation.GREATER]: "greater",
 };
 
-/** What is wrong with a transaction, as a sentence; undefined when nothing is. Every node must decide alike. */
+/** Returns an error message, or undefined if the transaction is valid. Every node must reach the same result. */
 export function txnProblem({ compare, success, failure }: TxnRequest, limits = LIMITS): string | undefined {
   if (compare.length > MAX_TXN_COMPARES) {
     return `compare has ${compare.length} comparisons, at most ${MAX_TXN_COMPARES} are allowed`;

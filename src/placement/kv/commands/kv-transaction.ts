@@ -38,7 +38,7 @@ type Step =
 interface Range {
   readonly kind: "range";
   readonly query: RangeQuery;
-  /** Absent: the present state. Only a transaction that does not write reads earlier revisions, because nodes keep different ones. */
+  /** If absent, reads the current state. Only read-only transactions read earlier revisions, because nodes keep different ones. */
   readonly revision?: bigint | undefined;
 }
 
@@ -71,9 +71,9 @@ export type Refusal =
   | { readonly problem: "keyNotFound" | "tooManyDeletions" | "resultTooLarge" };
 
 export interface ResultLimit {
-  /** Of all that a transaction returns. */
+  /** The size limit of a transaction's whole result. */
   readonly maxBytes: number;
-  /** What happens beyond it: ranges end early, or the transaction is refused. */
+  /** Whether exceeding the limit truncates ranges or rejects the transaction. */
   readonly beyond: "cut" | "refuse";
   /** Whether the previous records of puts and deletions count towards a refusal. */
   readonly countsPrevious?: boolean | undefined;
@@ -141,7 +141,7 @@ function refusalOfPuts({ reader, leases }: KvView, steps: readonly Step[]): Refu
   return leased.length === 0 ? undefined : leases.problemOf(leased);
 }
 
-/** Measures the state before the transaction. What the transaction puts itself is bounded by the size of its request. */
+/** Measures the state before the transaction. The transaction's own puts are bounded by the size of its request. */
 function* refusalOfSizes(
   view: KvView,
   steps: readonly Step[],

@@ -1,5 +1,5 @@
-// The messages of every write and of every entry of a range, byte for byte as protobuf-es encodes them, but into memory of the
-// right size. Its writer grows step by step, and that garbage would be much of their cost.
+// Hand-written codecs for the messages of every write and every range entry. They produce the same bytes as protobuf-es, but in
+// buffers of the exact size. The protobuf-es writer grows its buffer in steps, and that garbage would be much of the cost.
 
 import { fromBinary } from "@bufbuild/protobuf";
 import { BinaryReader } from "@bufbuild/protobuf/wire";
@@ -52,7 +52,7 @@ const HISTORY_REVISION = 1 << 3;
 const HISTORY_KEY = (2 << 3) | 2;
 const HISTORY_PREVIOUS = (3 << 3) | 2;
 
-/** A KvCommand that holds a SetCommand. A key that is given as bytes becomes its `binary_key`. */
+/** Encodes a KvCommand that holds a SetCommand. A key that is given as bytes becomes its `binary_key`. */
 export function encodeSetCommand(
   key: string | Uint8Array,
   value: Uint8Array,
@@ -87,7 +87,7 @@ export function encodeSetCommand(
     at = putNumber(target, at, WRITE_ID_FINISHED_BELOW, writeId.finishedBelow);
     putNumber(target, at, WRITE_ID_KNOWN_REVISION, writeId.knownRevision);
   }
-  // Not as a Buffer, whose `slice` would be a view.
+  // Do not return a Buffer, whose `slice` is a view instead of a copy.
   return new Uint8Array(target.buffer, target.byteOffset, target.length);
 }
 
@@ -100,7 +100,10 @@ function writeIdBytes({ clientId, sequence, finishedBelow, knownRevision }: Writ
   );
 }
 
-/** What `encodeSetCommand` has encoded, with views of `bytes`; undefined: something else, or nothing that is read here. */
+/**
+ * Decodes the output of `encodeSetCommand`, with views into `bytes`. Returns undefined for anything that this fast path cannot
+ * read.
+ */
 export function readSetCommand(bytes: Uint8Array): KvCommand | undefined {
   const reader = new PlainReader(bytes);
   if (reader.varint() !== SET) return undefined;
@@ -153,7 +156,7 @@ function readWriteId(reader: PlainReader, end: number): WriteId {
   return id;
 }
 
-/** Of a write that was carried out. */
+/** Creates the result of a successful write. */
 export function newResult(revision: bigint, existed: boolean, modRevision = 0n): KvResult {
   return {
     $typeName: "raftnode.records.v1.KvResult",
@@ -173,7 +176,7 @@ export function newResult(revision: bigint, existed: boolean, modRevision = 0n):
   };
 }
 
-/** Undefined: there is more in it than `newResult` puts there. */
+/** Returns undefined if the result has fields that `newResult` does not set. */
 export function encodeWriteResult(whole: KvResult): Uint8Array | undefined {
   if (!isWriteResult(whole)) return undefined;
   const { revision, existed, modRevision } = whole;
@@ -192,7 +195,7 @@ function isWriteResult(result: KvResult): boolean {
   return isAccepted && isPlain && sessionProblem === SessionProblem.NONE && result.denial === Denial.NONE;
 }
 
-/** What `encodeWriteResult` has encoded; undefined: something else, or nothing that is read here. */
+/** Decodes the output of `encodeWriteResult`. Returns undefined for anything that this fast path cannot read. */
 export function readWriteResult(bytes: Uint8Array): KvResult | undefined {
   const reader = new PlainReader(bytes);
   const result = newResult(0n, false);
@@ -205,7 +208,7 @@ export function readWriteResult(bytes: Uint8Array): KvResult | undefined {
   return reader.isPlain ? result : undefined;
 }
 
-/** What `putRecord` writes. */
+/** Returns the number of bytes that `putRecord` writes. */
 export function recordBytes(record: KvRecord): number {
   return (
     fieldBytes(record.value.length) +
@@ -217,7 +220,7 @@ export function recordBytes(record: KvRecord): number {
   );
 }
 
-/** Writes a record of which all fields are known here. */
+/** Writes a record that has no unknown fields. */
 export function putRecord(target: Uint8Array, offset: number, record: KvRecord): void {
   let at = putBytes(target, offset, RECORD_VALUE, record.value);
   at = putNumber(target, at, RECORD_CREATE_REVISION, record.createRevision);
@@ -227,7 +230,7 @@ export function putRecord(target: Uint8Array, offset: number, record: KvRecord):
   putBytes(target, at, RECORD_LONG_KEY, record.longKey ?? NO_BYTES);
 }
 
-/** A record that `putRecord` has written, with a view of `bytes`. @throws what `fromBinary` throws */
+/** Decodes the output of `putRecord`, with views into `bytes`. @throws the errors of `fromBinary` */
 export function readRecord(bytes: Uint8Array): KvRecord {
   const reader = new PlainReader(bytes);
   const record = readRecordFields(reader, bytes.length);
@@ -255,7 +258,7 @@ function readRecordFields(reader: PlainReader, end: number): KvRecord {
   return record;
 }
 
-/** The field `kvs` of etcd's RangeResponse. */
+/** Encodes the field `kvs` of etcd's RangeResponse. */
 export function encodeRangeEntries(kvs: readonly KeyValue[]): Uint8Array {
   const sizes = kvs.map(
     ({ key, createRevision, modRevision, version, value, lease }) =>
@@ -287,7 +290,7 @@ export interface HistoryChange {
   readonly previous?: KvRecord | undefined;
 }
 
-/** What `putPastChange` writes. */
+/** Returns the number of bytes that `putHistoryChange` writes. */
 export function historyChangeBytes(revision: bigint, key: string, previous: KvRecord | undefined): number {
   const bytes = historyChangeBodyBytes(revision, keyLength(key), previous);
   return 1 + varintBytes(bytes) + bytes;
@@ -298,7 +301,7 @@ function historyChangeBodyBytes(revision: bigint, keySize: number, previous: KvR
   return numberBytes(revision) + fieldBytes(keySize) + fieldBytes(previousBytes);
 }
 
-/** Writes one of the changes of a KvPastPage. Returns where it ends. */
+/** Writes one change of a KvPastPage, and returns its end offset. */
 export function putHistoryChange(
   target: Buffer,
   offset: number,
@@ -319,7 +322,7 @@ export function putHistoryChange(
   return at + previousBytes;
 }
 
-/** The changes of an encoded KvPastPage, with views of `bytes`. @throws what `fromBinary` throws */
+/** Decodes the changes of a KvPastPage, with views into `bytes`. @throws the errors of `fromBinary` */
 export function readHistoryChanges(bytes: Uint8Array): readonly HistoryChange[] {
   const reader = new PlainReader(bytes);
   const changes: HistoryChange[] = [];
@@ -348,10 +351,10 @@ function readHistoryChange(reader: PlainReader, end: number): HistoryChange {
   return { revision, key, previous };
 }
 
-/** The lease of an encoded record, 0n: none. Not by decoding it: every record is asked when a store is opened. */
+/** Returns the lease of an encoded record, or 0n. It avoids decoding, because it runs for every record when a store is opened. */
 export function leaseIdOf(record: Uint8Array): bigint {
   let at = 0;
-  // The value comes first, and only a long key, which comes last, has a length too.
+  // The only length-delimited fields are the value, which comes first, and the long key, which comes last.
   if (record[0] === RECORD_VALUE) {
     let length = 0;
     for (let unit = 1, byte = 0x80; byte >= 0x80; unit *= 0x80) {
@@ -370,7 +373,7 @@ export function leaseIdOf(record: Uint8Array): bigint {
   return 0n;
 }
 
-/** What is empty, or 0, is left out. */
+/** Empty and zero fields are omitted. */
 function fieldBytes(length: number): number {
   return length === 0 ? 0 : 1 + varintBytes(length) + length;
 }
@@ -397,7 +400,7 @@ function putTag(target: Uint8Array, offset: number, tag: number): number {
 
 function varintBytes(value: bigint | number): number {
   let small = Number(value);
-  // A number does not hold it exactly.
+  // The value is too large to be exact as a number.
   if (small > Number.MAX_SAFE_INTEGER) return 1 + varintBytes(BigInt(value) >> 7n);
   let bytes = 1;
   for (; small >= 0x80; small = Math.floor(small / 0x80)) bytes += 1;

@@ -1,4 +1,4 @@
-// Encodes and decodes messages with many entries in slices. At once, 100,000 entries would block the event loop for half a
+// Encodes and decodes messages with many entries in slices, because 100,000 entries at once would block the event loop for half a
 // second. It relies on protobuf's rule that concatenated encodings decode as one merged message.
 
 import {
@@ -25,7 +25,7 @@ export const MANY_ENTRIES = 32;
 export const SLICE_BYTES = 64 * 1024;
 const SLICE_ENTRIES = 256;
 
-/** The same bytes as `toBinary`. */
+/** Produces the same bytes as `toBinary`. */
 export function* encodeInSlices<D extends DescMessage>(
   schema: D,
   message: MessageShape<D>,
@@ -33,7 +33,7 @@ export function* encodeInSlices<D extends DescMessage>(
   return Buffer.concat(yield* encodeMessage(reflect(schema, message)));
 }
 
-/** Encodes a response before the server would do so at once. The response must not be changed afterwards. */
+/** Encodes a large response in slices, so that the server does not encode it in one step. It must not be changed afterwards. */
 export function* preEncoded<D extends DescMessage>(
   schema: D,
   response: MessageShape<D>,
@@ -44,7 +44,7 @@ export function* preEncoded<D extends DescMessage>(
   return withEncoder(response, () => Buffer.concat(pieces));
 }
 
-/** The same message as `fromBinary`, for bytes that `toBinary` has written. */
+/** Produces the same message as `fromBinary`, for bytes that `toBinary` has written. */
 export function* decodeInSlices<D extends DescMessage>(schema: D, bytes: Uint8Array): Work<MessageShape<D>> {
   const message = create(schema);
   const reader = new BinaryReader(bytes);
@@ -136,7 +136,7 @@ function* encodeList(
   return parts.flat();
 }
 
-/** Lists of etcd's clients are the largest and the most frequent, so their entries have an encoder of their own. */
+/** Range responses to etcd's clients are the largest and most frequent lists, so their entries have a dedicated encoder. */
 function* encodeEntries(kvs: readonly KeyValue[]): Work<Uint8Array[]> {
   const pieces: Uint8Array[] = [];
   let from = 0;

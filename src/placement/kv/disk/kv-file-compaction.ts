@@ -1,5 +1,6 @@
-// Writes the store's file anew without its free pages: LMDB uses them again, but never makes a file smaller. The records are copied to
-// a file beside the old one while the store goes on; what was written meanwhile follows, and one rename puts the new file in place.
+// Rewrites the store's file without its free pages, because LMDB reuses them but never shrinks a file. The rows are copied to a
+// new file while the store keeps running. Then the rows that changed meanwhile are copied, and a rename puts the new file in
+// place.
 
 import { renameSync } from "node:fs";
 import { open, readdir, rm } from "node:fs/promises";
@@ -17,31 +18,31 @@ export interface KvFileCompactionParts {
   readonly store: () => KvStore;
   /** Runs while nothing is being written to the file. */
   readonly betweenWrites: <T>(run: () => Promise<T>) => Promise<T>;
-  /** The store has this file from now on. */
+  /** Switches the store to the new file. */
   readonly replace: (store: KvStore) => void;
-  /** It is unknown which file a crash would leave. */
+  /** Fails the store, when it is unknown which file would survive a crash. */
   readonly fail: (error: unknown) => Error;
 }
 
 const PREFIX = "compacted-";
-/** A file with less that is free is left as it is. The smallest always have some. */
+/** A file with less free space than this is not compacted. Even the smallest files have some. */
 const MIN_FREE_PART = 0.2;
 const MIN_FREE_BYTES = 256 * 1024;
-/** What the file system must have left beside the copy: the log is written to as well. */
+/** The disk space that must remain after the copy, because the log keeps growing too. */
 const MARGIN_BYTES = 64 * 1024 ** 2;
 const PAGE_BYTES = 1024 * 1024;
-/** So few changes are written while all others wait. */
+/** At most this many changes are copied while writes are paused. */
 const LAST_CHANGES = 1_000;
-/** Where more is written all the time than can be copied, this often. */
+/** Limits the catch-up rounds if rows change faster than they can be copied. */
 const MAX_ROUNDS = 20;
 const INCOMPLETE_STATE = create(KvStoreStateSchema);
 
-/** LMDB knows the files that are open by their names. */
+/** Makes file names unique, because LMDB identifies open files by name. */
 let generation = 0;
 
 let turns: Promise<unknown> = Promise.resolve();
 
-/** The stores of a process may share a disk, and each is checked against the free space: all at once could fill it. */
+/** Runs one compaction per process at a time. Stores may share a disk, and concurrent copies could together fill it. */
 function inTurn<T>(run: () => Promise<T>): Promise<T> {
   const result = turns.then(run);
   turns = result.catch(() => undefined);
@@ -55,21 +56,21 @@ export class KvFileCompaction {
   #changes: Changes | undefined;
   #state = INCOMPLETE_STATE;
   #asked: Promise<boolean> | undefined;
-  /** Undefined while others have their turn. */
+  /** Undefined while waiting for other stores' compactions. */
   #running: Promise<boolean> | undefined;
   #old: KvStore | undefined;
   #isStopped = false;
 
   constructor(private readonly parts: KvFileCompactionParts) {}
 
-  /** Removes what a crash has left. */
+  /** Deletes the unfinished copies that a crash has left. */
   static async discardLeftovers(dir: string): Promise<void> {
     const names = await readdir(dir);
     const leftovers = names.filter((name) => name.startsWith(PREFIX));
     await Promise.all(leftovers.map((name) => rm(join(dir, name), { force: true })));
   }
 
-  /** Must be told of everything that the file has got. */
+  /** Must be called for every write to the file. */
   written(rows: readonly StoredRow[], state: KvStoreState): void {
     const changes = this.#changes;
     if (changes === undefined) return;
@@ -79,9 +80,10 @@ export class KvFileCompaction {
   }
 
   /**
-   * Resolves with whether it was done: not if little is free, or the store was closed or replaced meanwhile. Joins what is under way.
-   * @throws RaftNodeError `noSpace` when the disk has no room for the copy; StorageFault and errors of the file system, with
-   * nothing changed
+   * Compacts the file, or joins a compaction in flight. Resolves with false if the file has little free space, or if the store
+   * was closed or replaced meanwhile.
+   * @throws RaftNodeError `noSpace` if the disk has no space for the copy. StorageFault and file system errors leave the store
+   *   unchanged.
    */
   run(): Promise<boolean> {
     this.#asked ??= inTurn(() => this.#begin()).finally(() => {
@@ -90,7 +92,7 @@ export class KvFileCompaction {
     return this.#asked;
   }
 
-  /** Resolves when nothing is under way any more. Nothing begins until `resume`: it would write while there is no store. */
+  /** Resolves when no compaction is in flight. None starts until `resume`, because it would write while there is no store. */
   async stop(): Promise<void> {
     this.#isStopped = true;
     await this.#old?.close();
@@ -114,7 +116,7 @@ export class KvFileCompaction {
     const { dir, store } = this.parts;
     const { fileBytes, usedBytes, freeBytes } = store().usage();
     const isWorthIt = freeBytes >= Math.max(fileBytes * MIN_FREE_PART, MIN_FREE_BYTES);
-    // There, a file in use cannot be replaced.
+    // Windows cannot replace a file that is in use.
     if (process.platform === "win32" || !isWorthIt) return false;
     await this.#requireSpace(usedBytes);
     generation += 1;
@@ -158,7 +160,7 @@ export class KvFileCompaction {
       if (this.#isStopped) return false;
       await this.#copyChanged(copy);
     }
-    // The last close of a file without a name frees its blocks, which takes long: not the event loop.
+    // The last close of an unlinked file frees its blocks, which is slow. This handle moves that close off the event loop.
     const old = await open(store().path, "r");
     try {
       return await betweenWrites(() => this.#finish(copy));
@@ -208,13 +210,13 @@ export class KvFileCompaction {
     await copy.write([], this.#state);
     const old = store();
     try {
-      // In one go: a snapshot that begins in between would read the new file and hold on to the old one.
+      // Swap synchronously: a snapshot that started in between would read the new file but pin the old one.
       renameSync(`${copy.path}-lock`, `${old.path}-lock`);
       renameSync(copy.path, old.path);
       copy.path = old.path;
       this.#old = old;
       replace(copy);
-      // A reader of a snapshot of the old file may take long.
+      // Stop tracking changes now, because a snapshot reader may keep the old file open for a long time.
       this.#changes = undefined;
       await syncFolder(dir);
     } catch (error) {

@@ -7,7 +7,7 @@ import { LINKED_SESSIONS, MULTI_VERSION, RANGE_DELETIONS } from "../commands/kv-
 import type { PersistentTables } from "../tables/kv-versions.js";
 import { TABLE_NAMES, type TableName } from "../tables/rows.js";
 
-/** In the table "about", after the leases and sessions. */
+/** The key of the store's state in the table "about". It sorts after the leases and sessions. */
 export const STATE_KEY = Buffer.from("state");
 
 const WITH_CHANGE_LOG = 1;

@@ -8,21 +8,21 @@ const ID_BYTES = { lease: 8, session: CLIENT_ID_BYTES } as const;
 
 export type MetadataKind = keyof typeof ID_BYTES;
 
-/** As it is stored, with its checksum, so that a copy keeps it. */
+/** A lease or session as stored. It includes the checksum, so that copies keep it. */
 export interface MetadataRecord {
   readonly kind: MetadataKind;
   readonly id: Uint8Array;
   readonly encoded: Uint8Array;
 }
 
-/** As it is written; `undefined` deletes. */
+/** A lease or session to write. An undefined body deletes it. */
 export interface MetadataChange {
   readonly kind: MetadataKind;
   readonly id: Uint8Array;
   readonly body: Uint8Array | undefined;
 }
 
-/** The key in the file, which the checksum covers, too. */
+/** Returns the key in the file, which the checksum also covers. */
 export function metadataKey({ kind, id }: Pick<MetadataRecord, "kind" | "id">): Buffer {
   return Buffer.concat([Buffer.from(`${kind}/`), id]);
 }
@@ -32,7 +32,7 @@ export function metadataRow(change: MetadataChange, arena: RecordArena): StoredR
   return { table: "about", key, encoded: change.body && encodeRecord(key, change.body, arena) };
 }
 
-/** The bodies of all sessions, or of all leases. @throws StorageFault */
+/** Returns the bodies of all sessions or all leases. @throws StorageFault */
 export function readMetadata(file: TableFile, kind: MetadataKind): readonly Uint8Array[] {
   const bodies: Uint8Array[] = [];
   for (let rest: Bounds | undefined = { start: `${kind}/`, end: `${kind}0` }; rest !== undefined; ) {
@@ -43,7 +43,7 @@ export function readMetadata(file: TableFile, kind: MetadataKind): readonly Uint
   return bodies;
 }
 
-/** Undefined when it is the key of neither a session nor a lease. */
+/** Returns undefined if the key belongs to neither a session nor a lease. */
 export function parseMetadataKey(key: Uint8Array): Pick<MetadataRecord, "kind" | "id"> | undefined {
   const end = key.indexOf("/".charCodeAt(0));
   const kind = Buffer.from(key.subarray(0, Math.max(end, 0))).toString("latin1");
@@ -52,7 +52,7 @@ export function parseMetadataKey(key: Uint8Array): Pick<MetadataRecord, "kind" |
   return id.length === ID_BYTES[kind] ? { kind, id } : undefined;
 }
 
-/** Splits bytes into the id that they begin with, and the rest. Undefined when they are too short. */
+/** Splits bytes into the leading id and the rest. Returns undefined if they are too short. */
 export function splitId(
   kind: MetadataKind,
   bytes: Uint8Array,

@@ -1,5 +1,5 @@
-// A snapshot of the store as of a moment whose last changes may still be on their way to the disk. The file is pinned when it has
-// them, and nothing later: applying commands does not wait for that.
+// A snapshot whose last changes may not be on disk yet. The file is pinned when it has exactly those changes, so applying
+// commands never waits for a snapshot.
 
 import { InvariantViolation } from "../../../core/errors.js";
 import type { LogIndex } from "../../../core/types.js";
@@ -24,11 +24,11 @@ export class PendingSnapshot implements StateMachineSnapshot {
       this.#resolve = resolve;
       this.#reject = reject;
     });
-    // Only its writer handles the rejection.
+    // Avoids an unhandled rejection. Only `write` reports the error.
     this.#pinned.catch(() => undefined);
   }
 
-  /** The file has the state as of `appliedIndex`, and nothing is being written to it. */
+  /** Call this when the file is at `appliedIndex` and no write is in flight. */
   begin(store: { pin(): KvPin }): void {
     if (this.#isReleased) return;
     try {
@@ -45,7 +45,7 @@ export class PendingSnapshot implements StateMachineSnapshot {
     this.#resolve(this.#pin);
   }
 
-  /** The file will never have it. */
+  /** Call this when the file will never reach `appliedIndex`. */
   fail(reason: Error): void {
     this.#reject(reason);
   }

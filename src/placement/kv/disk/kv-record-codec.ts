@@ -1,5 +1,5 @@
-// How a record stands in LMDB: CRC-32 of key and body, then the body. The key is part of the checksum, so that a
-// record found under another key is not mistaken for a good one.
+// The layout of a record in LMDB: a CRC-32 of key and body, followed by the body. The checksum covers the key, so that a record
+// under the wrong key is detected.
 
 import { crc32 } from "../../../storage/checksum.js";
 import { REBUILD_REMEDY, StorageFault } from "../../../storage/storage-fault.js";
@@ -8,8 +8,8 @@ const CHECKSUM_BYTES = 4;
 const ARENA_CHUNK_BYTES = 64 * 1024;
 
 /**
- * Memory for the records of one batch, a large piece at a time: a small buffer of its own for each costs more than all
- * the rest of writing it. Nothing is handed out twice, because LMDB reads the memory later.
+ * Allocates the records of one batch from large chunks, because a separate buffer for each would cost more than the rest of its
+ * write. Memory is never reused, because LMDB reads it later.
  */
 export class RecordArena {
   #chunk = Buffer.alloc(0);
@@ -33,7 +33,7 @@ export function encodeRecord(key: Uint8Array, body: Uint8Array, arena: RecordAre
   return stored;
 }
 
-/** As `encodeRecord`, for a body that `put` writes in place. */
+/** Like `encodeRecord`, for a body that `put` writes in place. */
 export function encodeRecordWith(
   key: Uint8Array,
   bodyBytes: number,
@@ -47,8 +47,8 @@ export function encodeRecordWith(
 }
 
 /**
- * The body of a stored record, a view into `stored`.
- * @param file where it was read from, for the message.
+ * Verifies a stored record and returns its body, as a view into `stored`.
+ * @param file the source of the record, for the error message
  * @throws StorageFault `checksum`
  */
 export function decodeRecord(file: string, key: Uint8Array, stored: Uint8Array): Uint8Array {

@@ -49,7 +49,7 @@ import {
 import { decodeRecord, encodeRecord, RecordArena } from "./kv-record-codec.js";
 import type { KvPin, PinnedRow } from "./kv-store.js";
 
-/** Versions that do not know a format of commands must refuse a store that may have been written to in it. */
+/** Versions that do not know a command format must reject a store that may have been written in it. */
 const FORMAT_VERSION = 6;
 const FORMAT_VERSION_WITHOUT_HISTORY = 5;
 const FORMAT_VERSION_WITH_USERS = 4;
@@ -63,22 +63,22 @@ const LEASE = 5;
 const CHANGES = 6;
 const FRAME_HEAD_BYTES = 9;
 const KEY_LENGTH_BYTES = 2;
-/** More than any record: a length beyond it is damage, not something to wait for. */
+/** Larger than any record, so a greater length means that the frame is damaged. */
 const MAX_FRAME_BYTES = 256 * 1024 * 1024;
 const PAGE_BYTES = 512 * 1024;
 /** Changes are decoded and encoded again, and may take only a few bytes each. */
 const HISTORY_PAGE_BYTES = 64 * 1024;
 
-/** A snapshot's body that cannot be restored: damaged, cut off, or of another version. */
+/** Thrown for a snapshot body that is damaged, truncated or in an unsupported version. */
 export class KvSnapshotInvalid extends Error {
   override readonly name = "KvSnapshotInvalid";
 }
 
-/** Its header is intact, and asks for a newer version. */
+/** Thrown when the header is intact but requires a newer version. */
 export class KvSnapshotTooNew extends KvSnapshotInvalid {}
 
 /**
- * Writes what `pin` holds. Memory: about one page of rows, or one row if it is larger.
+ * Writes the contents of `pin`. It holds about one page of rows in memory, or one row if that is larger.
  * @param historyFloor changes up to and including this revision are left out
  */
 export async function writeSnapshot(pin: KvPin, historyFloor: bigint, sink: SnapshotSink): Promise<void> {
@@ -149,14 +149,14 @@ function changesFrame(page: ChangePage): Buffer {
   return frame(CHANGES, payload);
 }
 
-/** What a body holds, frame by frame. */
+/** The contents of one frame. */
 export type KvSnapshotPart =
   | { readonly kind: "header"; readonly state: KvStoreState }
   | { readonly kind: "changes"; readonly page: ChangePage }
   | { readonly kind: "row"; readonly row: PinnedRow };
 
 /**
- * Reads a body, however it is cut into chunks. Ends normally only when header, every record and trailer were there.
+ * Reads a body with any chunk boundaries. It ends normally only if the header, every record and the trailer were present.
  * @throws KvSnapshotInvalid, StorageFault
  */
 export async function* readSnapshot(body: AsyncIterable<Uint8Array>): AsyncGenerator<KvSnapshotPart> {
@@ -218,16 +218,19 @@ export async function* readSnapshot(body: AsyncIterable<Uint8Array>): AsyncGener
 }
 
 /**
- * The same body for a store that begins anew with it. The old one went on after the snapshot: its clients know revisions, and
- * have changes, that this one never had. So it skips more revisions than the old store can have used, and every program that
- * comes back with an earlier one must read again, so the history is left out. Leases can only expire, so that their holders hear of it, too. Logins end:
- * a change that ended one may be lost, or its revision be given again.
+ * Rewrites a snapshot body for a store that is restored from it. The old store kept running after the snapshot, so its clients
+ * know revisions and changes that the new one never had. Therefore:
+ * - The new store skips more revisions than the old one can have used.
+ * - The history is dropped, so that a client with an earlier revision must read again.
+ * - Leases cannot be renewed, so that their holders notice too.
+ * - Logins end, because a change that ended one may be lost, or its revision may be reused.
  *
- * Every member must begin alike, also with an earlier version of the command: it may be at work as long as there are members of
- * such a version. The first ones know no users and leave out nothing; those before format 4 of commands leave leases as they are.
+ * Every member must start from the same state, even if it is restored by an earlier version of the command, which is possible
+ * while members run that version. The first versions know no users and skip nothing. Those before command format 4 leave leases
+ * unchanged.
  *
- * @param restoredBefore how often the store was restored since the body was made: each time it has given out further revisions. The
- *   same body as if each had been made of a backup of the one before.
+ * @param restoredBefore how often the store was restored since the body was made, each time using up more revisions. The result
+ *   is the same as if each restore had used a backup of the previous one.
  */
 export async function* bodyForNewStore(
   body: AsyncIterable<Uint8Array>,
@@ -235,7 +238,7 @@ export async function* bodyForNewStore(
 ): AsyncGenerator<Uint8Array> {
   const arena = new RecordArena();
   let endsLeases = false;
-  /** What is there of the next frame, as long as it may have to be changed. */
+  /** The buffered part of the next frame. Undefined once no further frame needs changing. */
   let head: Buffer | undefined = Buffer.alloc(0);
   for await (const chunk of body) {
     if (head === undefined) {
@@ -359,7 +362,7 @@ async function* frames(
   for await (const chunk of body) {
     available += chunk.length;
     if (available < needed) {
-      // The next chunk may come in the same memory.
+      // Copy it, because the next chunk may reuse the same memory.
       parts.push(Buffer.from(chunk));
       continue;
     }

@@ -1,5 +1,5 @@
-// Makes a store, blank or from a snapshot's body, in a file beside the present one, then lets it take its place by one
-// rename: whenever the process dies, either the old file or the complete new one is found.
+// Builds a store, blank or from a snapshot, in a new file, and then renames it over the current one. After a crash at any point,
+// either the old file or the complete new one is in place.
 
 import { rename, rm } from "node:fs/promises";
 import { dirname, join } from "node:path";
@@ -23,7 +23,7 @@ export class KvStoreBuilder {
     readonly store: KvStore,
   ) {}
 
-  /** Removes what was left behind half done. */
+  /** Deletes an unfinished store that a crash has left. */
   static async discardLeftovers(dir: string): Promise<void> {
     await removeStore(incomingPath(dir));
   }
@@ -42,7 +42,7 @@ export class KvStoreBuilder {
 
   /**
    * Reads the whole body into the new store and makes it durable.
-   * @throws KvSnapshotInvalid when the body is not a complete snapshot as of `appliedIndex`.
+   * @throws KvSnapshotInvalid if the body is not a complete snapshot at `appliedIndex`
    */
   async fill(appliedIndex: bigint, body: AsyncIterable<Uint8Array>): Promise<void> {
     let state: KvStoreState | undefined;
@@ -83,7 +83,10 @@ export class KvStoreBuilder {
   }
 }
 
-/** A page of the change log with its index rows. The log does not say which changes were deletions, so each may be one. */
+/**
+ * Yields a page of the change log and its index rows. The log does not mark deletions, so each change is indexed as a possible
+ * one.
+ */
 function* historyRows(page: ChangePage, arena: RecordArena): Iterable<StoredRow> {
   for (const [at, change] of page.changes.entries()) {
     if (at === 0) yield encodeRow(PAGE_CODEC, { key: positionKey(change), value: page }, arena);

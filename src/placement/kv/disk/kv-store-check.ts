@@ -1,4 +1,4 @@
-// Checks every page and row of the store's file before LMDB opens it, and collects what the store keeps in memory.
+// Checks every page and row of the store's file before LMDB opens it, and collects the data that the store keeps in memory.
 
 import { create, fromBinary } from "@bufbuild/protobuf";
 import { type KvStoreState, KvStoreStateSchema } from "../../../gen/records_pb.js";
@@ -17,13 +17,13 @@ import { decodeRecord } from "./kv-record-codec.js";
 
 export interface StoreFileSummary extends TableSummary {
   readonly state: KvStoreState;
-  /** By lease. */
+  /** The keys of each lease, by lease id. */
   readonly leasedKeys: ReadonlyMap<bigint, Set<string>>;
-  /** The tables have a part of the revision after that of the state. It must be undone before the file is used. */
+  /** Whether the tables hold part of the revision after the state's. That part must be undone before the file is used. */
   readonly hasUnfinishedRevision: boolean;
 }
 
-/** @throws StorageFault for a file that is damaged, or of a newer version */
+/** @throws StorageFault if the file is damaged or was written by a newer version */
 export async function checkStoreFile(path: string): Promise<StoreFileSummary> {
   const check = new StoreFileCheck(path);
   const visitors = new Map(

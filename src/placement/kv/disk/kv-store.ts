@@ -57,7 +57,7 @@ export class KvStore implements TableFile {
     /** Changes when the file is renamed. */
     public path: string,
     watchdogMs: number,
-    /** Of the file as it was opened. */
+    /** A summary of the file at the time it was opened. */
     readonly summary: StoreFileSummary,
   ) {
     this.#watchdogMs = watchdogMs;
@@ -85,7 +85,7 @@ export class KvStore implements TableFile {
     return new KvStore(path, watchdogMs, await checkStoreFile(path));
   }
 
-  /** Blank for a new file. @throws StorageFault */
+  /** Returns a blank state for a new file. @throws StorageFault */
   readState(): KvStoreState {
     const body = this.get("about", binaryString(STATE_KEY));
     // The format of the file is private, and not part of snapshots.
@@ -100,7 +100,7 @@ export class KvStore implements TableFile {
     return encoded && decodeRecord(this.path, stored, encoded);
   }
 
-  /** With its checksum, which is not verified. */
+  /** Returns a row with its checksum, without verifying it. */
   getEncoded(table: TableName, key: Uint8Array): Uint8Array | undefined {
     return key.length === 0 ? undefined : this.#tables.get(table)?.get(key);
   }
@@ -160,7 +160,7 @@ export class KvStore implements TableFile {
     }
   }
 
-  /** Not while a write is in flight, because the file may then show either state. */
+  /** Must not be called while a write is in flight, because the file may then show either state. */
   pin(): KvPin {
     const file = LmdbFile.open(this.path);
     this.#root.resetReadTxn();
@@ -192,7 +192,7 @@ export class KvStore implements TableFile {
     return this.#closing;
   }
 
-  /** For a file that was replaced: its pins can be read to the end. */
+  /** Closes a file that was replaced, once its pins have been released. */
   async closeWhenReleased(): Promise<void> {
     if (this.#pins.size > 0)
       await new Promise<void>((resolve) => {
@@ -209,7 +209,7 @@ export class KvStore implements TableFile {
   async #close(): Promise<void> {
     for (const pin of [...this.#pins]) pin.release();
     const closing = this.#root.close();
-    // LMDB may never finish then.
+    // After a failed write, LMDB may never finish closing.
     if (this.#hasFailed) closing.catch(() => undefined);
     else await closing;
   }
@@ -246,7 +246,7 @@ export class KvStore implements TableFile {
   }
 }
 
-/** In reverse, the range also has the key `end` and those below `start`. */
+/** A reverse range also includes the key `end` and the keys below `start`. */
 function rangeOf({ start, end, reverse = false }: Bounds): RangeOptions {
   const range: RangeOptions = { reverse };
   const from = reverse ? end : start;

@@ -20,7 +20,7 @@ const ROWS_PER_TURN = 2_000;
 
 export interface KvWriteBehindParts {
   readonly state: KvState;
-  /** @throws if there is none, or it has failed */
+  /** @throws if the store is not open or has failed */
   readonly store: () => KvStore;
   /** @throws if the store has failed, or is closed */
   readonly throwIfFailed: () => void;
@@ -37,7 +37,7 @@ interface Batch {
   readonly metadata: readonly MetadataChange[];
   /** Approximate memory. */
   readonly bytes: number;
-  /** They begin when the file has exactly this batch. */
+  /** Snapshots that start when this is the last batch in the file. */
   readonly snapshots: PendingSnapshot[];
 }
 
@@ -47,7 +47,7 @@ export class KvWriteBehind {
   readonly #flushBytes: number;
   readonly #flushDelayMs: number;
   #durableIndex: LogIndex = 0n;
-  /** Not on disk yet, the oldest first. */
+  /** The batches that are not on disk yet, oldest first. */
   readonly #batches: Batch[] = [];
   #flushInFlight: Promise<void> | undefined;
   readonly #betweenWrites: (() => Promise<void>)[] = [];
@@ -65,7 +65,7 @@ export class KvWriteBehind {
     return this.#durableIndex;
   }
 
-  /** Whether more may be applied before some of it is on disk. */
+  /** Whether more commands may be applied without waiting for a flush. */
   get hasCapacity(): boolean {
     return (
       this.#batches.reduce((sum, { bytes }) => sum + bytes, this.#waitingBytes) < this.#maxUnflushedBytes
@@ -86,7 +86,7 @@ export class KvWriteBehind {
     while (this.#batches.length > 1 || !this.hasCapacity) await this.#flushOnce();
   }
 
-  /** The file has the present state, and nothing is waiting. */
+  /** Call this when the file has the current state and no changes are buffered. */
   begin(): void {
     this.#durableIndex = this.#parts.state.appliedIndex;
   }
@@ -97,7 +97,7 @@ export class KvWriteBehind {
     while (last !== undefined && this.#batches.includes(last)) await this.#flushOnce();
   }
 
-  /** Of everything that is applied. Not while a command is being applied. */
+  /** Takes a snapshot of everything applied. Must not be called while a command is being applied. */
   snapshot(): StateMachineSnapshot {
     const store = this.#parts.store();
     const { appliedIndex, history } = this.#parts.state;
@@ -112,7 +112,7 @@ export class KvWriteBehind {
     return snapshot;
   }
 
-  /** Nothing else is written meanwhile. Only the caller gets its errors. */
+  /** Runs `run` while nothing else is written. Its errors only affect the caller. */
   betweenWrites<T>(run: () => Promise<T>): Promise<T> {
     return new Promise((resolve, reject) => {
       const task = () => run().then(resolve, reject);
@@ -124,7 +124,10 @@ export class KvWriteBehind {
     });
   }
 
-  /** No write begins by itself any more. @param failure rejects the snapshots whose state the file will never have */
+  /**
+   * Stops background writes.
+   * @param failure rejects the snapshots whose state will never reach the file
+   */
   end(failure?: Error): void {
     this.#isOver = true;
     clearTimeout(this.#flushTimer);
@@ -134,7 +137,7 @@ export class KvWriteBehind {
 
   /** Call it after the state has changed. */
   schedule(): void {
-    // However long the disk takes, no batch grows with that.
+    // Close a full batch now, so that a slow disk does not make batches larger.
     if (this.isBatchFull) this.#closeBatch();
     if (this.#flushInFlight !== undefined) return;
     if (this.#batches.length > 0) this.#flushInBackground();
@@ -171,7 +174,7 @@ export class KvWriteBehind {
     await this.#writeBatch();
   }
 
-  /** Separates the changes so far from later ones. Returns the last batch; undefined if the file has everything. */
+  /** Separates the changes so far from later ones. Returns the last batch, or undefined if the file has everything. */
   #closeBatch(): Batch | undefined {
     if (!this.#hasWaitingChanges) return this.#batches.at(-1);
     const { state } = this.#parts;

@@ -1,5 +1,5 @@
-// How much of the store's changes waits for the disk, and for how long. These are options of the state machine, so this
-// file does not import LMDB.
+// Limits on the size and age of changes that wait for the disk. They are options of the state machine, so this file does not
+// import LMDB.
 
 export interface KvWriteLimits {
   /** `apply` waits for the disk while the changes in memory exceed this. Default 64 MiB. One call may overshoot it. */
@@ -11,7 +11,7 @@ export interface KvWriteLimits {
   readonly flushBytes?: number | undefined;
   /**
    * How long a change may wait before it is written. The log already has it, and changes that are written together share pages.
-   * Default 2,000 ms; 0: as soon as the disk is free.
+   * With 0, it is written as soon as the disk is idle. Default 2,000 ms.
    */
   readonly flushDelayMs?: number | undefined;
 }

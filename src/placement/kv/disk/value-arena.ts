@@ -1,5 +1,5 @@
-// Copies values into shared chunks of memory: an allocation for each small value would cost more than the rest of its write. Values
-// of one chunk are freed together, which fits values that are kept for long and replaced in the order in which they came.
+// Copies values into shared chunks of memory, because an allocation for each small value would cost more than the rest of its
+// write. The values of a chunk are freed together, which suits long-lived values that are replaced in the order of their arrival.
 
 const CHUNK_BYTES = 8 * 1024;
 

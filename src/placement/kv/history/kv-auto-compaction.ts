@@ -1,13 +1,13 @@
-// Has every node forget earlier revisions without being asked, as `--auto-compaction-retention` of etcd does. Only the leader
-// compacts. The others remember, too, when the store was at which revision: the next leader continues from there.
+// Compacts old revisions automatically on every node, like etcd's `--auto-compaction-retention`. Only the leader proposes
+// compactions. Followers also record the store's revision over time, so that the next leader can continue.
 
 import type { Clock, Logger } from "../../../node/ports.js";
 
-/** What is kept, at least. */
+/** The minimum history that automatic compaction keeps. */
 export type AutoCompaction =
-  /** What came about within this time. */
+  /** Keeps the revisions written within this time. */
   | { readonly retentionMs: number }
-  /** The newest revisions. */
+  /** Keeps this many of the newest revisions. */
   | { readonly retentionRevisions: number };
 
 export interface AutoCompactionOptions {
@@ -24,12 +24,12 @@ interface Machine {
   readonly compactedRevision: bigint;
 }
 
-/** So often while the time passes: what is older is kept for a tenth of it longer, at most. */
+/** Checks per retention period. Older revisions are kept for at most a tenth of the period longer. */
 const CHECKS_PER_RETENTION = 10;
-/** For numbers of revisions, as in etcd. */
+/** The check interval for `retentionRevisions`, as in etcd. */
 const CHECK_INTERVAL_MS = 5 * 60_000;
 
-/** Goes on until the node has stopped. */
+/** Runs until the node stops. */
 export function startAutoCompaction(options: AutoCompactionOptions): void {
   const { retention, node, machine, compact, clock, logger } = options;
   const isByTime = "retentionMs" in retention;
@@ -44,7 +44,7 @@ export function startAutoCompaction(options: AutoCompactionOptions): void {
       await compact(revision);
       logger?.debug({ revision }, "earlier revisions were compacted");
     } catch (error) {
-      // Another may lead by now. If not, the next check tries again.
+      // Another node may be the leader by now. If not, the next check retries.
       logger?.debug({ error, revision }, "earlier revisions could not be compacted yet");
     }
   };
@@ -52,7 +52,7 @@ export function startAutoCompaction(options: AutoCompactionOptions): void {
   void node.stopped.then(stop);
 }
 
-/** Tells, each time that it is called, at which revision the store was so long ago or, if need be, a little earlier; 0n: not known. */
+/** Returns a function that yields the store's revision from `agoMs` ago or slightly earlier, or 0n if that is unknown. */
 function revisionBefore(agoMs: number, machine: Machine, clock: Clock): () => bigint {
   const marks: { readonly atMs: number; readonly revision: bigint }[] = [];
   return () => {

@@ -1,4 +1,4 @@
-// Removes from the tables what the history no longer keeps, one page of the change log at a time.
+// Removes expired history from the tables, one page of the change log at a time.
 
 import { minOf } from "../../../core/types.js";
 import { type ChangePage, positionAfter, positionKey, withoutPrevious } from "../tables/change-pages.js";
@@ -16,7 +16,7 @@ export interface Retention {
 
 export class KvHistoryCleaner {
   readonly #versions: KvVersions;
-  /** How many readers there are of each revision. */
+  /** The number of readers of each revision. */
   readonly #holds = new Map<bigint, number>();
   #removedUpTo = 0n;
   /** No page is below this key. */

@@ -1,5 +1,5 @@
-// The changes of the store, revision by revision, from the oldest one that is kept. They are in the store's tables. The
-// newest are also cached here, because that is what watches read.
+// The changes of the store by revision, from the oldest one that is kept. They are stored in the tables. The newest are also
+// cached here, because watches mostly read those.
 
 import { defined } from "../../../core/defined.js";
 import { maxOf } from "../../../core/types.js";
@@ -16,9 +16,9 @@ import { WatchTurns } from "./watch-turns.js";
 
 export interface KvEvent {
   readonly key: string;
-  /** Undefined: the key was deleted. */
+  /** Undefined if the key was deleted. */
   readonly record: KvRecord | undefined;
-  /** Undefined: the key did not exist, unless `lacksPrevious`. */
+  /** Undefined if the key did not exist, or if `lacksPrevious` is true. */
   readonly previous: KvRecord | undefined;
 }
 
@@ -32,7 +32,7 @@ export interface KvEvents {
   readonly events: readonly KvEvent[];
   /** Their approximate size. */
   readonly bytes: number;
-  /** The position from which the revision continues; undefined: it ends here. */
+  /** The position at which the revision continues, or undefined if it ends here. */
   readonly next: number | undefined;
 }
 
@@ -40,16 +40,16 @@ export interface KvEvents {
 export interface KvHistoryLimits {
   /** Default 1,000,000. */
   readonly maxRevisions: number;
-  /** Of the changed keys and the values that they replaced. Default 1 GiB. The newest revision is kept even if it is larger. */
+  /** The size limit for changed keys and the values that they replaced. Default 1 GiB. The newest revision is always kept. */
   readonly maxBytes: number;
 }
 
 export const DEFAULT_HISTORY_LIMITS: KvHistoryLimits = { maxRevisions: 1_000_000, maxBytes: 1024 ** 3 };
-/** They apply in addition while disk space is short, or the index is in memory because a member runs an earlier version. */
+/** Additional limits while disk space is short, or while the index is in memory because a member runs an earlier version. */
 const TIGHT_LIMITS: KvHistoryLimits = { maxRevisions: 100_000, maxBytes: 32 * 1024 ** 2 };
 
 const CACHE_BYTES = 8 * 1024 * 1024;
-/** Memory of an event apart from its key and values. An estimate. */
+/** The estimated memory of an event, apart from its key and values. */
 const BYTES_PER_EVENT = 384;
 /** Evicted entries are cut off the array when there are this many. */
 const TRIM_AT = 1_024;
@@ -75,7 +75,7 @@ export class KvHistory {
   #cache: (KvEvents | undefined)[] = [];
   #firstCached = 0;
   #cachedBytes = 0;
-  /** Of the revision that is being written, as long as they fit into the cache. */
+  /** The events of the revision that is being written, as long as they fit into the cache. */
   #pending: KvEvent[] = [];
   #pendingBytes = 0;
   #hasWoken = false;
@@ -130,7 +130,7 @@ export class KvHistory {
     return this.#ended;
   }
 
-  /** The tables were opened, or replaced. */
+  /** Call this after the tables were opened or replaced. */
   load(head: bigint, compacted = 0n): void {
     this.#cleaner.load(head);
     this.#head = head;
@@ -174,13 +174,13 @@ export class KvHistory {
     this.#raiseFloor();
   }
 
-  /** The store was compacted up to this revision. */
+  /** Records that the store was compacted up to this revision. */
   compact(revision: bigint): void {
     this.#compacted = revision;
     this.#raiseFloor();
   }
 
-  /** Removes a little of what is not kept from the tables. Returns whether there may be more to remove. */
+  /** Removes a small part of the expired history from the tables. Returns whether there may be more to remove. */
   clean(): boolean {
     const { maxBytes } = this.#limits;
     // On a full disk, the deletion that frees space may be the last write that is possible.
@@ -236,12 +236,12 @@ export class KvHistory {
     this.#notifyProgress();
   }
 
-  /** Something other than a change concerns every watch. */
+  /** Wakes every watch, for an event other than a change. */
   wakeAll(): void {
     this.#watchers.notifyAll();
   }
 
-  /** The store is closed, or has failed: there will be no more changes. */
+  /** Ends the history, because the store is closed or has failed. */
   end(): void {
     this.#ended = true;
     this.wakeAll();
@@ -314,7 +314,7 @@ export class KvHistory {
     while (this.#cache.length - this.#firstCached > this.#head - floor) this.#evictOldest();
   }
 
-  /** Whenever a quarter of what may be kept is new. */
+  /** Wakes all watches for a progress notification whenever a quarter of the retention limit has been written. */
   #notifyProgress(): void {
     const { maxRevisions, maxBytes } = this.#limits;
     const revisions = Number(this.#head - this.#progressAt);

@@ -46,8 +46,9 @@ const MAX_PREVIOUS_BYTES = 8 * 1024 * 1024;
 const NO_EVENTS = create(WatchResponseSchema);
 
 /**
- * Ends normally when `signal` fires, with a last progress mark: a client that continues at another node does so from there.
- * @throws ServiceError `compacted`, `watcherTooSlow`, `shuttingDown`; what `requireServing` throws and `interruption` returns.
+ * Yields the responses of a watch. When `signal` fires, it ends with a last progress mark, from which a client can resume on
+ * another node.
+ * @throws ServiceError `compacted`, `watcherTooSlow` or `shuttingDown`, or an error from `requireServing` or `interruption`
  */
 export async function* watchChanges(options: WatchOptions): AsyncGenerator<WatchResponse> {
   const { history, clock, signal, progressIntervalMs } = options;
@@ -107,7 +108,8 @@ export async function* watchChanges(options: WatchOptions): AsyncGenerator<Watch
 }
 
 /**
- * An `interruption` for nodes that are cut off, whose watches would wait for ever: no leader at two progress marks in a row.
+ * Returns an `interruption` for an isolated node, whose watches would wait forever. It fires if there is no leader at two
+ * progress marks in a row.
  */
 export function detectIsolation(node: { readonly leaderId: NodeId | undefined }): () => Error | undefined {
   let wasLed = true;
@@ -131,7 +133,7 @@ function requireKeepingUp(history: KvHistory, next: bigint, begunAt: bigint): vo
   history.requireNotCompacted(next);
 }
 
-/** @param unfinished what was read of the revision `from` in earlier turns */
+/** @param unfinished the part of revision `from` that was read in earlier turns */
 function collect(
   { history, span, previousValues, maxPreviousBytes = MAX_PREVIOUS_BYTES }: WatchOptions,
   from: bigint,

@@ -1,6 +1,5 @@
-// A change of one key may be news for thousands of watches, and the loss of a node sends as many here that have missed much. All of
-// them have something to do at the same moment, and heartbeats and calls would wait until the last is done. So they work for a few
-// milliseconds at a time, in the order in which they came.
+// Schedules the work of watches. One change can wake thousands of them, and the loss of a node can send as many here to catch up.
+// Running them all at once would delay heartbeats and calls, so they run for a few milliseconds at a time, in arrival order.
 
 import type { Clock } from "../../../node/ports.js";
 
@@ -8,17 +7,17 @@ const TURN_MS = 5;
 
 export class WatchTurns {
   readonly #waiting = new Set<() => void>();
-  /** When watches began to work in this turn of the event loop; undefined: none has. */
+  /** When watches started working in this turn of the event loop. Undefined if none has. */
   #begunMs: number | undefined;
 
   constructor(private readonly clock: Pick<Clock, "nowMs" | "soon">) {}
 
-  /** Watches that have something to do, and have not had their turn yet. */
+  /** Whether any watches are waiting for their turn. */
   get areAwaited(): boolean {
     return this.#waiting.size > 0;
   }
 
-  /** To be called before each piece of work, which must not wait for anything. Undefined: it can begin now. */
+  /** Call this before each piece of synchronous work. Returns undefined if the work can start now. */
   next(): Promise<void> | undefined {
     if (this.#begunMs === undefined) {
       this.#begunMs = this.clock.nowMs();
@@ -34,7 +33,7 @@ export class WatchTurns {
 
   async #runWaiting(): Promise<void> {
     let begunMs = this.clock.nowMs();
-    // Also those that come meanwhile.
+    // The iteration includes watches that are added meanwhile.
     for (const begin of this.#waiting) {
       if (this.#isOver(begunMs)) {
         await new Promise<void>((resolve) => this.clock.soon(resolve));
@@ -42,7 +41,7 @@ export class WatchTurns {
       }
       this.#waiting.delete(begin);
       begin();
-      // It does its work first.
+      // Let the watch do its work before checking the time again.
       await Promise.resolve();
     }
     this.#begunMs = undefined;

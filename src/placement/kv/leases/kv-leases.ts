@@ -33,7 +33,7 @@ export type LeaseReader = Pick<
   "get" | "ids" | "count" | "keyCount" | "onChange" | typeof Symbol.iterator
 >;
 
-/** A key that is to be written under a lease; 0n: under none. */
+/** A key that is to be written under a lease, or under none if `leaseId` is 0n. */
 export interface LeasedWrite {
   readonly key: string;
   readonly leaseId: bigint;
@@ -68,8 +68,8 @@ export class KvLeases implements Iterable<KvLease> {
 
   /**
    * Replaces all leases with the stored ones.
-   * @param keys the keys of each lease; this object takes ownership of the sets
-   * @throws what `fromBinary` throws
+   * @param keys the keys of each lease. This object takes ownership of the sets.
+   * @throws the errors of `fromBinary`
    */
   load(bodies: Iterable<Uint8Array>, keys: ReadonlyMap<bigint, Set<string>>): void {
     this.#leases = new Map();

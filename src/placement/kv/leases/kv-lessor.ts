@@ -85,7 +85,7 @@ export class Lessor {
   /**
    * Renews a lease and returns its TTL, which counts from this call.
    * @param authorize throws if the caller may not renew the lease with the keys that it has now
-   * @throws ServiceError `leaseNotFound`; RaftNodeError as `readIndex`, and `notLeader`
+   * @throws ServiceError `leaseNotFound`, RaftNodeError `notLeader`, or the errors of `readIndex`
    */
   async keep(id: bigint, call?: CallOptions, authorize?: () => void): Promise<number> {
     const { machine, clock } = this.#options;
@@ -112,7 +112,7 @@ export class Lessor {
     return lease.ttlMs;
   }
 
-  /** Returns leases in the order of their ids. @throws as `keep` */
+  /** Returns leases in the order of their ids. @throws the same errors as `keep` */
   async list(call?: CallOptions, page?: LeasePage): Promise<readonly LeaseView[]> {
     const { deadlines } = await this.#confirm(call);
     const { leases } = this.#options.machine;
@@ -122,7 +122,7 @@ export class Lessor {
     });
   }
 
-  /** Returns undefined if there is no such lease. @throws as `keep` */
+  /** Returns undefined if there is no such lease. @throws the same errors as `keep` */
   async find(id: bigint, call?: CallOptions): Promise<LeaseView | undefined> {
     const { deadlines } = await this.#confirm(call);
     const lease = this.#options.machine.leases.get(id);

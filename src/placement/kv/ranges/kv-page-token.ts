@@ -1,4 +1,4 @@
-// Where the next page of a range begins, as the opaque bytes that the client sends back.
+// Encodes the start of a range's next page as an opaque token, which the client sends back.
 
 import { RaftNodeError } from "../../../node/errors.js";
 import { keyBytes, keyText } from "../kv-key.js";
@@ -30,7 +30,7 @@ export function encodePageToken({ revision, after, storeId = 0n }: PageToken): U
   return Buffer.concat([head, keyBytes(after)]);
 }
 
-/** @throws RaftNodeError `invalidArgument` for bytes that no page came with */
+/** @throws RaftNodeError `invalidArgument` if the token is malformed */
 export function decodePageToken(bytes: Uint8Array): PageToken {
   const token = Buffer.from(bytes);
   const format = token[0];
@@ -43,7 +43,7 @@ export function decodePageToken(bytes: Uint8Array): PageToken {
   return format === WITH_STORE_ID ? { ...position, storeId: token.readBigUInt64BE(9) } : position;
 }
 
-/** What is left of a span behind a key. */
+/** Returns the part of a span after a key. */
 export function spanAfter(span: KeySpan, after: string): KeySpan {
   const last = keyBytes(after);
   const start = Buffer.concat([last, Buffer.alloc(1)]);

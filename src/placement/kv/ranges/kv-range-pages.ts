@@ -1,4 +1,4 @@
-// The pages in which a range is answered: all of one revision, whichever nodes are asked for them.
+// Serves a range in pages. All pages show the same revision, whichever nodes serve them.
 
 import { create } from "@bufbuild/protobuf";
 import { type RangeRequest, type RangeResponse, RangeResponseSchema } from "../../../gen/service_pb.js";
@@ -14,10 +14,10 @@ import { decodePageToken, encodePageToken, spanAfter } from "./kv-page-token.js"
 import { type RangeQuery, readRange } from "./kv-range.js";
 import { limitEntries, MAX_RESPONSE_BYTES } from "./kv-response-limits.js";
 
-/** Where a page begins. `revision` undefined: the store as it is. */
+/** The start of a page. An undefined `revision` means the current one. */
 export interface PageStart extends IdentifiedStore {
   readonly revision: bigint | undefined;
-  /** The last key of the page before. */
+  /** The last key of the previous page. */
   readonly after: string | undefined;
 }
 
@@ -31,7 +31,7 @@ export function checkRange(request: RangeRequest): PageStart {
   return { revision: request.revision === 0n ? undefined : request.revision, after: undefined };
 }
 
-/** @throws as `checkRange` and `KvStateMachine.read`; RaftNodeError `invalidArgument` for a future revision */
+/** @throws the errors of `checkRange` and `KvStateMachine.read`, or RaftNodeError `invalidArgument` for a future revision */
 export function readRangePage(
   machine: Pick<KvStateMachine, "read"> & IdentifiedStore,
   request: RangeRequest,

@@ -14,7 +14,7 @@ export interface RangeQuery {
   readonly limit: number;
   /** The result ends with the entry that reaches this size. */
   readonly maxBytes: number;
-  /** What an entry counts for in addition to its key and value. Default 0. */
+  /** The size added to each entry's key and value. Default 0. */
   readonly entryBytes?: number | undefined;
   readonly keysOnly: boolean;
   /** Whether to count all keys of the span, regardless of limits and filter. */

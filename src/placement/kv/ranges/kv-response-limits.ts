@@ -19,12 +19,12 @@ import { comparisonOf } from "../commands/kv-service-txn.js";
 import { type KeySpan, keySpan } from "../kv-key-range.js";
 import { MAX_DELETED_KEYS } from "../kv-limits.js";
 
-/** Less than 4 MiB by what surrounds the entries, and by what compressing adds to bytes that cannot be compressed. */
+/** Leaves a margin below 4 MiB for the rest of the message, and for the overhead of compressing incompressible data. */
 export const MAX_RESPONSE_BYTES = 4 * 1024 * 1024 - 16 * 1024;
-/** Of an entry beside its key and value, at most. */
+/** The maximum size of an entry, apart from its key and value. */
 const ENTRY_BYTES = 64;
 
-/** The first entries, as many as fit; always one. */
+/** Returns as many leading entries as fit, and at least one. */
 export function limitEntries<T extends KeyValue>(
   entries: readonly T[],
   maxBytes = MAX_RESPONSE_BYTES,
@@ -37,7 +37,7 @@ export function limitEntries<T extends KeyValue>(
   return end === -1 ? entries : entries.slice(0, end);
 }
 
-/** The same events in as many responses as it takes. */
+/** Splits the events into as many responses as needed. */
 export function* splitResponse(response: WatchResponse): Generator<WatchResponse> {
   const { revision } = response;
   const events = response.events.map(limitEvent);
@@ -56,14 +56,14 @@ export function* splitResponse(response: WatchResponse): Generator<WatchResponse
   yield create(WatchResponseSchema, { revision, events: from === 0 ? events : events.slice(from) });
 }
 
-/** Both values of a key may be too much, where values above the usual limit are allowed. */
+/** Omits the previous value if both values do not fit, which can happen when the value limit was raised. */
 function limitEvent(event: WatchEvent): WatchEvent {
   const { kind, entry, previous } = event;
   if (previous === undefined || eventBytes(event) <= MAX_RESPONSE_BYTES) return event;
   return create(WatchEventSchema, { kind, entry, previousOmitted: true });
 }
 
-/** What a transaction works on; a KvStateMachine fits. */
+/** The part of KvStateMachine that is needed to estimate a transaction's response. */
 export interface ReadableStore {
   readonly restoredRevisions: readonly bigint[];
   get(key: string): KvRecord | undefined;
@@ -75,7 +75,10 @@ export interface ReadableStore {
   }): { readonly entries: readonly KeyValue[] };
 }
 
-/** Why a transaction reads more than an answer holds, as the store is now; undefined: it does not. Ranges are cut instead. */
+/**
+ * Returns an error message if the response would be too large in the current state, or else undefined. Ranges are not counted,
+ * because they are truncated instead.
+ */
 export function txnResponseProblem(store: ReadableStore, txn: TxnRequest): string | undefined {
   if (![...txn.success, ...txn.failure].some(({ operation }) => returnsValues(operation))) {
     return undefined;
@@ -105,14 +108,15 @@ export function txnResponseProblem(store: ReadableStore, txn: TxnRequest): strin
       bytes += totalBytes(entries);
     }
   }
-  // A single value is answered as Get does, also where larger ones are allowed.
+  // A single value is always returned, as by Get, even if the value limit was raised.
   if (bytes <= MAX_RESPONSE_BYTES || reads === 1) return undefined;
   return `the answer would have ${bytes.toLocaleString("en")} bytes, at most ${MAX_RESPONSE_BYTES.toLocaleString("en")} are allowed: read less in one transaction`;
 }
 
 /**
- * The answer with ranges cut, if need be, that it fits.
- * @throws ServiceError `answerLost`, or `txnAnswerLost`, when the rest has outgrown it since `txnResponseProblem` looked
+ * Truncates the response's ranges so that it fits.
+ * @throws ServiceError `answerLost` or `txnAnswerLost` if the other results have outgrown the limit since `txnResponseProblem`
+ *   checked
  */
 export function limitTxnResponse(txn: TxnResponse): TxnResponse {
   let bytes = 0;

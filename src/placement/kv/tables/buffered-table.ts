@@ -25,7 +25,7 @@ export interface RowCodec<V> {
 export interface TableBatch {
   /** Approximate memory. */
   readonly bytes: number;
-  /** In key order. */
+  /** Yields the rows in key order. */
   encode(arena: RecordArena): Iterable<StoredRow>;
   /** Called when the file has them, in the order in which the batches were closed. */
   written(): void;
@@ -39,7 +39,7 @@ interface BufferedRow<V> {
   bytes: number;
 }
 
-/** Memory of a buffered row apart from its key and value. An estimate. */
+/** The estimated memory of a buffered row, apart from its key and value. */
 const BYTES_PER_ROW = 256;
 const MIN_SWEPT_ROWS = 64;
 const EVERY_KEY: Bounds = { start: "", end: undefined };
@@ -97,7 +97,7 @@ export class BufferedTable<V> {
     return mergeChunks(this.#buffered(bounds, limit), { rows: stored, more }, bounds);
   }
 
-  /** As `scan`, for a caller that only needs to know whether each value is undefined. */
+  /** Like `scan`, for a caller that only needs to know whether each value is undefined. */
   scanKeys(bounds: Bounds, limit: number): Chunk<unknown> {
     const stored = this.#file?.().scanKeys(this.#codec.table, bounds, limit) ?? { rows: [], more: false };
     return mergeChunks<unknown>(this.#buffered(bounds, limit), stored, bounds);
@@ -130,7 +130,7 @@ export class BufferedTable<V> {
     };
   }
 
-  /** The file was replaced. */
+  /** Call this after the file was replaced. */
   clear(): void {
     this.#byKey = new Map();
     this.#sorted = new SortedRows();

@@ -30,12 +30,12 @@ export class ChangeLog {
     this.table = new BufferedTable(PAGE_CODEC, file);
   }
 
-  /** Of all pages. */
+  /** The total size of all pages. */
   get bytes(): number {
     return this.#bytes;
   }
 
-  /** Every change is before it. */
+  /** The position after the last change. */
   get end(): LogPosition {
     return this.#end;
   }

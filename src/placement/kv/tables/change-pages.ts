@@ -8,7 +8,7 @@ import { bytesOf } from "./rows.js";
 
 export interface LogPosition {
   readonly revision: bigint;
-  /** Among the changes of the revision. */
+  /** The index among the changes of the revision. */
   readonly position: number;
 }
 
@@ -21,7 +21,7 @@ export interface Change extends LogPosition {
 
 export interface ChangePage {
   readonly changes: Change[];
-  /** Of the encoded changes. */
+  /** The size of the encoded changes. */
   bytes: number;
 }
 

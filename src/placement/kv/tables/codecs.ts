@@ -12,7 +12,7 @@ export const RECORD_CODEC: RowCodec<KvRecord> = {
   read: (body) => readRecord(body),
 };
 
-/** The key says everything: see `versionKey`. */
+/** These rows have no value, because the key holds all information (see `versionKey`). */
 export const VERSION_CODEC: RowCodec<true> = {
   table: "versions",
   bytes: () => 0,
@@ -33,7 +33,7 @@ export function versionPrefix(stored: string): string {
   return String.fromCharCode(stored.length >> 8, stored.length & 0xff) + stored;
 }
 
-/** Of the change that replaced a record of this key. */
+/** Returns the index key of a change that replaced a record of this key. */
 export function versionKey(stored: string, change: LogPosition): string {
   return versionPrefix(stored) + positionKey(change);
 }

@@ -11,7 +11,7 @@ import { groupOf, isLong, keyOf, storedBounds } from "./stored-keys.js";
 
 export interface KeyRecord {
   readonly key: string;
-  /** Shared: do not change it. */
+  /** The record is shared and must not be modified. */
   readonly record: KvRecord;
 }
 
@@ -28,7 +28,10 @@ export class KvReader {
   readonly #versions: KvVersions;
   readonly #revision: bigint | undefined;
 
-  /** @param revision must be kept for as long as it is read. Undefined: the newest records, for the command that writes them. */
+  /**
+   * @param revision must be held while it is read. If undefined, the reader sees the newest records, for the command that writes
+   *   them.
+   */
   constructor(versions: KvVersions, revision?: bigint) {
     this.#versions = versions;
     this.#revision = revision;
@@ -109,7 +112,7 @@ class LongKeys {
     private readonly reverse: boolean,
   ) {}
 
-  /** Adds to `found` what is known to come next. */
+  /** Appends the entries whose order is now certain to `found`. */
   order(stored: string, entry: KeyRecord, found: KeyRecord[]): void {
     const group = isLong(stored) ? groupOf(stored) : "";
     if (group !== this.#group) this.flush(found);

@@ -11,7 +11,7 @@ import { type KeyBlock, KeyCounts } from "./key-counts.js";
 import { type Bounds, type Chunk, mergeChunks, type Row, type TableFile } from "./rows.js";
 import { isLong, storedKey } from "./stored-keys.js";
 
-/** What is found out about the tables while their file is checked. */
+/** Facts about the tables, collected while their file is checked. */
 export interface TableSummary {
   readonly keyBlocks: readonly KeyBlock[];
   readonly changeLogBytes: number;
@@ -34,7 +34,7 @@ export class KvVersions {
   readonly #deletions: BufferedTable<bigint>;
   readonly #counts: KeyCounts;
 
-  /** @param file undefined: everything stays in memory */
+  /** @param file if undefined, everything stays in memory */
   constructor(file?: () => TableFile) {
     this.log = new ChangeLog(file);
     this.#records = new BufferedTable(RECORD_CODEC, file);
@@ -137,7 +137,7 @@ export class KvVersions {
     return { rows, more: merged.more };
   }
 
-  /** Of the newest records. */
+  /** Counts the newest records. */
   count(bounds: Bounds): number {
     return this.#counts.count(bounds);
   }

@@ -17,7 +17,7 @@ export type { Bounds };
 
 export interface Row<V> {
   readonly key: string;
-  /** Undefined: the row was removed. */
+  /** Undefined if the row was removed. */
   readonly value: V | undefined;
 }
 
@@ -52,7 +52,7 @@ export function bytesOf(binary: string): Buffer {
   return Buffer.from(binary, "latin1");
 }
 
-/** What remains of the bounds after a chunk; undefined: nothing. */
+/** Returns the bounds that remain after a chunk, or undefined if there are no more rows. */
 export function boundsAfter(bounds: Bounds, { rows, more }: Chunk<unknown>): Bounds | undefined {
   const last = more ? rows.at(-1) : undefined;
   if (last === undefined) return undefined;

@@ -28,7 +28,7 @@ export function isLong(key: string | Uint8Array): boolean {
   return key.length > PLAIN_BYTES;
 }
 
-/** What a long key shares with those that it is not in order with. */
+/** Returns the prefix of a long key. Keys that share it are not stored in order. */
 export function groupOf(stored: string): string {
   return stored.slice(0, PLAIN_BYTES);
 }
