@@ -272,6 +272,7 @@ describe("alerts and dashboard", () => {
     ["raftnode_network_peer_received_failures_total", new Set(["From"])],
     ["raftnode_tls_certificate_expiry_timestamp_seconds", new Set(["file"])],
     ["raftnode_groups_led", new Set()],
+    ["raftnode_groups_impaired", new Set()],
   ]);
 
   beforeAll(async () => {

@@ -141,6 +141,8 @@ describe("the limits of numbers", () => {
     "lock --wait-ms": [0n, 2n ** 31n - 1n],
     "doctor --wait-ms": [0n, DAY_MS, 0],
     "member replace --wait-ms": [0n, DAY_MS, 600_000],
+    "member rebuild --wait-ms": [0n, DAY_MS, 600_000],
+    "--parallel": [1n, 64n, 8],
     "status --interval-ms": [100n, 600_000n, 1_000],
     "--seconds": [1n, 86_400n, 10],
     "--operations": [1n, 10n ** 9n],

@@ -127,7 +127,7 @@ const CALLS: Readonly<Record<string, readonly object[]>> = {
   "lease grant --id 5 --ttl-ms 2000": [{ GrantLease: { leaseId: "5", ttlMs: 2_000 } }],
   "lease keep 5 --once": [{ KeepLease: { leaseId: "5" } }],
   "lease revoke 5": [{ RevokeLease: { leaseId: "5" } }],
-  "lease list": [{ Leases: {} }],
+  "lease list": [{ Leases: { limit: 10_000 } }],
   status: [{ Processes: {} }, { Metrics: {} }, { Metrics: {} }],
   "leader transfer": [{ TransferLeader: {} }],
   "leader transfer 3": [{ TransferLeader: { nodeId: "3" } }],

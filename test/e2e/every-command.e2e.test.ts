@@ -69,8 +69,8 @@ const CALLS: Readonly<Record<string, (real: Real) => Call>> = {
 
 /** They serve until they are stopped: this test needs the first, the others have files of their own. */
 const SERVERS = ["start", "cluster", "demo"];
-/** One needs a store with users, the other nodes with many groups: see test/cli/token.test.ts and test/embed/running/groups.test.ts. */
-const ELSEWHERE = ["token login", "leader balance"];
+/** These need a store with users, or nodes with many groups: see test/cli/token.test.ts and test/embed/running. */
+const ELSEWHERE = ["token login", "leader balance", "member rebuild"];
 
 const program = createProgram({ line: () => {}, bytes: () => {}, note: () => {} }, () => {});
 const commands = allCommands(commandTree(program)).filter(({ children }) => children.length === 0);

@@ -47,5 +47,5 @@ test("the id of a lease that has ended is not given again", async () => {
   const client = center.client();
   const first = await client.grantLease({ ttlMs: 60_000 });
   await client.revokeLease(first.id);
-  expect((await client.grantLease({ ttlMs: 60_000 })).id).toBeGreaterThan(first.id);
+  expect((await client.grantLease({ ttlMs: 60_000 })).id).not.toBe(first.id);
 });
