@@ -17,10 +17,15 @@ export class ChangeWaiter {
   #finish: ((next: bigint | undefined) => void) | undefined;
   #cancelTimer: Cancel | undefined;
   readonly #interrupt = (): void => this.#finish?.(this.#options.history.head + 1n);
+  /** A cancelled watch may be suspended at a `yield` and never resume, so the timer cannot wait for `close`. */
+  readonly #abort = (): void => {
+    this.close();
+    this.#interrupt();
+  };
 
   constructor(options: ChangeWaiterOptions) {
     this.#options = options;
-    options.signal.addEventListener("abort", this.#interrupt, { once: true });
+    options.signal.addEventListener("abort", this.#abort, { once: true });
   }
 
   /**
@@ -46,6 +51,6 @@ export class ChangeWaiter {
 
   close(): void {
     this.#cancelTimer?.();
-    this.#options.signal.removeEventListener("abort", this.#interrupt);
+    this.#options.signal.removeEventListener("abort", this.#abort);
   }
 }
