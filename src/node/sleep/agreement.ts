@@ -8,6 +8,12 @@ import type { Message } from "../../gen/eraftpb_pb.js";
 import type { PeerLiveness } from "../ports.js";
 import { encodeSleepRequest, READY, readAsleep, says } from "../signals.js";
 
+/**
+ * How many election timeouts an idle leader keeps contacting a learner that has not responded. A process that shares no group
+ * with this one yet sends nothing unprompted, so it does not count as alive. The wait is limited because the learner may be dead.
+ */
+export const SILENT_LEARNER_TIMEOUTS = 60;
+
 export interface AgreementParts {
   readonly id: NodeId;
   readonly node: RawNode;
@@ -48,7 +54,7 @@ export class Agreement {
       return;
     }
     this.#quietTicks += 1;
-    if (this.#round !== undefined || this.#quietTicks < this.parts.node.raft.settings.electionTick) return;
+    if (this.#round !== undefined || this.#quietTicks < this.#requiredQuietTicks()) return;
     this.#rounds += 1;
     const number = this.#rounds;
     this.#round = {
@@ -77,13 +83,19 @@ export class Agreement {
     return asleep !== undefined && this.#mayAllSleep() && this.#alivePeers().every((id) => asleep.has(id));
   }
 
+  #requiredQuietTicks(): number {
+    const { settings, tracker } = this.parts.node.raft;
+    const hasSilentLearner = tracker
+      .ids()
+      .some((id) => !tracker.isVoter(id) && tracker.get(id)?.matched === 0n);
+    return settings.electionTick * (hasSilentLearner ? SILENT_LEARNER_TIMEOUTS : 1);
+  }
+
   /** Whether the live members are a quorum and have the whole log. A dead member makes contact when it returns. */
   #mayAllSleep(): boolean {
     const { log, role, tracker } = this.parts.node.raft;
     if (role.kind !== "leader" || role.transferTarget !== undefined || role.reads.size > 0) return false;
     if (tracker.conf.voters.isJoint()) return false;
-    // A process that shares no group with this one yet sends nothing unprompted, so it would never count as alive.
-    if (tracker.ids().some((id) => !tracker.isVoter(id) && tracker.get(id)?.matched === 0n)) return false;
     const alive = this.#alivePeers();
     return (
       tracker.hasQuorum(new Set([this.parts.id, ...alive])) &&

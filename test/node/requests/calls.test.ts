@@ -9,6 +9,7 @@ import type { RaftNodeError } from "../../../src/node/errors.js";
 import type { CallEnding, Cancel } from "../../../src/node/ports.js";
 import type { RaftNode } from "../../../src/node/raft-node.js";
 import type { CallOptions } from "../../../src/node/requests/calls.js";
+import { SILENT_LEARNER_TIMEOUTS } from "../../../src/node/sleep/agreement.js";
 import { delay } from "../../../src/util/delay.js";
 import { kept } from "../../support/garbage.js";
 import { addressOf, codeOf, ELECTION_MS, errorOf, Group, type Station } from "../../support/node-harness.js";
@@ -218,8 +219,8 @@ test.each(Object.entries(KINDS))(
     await group.settled(answered);
     await answered;
     expect(getEventListeners(signal, "abort")).toEqual([]);
-    // A group sleeps only when nobody waits for anything.
-    await group.clock.advance(10 * ELECTION_MS);
+    // A group sleeps only when nobody waits for anything, and its leader has stopped waiting for the dead learners.
+    await group.clock.advance((SILENT_LEARNER_TIMEOUTS + 10) * ELECTION_MS);
     expect(group.stations.map((station) => station.node.isAsleep)).toEqual(group.stations.map(() => true));
     expect(group.clock.timerCount).toBe(0);
     for (const station of group.stations)
