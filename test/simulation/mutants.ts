@@ -283,9 +283,8 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "state called durable before it is",
     why: "as above, told by the state machine",
-    find: "await store.write(changes, metadata, this.#historyUpdate(store, batch), state);",
-    replace:
-      "this.#durableIndex = state.appliedIndex;\n      await store.write(changes, metadata, this.#historyUpdate(store, batch), state);",
+    find: "await store.write(rows, batch.state);",
+    replace: "this.#durableIndex = batch.state.appliedIndex;\n      await store.write(rows, batch.state);",
     theme: "late states",
   },
   {
@@ -322,8 +321,8 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "retried write applied twice",
     why: "the session is not asked",
-    find: "const admission = sessions.admit(writeId);",
-    replace: 'const admission = { kind: "new" };',
+    find: "const admission = writeId && sessions.admit(writeId);",
+    replace: 'const admission = writeId && { kind: "new" };',
   },
   {
     name: "condition of a write not looked at",
@@ -334,8 +333,9 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "transaction of several revisions",
     why: "what one transaction writes is not of one revision",
-    find: "const existed = setAt(view, revision, key",
-    replace: "const existed = setAt(view, view.revision + 1n, key",
+    find: "this.#write(view, key, record, previous);",
+    replace:
+      "if (view.revision > this.revision) this.history.commit();\nrecord.modRevision = this.revision + 1n;\nif (previous === undefined) record.createRevision = record.modRevision;\nthis.#write(view, key, record, previous);",
   },
   {
     name: "end of the log not looked at",
@@ -346,8 +346,8 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "sessions forgotten with a restart",
     why: "nodes remember different things",
-    find: 'this.#state.sessions.load(state, store.readMetadata("session"));',
-    replace: "this.#state.sessions.load(state, []);",
+    find: 'this.sessions.load(state, readMetadata(file, "session"));',
+    replace: "this.sessions.load(state, []);",
   },
   {
     name: "commit index of a vote believed",
@@ -358,8 +358,8 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "forgotten session taken for a new one",
     why: "a write that is sent again long after takes effect twice",
-    find: 'return { kind: id.knownRevision < this.#forgottenRevision ? "expired" : "new" };',
-    replace: 'return { kind: id.knownRevision < 0n ? "expired" : "new" };',
+    find: "return id.knownRevision < this.#forgottenRevision ?",
+    replace: "return id.knownRevision < 0n ?",
   },
   {
     name: "lease not renewed by a change of leader",
@@ -370,8 +370,8 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "lease kept without a majority",
     why: "the holder is told that its lease lives by a leader that was deposed",
-    find: "await node.readIndex(call);\n    // Another leader",
-    replace: "node.readIndex(call).catch(() => undefined);\n    // Another leader",
+    find: "const requestedMs = clock.nowMs(); await node.readIndex(call);",
+    replace: "const requestedMs = clock.nowMs(); node.readIndex(call).catch(() => undefined);",
     theme: "stale leaders",
   },
   {
@@ -389,20 +389,23 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "range deleted but for its first key",
     why: "off by one",
-    find: "for (const { key, record } of deletions) view.write(key, undefined, record, 0n);",
-    replace: "for (const { key, record } of deletions.slice(1)) view.write(key, undefined, record, 0n);",
+    find: "(entry) => { view.remove(entry.key, entry.record); if (deletion.returnsPrevious) previous.push(entry); count += 1;",
+    replace:
+      "(entry) => { if (count > 0) view.remove(entry.key, entry.record); if (deletion.returnsPrevious) previous.push(entry); count += 1;",
   },
   {
     name: "range compared by its first key",
     why: "a transaction goes ahead although another key is not as it was",
-    find: "if (!relates(view, compare, record)) return false;",
-    replace: "return relates(view, compare, record);",
+    find: "if (!chunk.every(({ record }) => holds(comparison, record, restoredRevisions))) return false;",
+    replace:
+      "if (chunk.length > 0) { if (holds(comparison, chunk[0].record, restoredRevisions)) break; return false; }",
   },
   {
     name: "range read as it is on disk",
     why: "what waits for the disk is missing, and that is something else on each node",
-    find: "for (const { key, open } of merge(this.#records.stored(span), changes)) yield",
-    replace: "for (const { key, open } of merge(this.#records.stored(span), new Map())) yield",
+    find: "return mergeChunks(this.#buffered(bounds, limit), { rows: stored, more }, bounds);",
+    replace:
+      'if (this.isPersistent && this.#codec.table === "records") return { rows: stored, more };\nreturn mergeChunks(this.#buffered(bounds, limit), { rows: stored, more }, bounds);',
   },
   {
     name: "leader stops without handing over",
@@ -413,7 +416,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "leader whose disk hangs leads on",
     why: "it sends heartbeats, and nothing is written any more",
-    find: "if (appendingForMs >= this.runtime.settings.electionTimeoutMs)",
+    find: "if (appendingForMs >= this.context.settings.electionTimeoutMs)",
     replace: "if (appendingForMs < 0)",
     theme: "leaders with bad disks",
   },
@@ -427,8 +430,20 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "next page of another revision",
     why: "what was written between two pages is in the second and not in the first",
-    find: "if (revision < this.revision) {",
-    replace: "if (revision < 0n) {",
+    find: "const found = yield* readRange(view.at(revision), query);",
+    replace: "const found = yield* readRange(view.reader, query);",
+  },
+  {
+    name: "deleted key missing from earlier revisions",
+    why: "a read of an earlier revision omits the keys that were deleted since",
+    find: "if (record === undefined) this.#deletions.set(stored, revision);",
+    replace: "",
+  },
+  {
+    name: "replaced record not indexed",
+    why: "watches and reads of earlier revisions cannot find a value that was overwritten",
+    find: "if (previous !== undefined) this.#versions.set(versionKey(stored, change), true);",
+    replace: "",
   },
   {
     name: "loss of a sleeping group's leader not noticed",
