@@ -14,6 +14,7 @@ import type { Applier } from "../loop/applier.js";
 import { confStateOf, fromRecord, type Membership, toRecord } from "../membership/membership.js";
 import type { NodeContext } from "../node-context.js";
 import type {
+  Cancel,
   DurableLog,
   SnapshotStore,
   SpaceState,
@@ -31,6 +32,9 @@ const RETRY_MS = 1_000;
 const PAUSE_PER_WORK = 9;
 /** Maximum delay before retrying for a peer, since space may have been freed. */
 const MAX_RETRY_MS = 5 * 60_000;
+/** How often, and for how long after the last applied entry, a due compaction checks whether the state has become durable. */
+const DURABLE_CHECK_MS = 1_000;
+const MAX_DURABLE_WAIT_MS = 30_000;
 
 /** Options that control when the log is compacted and when snapshots are taken. */
 export interface CompactionOptions {
@@ -99,6 +103,8 @@ export class Snapshotting {
   #pausedUntilMs = Number.NEGATIVE_INFINITY;
   #compacting: Promise<void> | undefined;
   #operation: Operation | undefined;
+  #cancelDurableCheck: Cancel | undefined;
+  #durableWaitMs = 0;
   #halted = false;
   #isSpaceShort = false;
   #isLogNearLimit = false;
@@ -191,6 +197,7 @@ export class Snapshotting {
   /** Must be called when the applied index has advanced. */
   progressed(index: LogIndex): void {
     this.#applied = index;
+    this.#durableWaitMs = 0;
     this.#maybeMake();
     this.#maybeCompact();
   }
@@ -216,6 +223,7 @@ export class Snapshotting {
   /** Stops starting work, and resolves when none is in flight. A snapshot that is being written is cancelled. */
   async halt(): Promise<void> {
     this.#halted = true;
+    this.#cancelDurableCheck?.();
     await Promise.all([this.#making, this.#compacting]);
   }
 
@@ -325,6 +333,7 @@ export class Snapshotting {
     const keepEntries = this.#tailEntries ?? compaction.keepEntries;
     const isLong = this.#applied - firstIndex > BigInt(compaction.afterEntries);
     if (!isLong && this.#tailEntries === undefined) return;
+    this.#checkAgainWhenDurable();
     const upTo = minOf(this.#compactableIndex(), this.#applied) - BigInt(keepEntries);
     if (upTo < firstIndex) {
       this.#maybeMakeOwn();
@@ -332,6 +341,17 @@ export class Snapshotting {
     }
     const held = this.#isSpaceShort || this.#isLogNearLimit ? upTo : this.#retainedTo(upTo, firstIndex);
     if (held >= firstIndex) void this.#cut(held);
+  }
+
+  /** A state machine may flush some time after the last entry was applied, and does not notify the node. */
+  #checkAgainWhenDurable(): void {
+    if (this.#cancelDurableCheck !== undefined || this.#durableWaitMs >= MAX_DURABLE_WAIT_MS) return;
+    if (this.#compactsBehindSnapshots || this.parts.stateMachine.durableIndex >= this.#applied) return;
+    this.#cancelDurableCheck = this.context.clock.after(DURABLE_CHECK_MS, () => {
+      this.#cancelDurableCheck = undefined;
+      this.#durableWaitMs += DURABLE_CHECK_MS;
+      this.#maybeCompact();
+    });
   }
 
   /** Lowers `upTo` to retain the entries for peers that are catching up. */

@@ -230,3 +230,16 @@ test("a wish that is none is refused by name", async () => {
     'compaction.snapshots must be "onDemand" or "always", is "sometimes"',
   ]);
 });
+
+test("an idle node compacts its log once the state machine has flushed", async () => {
+  const group = await Group.led([1n], ON_DEMAND);
+  const only = group.at(1n);
+  only.machine.lazy = true;
+  await proposeMany(group, 40);
+  await group.clock.advance(5_000);
+  expect(firstIndexOf(only)).toBeLessThan(5n);
+  only.machine.sync();
+  await group.clock.advance(1_000);
+  expect(firstIndexOf(only)).toBeGreaterThan(20n);
+  await group.stop();
+});
