@@ -6,8 +6,10 @@ import { randomBytes } from "node:crypto";
 import { statSync } from "node:fs";
 import { rm } from "node:fs/promises";
 import { join } from "node:path";
+import { ConnectError } from "@connectrpc/connect";
 import { InvariantViolation } from "../../core/errors.js";
 import { type LogIndex, minOf } from "../../core/types.js";
+import type { TxnRequest, TxnResponse } from "../../gen/etcd/rpc_pb.js";
 import type { KvRecord } from "../../gen/records_pb.js";
 import { RaftNodeError } from "../../node/errors.js";
 import { systemClock } from "../../node/loop/system-clock.js";
@@ -18,8 +20,10 @@ import type {
   StateMachine,
   StateMachineSnapshot,
 } from "../../node/ports.js";
+import { ServiceError } from "../../services/connect-errors.js";
 import { isMissing, makeFolderDurable } from "../../storage/storage-files.js";
 import { toError } from "../../util/thrown.js";
+import { readEtcdTxn } from "../etcd/etcd-reads.js";
 import type { KvAuth } from "../users/auth.js";
 import { encodeAllowFormat, NEWEST_COMMAND_FORMAT } from "./commands/kv-command.js";
 import { KvFileCompaction } from "./disk/kv-file-compaction.js";
@@ -29,10 +33,12 @@ import { openRecovered } from "./disk/kv-store-recovery.js";
 import { KvWriteBehind } from "./disk/kv-write-behind.js";
 import type { KvWriteLimits } from "./disk/kv-write-limits.js";
 import type { KvHistory, KvHistoryLimits } from "./history/kv-history.js";
+import type { KeySpan } from "./kv-key-range.js";
 import type { KvSessions } from "./kv-sessions.js";
 import { type KvPage, type KvRangeQuery, type KvReadView, KvState } from "./kv-state.js";
-import { runInSlices, type Work } from "./kv-work.js";
+import { finish, runInSlices, type Work } from "./kv-work.js";
 import type { LeaseReader } from "./leases/kv-leases.js";
+import { type KeyRecord, KvReader } from "./tables/kv-reader.js";
 
 /** The options of `KvStateMachine.open`. */
 export interface KvStateMachineOptions extends KvWriteLimits {
@@ -204,6 +210,26 @@ export class KvStateMachine implements StateMachine {
   /** Returns the current record of a key. Do not modify its bytes. @throws StorageFault */
   get(key: string): KvRecord | undefined {
     return this.#state.get(key);
+  }
+
+  /** Returns the current records of a span in key order. Iterate without pausing, and do not modify them. @throws StorageFault */
+  *records(span: KeySpan): Generator<KeyRecord> {
+    for (const chunk of new KvReader(this.#state.versions, this.revision).scan(span)) yield* chunk;
+  }
+
+  /**
+   * Runs a read-only transaction of etcd's API, and returns its response or the reason why it was refused.
+   * @deprecated it blocks the event loop for large ranges: use `read`
+   */
+  readTxn(txn: TxnRequest): TxnResponse | string {
+    try {
+      return finish(this.read((view) => readEtcdTxn(view, txn)));
+    } catch (error) {
+      if (error instanceof ConnectError) return error.rawMessage;
+      if (error instanceof ServiceError) return error.message;
+      if (error instanceof RaftNodeError && error.code === "tooLarge") return error.message;
+      throw error;
+    }
   }
 
   exists(key: string): boolean {

@@ -6,6 +6,7 @@ import { open as openFile } from "node:fs/promises";
 import { join } from "node:path";
 import { create } from "@bufbuild/protobuf";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
+import { TxnRequestSchema } from "../../../src/gen/etcd/rpc_pb.js";
 import { DeleteRangeRequestSchema } from "../../../src/gen/service_pb.js";
 import {
   decodeResult,
@@ -16,7 +17,7 @@ import {
 import { bodyForNewStore } from "../../../src/placement/kv/disk/kv-snapshot-format.js";
 import { KvStore } from "../../../src/placement/kv/disk/kv-store.js";
 import { KvStoreBuilder } from "../../../src/placement/kv/disk/kv-store-builder.js";
-import { keySpan } from "../../../src/placement/kv/kv-key-range.js";
+import { keySpan, prefixSpan } from "../../../src/placement/kv/kv-key-range.js";
 import { KvStateMachine, type KvStateMachineOptions } from "../../../src/placement/kv/kv-state-machine.js";
 import { RecordingLogger } from "../../transport/support/doubles.js";
 import {
@@ -474,4 +475,18 @@ describe("damaged files", () => {
     await file.close();
     await expect(KvStateMachine.open({ dir })).rejects.toThrow(/key "a": the record is not what was written/);
   });
+});
+
+test("an embedder reads records and read-only transactions without pausing", async () => {
+  const machine = await KvStateMachine.open({ dir: temporaryFolder(onTestFinished) });
+  const writes = ["b/2", "a", "b/1"].map((key, at) => setCommand(BigInt(at + 3), key, "v"));
+  await applyAll(machine, [allowCommand(2n), ...writes]);
+  const read = (revision: bigint): unknown => {
+    const request = { case: "requestRange", value: { key: Buffer.from("a"), revision } } as const;
+    return machine.readTxn(create(TxnRequestSchema, { success: [{ request }] }));
+  };
+  expect([...machine.records(prefixSpan("b/"))].map(({ key }) => key)).toEqual(["b/1", "b/2"]);
+  expect(read(0n)).toMatchObject({ succeeded: true, responses: [{ response: { value: { count: 1n } } }] });
+  expect(read(100n)).toMatch(/future revision/);
+  await machine.close();
 });

@@ -1,0 +1,88 @@
+// Generates the API reports in api/ and the reference docs/api.md from the built declarations. `npm run check` compares them
+// with the committed files, so that every change of the public API shows in a review. `npm run fix` writes them.
+
+import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { dirname, join, relative } from "node:path";
+import { fileURLToPath } from "node:url";
+import { Extractor, ExtractorConfig } from "@microsoft/api-extractor";
+import { ApiModel } from "@microsoft/api-extractor-model";
+import { referencePage } from "./api-reference.mjs";
+import { ensureBuilt } from "./ensure-built.mjs";
+
+const root = dirname(dirname(fileURLToPath(import.meta.url)));
+/** `raft-node/core` and `raft-node/client` are subsets of `raft-node`, so its report covers their declarations. */
+const ENTRY_POINTS = { "raft-node": "dist/index.d.ts", "raft-node/testing": "dist/testing.d.ts" };
+const COMPILER_OPTIONS = {
+  module: "nodenext",
+  lib: ["es2023", "esnext.disposable"],
+  types: ["node"],
+  skipLibCheck: true,
+};
+
+function extract(specifier, declarations, scratch) {
+  const name = specifier.replace("/", "-");
+  const modelFile = join(scratch, `${name}.json`);
+  const config = ExtractorConfig.prepare({
+    packageJsonFullPath: join(root, "package.json"),
+    configObjectFullPath: undefined,
+    configObject: {
+      projectFolder: root,
+      mainEntryPointFilePath: join(root, declarations),
+      newlineKind: "lf",
+      compiler: { overrideTsconfig: { compilerOptions: COMPILER_OPTIONS } },
+      apiReport: {
+        enabled: true,
+        reportFileName: name,
+        reportFolder: scratch,
+        reportTempFolder: join(scratch, "temp"),
+        // Types that public signatures use are part of the API, even if they are not exported.
+        includeForgottenExports: specifier === "raft-node",
+      },
+      docModel: { enabled: true, apiJsonFilePath: modelFile },
+      tsdocMetadata: { enabled: false },
+    },
+  });
+  Extractor.invoke(config, {
+    localBuild: true,
+    messageCallback: (message) => {
+      message.handled = message.logLevel !== "error";
+    },
+  });
+  // Without these remarks, only a change of a signature changes the report.
+  const remarks = /^ *\/\/ (@public|\(undocumented\)|@public \(undocumented\))\n/gm;
+  const report = readFileSync(join(scratch, `${name}.api.md`), "utf8").replace(remarks, "");
+  const [entryPoint] = new ApiModel().loadPackage(modelFile).entryPoints;
+  return { specifier, items: entryPoint.members, reportPath: `api/${name}.api.md`, report };
+}
+
+/** @returns {Promise<boolean>} whether the committed files are up to date; prints those that are not. */
+export async function checkApi({ write = false } = {}) {
+  await ensureBuilt();
+  const scratch = mkdtempSync(join(tmpdir(), "raft-node-api-"));
+  try {
+    const entries = Object.entries(ENTRY_POINTS).map(([name, file]) => extract(name, file, scratch));
+    const files = [
+      ...entries.map(({ reportPath, report }) => [reportPath, report]),
+      ["docs/api.md", referencePage(entries)],
+    ];
+    const outdated = files.filter(
+      ([path, text]) => !existsSync(join(root, path)) || readFileSync(join(root, path), "utf8") !== text,
+    );
+    for (const [path, text] of outdated) {
+      if (write) {
+        mkdirSync(dirname(join(root, path)), { recursive: true });
+        writeFileSync(join(root, path), text);
+      } else {
+        console.error(`${path} is out of date: run npm run fix, and check that its diff breaks no program`);
+      }
+    }
+    return write || outdated.length === 0;
+  } finally {
+    rmSync(scratch, { recursive: true, force: true });
+  }
+}
+
+if (process.argv[1] !== undefined && relative(process.argv[1], fileURLToPath(import.meta.url)) === "") {
+  process.exitCode = (await checkApi({ write: process.argv.includes("--write") })) ? 0 : 1;
+}
