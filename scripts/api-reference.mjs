@@ -2,10 +2,10 @@
 
 /** The names that most programs need, in the order in which they are usually needed. */
 const ESSENTIALS = `
-  defineMachine embedRaftNode EmbedMachineOptions EmbeddedReplica RaftNodeError
-  startRaftHost RaftHost TlsOptions AccessOptions
-  PlacementClient PlacementClientOptions PlacementError Lease Lock startPlacementCenter PlacementConfig
-  MemoryPlacementCenter StateMachine MemoryStateMachine RaftNode NodeStatus RawNode Ready MemoryStorage
+  defineMachine defineDurableMachine embedRaftNode EmbedMachineOptions Replica CommandContext CommandRejected RaftNodeError
+  forwardToLeader startRaftHost RaftHost TlsOptions AccessOptions saveBackup restoreBackup testCluster simulate
+  PlacementClient PlacementClientOptions PlacementError Lease Lock startPlacementCenter MemoryPlacementCenter
+  StateMachine RaftNode NodeStatus RawNode Ready MemoryStorage
 `
   .trim()
   .split(/\s+/);

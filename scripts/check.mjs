@@ -7,6 +7,7 @@ import { tmpdir } from "node:os";
 import { delimiter, dirname, join, relative } from "node:path";
 import { fileURLToPath } from "node:url";
 import { gzipSync } from "node:zlib";
+import { checkApi } from "./api.mjs";
 import { checkDocs } from "./docs.mjs";
 import { readTestReport } from "./test-report.mjs";
 
@@ -35,6 +36,7 @@ const steps = [
   ["types", () => hasRightTypes("tsconfig.json")],
   ["types of what runs in browsers", () => hasRightTypes("tsconfig.pages.json")],
   ["the core runs in a browser", coreBundlesForBrowsers],
+  ["the API report is up to date", checkApi],
   ["documents agree with the program", checkDocs],
   ...Object.keys(TEST_SCRIPTS).map((title) => [title, () => runTests(title)]),
 ];

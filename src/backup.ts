@@ -22,6 +22,7 @@ import { PlacementError } from "./placement/client/error.js";
 import { type StoreContents, storeFormat } from "./placement/store-backup.js";
 import { SnapshotDownloads } from "./services/snapshot-download.js";
 
+/** Describes a backup file. */
 export interface BackupDescription {
   /** Empty for a file from a node's own `snapshots` folder. */
   readonly clusterId: string;
@@ -38,6 +39,7 @@ export interface BackupDescription {
   readonly store: StoreContents | undefined;
 }
 
+/** Options that all backup functions share. */
 export interface BackupOptions {
   readonly onProgress?: OnProgress | undefined;
 }
@@ -51,6 +53,7 @@ export interface BackupReplica {
 /** A client of the cluster. It needs the role `admin`. */
 export type BackupClient = Pick<PlacementClient, "range" | "leader" | "metrics" | "downloadSnapshot">;
 
+/** Options of `saveBackup`. */
 export interface SaveBackupOptions extends BackupOptions {
   /** Replace the file if it exists. Default false. */
   readonly overwrite?: boolean | undefined;
@@ -63,6 +66,7 @@ export interface SaveBackupOptions extends BackupOptions {
   readonly signal?: AbortSignal | undefined;
 }
 
+/** Options for restoring a backup. */
 export interface RestoreOptions extends BackupOptions {
   /** The new data folder. It must be missing or empty. */
   readonly dataDir: string;

@@ -134,8 +134,10 @@ export {
 export type { AutoCompaction } from "./placement/kv/history/kv-auto-compaction.js";
 export { type KvRoutesOptions, kvRoutes } from "./placement/kv/kv-service.js";
 export { KvStateMachine, type KvStateMachineOptions } from "./placement/kv/kv-state-machine.js";
+export type { KvWriter } from "./placement/kv/kv-writer.js";
 export { type PlacementCenter, startPlacementCenter } from "./placement/server.js";
 export type { StoreContents } from "./placement/store-backup.js";
+export type { NodeHandler } from "./rpc/adapters/pages.js";
 export type { TransportLimits } from "./rpc/limits.js";
 export {
   type Http1Listener,
@@ -153,6 +155,7 @@ export type { GatewayPaths } from "./rpc/protocols/json-gateway.js";
 export type { FailureClass } from "./rpc/transport-errors.js";
 export type { AccessRole, ServiceRoles } from "./services/access/access-policy.js";
 export { AccessConfigInvalid, type TokenTable } from "./services/access/access-tokens.js";
+export type { KeyUses } from "./services/access/key-limits.js";
 export type { HostAndPort } from "./services/address.js";
 export { type AdminRoutesOptions, adminRoutes, type LogLevelControl } from "./services/admin-service.js";
 export { type ClientRoutesOptions, clientRoutes } from "./services/client-service.js";

@@ -17,6 +17,7 @@
 import { Code, ConnectError } from "@connectrpc/connect";
 import { ErrorDetailSchema } from "../gen/service_pb.js";
 
+/** The kind of failure of a call to another node. */
 export type FailureClass =
   | "refused"
   | "closing"

@@ -26,6 +26,7 @@ export function table<Key extends TableKey, Value>(): TableDefinition<Key, Value
 /** A tuple or its leading elements. */
 type Leading<Key> = Key extends readonly [...infer Head, unknown] ? Readonly<Key> | Leading<Head> : Key;
 
+/** Selects a range of keys in a table. */
 export interface TableRangeOptions<Key> {
   /** Selects the string keys that begin with this string, or the tuple keys that begin with these elements. */
   readonly prefix?: (Key extends string ? string : Leading<Key>) | undefined;

@@ -24,6 +24,7 @@ export type Change<M extends Machine = Machine> = {
   };
 }[keyof M["types"]["commands"]];
 
+/** Options of `replica.changes`. */
 export interface ChangesOptions {
   /** Starts with the first change after this index. Default: this node's applied index at the time of the call. */
   readonly after?: LogIndex | undefined;

@@ -12,6 +12,7 @@ import type { CompiledCommand } from "../machine.js";
 import { decodeValue } from "../plain-data.js";
 import type { ReplicaPort, StateCallOptions } from "./replica-port.js";
 
+/** Options of a call to a typed command. */
 export interface CommandOptions extends StateCallOptions {
   /**
    * Makes your own retries safe, on any node and across restarts. A command with a key that was already used is not applied again,

@@ -5,6 +5,7 @@ import type { LogIndex } from "../../core/types.js";
 import type { Clock, Logger } from "../../node/ports.js";
 import type { RaftNode } from "../../node/raft-node.js";
 
+/** Options of `write`. */
 export interface StateCallOptions {
   /**
    * The time limit in milliseconds for the whole call, including elections and retries. Default: `callBudget.defaultDeadlineMs`
@@ -15,6 +16,7 @@ export interface StateCallOptions {
   readonly signal?: AbortSignal | undefined;
 }
 
+/** Options of `read` and of queries. */
 export interface StateReadOptions extends StateCallOptions {
   /**
    * - `linearizable` (default): the state contains every write that was acknowledged on any node before the call.
@@ -26,6 +28,7 @@ export interface StateReadOptions extends StateCallOptions {
   readonly maxStalenessMs?: number | undefined;
 }
 
+/** The node and the calls that `createReplica` builds the typed API on. */
 export interface ReplicaPort {
   readonly node: Pick<
     RaftNode,

@@ -10,6 +10,7 @@ import { ConnectionLimiter } from "./connection-limiter.js";
 import { type ListenTarget, listenOn } from "./listen.js";
 import { callServices, closeServer, type Listener, type ListenerOptions, reloadTlsOf } from "./listener.js";
 
+/** Options of `listenHttp1`. */
 export interface Http1ServerOptions extends ListenerOptions {
   /**
    * Makes the listener accept only TLS. With `requestCert` and `rejectUnauthorized`, routes require a verified client
@@ -26,6 +27,7 @@ export interface SharedPortHttp1 {
   close(): Promise<void>;
 }
 
+/** A running HTTP/1.1 server. */
 export interface Http1Listener extends Listener {
   /** Uses the given certificates for new connections. */
   reloadTls(tls: ServerOptions): void;

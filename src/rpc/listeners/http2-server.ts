@@ -17,6 +17,7 @@ import { listenOn } from "./listen.js";
 import { callServices, closeServer, type Listener, type ListenerOptions, reloadTlsOf } from "./listener.js";
 import { divideByProtocol } from "./shared-port.js";
 
+/** Options of `listenHttp2`. */
 export interface Http2ServerOptions extends ListenerOptions {
   /** Serves connections that speak HTTP/1.1. Default: they are closed. */
   readonly http1?: SharedPortHttp1 | undefined;
@@ -24,6 +25,7 @@ export interface Http2ServerOptions extends ListenerOptions {
   readonly tls?: SecureServerOptions | undefined;
 }
 
+/** A running HTTP/2 server. */
 export interface Http2Listener extends Listener {
   /** Uses the given certificates for new connections. */
   reloadTls(tls: SecureServerOptions): void;

@@ -33,6 +33,7 @@ export interface ListenerOptions extends ListenTarget {
   readonly shutdownGraceMs: number;
 }
 
+/** A running server of either HTTP version. */
 export interface Listener {
   readonly address: ListenAddress;
   /** Ends open calls with `Unavailable`, waits up to `shutdownGraceMs`, and then destroys the remaining connections. */
