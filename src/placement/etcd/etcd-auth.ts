@@ -6,13 +6,14 @@ import { Code, type HandlerContext, type ServiceImpl } from "@connectrpc/connect
 import { Auth, type AuthenticateRequest, type AuthenticateResponse } from "../../gen/etcd/rpc_pb.js";
 import type { AuthCommand } from "../../gen/records_pb.js";
 import { RaftNodeError } from "../../node/errors.js";
-import type { CallOptions } from "../../node/requests/calls.js";
 import { connectionKey } from "../../rpc/calls/connection.js";
+import type { AuthorizedCall } from "../../services/leader/current-rules.js";
 import { FORWARDED_HEADER } from "../../services/leader/forwarding.js";
 import { callUnary } from "../../services/unary.js";
 import { AUTH_CHANGES, encodeAuthChange } from "../kv/commands/kv-command.js";
 import { AUTH_PROBLEMS } from "../users/auth.js";
 import { CallerLimit } from "../users/caller-limit.js";
+import { authRevisionOf } from "../users/command-caller.js";
 import { LoginKey } from "../users/logins.js";
 import { Passwords } from "../users/passwords.js";
 import { etcdError, withEtcdErrors } from "./etcd-errors.js";
@@ -38,9 +39,11 @@ export function etcdAuth(parts: EtcdParts): ServiceImpl<typeof Auth> {
   let loginKey = new LoginKey(Date.now());
   /** Set while a new login key is being replicated. */
   let keyChange: Promise<void> | undefined;
+  /** Changes are proposed one at a time, because each one outdates the authorization of those in flight. */
+  let lastChange: Promise<unknown> = Promise.resolve();
 
   const header = () => etcdHeader(parts, machine.revision);
-  const propose = (change: Change, call: CallOptions) =>
+  const propose = (change: Change, call: AuthorizedCall) =>
     writer.propose(encodeAuthChange(change), { ...call, essential: true }, AUTH_CHANGES);
 
   const changes =
@@ -56,10 +59,17 @@ export function etcdAuth(parts: EtcdParts): ServiceImpl<typeof Auth> {
             // Passwords are hashed one at a time, so seconds may have passed. A caller who was deleted meanwhile must not change
             // anything.
             await node.readIndex(call);
-            reauthorize(context, request);
-            const problem = auth.spaceProblem(change);
-            if (problem !== undefined) throw new RaftNodeError("invalidArgument", problem);
-            await propose(change, call);
+            const applied = lastChange.then(() => {
+              reauthorize(context, request);
+              const problem = auth.spaceProblem(change);
+              if (problem !== undefined) throw new RaftNodeError("invalidArgument", problem);
+              return propose(change, {
+                ...call,
+                authorized: { context, rulesRevision: authRevisionOf(auth) },
+              });
+            });
+            lastChange = applied.catch(() => undefined);
+            await applied;
           },
           there: async (transport, call) => void (await callUnary(transport, method, request, call)),
         });

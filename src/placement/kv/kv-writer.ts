@@ -2,7 +2,13 @@
 
 import type { HandlerContext } from "@connectrpc/connect";
 import type { LogIndex } from "../../core/types.js";
-import { type KvCaller, type KvResult, KvResultSchema, SessionProblem } from "../../gen/records_pb.js";
+import {
+  Denial,
+  type KvCaller,
+  type KvResult,
+  KvResultSchema,
+  SessionProblem,
+} from "../../gen/records_pb.js";
 import { RaftNodeError } from "../../node/errors.js";
 import type { NodeEvents } from "../../node/events.js";
 import { systemClock } from "../../node/loop/system-clock.js";
@@ -12,7 +18,15 @@ import type { Identity } from "../../services/access/authenticator.js";
 import type { CommandFormatMonitor } from "../../services/command-formats.js";
 import { ServiceError } from "../../services/connect-errors.js";
 import type { AuthorizedCall } from "../../services/leader/current-rules.js";
-import { type AccessState, callerOf, denialOf, throwIfDenied, withCaller } from "../users/command-caller.js";
+import {
+  type AccessState,
+  authRevisionOf,
+  callerOf,
+  denialOf,
+  hasSameRights,
+  throwIfDenied,
+  withCaller,
+} from "../users/command-caller.js";
 import {
   COMPACTIONS,
   decodeResult,
@@ -23,6 +37,9 @@ import {
 import { decodeInSlices, SLICE_BYTES } from "./commands/sliced-protobuf.js";
 import { runInTurns } from "./kv-work.js";
 import { Lessor, type LessorNode, type LessorOptions, leaseNotFound } from "./leases/kv-lessor.js";
+
+/** How often a command is proposed again because a change of other users was applied just before it. */
+const MAX_REPROPOSALS = 8;
 
 /** The part of RaftNode that the writer needs. */
 export interface ProposingNode extends LessorNode {
@@ -94,17 +111,46 @@ export class KvWriter {
   }
 
   #propose(command: Uint8Array, call: ProposeOptions & AuthorizedCall): Promise<KvResult> {
-    const { node, machine } = this.#options;
-    const caller = machine.commandFormats.allowed >= MULTI_VERSION ? this.#callerOf(call) : undefined;
-    return node
-      .propose(caller === undefined ? command : withCaller(command, caller), call)
-      .then(({ result }) => this.#accept(result));
+    const { machine, access } = this.#options;
+    if (
+      call.authorized !== undefined &&
+      access?.isInUse() === true &&
+      machine.commandFormats.allowed >= MULTI_VERSION
+    ) {
+      return this.#proposeAsCaller(command, call, call.authorized, access);
+    }
+    return this.#apply(command, call).then(acceptedResult);
   }
 
-  #accept(result: Uint8Array): KvResult | Promise<KvResult> {
-    if (result.length <= SLICE_BYTES) return acceptedResult(decodeResult(result));
-    const decoding = runInTurns(decodeInSlices(KvResultSchema, result), this.#options.clock ?? systemClock);
-    return Promise.resolve(decoding).then(acceptedResult);
+  /** Any change of users denies the commands in flight. Those of callers whom it does not affect are proposed again. */
+  async #proposeAsCaller(
+    command: Uint8Array,
+    call: ProposeOptions,
+    authorized: NonNullable<AuthorizedCall["authorized"]>,
+    access: StoreAccess,
+  ): Promise<KvResult> {
+    const { context, rulesRevision } = authorized;
+    const identity = access.identify(context);
+    // Otherwise this is not the identity with which the request was authorized.
+    const mayRetry = rulesRevision === authRevisionOf(access.auth);
+    for (let revision = rulesRevision, retries = 0; ; retries += 1) {
+      const result = await this.#apply(withCaller(command, callerOf(identity, revision)), call);
+      const retry = result.denial === Denial.AUTH_CHANGED && mayRetry && retries < MAX_REPROPOSALS;
+      if (!retry || !isUnaffected(identity, context, access)) return acceptedResult(result);
+      revision = authRevisionOf(access.auth);
+      authorized.rulesRevision = revision;
+    }
+  }
+
+  #apply(command: Uint8Array, call: ProposeOptions): Promise<KvResult> {
+    const { node, clock = systemClock } = this.#options;
+    return node
+      .propose(command, call)
+      .then(({ result }) =>
+        result.length <= SLICE_BYTES
+          ? decodeResult(result)
+          : runInTurns(decodeInSlices(KvResultSchema, result), clock),
+      );
   }
 
   #callerOf({ authorized }: AuthorizedCall): KvCaller | undefined {
@@ -127,6 +173,15 @@ export class KvWriter {
       "unsupported",
       "a node of this cluster may run a version that cannot read this write yet",
     );
+  }
+}
+
+function isUnaffected(before: Identity, context: HandlerContext, access: StoreAccess): boolean {
+  try {
+    return hasSameRights(before, access.identify(context));
+  } catch (error) {
+    if (error instanceof ServiceError) return false;
+    throw error;
   }
 }
 

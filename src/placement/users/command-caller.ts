@@ -22,6 +22,20 @@ export interface AccessState {
   readonly leases: Pick<KvLeases, "get">;
 }
 
+/** The revision of the users and roles; undefined while users are disabled. */
+export function authRevisionOf({ state }: AccessState["auth"]): bigint | undefined {
+  return state.enabled ? state.revision : undefined;
+}
+
+/** Whether every request that was allowed for `before` is also allowed for `now`, because nothing about the caller has changed. */
+export function hasSameRights(before: Identity, now: Identity): boolean {
+  return (
+    before.name === now.name &&
+    before.limits?.text === now.limits?.text &&
+    before.roles.every((role) => now.roles.includes(role))
+  );
+}
+
 /** @param authRevision the revision at which the request was authorized; undefined while users are disabled */
 export function callerOf({ user, limits }: Identity, authRevision: bigint | undefined): KvCaller {
   return create(KvCallerSchema, {
@@ -54,8 +68,7 @@ export function denialOf(
   caller: KvCaller,
   leaseIds: readonly bigint[],
 ): Denial {
-  const { enabled, revision } = auth.state;
-  if (caller.authRevision !== (enabled ? revision : 0n)) return Denial.AUTH_CHANGED;
+  if (caller.authRevision !== (authRevisionOf(auth) ?? 0n)) return Denial.AUTH_CHANGED;
   if (caller.user === "" && caller.prefixes.length === 0) return Denial.NONE;
   const user = auth.user(caller.user);
   const spans = user === undefined ? [] : permissionsOf(user, auth.state).writable;

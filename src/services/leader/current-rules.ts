@@ -10,7 +10,11 @@ import type { RoutedNode } from "./leader-calls.js";
 
 /** Added to the options of a write, so that the state machine can check the permission again when it applies the command. */
 export interface AuthorizedCall extends CallOptions {
-  readonly authorized?: { readonly context: HandlerContext; readonly rulesRevision: bigint | undefined };
+  readonly authorized?: {
+    readonly context: HandlerContext;
+    /** Advanced when the call is found to be still authorized, so that its later commands are not denied. */
+    rulesRevision: bigint | undefined;
+  };
 }
 
 export class CurrentRules {

@@ -301,6 +301,38 @@ test("who is deleted while passwords are hashed changes none any more, and every
   expect((await root.userList({})).users).toEqual(["ann", "bob", "root"]);
 });
 
+test("a write that a change of users overtakes is applied, unless the change affects its caller", async () => {
+  const cluster = await TestCluster.start(onTestFinished, 1);
+  await cluster.leader();
+  const { auth } = clientsOf(cluster.address(1n));
+  const isRight = vi.spyOn(Passwords.prototype, "isRight").mockResolvedValue(true);
+  onTestFinished(() => isRight.mockRestore());
+  for (const name of ["root", "ann", "bob"]) {
+    await auth.userAdd({ name, options: { noPassword: true } });
+    await auth.userGrantRole({ user: name, role: "root" });
+  }
+  await auth.authEnable({});
+  const login = async (name: string) =>
+    clientsOf(cluster.address(1n), (await auth.authenticate({ name, password: "any" })).token);
+  const [root, ann, bob] = [await login("root"), await login("ann"), await login("bob")];
+  const { node } = cluster.node(1n);
+  const propose = node.propose.bind(node);
+  const proposed = vi.spyOn(node, "propose");
+  const key = Buffer.from("key");
+  const putAfter = (change: () => Promise<unknown>, { kv }: typeof root) => {
+    proposed.mockImplementationOnce((...given) => change().then(() => propose(...given)));
+    return kv.put({ key });
+  };
+
+  await putAfter(() => root.auth.roleAdd({ name: "unrelated" }), ann);
+  const outdated = { rawMessage: "etcdserver: revision of auth store is old" };
+  await expect(
+    putAfter(() => root.auth.userRevokeRole({ name: "ann", role: "root" }), ann),
+  ).rejects.toMatchObject(outdated);
+  await expect(putAfter(() => root.auth.userDelete({ name: "bob" }), bob)).rejects.toMatchObject(outdated);
+  expect((await root.kv.range({ key })).kvs).toMatchObject([{ version: 1n }]);
+});
+
 test("each change of users is authorized once more when the leader is up to date, and proposed only then", async () => {
   const { parts } = await startMemoryNode(onTestFinished);
   const { node, writer } = parts;
