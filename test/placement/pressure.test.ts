@@ -12,7 +12,7 @@ import {
 } from "@bufbuild/protobuf";
 import { expect, onTestFinished, test } from "vitest";
 import { Election, file_etcd_election } from "../../src/gen/etcd/election_pb.js";
-import { file_etcd_rpc, Lease, Maintenance, Watch } from "../../src/gen/etcd/rpc_pb.js";
+import { file_etcd_rpc, KV, Lease, Maintenance, Watch } from "../../src/gen/etcd/rpc_pb.js";
 import {
   CallService,
   file_service,
@@ -80,6 +80,7 @@ const UNREAD: readonly Unread[] = [
     }),
     staysOpen: true,
   },
+  { method: KV.method.rangeStream, requests: framed(KV.method.rangeStream.input, everyKey) },
   {
     method: Election.method.observe,
     requests: framed(Election.method.observe.input, { name: Buffer.from("p") }),

@@ -85,6 +85,11 @@ const STEPS: readonly Step[] = [
       kvs: [{ key: a, value: bytes("2"), createRevision: 3n, modRevision: 4n, version: 2n }],
     },
   ),
+  stream(
+    KV.method.rangeStream,
+    { key: a },
+    { rangeResponse: { count: 1n, kvs: [{ key: a, value: bytes("2") }] } },
+  ),
   call(
     KV.method.txn,
     {
@@ -173,10 +178,13 @@ const STEPS: readonly Step[] = [
 /** Of clusters that are called `test`, for ever: programs notice by it that they are at another one. */
 const CLUSTER_ID = 0x9f86d081884c7d65n;
 /** As in etcd. */
-const HEADLESS: readonly DescMethod[] = [Maintenance.method.moveLeader, Maintenance.method.defragment];
+const HEADLESS: readonly DescMethod[] = [
+  KV.method.rangeStream,
+  Maintenance.method.moveLeader,
+  Maintenance.method.defragment,
+];
 /** It takes more than one node, or is not there. */
 const ELSEWHERE: readonly DescMethod[] = [
-  KV.method.rangeStream,
   ...[Cluster.method.memberAdd, Cluster.method.memberPromote, Cluster.method.memberUpdate],
   ...[Cluster.method.memberRemove, Maintenance.method.downgrade],
 ];
@@ -320,12 +328,14 @@ test("what only the leader knows is answered the same by a node that knows nothi
 /** They tell how the asked node is, and so need no other. */
 const OF_THE_NODE: readonly DescMethod[] = [Maintenance.method.status, Maintenance.method.alarm];
 
-test("what is read of users, leaders and members is read when the leader has confirmed it; how a node is, at once", async () => {
+test("what is read of users, leases, leaders and members is read when the leader has confirmed it; how a node is, at once", async () => {
   const { transport, parts } = await startNode();
   const { authStatus, userGet, userList, roleGet, roleList } = auth;
   const confirmed: readonly DescMethod[] = [
     ...[authStatus, userGet, userList, roleGet, roleList],
     ...[Election.method.leader, Election.method.observe, Cluster.method.memberList],
+    Lease.method.leaseLeases,
+    KV.method.rangeStream,
   ];
   const confirmations = vi.spyOn(parts.node, "readIndex");
   for (const { method, ask } of STEPS) {
