@@ -60,8 +60,8 @@ test.skipIf(process.platform !== "linux")(
 test("requests with made-up logins take up little while a node finds out whose they are", async () => {
   const cluster = await TestCluster.start(onTestFinished, 1);
   await cluster.leader();
-  const transport = createGrpcTransport({ baseUrl: `http://${cluster.address(1n)}` });
-  const [auth, kv] = [createClient(Auth, transport), createClient(KV, transport)];
+  const newConnection = () => createGrpcTransport({ baseUrl: `http://${cluster.address(1n)}` });
+  const auth = createClient(Auth, newConnection());
   await auth.userAdd({ name: "root", options: { noPassword: true } });
   await auth.userGrantRole({ user: "root", role: "root" });
   await auth.authEnable({});
@@ -73,15 +73,22 @@ test("requests with made-up logins take up little while a node finds out whose t
   vi.spyOn(cluster.node(1n).node, "readIndex").mockReturnValue(caughtUp);
   const headers = { token: madeUpLogin() };
   const value = new Uint8Array(1_000_000);
-  const codes: unknown[] = [];
-  const calls = Array.from({ length: 40 }, () =>
-    kv.put({ key: value.subarray(0, 1), value }, { headers }).catch(({ code }) => codes.push(code)),
+  const errors: string[] = [];
+  // Flow control limits each connection. Together they exceed the 64 MiB that unauthenticated callers share.
+  const clients = Array.from({ length: 8 }, () => createClient(KV, newConnection()));
+  const calls = clients.flatMap((kv) =>
+    Array.from({ length: 9 }, () =>
+      kv.put({ key: value.subarray(0, 1), value }, { headers }).catch(({ message }) => errors.push(message)),
+    ),
   );
   await Promise.race(calls);
-  expect(codes[0]).toBe(Code.Unavailable);
+  expect(errors[0]).toContain("ENHANCE_YOUR_CALM");
   catchUp();
   await Promise.all(calls);
-  expect(new Set(codes)).toEqual(new Set([Code.Unavailable, Code.Unauthenticated]));
+  expect(errors).toHaveLength(calls.length);
+  expect(new Set(errors.filter((error) => !error.includes("ENHANCE_YOUR_CALM")))).toEqual(
+    new Set(["[unauthenticated] etcdserver: invalid auth token"]),
+  );
 });
 
 test("a node that waits to be added sends users on to another one at once", async () => {
