@@ -101,8 +101,8 @@ async function save({ node, clock }: Up): Promise<SavedStore> {
 }
 
 /**
- * Makes the folder of a member of a new cluster, whose store must be what there was in the old one, but for its revision.
- * Returns the store, to be closed.
+ * Makes the folder of a member of a new cluster, whose store must be what there was in the old one, but for its revision
+ * and its lease checkpoints. Returns the store, to be closed.
  */
 export async function restore(dir: string, member: RestoredMember, backup: Backup): Promise<KvStateMachine> {
   const { info, pieces, state, observe } = backup;
@@ -112,7 +112,7 @@ export async function restore(dir: string, member: RestoredMember, backup: Backu
   const machine = await KvStateMachine.open({ dir: `${dir}/kv` });
   const run = { id: member.nodeId, number: 0 };
   const digest = digestOf(machine, state.revision);
-  observe({ type: "stateIs", run, appliedIndex: machine.appliedIndex, digest });
+  observe({ type: "restoredStateIs", run, appliedIndex: machine.appliedIndex, digest });
   return machine;
 }
 

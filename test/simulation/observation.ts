@@ -78,6 +78,12 @@ export type Observation =
   | { readonly type: "restored"; readonly machine: KvStateMachine }
   | { readonly type: "stateIs"; readonly run: Run; readonly appliedIndex: LogIndex; readonly digest: string }
   | {
+      readonly type: "restoredStateIs";
+      readonly run: Run;
+      readonly appliedIndex: LogIndex;
+      readonly digest: string;
+    }
+  | {
       readonly type: "acknowledged";
       readonly run: Run;
       readonly index: LogIndex;

@@ -3,15 +3,17 @@
 import type { KvStateMachine } from "../../src/placement/kv/kv-state-machine.js";
 import { crc32 } from "../../src/storage/checksum.js";
 
+const CHECKPOINT = "a checkpoint of lease";
+
 /** @param revision instead of its own */
 export function digestOf(machine: KvStateMachine, revision = machine.revision): string {
   const span = { start: Buffer.alloc(0), end: undefined, includes: () => true };
   const { entries } = machine.range({ span, limit: 1_000, maxBytes: 1e6, keysOnly: false });
   const { sessionCount, compactedRevision, commandFormats } = machine;
-  const leases = [...machine.leases].map(
-    ({ id, ttlMs, keys, checkpointMs }) =>
-      `lease ${id} of ${checkpointMs}/${ttlMs} ms with ${keys.size} keys`,
-  );
+  const leases = [...machine.leases].flatMap(({ id, ttlMs, keys, checkpointMs }) => [
+    `lease ${id} of ${ttlMs} ms with ${keys.size} keys`,
+    ...(checkpointMs === undefined ? [] : [`${CHECKPOINT} ${id} at ${checkpointMs} ms`]),
+  ]);
   return [
     `revision ${revision}, ${sessionCount} sessions, compacted ${compactedRevision}, format ${commandFormats.allowed}`,
     ...leases.sort(),
@@ -19,6 +21,14 @@ export function digestOf(machine: KvStateMachine, revision = machine.revision): 
       ({ key, value, modRevision }) => `${key} of revision ${modRevision}, ${crc32(value).toString(16)}`,
     ),
   ].join("\n");
+}
+
+/** A restore removes the checkpoints, because a holder may have renewed its lease after the backup was taken. */
+export function afterRestore(digest: string): string {
+  return digest
+    .split("\n")
+    .filter((line) => !line.startsWith(CHECKPOINT))
+    .join("\n");
 }
 
 /** Lines that only one of them has. */

@@ -3,7 +3,7 @@
 
 import { crc32 } from "../../../src/storage/checksum.js";
 import type { Invariant } from "../observation.js";
-import { differencesOf } from "../state-digest.js";
+import { afterRestore, differencesOf } from "../state-digest.js";
 
 export const stateMachineSafety: Invariant = (ledger) => {
   const applied = new Map<bigint, string>();
@@ -30,6 +30,12 @@ export const stateMachineSafety: Invariant = (ledger) => {
         states.set(appliedIndex, digest);
         if (known === undefined || known === digest) return undefined;
         return `the state of node ${run.id} as of ${appliedIndex} has ${differencesOf(digest, known)}`;
+      }
+      case "restoredStateIs": {
+        const { run, appliedIndex, digest } = observation;
+        const expected = afterRestore(states.get(appliedIndex) ?? digest);
+        if (digest === expected) return undefined;
+        return `the restored state of node ${run.id} as of ${appliedIndex} has ${differencesOf(digest, expected)}`;
       }
       default:
         return undefined;
