@@ -32,7 +32,7 @@ export const CONNECT_STREAM = streamProtocol(BINARY);
 export const CONNECT_STREAM_JSON = streamProtocol(JSON_CODEC);
 
 /** Returns the last frame of a stream. */
-export function endStreamFrame(error: ConnectError | undefined, trailers = new Headers()): Buffer {
+export function endStreamFrame(error: ConnectError | undefined, trailers: Headers = new Headers()): Buffer {
   return framed(Buffer.from(JSON.stringify(endStreamToJson(trailers, error, undefined))), endStreamFlag);
 }
 
