@@ -160,6 +160,8 @@ async function flood(way: Way, what: Flood): Promise<() => void> {
   await once(session, "remoteSettings");
   const repeats = way.http === "1.1" && what.isPipelined === true ? what.calls : 1;
   for (let sent = 0; sent < what.calls; sent += repeats) {
+    // The server may end a flood by closing its connection.
+    if (way.http === "2" && (session.closed || session.destroyed)) break;
     const call =
       way.http === "2"
         ? session.request({ ":method": "POST", ":path": way.path, ...headers })
