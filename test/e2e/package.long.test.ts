@@ -8,7 +8,7 @@ import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import { NpmProject, npm } from "../support/npm-project.js";
 import { filesUnder, PROJECT_ROOT, readText } from "../support/source-files.js";
 
-const INSTALLED_WITHIN_MS = 300_000;
+const INSTALLED_WITHIN_MS = 600_000;
 
 const releases = mkdtempSync(join(tmpdir(), "raft-node-release-"));
 const project = new NpmProject("module");

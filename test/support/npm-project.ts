@@ -27,12 +27,7 @@ export class NpmProject {
 
   /** `npm install SPEC` */
   install(spec: string): void {
-    const words = ["install", "--no-audit", "--no-fund", spec];
-    try {
-      npm(this.folder, ...words, "--offline");
-    } catch {
-      npm(this.folder, ...words, "--prefer-offline");
-    }
+    npm(this.folder, "install", "--no-audit", "--no-fund", "--prefer-offline", spec);
   }
 
   write(name: string, text: string): void {
