@@ -6,7 +6,7 @@ import type { Random } from "../../src/testing/time/random.js";
 import { freePorts } from "../support/ports.js";
 import { Links, type Party } from "./links.js";
 import { Member } from "./member.js";
-import { ownerOf } from "./socket-owner.js";
+import { SocketOwners } from "./socket-owner.js";
 
 const CLUSTER_ID = "jepsen";
 const LISTEN_MS = 30_000;
@@ -25,6 +25,7 @@ export class Cluster {
   readonly members = new Map<number, Member>();
   readonly links: Links;
   readonly #options: ClusterOptions;
+  readonly #owners = new SocketOwners();
   #lastId = 0;
 
   constructor(options: ClusterOptions) {
@@ -85,6 +86,7 @@ export class Cluster {
     for (const member of this.all) member.resume();
     await Promise.all(this.all.map((member) => member.stop()));
     await this.links.close();
+    await this.#owners.close();
   }
 
   async #place() {
@@ -112,9 +114,9 @@ export class Cluster {
     return member;
   }
 
-  #whoCalls(port: number, proxyPort: number): Party | undefined {
+  async #whoCalls(port: number, proxyPort: number): Promise<Party | undefined> {
     const pids = this.all.flatMap(({ pid }) => pid ?? []);
-    const owner = ownerOf(port, proxyPort, [process.pid, ...pids]);
+    const owner = await this.#owners.ownerOf(port, proxyPort, [process.pid, ...pids]);
     if (owner === process.pid) return "client";
     return this.all.find(({ pid }) => pid !== undefined && pid === owner)?.id;
   }

@@ -21,7 +21,7 @@ export class Links {
 
   constructor(
     /** Who holds the other end of a connection from `port` to the proxy's port. */
-    private readonly whoCalls: (port: number, proxyPort: number) => Party | undefined,
+    private readonly whoCalls: (port: number, proxyPort: number) => Promise<Party | undefined>,
     private readonly random: Random,
   ) {}
 
@@ -69,12 +69,14 @@ class NodeProxy {
 
   constructor(
     private readonly realPort: number,
-    whoCalls: (port: number, proxyPort: number) => Party | undefined,
+    whoCalls: (port: number, proxyPort: number) => Promise<Party | undefined>,
     ruleFor: (from: Party) => LinkRule | undefined,
     private readonly random: Random,
   ) {
-    this.#server = createServer((caller) => {
-      const from = whoCalls(caller.remotePort ?? 0, caller.localPort ?? 0);
+    this.#server = createServer(async (caller) => {
+      caller.on("error", () => caller.destroy());
+      const from = await whoCalls(caller.remotePort ?? 0, caller.localPort ?? 0);
+      if (caller.destroyed || !this.#server.listening) return void caller.destroy();
       // Its process has ended meanwhile.
       if (from === undefined || ruleFor(from)?.kind === "reject") return void caller.destroy();
       const node = createConnection({ host: "127.0.0.1", port: this.realPort });

@@ -1,30 +1,64 @@
 // Which process holds the other end of a connection on this machine, as Linux tells it under /proc: a proxy that stands
 // before a node learns from it which node has called, without reading a byte of what is said.
 
-import { existsSync, readdirSync, readFileSync, readlinkSync } from "node:fs";
+import { once } from "node:events";
+import { existsSync, readdirSync, readlinkSync } from "node:fs";
+import { Worker } from "node:worker_threads";
 
-const TABLES = ["/proc/net/tcp", "/proc/net/tcp6"] as const;
+/** The proxies listen on IPv4 only. */
+const TABLE = "/proc/net/tcp";
+
+const READER = `
+  const { parentPort } = require("node:worker_threads");
+  parentPort.on("message", (path) => parentPort.postMessage(require("node:fs").readFileSync(path, "utf8")));
+`;
 
 /** Elsewhere connections have no owner that could be asked for, and links cannot be told apart. */
 export function canTellOwners(): boolean {
-  return existsSync(TABLES[0]);
+  return existsSync(TABLE);
 }
 
-/** The one of `pids` that owns the socket bound to `port` and connected to `peerPort`; undefined: none of them. */
-export function ownerOf(port: number, peerPort: number, pids: readonly number[]): number | undefined {
-  const inode = inodeOf(port, peerPort);
-  return inode === undefined ? undefined : pids.find((pid) => holds(pid, `socket:[${inode}]`));
-}
+/**
+ * Reading the table takes tens of milliseconds on a busy machine, so a worker thread does it, once for all connections that wait.
+ * A read per connection on the proxies' thread would stall every link, and each timeout would cause another connection.
+ */
+export class SocketOwners {
+  readonly #reader = new Worker(READER, { eval: true });
+  #lastRead: Promise<unknown> = Promise.resolve();
+  #nextRead: Promise<ReadonlyMap<string, string>> | undefined;
 
-function inodeOf(port: number, peerPort: number): string | undefined {
-  for (const table of TABLES) {
-    if (!existsSync(table)) continue;
-    for (const line of readFileSync(table, "utf8").split("\n").slice(1)) {
-      const [, local = "", remote = "", , , , , , , inode] = line.trim().split(/\s+/);
-      if (portOf(local) === port && portOf(remote) === peerPort) return inode;
-    }
+  /** The one of `pids` that owns the socket bound to `port` and connected to `peerPort`; undefined: none of them. */
+  async ownerOf(port: number, peerPort: number, pids: readonly number[]): Promise<number | undefined> {
+    const inode = (await this.#inodes()).get(`${port} ${peerPort}`);
+    return inode === undefined ? undefined : pids.find((pid) => holds(pid, `socket:[${inode}]`));
   }
-  return undefined;
+
+  async close(): Promise<void> {
+    await this.#lastRead;
+    await this.#reader.terminate();
+  }
+
+  /** Waits for the next read, because one in progress may have missed the caller's socket. */
+  #inodes(): Promise<ReadonlyMap<string, string>> {
+    this.#nextRead ??= this.#lastRead.then(async () => {
+      this.#nextRead = undefined;
+      this.#reader.postMessage(TABLE);
+      const [table] = await once(this.#reader, "message");
+      return inodesByPorts(String(table));
+    });
+    this.#lastRead = this.#nextRead;
+    return this.#nextRead;
+  }
+}
+
+function inodesByPorts(table: string): ReadonlyMap<string, string> {
+  const inodes = new Map<string, string>();
+  for (const line of table.split("\n").slice(1)) {
+    const [, local = "", remote = "", , , , , , , inode = "0"] = line.trim().split(/\s+/);
+    // A closed socket has inode 0.
+    if (inode !== "0") inodes.set(`${portOf(local)} ${portOf(remote)}`, inode);
+  }
+  return inodes;
 }
 
 function portOf(address: string): number {
