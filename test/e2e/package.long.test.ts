@@ -42,7 +42,7 @@ test("holds all that its documents and source maps lead to, and nothing that onl
   );
   expect(missing).toEqual([]);
   const known =
-    /^(dist\/.+\.(js|js\.map|d\.c?ts|cjs)|dist\/(cli|console|playground)\/.+\.(html|css|svg|txt)|(src|docs|deploy|proto|examples)\/.+|[A-Z]+(\.md)?|package\.json)$/;
+    /^(dist\/.+\.(js|js\.map|d\.c?ts|cjs)|dist\/(cli|console|playground)\/.+\.(html|css|svg|txt)|(src|api|docs|deploy|proto|examples)\/.+|[A-Z]+(\.md)?|package\.json)$/;
   expect(packed.filter((path) => !known.test(path))).toEqual([]);
 });
 

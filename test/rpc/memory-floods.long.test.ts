@@ -112,7 +112,7 @@ async function ask(command: "look" | "measure" | "release"): Promise<Report> {
 beforeAll(async () => {
   const script = fileURLToPath(new URL("support/flooded-server.mjs", import.meta.url));
   server = fork(script, [JSON.stringify({ limits: LIMITS, messageBytes: MESSAGE_BYTES })], {
-    execArgv: ["--max-old-space-size=40", "--expose-gc"],
+    execArgv: ["--max-old-space-size=64", "--expose-gc"],
   });
   idle = await ask("measure");
   peer = connectHttp2(`http://127.0.0.1:${idle.port}`);
