@@ -78,7 +78,7 @@ export interface RestoreOptions extends BackupOptions {
   readonly members: MembersOption;
   /** Allow the id of the cluster that the backup came from, because all its nodes are gone for good. Default false. */
   readonly reuseClusterId?: boolean | undefined;
-  /** For the built-in store: the number of restores since the backup was made, so that no revision is used twice. Default 0. */
+  /** The number of restores since the backup was made. The built-in store needs it to use no revision twice. Default 0. */
   readonly restoredBefore?: number | undefined;
 }
 

@@ -29,10 +29,10 @@ import { Outbox } from "./outbox.js";
 
 /** A watch ends if two checks in a row find no leader, so that its client moves to another node. */
 const ISOLATION_CHECK_MS = 10_000;
-/** As in etcd. Some clients start listening only after the response to the creation, and miss events that arrive with it. */
+/** etcd has the same delay. Some clients start listening only after the response to the creation, and miss events that arrive with it. */
 const CATCH_UP_DELAY_MS = 100;
 const MAX_WATCHES_PER_STREAM = 10_000;
-/** As in etcd, a stream that requires a leader ends after about three election timeouts without one. */
+/** A stream that requires a leader ends after about three election timeouts without one, as in etcd. */
 const LEADER_CHECK_MS = 1_000;
 const MAX_LEADERLESS_CHECKS = 3;
 /** Clients treat a missing `prev_kv` as an error, so the limit is generous. */

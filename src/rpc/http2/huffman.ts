@@ -28,7 +28,7 @@ const MIN_BITS = 5;
 
 /** The bytes in the order of their codes. */
 const SYMBOLS = CODE_BITS.map((_, symbol) => symbol).sort((a, b) => bitsOf(a) - bitsOf(b) || a - b);
-/** For each length: the first longer code, and the offset from a code to its index in `SYMBOLS`. */
+/** These tables hold, by code length, the first longer code and the offset from a code to its index in `SYMBOLS`. */
 const LIMITS = new Array<number>(MAX_BITS + 1).fill(0);
 const OFFSETS = new Array<number>(MAX_BITS + 1).fill(0);
 

@@ -41,7 +41,7 @@ const STREAM_HEADERS = new HeaderList(FIELDS);
 const RESULT_START = Buffer.from('{"result":');
 const RESULT_END = Buffer.from("}\n");
 
-/** For methods that take a stream of requests. */
+/** The gateway protocol of methods that take a stream of requests. */
 export const GATEWAY: Protocol = {
   name: "connect",
   codec: jsonCodec({ useProtoFieldName: true }),

@@ -68,7 +68,7 @@ export class KvReader {
     }
   }
 
-  /** For an earlier revision, the cost follows the number of changes since, or the size of the span if that is smaller. */
+  /** Counts the keys of a span. At an earlier revision, the cost follows the number of changes since, or the size of the span if that is smaller. */
   *count(span: KeySpan): Work<number> {
     const isIndexed = span.key === undefined && !isLong(span.start) && !isLong(span.end ?? "");
     if (!isIndexed) return yield* this.#countByScan(span);
