@@ -236,6 +236,12 @@ export interface StateMachine {
   ): readonly Uint8Array[] | Promise<readonly Uint8Array[]>;
 
   /**
+   * A counter that a long, asynchronous `apply` increments as it works. The call is reported as hanging only if the counter stays
+   * the same for `hangTimeoutMs`. If absent, the whole call must end within that time.
+   */
+  readonly applyProgress?: number | undefined;
+
+  /**
    * Runs a read-only query against the current state, for `RaftClientService.Read`. Without this method, that service supports
    * only writes. A thrown error is returned to the caller.
    */

@@ -3,7 +3,7 @@
 /**
  * The condition that prevents a running node from serving.
  *
- * - `applyHangs`: a call of the state machine's `apply` does not return.
+ * - `applyHangs`: a call of the state machine's `apply` neither returns nor makes progress.
  * - `snapshotHangs`: a call of its `snapshot` does not return, or writing the snapshot makes no progress.
  * - `restoreHangs`: its `restore` makes no progress.
  * - `logWriteHangs`: a write to the log does not complete.

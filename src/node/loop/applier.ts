@@ -70,6 +70,8 @@ export class Applier {
   #commandMs = 0;
   #batchEntries: number;
   #operation: Operation | undefined;
+  /** The state machine's `applyProgress` when `operation` was last read. */
+  #applyProgress: number | undefined;
   /** Tasks that the `apply` call in flight must wait for. */
   #extensions: Promise<void>[] | undefined;
 
@@ -96,6 +98,10 @@ export class Applier {
 
   /** The call of the state machine that is in flight. */
   get operation(): Operation | undefined {
+    const { applyProgress } = this.parts.stateMachine;
+    if (applyProgress !== this.#applyProgress && this.#operation?.hangsAs === "applyHangs")
+      this.#operation = { ...this.#operation, progressMs: this.context.clock.nowMs() };
+    this.#applyProgress = applyProgress;
     return this.#operation;
   }
 

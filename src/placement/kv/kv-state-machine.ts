@@ -64,6 +64,7 @@ export class KvStateMachine implements StateMachine {
   readonly #compaction: KvFileCompaction;
   /** The index of the last completed call to `apply`. */
   #appliedIndex: LogIndex = 0n;
+  #appliedSlices = 0;
   #isCleaning = false;
   /** The file is being closed or replaced, so nothing more may be written to it. */
   #isStopping = false;
@@ -127,6 +128,10 @@ export class KvStateMachine implements StateMachine {
 
   get durableIndex(): LogIndex {
     return minOf(this.#writes.durableIndex, this.#appliedIndex);
+  }
+
+  get applyProgress(): number {
+    return this.#appliedSlices;
   }
 
   /** The revision of the last applied write, or 0 if the store was never written to. */
@@ -334,6 +339,7 @@ export class KvStateMachine implements StateMachine {
       clock: systemClock,
       mustPause: () => this.#writes.isBatchFull,
       pause: () => {
+        this.#appliedSlices += 1;
         this.#state.history.wake();
         return this.#pause();
       },

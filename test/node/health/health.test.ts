@@ -70,6 +70,18 @@ test("a command that hangs on every node does not move leadership", async () => 
   await group.stop();
 });
 
+test("an apply call hangs only once it stops making progress", async () => {
+  const { group, leader } = await settledGroup(OPTIONS);
+  const machine = Object.assign(leader.machine, { applyProgress: 0 });
+  const release = hangApply(leader);
+  for (; machine.applyProgress < 10; machine.applyProgress += 1) await group.clock.advance(HANG_MS / 4);
+  expect(leader.node.status()).toMatchObject({ role: "leader", impairment: undefined });
+  await group.clock.advance(HANG_MS + 2 * TICK_MS);
+  expect(leader.node.impairment?.kind).toBe("applyHangs");
+  release();
+  await group.stop();
+});
+
 test("a pause of the whole process does not count as a hang", async () => {
   const { group, leader } = await settledGroup(OPTIONS);
   const release = hangApply(leader);

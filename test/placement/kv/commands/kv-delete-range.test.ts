@@ -22,7 +22,7 @@ import { DeletionBudget } from "../../../../src/placement/kv/commands/kv-delete-
 import { MAX_DELETED_KEYS } from "../../../../src/placement/kv/kv-limits.js";
 import { KvStateMachine } from "../../../../src/placement/kv/kv-state-machine.js";
 import { eventsAt } from "../read-at-once.js";
-import { applyAll, setCommand, snapshotBytes, temporaryFolder, textOf } from "../support.js";
+import { allowCommand, applyAll, setCommand, snapshotBytes, temporaryFolder, textOf } from "../support.js";
 
 async function openMachine(dir = temporaryFolder(onTestFinished)) {
   const machine = await KvStateMachine.open({ dir, flushDelayMs: 3_600_000 });
@@ -76,6 +76,16 @@ test("a prefix goes at one revision, with its number, whether it is on disk or i
   expect(eventsAt(machine.history, 6n).map(({ key }) => key)).toEqual(["a/1", "a/2", "a/3"]);
   await machine.flush();
   expect(machine.exists("a/1")).toBe(false);
+});
+
+test("a deletion that takes many turns reports its progress", async () => {
+  const machine = await KvStateMachine.open({ dir: temporaryFolder(onTestFinished), flushBytes: 64 * 1024 });
+  onTestFinished(() => machine.close());
+  await applyAll(machine, [allowCommand(1n)]);
+  await fill(machine, ...Array.from({ length: 1_000 }, (_, at) => `k${at}`));
+  const before = machine.applyProgress;
+  expect(await applyOne(machine, deleteRange({ prefix: "k" }))).toMatchObject({ deleted: 1_000n });
+  expect(machine.applyProgress).toBeGreaterThan(before + 2);
 });
 
 test("a range without keys makes no revision", async () => {
