@@ -2,6 +2,7 @@
 
 import { execFile } from "node:child_process";
 import { promisify } from "node:util";
+import { type BenchTls, urlOf } from "./tls.js";
 
 export const TOOL = "etcd-benchmark";
 const TIMEOUT_MS = 600_000;
@@ -17,40 +18,58 @@ export interface WorkloadResult {
   readonly p99Ms: number;
 }
 
+export interface WorkloadSizes {
+  readonly keys: number;
+  readonly valueBytes: number;
+  /** Divides the number of requests of every workload but the first. */
+  readonly shorten: number;
+}
+
 /** The first workload fills the store with `keys` keys, which the others read and overwrite. */
-export function workloads(keys: number): readonly Workload[] {
-  const data = `--key-size 16 --val-size 256 --key-space-size ${keys}`;
+export function workloads({ keys, valueBytes, shorten }: WorkloadSizes): readonly Workload[] {
+  const share = (requests: number): number => Math.ceil(requests / shorten);
+  const data = `--key-size 16 --val-size ${valueBytes} --key-space-size ${keys}`;
   const put = `put ${data} --sequential-keys`;
   return [
     { name: "put-new-keys", args: `${put} --total ${keys} --conns 8 --clients 256` },
-    { name: "put-one-by-one", args: `${put} --total 4000` },
-    { name: "put-16-clients", args: `${put} --total 15000 --conns 4 --clients 16` },
-    { name: "put-random-keys", args: `put ${data} --total 40000 --conns 8 --clients 256` },
-    { name: "get-one-by-one", args: "range a --total 5000" },
-    { name: "get-256-clients", args: "range a --total 60000 --conns 8 --clients 256" },
-    { name: "list-first-500", args: "range --prefix --limit 500 --total 60 --conns 2 --clients 4" },
-    { name: "list-all", args: "range --prefix --total 5" },
-    { name: "count", args: "range --prefix --count-only --total 40" },
-    { name: "txn-of-16-puts", args: `txn-put --txn-ops 16 ${data} --total 4000 --conns 4 --clients 32` },
+    { name: "put-one-by-one", args: `${put} --total ${share(4000)}` },
+    { name: "put-16-clients", args: `${put} --total ${share(15000)} --conns 4 --clients 16` },
+    { name: "put-random-keys", args: `put ${data} --total ${share(40000)} --conns 8 --clients 256` },
+    { name: "get-one-by-one", args: `range a --total ${share(5000)}` },
+    { name: "get-256-clients", args: `range a --total ${share(60000)} --conns 8 --clients 256` },
+    { name: "list-first-500", args: `range --prefix --limit 500 --total ${share(60)} --conns 2 --clients 4` },
+    { name: "list-all", args: `range --prefix --total ${share(5)}` },
+    { name: "count", args: `range --prefix --count-only --total ${share(40)}` },
+    {
+      name: "txn-of-16-puts",
+      args: `txn-put --txn-ops 16 ${data} --total ${share(4000)} --conns 4 --clients 32`,
+    },
     {
       name: "stm",
-      args: "stm --keys 10000 --keys-per-txn 4 --val-size 64 --total 6000 --conns 4 --clients 32",
+      args: `stm --keys 10000 --keys-per-txn 4 --val-size 64 --total ${share(6000)} --conns 4 --clients 32`,
     },
     {
       name: "put-64-kib",
-      args: "put --key-size 12 --val-size 65536 --key-space-size 1000 --sequential-keys --total 2000 --conns 4 --clients 16",
+      args: `put --key-size 12 --val-size 65536 --key-space-size 1000 --sequential-keys --total ${share(2000)} --conns 4 --clients 16`,
     },
-    { name: "lease-keep-alive", args: "lease-keepalive --total 30000 --conns 4 --clients 64" },
+    { name: "lease-keep-alive", args: `lease-keepalive --total ${share(30000)} --conns 4 --clients 64` },
     {
       name: "events-to-1000-watches",
-      args: "watch --streams 10 --watch-per-stream 100 --put-total 500 --put-rate 5000 --conns 4 --clients 10",
+      args: `watch --streams 10 --watch-per-stream 100 --put-total ${share(500)} --put-rate 5000 --conns 4 --clients 10`,
     },
   ];
 }
 
 /** @throws if any request fails: the tool itself counts failed requests into its rate, and exits with 0 */
-export async function runWorkload({ args }: Workload, endpoint: string): Promise<WorkloadResult> {
-  const { stdout } = await promisify(execFile)(TOOL, ["--endpoints", endpoint, ...args.split(" ")], {
+export async function runWorkload(
+  { args }: Workload,
+  endpoint: string,
+  tls: BenchTls | undefined,
+): Promise<WorkloadResult> {
+  const identity =
+    tls === undefined ? [] : ["--cacert", tls.files.ca, "--cert", tls.files.cert, "--key", tls.files.key];
+  const connection = ["--endpoints", urlOf(endpoint, tls), ...identity];
+  const { stdout } = await promisify(execFile)(TOOL, [...connection, ...args.split(" ")], {
     timeout: TIMEOUT_MS,
     maxBuffer: MAX_OUTPUT_BYTES,
   });

@@ -20,6 +20,8 @@ export interface ServerOptions {
   readonly profileDir?: string | undefined;
   /** Leaves out the settings of Node.js that the files in deploy/ recommend. */
   readonly untuned?: boolean;
+  /** Further flags of `start`. */
+  readonly flags?: readonly string[] | undefined;
 }
 
 export class Server {
@@ -36,10 +38,10 @@ export class Server {
 
   /** Resolves when the node listens. */
   async start(): Promise<void> {
-    const { profileDir, untuned = false } = this.options;
+    const { profileDir, untuned = false, flags = [] } = this.options;
     const profile = profileDir === undefined ? [] : ["--cpu-prof", `--cpu-prof-dir=${profileDir}`];
     const origin = this.members === undefined ? ["--join"] : ["--members", this.members];
-    const settings = ["--cluster-id", CLUSTER_ID, ...origin, "--log-level", "error"];
+    const settings = ["--cluster-id", CLUSTER_ID, ...origin, "--log-level", "error", ...flags];
     const place = ["--id", String(this.id), "--listen", this.endpoint, "--data", this.dataDir];
     const child = spawn(process.execPath, [...profile, commandFile(), "start", ...place, ...settings], {
       env: untuned ? process.env : { ...process.env, ...TUNING },
