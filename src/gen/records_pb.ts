@@ -20,7 +20,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file records.proto.
  */
 export const file_records: GenFile = /*@__PURE__*/
-  fileDesc("Cg1yZWNvcmRzLnByb3RvEhNyYWZ0bm9kZS5yZWNvcmRzLnYxIiwKDU1lbWJlckFkZHJlc3MSCgoCaWQYASABKAQSDwoHYWRkcmVzcxgCIAEoCSJeChFNZW1iZXJzaGlwQ29udGV4dBI1CglhZGRyZXNzZXMYASADKAsyIi5yYWZ0bm9kZS5yZWNvcmRzLnYxLk1lbWJlckFkZHJlc3MSEgoKcmVxdWVzdF9pZBgCIAEoDCLaAQoQTWVtYmVyc2hpcFJlY29yZBImCgpjb25mX3N0YXRlGAEgASgLMhIuZXJhZnRwYi5Db25mU3RhdGUSDQoFaW5kZXgYAiABKAQSNQoJYWRkcmVzc2VzGAMgAygLMiIucmFmdG5vZGUucmVjb3Jkcy52MS5NZW1iZXJBZGRyZXNzEhkKDGJvb3RzdHJhcF9pZBgEIAEoBEgAiAEBEhoKDWF3YWl0ZWRfaW5kZXgYBSABKARIAYgBAUIPCg1fYm9vdHN0cmFwX2lkQhAKDl9hd2FpdGVkX2luZGV4InoKCVRvbWJzdG9uZRIMCgR0ZXJtGAEgASgEEgwKBHZvdGUYAiABKAQSEgoKbGFzdF9pbmRleBgDIAEoBBIRCglsYXN0X3Rlcm0YBCABKAQSGQoMYm9vdHN0cmFwX2lkGAUgASgESACIAQFCDwoNX2Jvb3RzdHJhcF9pZCKHAQoSU25hcHNob3REZXNjcmlwdG9yEhMKC3NuYXBzaG90X2lkGAEgASgJEhIKCnNpemVfYnl0ZXMYAiABKAQSDQoFY3JjMzIYAyABKA0SOQoKbWVtYmVyc2hpcBgEIAEoCzIlLnJhZnRub2RlLnJlY29yZHMudjEuTWVtYmVyc2hpcFJlY29yZCKkBQoJS3ZDb21tYW5kEi4KA3NldBgBIAEoCzIfLnJhZnRub2RlLnJlY29yZHMudjEuU2V0Q29tbWFuZEgAEjQKBmRlbGV0ZRgCIAEoCzIiLnJhZnRub2RlLnJlY29yZHMudjEuRGVsZXRlQ29tbWFuZEgAEiYKA3R4bhgDIAEoCzIXLnJhZnRub2RlLnYxLlR4blJlcXVlc3RIABI9CgtncmFudF9sZWFzZRgEIAEoCzImLnJhZnRub2RlLnJlY29yZHMudjEuR3JhbnRMZWFzZUNvbW1hbmRIABI/CgxyZXZva2VfbGVhc2UYBSABKAsyJy5yYWZ0bm9kZS5yZWNvcmRzLnYxLlJldm9rZUxlYXNlQ29tbWFuZEgAEj8KDGRlbGV0ZV9yYW5nZRgGIAEoCzInLnJhZnRub2RlLnJlY29yZHMudjEuRGVsZXRlUmFuZ2VDb21tYW5kSAASFgoMYWxsb3dfZm9ybWF0GAcgASgNSAASLAoIZXRjZF90eG4YCCABKAsyGC5ldGNkc2VydmVycGIuVHhuUmVxdWVzdEgAEhEKB2NvbXBhY3QYCSABKARIABIwCgRhdXRoGAogASgLMiAucmFmdG5vZGUucmVjb3Jkcy52MS5BdXRoQ29tbWFuZEgAEkkKEWNoZWNrcG9pbnRfbGVhc2VzGAsgASgLMiwucmFmdG5vZGUucmVjb3Jkcy52MS5DaGVja3BvaW50TGVhc2VzQ29tbWFuZEgAEhAKCHN0b3JlX2lkGA0gASgEEi0KBmNhbGxlchgOIAEoCzIdLnJhZnRub2RlLnJlY29yZHMudjEuS3ZDYWxsZXISJgoId3JpdGVfaWQYDyABKAsyFC5yYWZ0bm9kZS52MS5Xcml0ZUlkQgkKB2NvbW1hbmQilAEKClNldENvbW1hbmQSCwoDa2V5GAEgASgJEg0KBXZhbHVlGAIgASgMEhwKD2lmX21vZF9yZXZpc2lvbhgDIAEoBEgAiAEBEhAKCGxlYXNlX2lkGAQgASgEEhcKCmJpbmFyeV9rZXkYBSABKAxIAYgBAUISChBfaWZfbW9kX3JldmlzaW9uQg0KC19iaW5hcnlfa2V5IjUKEUdyYW50TGVhc2VDb21tYW5kEhAKCGxlYXNlX2lkGAEgASgEEg4KBnR0bF9tcxgCIAEoBCJtChJSZXZva2VMZWFzZUNvbW1hbmQSEAoIbGVhc2VfaWQYASABKAQSFwoPZXhwaXJlZF9pbl90ZXJtGAIgASgEEhoKDWdyYW50ZWRfaW5kZXgYAyABKARIAIgBAUIQCg5fZ3JhbnRlZF9pbmRleCJiChdDaGVja3BvaW50TGVhc2VzQ29tbWFuZBIMCgR0ZXJtGAEgASgEEjkKC2NoZWNrcG9pbnRzGAIgAygLMiQucmFmdG5vZGUucmVjb3Jkcy52MS5MZWFzZUNoZWNrcG9pbnQiZgoPTGVhc2VDaGVja3BvaW50EhAKCGxlYXNlX2lkGAEgASgEEhUKDWdyYW50ZWRfaW5kZXgYAiABKAQSGQoMcmVtYWluaW5nX21zGAMgASgESACIAQFCDwoNX3JlbWFpbmluZ19tcyJBCghLdkNhbGxlchIVCg1hdXRoX3JldmlzaW9uGAEgASgEEgwKBHVzZXIYAiABKAkSEAoIcHJlZml4ZXMYAyADKAkikgYKC0F1dGhDb21tYW5kEjEKBmVuYWJsZRgBIAEoCzIfLmV0Y2RzZXJ2ZXJwYi5BdXRoRW5hYmxlUmVxdWVzdEgAEjMKB2Rpc2FibGUYAiABKAsyIC5ldGNkc2VydmVycGIuQXV0aERpc2FibGVSZXF1ZXN0SAASNAoIdXNlcl9hZGQYAyABKAsyIC5ldGNkc2VydmVycGIuQXV0aFVzZXJBZGRSZXF1ZXN0SAASOgoLdXNlcl9kZWxldGUYBCABKAsyIy5ldGNkc2VydmVycGIuQXV0aFVzZXJEZWxldGVSZXF1ZXN0SAASSwoUdXNlcl9jaGFuZ2VfcGFzc3dvcmQYBSABKAsyKy5ldGNkc2VydmVycGIuQXV0aFVzZXJDaGFuZ2VQYXNzd29yZFJlcXVlc3RIABJBCg91c2VyX2dyYW50X3JvbGUYBiABKAsyJi5ldGNkc2VydmVycGIuQXV0aFVzZXJHcmFudFJvbGVSZXF1ZXN0SAASQwoQdXNlcl9yZXZva2Vfcm9sZRgHIAEoCzInLmV0Y2RzZXJ2ZXJwYi5BdXRoVXNlclJldm9rZVJvbGVSZXF1ZXN0SAASNAoIcm9sZV9hZGQYCCABKAsyIC5ldGNkc2VydmVycGIuQXV0aFJvbGVBZGRSZXF1ZXN0SAASOgoLcm9sZV9kZWxldGUYCSABKAsyIy5ldGNkc2VydmVycGIuQXV0aFJvbGVEZWxldGVSZXF1ZXN0SAASTQoVcm9sZV9ncmFudF9wZXJtaXNzaW9uGAogASgLMiwuZXRjZHNlcnZlcnBiLkF1dGhSb2xlR3JhbnRQZXJtaXNzaW9uUmVxdWVzdEgAEk8KFnJvbGVfcmV2b2tlX3Blcm1pc3Npb24YCyABKAsyLS5ldGNkc2VydmVycGIuQXV0aFJvbGVSZXZva2VQZXJtaXNzaW9uUmVxdWVzdEgAEjgKDWFkZF9sb2dpbl9rZXkYDCABKAsyHy5yYWZ0bm9kZS5yZWNvcmRzLnYxLkt2TG9naW5LZXlIAEIICgZjaGFuZ2UiTgoNRGVsZXRlQ29tbWFuZBILCgNrZXkYASABKAkSHAoPaWZfbW9kX3JldmlzaW9uGAIgASgESACIAQFCEgoQX2lmX21vZF9yZXZpc2lvbiKbAQoSRGVsZXRlUmFuZ2VDb21tYW5kEiQKBXJhbmdlGAEgASgLMhUucmFmdG5vZGUudjEuS2V5UmFuZ2USHwoSaWZfdW5jaGFuZ2VkX3NpbmNlGAIgASgESACIAQESGAoQcHJldmlvdXNfZW50cmllcxgDIAEoCBINCgVsaW1pdBgEIAEoDUIVChNfaWZfdW5jaGFuZ2VkX3NpbmNlIqwDCghLdlJlc3VsdBIQCghyZXZpc2lvbhgBIAEoBBIPCgdleGlzdGVkGAIgASgIEhAKCHJlamVjdGVkGAMgASgJEg8KB3JlZnVzZWQYBCABKAgSFAoMbW9kX3JldmlzaW9uGAUgASgEEiUKA3R4bhgGIAEoCzIYLnJhZnRub2RlLnYxLlR4blJlc3BvbnNlEjwKD3Nlc3Npb25fcHJvYmxlbRgHIAEoDjIjLnJhZnRub2RlLnJlY29yZHMudjEuU2Vzc2lvblByb2JsZW0SEAoIbGVhc2VfaWQYCCABKAQSGAoQbWlzc2luZ19sZWFzZV9pZBgJIAEoBBISCgpvdmVyX2xpbWl0GAogASgJEg8KB2RlbGV0ZWQYCyABKAQSJgoHZW50cmllcxgMIAMoCzIVLnJhZnRub2RlLnYxLktleVZhbHVlEgwKBG1vcmUYDSABKAgSKwoIZXRjZF90eG4YDiABKAsyGS5ldGNkc2VydmVycGIuVHhuUmVzcG9uc2USKwoGZGVuaWFsGBQgASgOMhsucmFmdG5vZGUucmVjb3Jkcy52MS5EZW5pYWwitAEKCUt2U2Vzc2lvbhIRCgljbGllbnRfaWQYASABKAwSFgoOZmluaXNoZWRfYmVsb3cYAiABKAQSEgoKbGFzdF9pbmRleBgDIAEoBBIVCg1sYXN0X3JldmlzaW9uGAQgASgEEjUKB3Jlc3VsdHMYBSADKAsyJC5yYWZ0bm9kZS5yZWNvcmRzLnYxLkt2U2Vzc2lvblJlc3VsdBIaChJmb3Jnb3R0ZW5fcmV2aXNpb24YBiABKAQiMwoPS3ZTZXNzaW9uUmVzdWx0EhAKCHNlcXVlbmNlGAEgASgEEg4KBnJlc3VsdBgCIAEoDCKPAQoIS3ZSZWNvcmQSDQoFdmFsdWUYASABKAwSFwoPY3JlYXRlX3JldmlzaW9uGAIgASgEEhQKDG1vZF9yZXZpc2lvbhgDIAEoBBIPCgd2ZXJzaW9uGAQgASgEEhAKCGxlYXNlX2lkGAUgASgEEhUKCGxvbmdfa2V5GAYgASgMSACIAQFCCwoJX2xvbmdfa2V5IkAKCkt2UGFzdFBhZ2USMgoHY2hhbmdlcxgBIAMoCzIhLnJhZnRub2RlLnJlY29yZHMudjEuS3ZQYXN0Q2hhbmdlIl4KDEt2UGFzdENoYW5nZRIQCghyZXZpc2lvbhgBIAEoBBILCgNrZXkYAiABKAwSLwoIcHJldmlvdXMYAyABKAsyHS5yYWZ0bm9kZS5yZWNvcmRzLnYxLkt2UmVjb3JkIoIBCgdLdkxlYXNlEhAKCGxlYXNlX2lkGAEgASgEEg4KBnR0bF9tcxgCIAEoBBIQCghyZXN0b3JlZBgDIAEoCBIVCg1ncmFudGVkX2luZGV4GAQgASgEEhoKDWNoZWNrcG9pbnRfbXMYBSABKARIAIgBAUIQCg5fY2hlY2twb2ludF9tcyK4AQoGS3ZBdXRoEg8KB2VuYWJsZWQYASABKAgSEAoIcmV2aXNpb24YAiABKAQSKgoFdXNlcnMYAyADKAsyGy5yYWZ0bm9kZS5yZWNvcmRzLnYxLkt2VXNlchIqCgVyb2xlcxgEIAMoCzIbLnJhZnRub2RlLnJlY29yZHMudjEuS3ZSb2xlEjMKCmxvZ2luX2tleXMYBSADKAsyHy5yYWZ0bm9kZS5yZWNvcmRzLnYxLkt2TG9naW5LZXkiSwoGS3ZVc2VyEgwKBG5hbWUYASABKAkSFQoNcGFzc3dvcmRfaGFzaBgCIAEoCRINCgVyb2xlcxgDIAMoCRINCgVzaW5jZRgEIAEoBCI/CgZLdlJvbGUSDAoEbmFtZRgBIAEoCRInCgtwZXJtaXNzaW9ucxgCIAMoCzISLmF1dGhwYi5QZXJtaXNzaW9uIkoKCkt2TG9naW5LZXkSEgoKcHVibGljX2tleRgBIAEoDBIUCgxiZWdpbnNfYXRfbXMYAiABKAQSEgoKZW5kc19hdF9tcxgDIAEoBCJOCgdLdkxvZ2luEgwKBHVzZXIYASABKAkSDQoFc2luY2UYAiABKAQSEgoKZW5kc19hdF9tcxgDIAEoBBISCgpwdWJsaWNfa2V5GAQgASgMIpoCCgxLdlN0b3JlU3RhdGUSFQoNYXBwbGllZF9pbmRleBgBIAEoBBIQCghyZXZpc2lvbhgCIAEoBBIUCgxyZWNvcmRfY291bnQYAyABKAQSFQoNc2Vzc2lvbl9jb3VudBgEIAEoBBIaChJmb3Jnb3R0ZW5fcmV2aXNpb24YBSABKAQSEwoLbGVhc2VfY291bnQYBiABKAQSFgoOY29tbWFuZF9mb3JtYXQYByABKA0SEwoLZmlsZV9mb3JtYXQYCCABKA0SGgoSY29tcGFjdGVkX3JldmlzaW9uGAkgASgEEgwKBGF1dGgYCiABKAwSGgoScmVzdG9yZWRfcmV2aXNpb25zGAsgAygEEhAKCHN0b3JlX2lkGBQgASgEIlwKEEt2U25hcHNob3RIZWFkZXISFgoOZm9ybWF0X3ZlcnNpb24YASABKA0SMAoFc3RhdGUYAiABKAsyIS5yYWZ0bm9kZS5yZWNvcmRzLnYxLkt2U3RvcmVTdGF0ZSJVChFLdlNuYXBzaG90VHJhaWxlchIUCgxyZWNvcmRfY291bnQYASABKAQSFQoNc2Vzc2lvbl9jb3VudBgCIAEoBBITCgtsZWFzZV9jb3VudBgDIAEoBCpJCgZEZW5pYWwSDwoLREVOSUFMX05PTkUQABIXChNERU5JQUxfQVVUSF9DSEFOR0VEEAESFQoRREVOSUFMX0xFQVNFRF9LRVkQAipoCg5TZXNzaW9uUHJvYmxlbRIYChRTRVNTSU9OX1BST0JMRU1fTk9ORRAAEhsKF1NFU1NJT05fUFJPQkxFTV9FWFBJUkVEEAESHwobU0VTU0lPTl9QUk9CTEVNX0FOU1dFUl9MT1NUEAJCWgoTcmFmdG5vZGUucmVjb3Jkcy52MUIMUmVjb3Jkc1Byb3RvUAFaHXJhZnRub2RlL3JlY29yZHMvdjE7cmVjb3Jkc3YxqgITUmFmdE5vZGUuUmVjb3Jkcy5WMWIGcHJvdG8z", [file_eraftpb, file_etcd_auth, file_etcd_rpc, file_service]);
+  fileDesc("Cg1yZWNvcmRzLnByb3RvEhNyYWZ0bm9kZS5yZWNvcmRzLnYxIiwKDU1lbWJlckFkZHJlc3MSCgoCaWQYASABKAQSDwoHYWRkcmVzcxgCIAEoCSJeChFNZW1iZXJzaGlwQ29udGV4dBI1CglhZGRyZXNzZXMYASADKAsyIi5yYWZ0bm9kZS5yZWNvcmRzLnYxLk1lbWJlckFkZHJlc3MSEgoKcmVxdWVzdF9pZBgCIAEoDCLaAQoQTWVtYmVyc2hpcFJlY29yZBImCgpjb25mX3N0YXRlGAEgASgLMhIuZXJhZnRwYi5Db25mU3RhdGUSDQoFaW5kZXgYAiABKAQSNQoJYWRkcmVzc2VzGAMgAygLMiIucmFmdG5vZGUucmVjb3Jkcy52MS5NZW1iZXJBZGRyZXNzEhkKDGJvb3RzdHJhcF9pZBgEIAEoBEgAiAEBEhoKDWF3YWl0ZWRfaW5kZXgYBSABKARIAYgBAUIPCg1fYm9vdHN0cmFwX2lkQhAKDl9hd2FpdGVkX2luZGV4InoKCVRvbWJzdG9uZRIMCgR0ZXJtGAEgASgEEgwKBHZvdGUYAiABKAQSEgoKbGFzdF9pbmRleBgDIAEoBBIRCglsYXN0X3Rlcm0YBCABKAQSGQoMYm9vdHN0cmFwX2lkGAUgASgESACIAQFCDwoNX2Jvb3RzdHJhcF9pZCKHAQoSU25hcHNob3REZXNjcmlwdG9yEhMKC3NuYXBzaG90X2lkGAEgASgJEhIKCnNpemVfYnl0ZXMYAiABKAQSDQoFY3JjMzIYAyABKA0SOQoKbWVtYmVyc2hpcBgEIAEoCzIlLnJhZnRub2RlLnJlY29yZHMudjEuTWVtYmVyc2hpcFJlY29yZCLaBQoJS3ZDb21tYW5kEi4KA3NldBgBIAEoCzIfLnJhZnRub2RlLnJlY29yZHMudjEuU2V0Q29tbWFuZEgAEjQKBmRlbGV0ZRgCIAEoCzIiLnJhZnRub2RlLnJlY29yZHMudjEuRGVsZXRlQ29tbWFuZEgAEiYKA3R4bhgDIAEoCzIXLnJhZnRub2RlLnYxLlR4blJlcXVlc3RIABI9CgtncmFudF9sZWFzZRgEIAEoCzImLnJhZnRub2RlLnJlY29yZHMudjEuR3JhbnRMZWFzZUNvbW1hbmRIABI/CgxyZXZva2VfbGVhc2UYBSABKAsyJy5yYWZ0bm9kZS5yZWNvcmRzLnYxLlJldm9rZUxlYXNlQ29tbWFuZEgAEj8KDGRlbGV0ZV9yYW5nZRgGIAEoCzInLnJhZnRub2RlLnJlY29yZHMudjEuRGVsZXRlUmFuZ2VDb21tYW5kSAASFgoMYWxsb3dfZm9ybWF0GAcgASgNSAASLAoIZXRjZF90eG4YCCABKAsyGC5ldGNkc2VydmVycGIuVHhuUmVxdWVzdEgAEhEKB2NvbXBhY3QYCSABKARIABIwCgRhdXRoGAogASgLMiAucmFmdG5vZGUucmVjb3Jkcy52MS5BdXRoQ29tbWFuZEgAEkkKEWNoZWNrcG9pbnRfbGVhc2VzGAsgASgLMiwucmFmdG5vZGUucmVjb3Jkcy52MS5DaGVja3BvaW50TGVhc2VzQ29tbWFuZEgAEjQKBm1lbWJlchgMIAEoCzIiLnJhZnRub2RlLnJlY29yZHMudjEuTWVtYmVyQ29tbWFuZEgAEhAKCHN0b3JlX2lkGA0gASgEEi0KBmNhbGxlchgOIAEoCzIdLnJhZnRub2RlLnJlY29yZHMudjEuS3ZDYWxsZXISJgoId3JpdGVfaWQYDyABKAsyFC5yYWZ0bm9kZS52MS5Xcml0ZUlkQgkKB2NvbW1hbmQilAEKClNldENvbW1hbmQSCwoDa2V5GAEgASgJEg0KBXZhbHVlGAIgASgMEhwKD2lmX21vZF9yZXZpc2lvbhgDIAEoBEgAiAEBEhAKCGxlYXNlX2lkGAQgASgEEhcKCmJpbmFyeV9rZXkYBSABKAxIAYgBAUISChBfaWZfbW9kX3JldmlzaW9uQg0KC19iaW5hcnlfa2V5IjUKEUdyYW50TGVhc2VDb21tYW5kEhAKCGxlYXNlX2lkGAEgASgEEg4KBnR0bF9tcxgCIAEoBCJtChJSZXZva2VMZWFzZUNvbW1hbmQSEAoIbGVhc2VfaWQYASABKAQSFwoPZXhwaXJlZF9pbl90ZXJtGAIgASgEEhoKDWdyYW50ZWRfaW5kZXgYAyABKARIAIgBAUIQCg5fZ3JhbnRlZF9pbmRleCJiChdDaGVja3BvaW50TGVhc2VzQ29tbWFuZBIMCgR0ZXJtGAEgASgEEjkKC2NoZWNrcG9pbnRzGAIgAygLMiQucmFmdG5vZGUucmVjb3Jkcy52MS5MZWFzZUNoZWNrcG9pbnQiZgoPTGVhc2VDaGVja3BvaW50EhAKCGxlYXNlX2lkGAEgASgEEhUKDWdyYW50ZWRfaW5kZXgYAiABKAQSGQoMcmVtYWluaW5nX21zGAMgASgESACIAQFCDwoNX3JlbWFpbmluZ19tcyJBCghLdkNhbGxlchIVCg1hdXRoX3JldmlzaW9uGAEgASgEEgwKBHVzZXIYAiABKAkSEAoIcHJlZml4ZXMYAyADKAkikgYKC0F1dGhDb21tYW5kEjEKBmVuYWJsZRgBIAEoCzIfLmV0Y2RzZXJ2ZXJwYi5BdXRoRW5hYmxlUmVxdWVzdEgAEjMKB2Rpc2FibGUYAiABKAsyIC5ldGNkc2VydmVycGIuQXV0aERpc2FibGVSZXF1ZXN0SAASNAoIdXNlcl9hZGQYAyABKAsyIC5ldGNkc2VydmVycGIuQXV0aFVzZXJBZGRSZXF1ZXN0SAASOgoLdXNlcl9kZWxldGUYBCABKAsyIy5ldGNkc2VydmVycGIuQXV0aFVzZXJEZWxldGVSZXF1ZXN0SAASSwoUdXNlcl9jaGFuZ2VfcGFzc3dvcmQYBSABKAsyKy5ldGNkc2VydmVycGIuQXV0aFVzZXJDaGFuZ2VQYXNzd29yZFJlcXVlc3RIABJBCg91c2VyX2dyYW50X3JvbGUYBiABKAsyJi5ldGNkc2VydmVycGIuQXV0aFVzZXJHcmFudFJvbGVSZXF1ZXN0SAASQwoQdXNlcl9yZXZva2Vfcm9sZRgHIAEoCzInLmV0Y2RzZXJ2ZXJwYi5BdXRoVXNlclJldm9rZVJvbGVSZXF1ZXN0SAASNAoIcm9sZV9hZGQYCCABKAsyIC5ldGNkc2VydmVycGIuQXV0aFJvbGVBZGRSZXF1ZXN0SAASOgoLcm9sZV9kZWxldGUYCSABKAsyIy5ldGNkc2VydmVycGIuQXV0aFJvbGVEZWxldGVSZXF1ZXN0SAASTQoVcm9sZV9ncmFudF9wZXJtaXNzaW9uGAogASgLMiwuZXRjZHNlcnZlcnBiLkF1dGhSb2xlR3JhbnRQZXJtaXNzaW9uUmVxdWVzdEgAEk8KFnJvbGVfcmV2b2tlX3Blcm1pc3Npb24YCyABKAsyLS5ldGNkc2VydmVycGIuQXV0aFJvbGVSZXZva2VQZXJtaXNzaW9uUmVxdWVzdEgAEjgKDWFkZF9sb2dpbl9rZXkYDCABKAsyHy5yYWZ0bm9kZS5yZWNvcmRzLnYxLkt2TG9naW5LZXlIAEIICgZjaGFuZ2UigwEKDU1lbWJlckNvbW1hbmQSCgoCaWQYASABKAQSNwoHcHVibGlzaBgCIAEoCzIkLnJhZnRub2RlLnJlY29yZHMudjEuS3ZNZW1iZXJQcm9maWxlSAASEQoHcHJvbW90ZRgDIAEoCEgAEhAKBmZvcmdldBgEIAEoCEgAQggKBmNoYW5nZSJOCg1EZWxldGVDb21tYW5kEgsKA2tleRgBIAEoCRIcCg9pZl9tb2RfcmV2aXNpb24YAiABKARIAIgBAUISChBfaWZfbW9kX3JldmlzaW9uIpsBChJEZWxldGVSYW5nZUNvbW1hbmQSJAoFcmFuZ2UYASABKAsyFS5yYWZ0bm9kZS52MS5LZXlSYW5nZRIfChJpZl91bmNoYW5nZWRfc2luY2UYAiABKARIAIgBARIYChBwcmV2aW91c19lbnRyaWVzGAMgASgIEg0KBWxpbWl0GAQgASgNQhUKE19pZl91bmNoYW5nZWRfc2luY2UirAMKCEt2UmVzdWx0EhAKCHJldmlzaW9uGAEgASgEEg8KB2V4aXN0ZWQYAiABKAgSEAoIcmVqZWN0ZWQYAyABKAkSDwoHcmVmdXNlZBgEIAEoCBIUCgxtb2RfcmV2aXNpb24YBSABKAQSJQoDdHhuGAYgASgLMhgucmFmdG5vZGUudjEuVHhuUmVzcG9uc2USPAoPc2Vzc2lvbl9wcm9ibGVtGAcgASgOMiMucmFmdG5vZGUucmVjb3Jkcy52MS5TZXNzaW9uUHJvYmxlbRIQCghsZWFzZV9pZBgIIAEoBBIYChBtaXNzaW5nX2xlYXNlX2lkGAkgASgEEhIKCm92ZXJfbGltaXQYCiABKAkSDwoHZGVsZXRlZBgLIAEoBBImCgdlbnRyaWVzGAwgAygLMhUucmFmdG5vZGUudjEuS2V5VmFsdWUSDAoEbW9yZRgNIAEoCBIrCghldGNkX3R4bhgOIAEoCzIZLmV0Y2RzZXJ2ZXJwYi5UeG5SZXNwb25zZRIrCgZkZW5pYWwYFCABKA4yGy5yYWZ0bm9kZS5yZWNvcmRzLnYxLkRlbmlhbCK0AQoJS3ZTZXNzaW9uEhEKCWNsaWVudF9pZBgBIAEoDBIWCg5maW5pc2hlZF9iZWxvdxgCIAEoBBISCgpsYXN0X2luZGV4GAMgASgEEhUKDWxhc3RfcmV2aXNpb24YBCABKAQSNQoHcmVzdWx0cxgFIAMoCzIkLnJhZnRub2RlLnJlY29yZHMudjEuS3ZTZXNzaW9uUmVzdWx0EhoKEmZvcmdvdHRlbl9yZXZpc2lvbhgGIAEoBCIzCg9LdlNlc3Npb25SZXN1bHQSEAoIc2VxdWVuY2UYASABKAQSDgoGcmVzdWx0GAIgASgMIo8BCghLdlJlY29yZBINCgV2YWx1ZRgBIAEoDBIXCg9jcmVhdGVfcmV2aXNpb24YAiABKAQSFAoMbW9kX3JldmlzaW9uGAMgASgEEg8KB3ZlcnNpb24YBCABKAQSEAoIbGVhc2VfaWQYBSABKAQSFQoIbG9uZ19rZXkYBiABKAxIAIgBAUILCglfbG9uZ19rZXkiQAoKS3ZQYXN0UGFnZRIyCgdjaGFuZ2VzGAEgAygLMiEucmFmdG5vZGUucmVjb3Jkcy52MS5LdlBhc3RDaGFuZ2UiXgoMS3ZQYXN0Q2hhbmdlEhAKCHJldmlzaW9uGAEgASgEEgsKA2tleRgCIAEoDBIvCghwcmV2aW91cxgDIAEoCzIdLnJhZnRub2RlLnJlY29yZHMudjEuS3ZSZWNvcmQiggEKB0t2TGVhc2USEAoIbGVhc2VfaWQYASABKAQSDgoGdHRsX21zGAIgASgEEhAKCHJlc3RvcmVkGAMgASgIEhUKDWdyYW50ZWRfaW5kZXgYBCABKAQSGgoNY2hlY2twb2ludF9tcxgFIAEoBEgAiAEBQhAKDl9jaGVja3BvaW50X21zIl4KCEt2TWVtYmVyEgoKAmlkGAEgASgEEjUKB3Byb2ZpbGUYAiABKAsyJC5yYWZ0bm9kZS5yZWNvcmRzLnYxLkt2TWVtYmVyUHJvZmlsZRIPCgdwcm9tb3RlGAMgASgIIjcKD0t2TWVtYmVyUHJvZmlsZRIMCgRuYW1lGAEgASgJEhYKDmNsaWVudF9hZGRyZXNzGAIgASgJIrgBCgZLdkF1dGgSDwoHZW5hYmxlZBgBIAEoCBIQCghyZXZpc2lvbhgCIAEoBBIqCgV1c2VycxgDIAMoCzIbLnJhZnRub2RlLnJlY29yZHMudjEuS3ZVc2VyEioKBXJvbGVzGAQgAygLMhsucmFmdG5vZGUucmVjb3Jkcy52MS5LdlJvbGUSMwoKbG9naW5fa2V5cxgFIAMoCzIfLnJhZnRub2RlLnJlY29yZHMudjEuS3ZMb2dpbktleSJLCgZLdlVzZXISDAoEbmFtZRgBIAEoCRIVCg1wYXNzd29yZF9oYXNoGAIgASgJEg0KBXJvbGVzGAMgAygJEg0KBXNpbmNlGAQgASgEIj8KBkt2Um9sZRIMCgRuYW1lGAEgASgJEicKC3Blcm1pc3Npb25zGAIgAygLMhIuYXV0aHBiLlBlcm1pc3Npb24iSgoKS3ZMb2dpbktleRISCgpwdWJsaWNfa2V5GAEgASgMEhQKDGJlZ2luc19hdF9tcxgCIAEoBBISCgplbmRzX2F0X21zGAMgASgEIk4KB0t2TG9naW4SDAoEdXNlchgBIAEoCRINCgVzaW5jZRgCIAEoBBISCgplbmRzX2F0X21zGAMgASgEEhIKCnB1YmxpY19rZXkYBCABKAwiygIKDEt2U3RvcmVTdGF0ZRIVCg1hcHBsaWVkX2luZGV4GAEgASgEEhAKCHJldmlzaW9uGAIgASgEEhQKDHJlY29yZF9jb3VudBgDIAEoBBIVCg1zZXNzaW9uX2NvdW50GAQgASgEEhoKEmZvcmdvdHRlbl9yZXZpc2lvbhgFIAEoBBITCgtsZWFzZV9jb3VudBgGIAEoBBIWCg5jb21tYW5kX2Zvcm1hdBgHIAEoDRITCgtmaWxlX2Zvcm1hdBgIIAEoDRIaChJjb21wYWN0ZWRfcmV2aXNpb24YCSABKAQSDAoEYXV0aBgKIAEoDBIaChJyZXN0b3JlZF9yZXZpc2lvbnMYCyADKAQSEAoIc3RvcmVfaWQYFCABKAQSLgoHbWVtYmVycxgVIAMoCzIdLnJhZnRub2RlLnJlY29yZHMudjEuS3ZNZW1iZXIiXAoQS3ZTbmFwc2hvdEhlYWRlchIWCg5mb3JtYXRfdmVyc2lvbhgBIAEoDRIwCgVzdGF0ZRgCIAEoCzIhLnJhZnRub2RlLnJlY29yZHMudjEuS3ZTdG9yZVN0YXRlIlUKEUt2U25hcHNob3RUcmFpbGVyEhQKDHJlY29yZF9jb3VudBgBIAEoBBIVCg1zZXNzaW9uX2NvdW50GAIgASgEEhMKC2xlYXNlX2NvdW50GAMgASgEKkkKBkRlbmlhbBIPCgtERU5JQUxfTk9ORRAAEhcKE0RFTklBTF9BVVRIX0NIQU5HRUQQARIVChFERU5JQUxfTEVBU0VEX0tFWRACKmgKDlNlc3Npb25Qcm9ibGVtEhgKFFNFU1NJT05fUFJPQkxFTV9OT05FEAASGwoXU0VTU0lPTl9QUk9CTEVNX0VYUElSRUQQARIfChtTRVNTSU9OX1BST0JMRU1fQU5TV0VSX0xPU1QQAkJaChNyYWZ0bm9kZS5yZWNvcmRzLnYxQgxSZWNvcmRzUHJvdG9QAVodcmFmdG5vZGUvcmVjb3Jkcy92MTtyZWNvcmRzdjGqAhNSYWZ0Tm9kZS5SZWNvcmRzLlYxYgZwcm90bzM", [file_eraftpb, file_etcd_auth, file_etcd_rpc, file_service]);
 
 /**
  * The address of a member.
@@ -285,6 +285,14 @@ export type KvCommand = Message<"raftnode.records.v1.KvCommand"> & {
      */
     value: CheckpointLeasesCommand;
     case: "checkpointLeases";
+  } | {
+    /**
+     * Since command format 6.
+     *
+     * @generated from field: raftnode.records.v1.MemberCommand member = 12;
+     */
+    value: MemberCommand;
+    case: "member";
   } | { case: undefined; value?: undefined };
 
   /**
@@ -601,6 +609,52 @@ export const AuthCommandSchema: GenMessage<AuthCommand> = /*@__PURE__*/
   messageDesc(file_records, 12);
 
 /**
+ * A change to the record of a member.
+ *
+ * @generated from message raftnode.records.v1.MemberCommand
+ */
+export type MemberCommand = Message<"raftnode.records.v1.MemberCommand"> & {
+  /**
+   * @generated from field: uint64 id = 1;
+   */
+  id: bigint;
+
+  /**
+   * @generated from oneof raftnode.records.v1.MemberCommand.change
+   */
+  change: {
+    /**
+     * @generated from field: raftnode.records.v1.KvMemberProfile publish = 2;
+     */
+    value: KvMemberProfile;
+    case: "publish";
+  } | {
+    /**
+     * Sets KvMember.promote.
+     *
+     * @generated from field: bool promote = 3;
+     */
+    value: boolean;
+    case: "promote";
+  } | {
+    /**
+     * Deletes the record, whatever the value.
+     *
+     * @generated from field: bool forget = 4;
+     */
+    value: boolean;
+    case: "forget";
+  } | { case: undefined; value?: undefined };
+};
+
+/**
+ * Describes the message raftnode.records.v1.MemberCommand.
+ * Use `create(MemberCommandSchema)` to create a new message.
+ */
+export const MemberCommandSchema: GenMessage<MemberCommand> = /*@__PURE__*/
+  messageDesc(file_records, 13);
+
+/**
  * @generated from message raftnode.records.v1.DeleteCommand
  */
 export type DeleteCommand = Message<"raftnode.records.v1.DeleteCommand"> & {
@@ -622,7 +676,7 @@ export type DeleteCommand = Message<"raftnode.records.v1.DeleteCommand"> & {
  * Use `create(DeleteCommandSchema)` to create a new message.
  */
 export const DeleteCommandSchema: GenMessage<DeleteCommand> = /*@__PURE__*/
-  messageDesc(file_records, 13);
+  messageDesc(file_records, 14);
 
 /**
  * The fields of a DeleteRangeRequest.
@@ -656,7 +710,7 @@ export type DeleteRangeCommand = Message<"raftnode.records.v1.DeleteRangeCommand
  * Use `create(DeleteRangeCommandSchema)` to create a new message.
  */
 export const DeleteRangeCommandSchema: GenMessage<DeleteRangeCommand> = /*@__PURE__*/
-  messageDesc(file_records, 14);
+  messageDesc(file_records, 15);
 
 /**
  * The result of applying a KvCommand.
@@ -771,7 +825,7 @@ export type KvResult = Message<"raftnode.records.v1.KvResult"> & {
  * Use `create(KvResultSchema)` to create a new message.
  */
 export const KvResultSchema: GenMessage<KvResult> = /*@__PURE__*/
-  messageDesc(file_records, 15);
+  messageDesc(file_records, 16);
 
 /**
  * The session of a client, which makes each of its writes take effect only once.
@@ -822,7 +876,7 @@ export type KvSession = Message<"raftnode.records.v1.KvSession"> & {
  * Use `create(KvSessionSchema)` to create a new message.
  */
 export const KvSessionSchema: GenMessage<KvSession> = /*@__PURE__*/
-  messageDesc(file_records, 16);
+  messageDesc(file_records, 17);
 
 /**
  * @generated from message raftnode.records.v1.KvSessionResult
@@ -846,7 +900,7 @@ export type KvSessionResult = Message<"raftnode.records.v1.KvSessionResult"> & {
  * Use `create(KvSessionResultSchema)` to create a new message.
  */
 export const KvSessionResultSchema: GenMessage<KvSessionResult> = /*@__PURE__*/
-  messageDesc(file_records, 17);
+  messageDesc(file_records, 18);
 
 /**
  * The record that the store keeps for a key.
@@ -894,7 +948,7 @@ export type KvRecord = Message<"raftnode.records.v1.KvRecord"> & {
  * Use `create(KvRecordSchema)` to create a new message.
  */
 export const KvRecordSchema: GenMessage<KvRecord> = /*@__PURE__*/
-  messageDesc(file_records, 18);
+  messageDesc(file_records, 19);
 
 /**
  * A page of the store's history: changes in order, as stored in its file and its snapshots.
@@ -913,7 +967,7 @@ export type KvPastPage = Message<"raftnode.records.v1.KvPastPage"> & {
  * Use `create(KvPastPageSchema)` to create a new message.
  */
 export const KvPastPageSchema: GenMessage<KvPastPage> = /*@__PURE__*/
-  messageDesc(file_records, 19);
+  messageDesc(file_records, 20);
 
 /**
  * @generated from message raftnode.records.v1.KvPastChange
@@ -945,7 +999,7 @@ export type KvPastChange = Message<"raftnode.records.v1.KvPastChange"> & {
  * Use `create(KvPastChangeSchema)` to create a new message.
  */
 export const KvPastChangeSchema: GenMessage<KvPastChange> = /*@__PURE__*/
-  messageDesc(file_records, 20);
+  messageDesc(file_records, 21);
 
 /**
  * @generated from message raftnode.records.v1.KvLease
@@ -989,7 +1043,66 @@ export type KvLease = Message<"raftnode.records.v1.KvLease"> & {
  * Use `create(KvLeaseSchema)` to create a new message.
  */
 export const KvLeaseSchema: GenMessage<KvLease> = /*@__PURE__*/
-  messageDesc(file_records, 21);
+  messageDesc(file_records, 22);
+
+/**
+ * What the store records about a member of the cluster.
+ *
+ * @generated from message raftnode.records.v1.KvMember
+ */
+export type KvMember = Message<"raftnode.records.v1.KvMember"> & {
+  /**
+   * @generated from field: uint64 id = 1;
+   */
+  id: bigint;
+
+  /**
+   * Absent until the member has published it.
+   *
+   * @generated from field: raftnode.records.v1.KvMemberProfile profile = 2;
+   */
+  profile?: KvMemberProfile | undefined;
+
+  /**
+   * The member is a learner that the leader promotes once it has caught up.
+   *
+   * @generated from field: bool promote = 3;
+   */
+  promote: boolean;
+};
+
+/**
+ * Describes the message raftnode.records.v1.KvMember.
+ * Use `create(KvMemberSchema)` to create a new message.
+ */
+export const KvMemberSchema: GenMessage<KvMember> = /*@__PURE__*/
+  messageDesc(file_records, 23);
+
+/**
+ * How a member presents itself in member lists.
+ *
+ * @generated from message raftnode.records.v1.KvMemberProfile
+ */
+export type KvMemberProfile = Message<"raftnode.records.v1.KvMemberProfile"> & {
+  /**
+   * @generated from field: string name = 1;
+   */
+  name: string;
+
+  /**
+   * Empty if clients use the member's address in the membership.
+   *
+   * @generated from field: string client_address = 2;
+   */
+  clientAddress: string;
+};
+
+/**
+ * Describes the message raftnode.records.v1.KvMemberProfile.
+ * Use `create(KvMemberProfileSchema)` to create a new message.
+ */
+export const KvMemberProfileSchema: GenMessage<KvMemberProfile> = /*@__PURE__*/
+  messageDesc(file_records, 24);
 
 /**
  * Access control of the store: users, roles and their permissions.
@@ -1032,7 +1145,7 @@ export type KvAuth = Message<"raftnode.records.v1.KvAuth"> & {
  * Use `create(KvAuthSchema)` to create a new message.
  */
 export const KvAuthSchema: GenMessage<KvAuth> = /*@__PURE__*/
-  messageDesc(file_records, 22);
+  messageDesc(file_records, 25);
 
 /**
  * @generated from message raftnode.records.v1.KvUser
@@ -1068,7 +1181,7 @@ export type KvUser = Message<"raftnode.records.v1.KvUser"> & {
  * Use `create(KvUserSchema)` to create a new message.
  */
 export const KvUserSchema: GenMessage<KvUser> = /*@__PURE__*/
-  messageDesc(file_records, 23);
+  messageDesc(file_records, 26);
 
 /**
  * @generated from message raftnode.records.v1.KvRole
@@ -1092,7 +1205,7 @@ export type KvRole = Message<"raftnode.records.v1.KvRole"> & {
  * Use `create(KvRoleSchema)` to create a new message.
  */
 export const KvRoleSchema: GenMessage<KvRole> = /*@__PURE__*/
-  messageDesc(file_records, 24);
+  messageDesc(file_records, 27);
 
 /**
  * The public half of the key pair that a leader signs logins with. The private half exists only in the leader's memory.
@@ -1125,7 +1238,7 @@ export type KvLoginKey = Message<"raftnode.records.v1.KvLoginKey"> & {
  * Use `create(KvLoginKeySchema)` to create a new message.
  */
 export const KvLoginKeySchema: GenMessage<KvLoginKey> = /*@__PURE__*/
-  messageDesc(file_records, 25);
+  messageDesc(file_records, 28);
 
 /**
  * The signed content of the token that a user presents after logging in.
@@ -1163,7 +1276,7 @@ export type KvLogin = Message<"raftnode.records.v1.KvLogin"> & {
  * Use `create(KvLoginSchema)` to create a new message.
  */
 export const KvLoginSchema: GenMessage<KvLogin> = /*@__PURE__*/
-  messageDesc(file_records, 26);
+  messageDesc(file_records, 29);
 
 /**
  * The metadata of the store. It is written in the same transaction as the records that it describes.
@@ -1249,6 +1362,13 @@ export type KvStoreState = Message<"raftnode.records.v1.KvStoreState"> & {
    * @generated from field: uint64 store_id = 20;
    */
   storeId: bigint;
+
+  /**
+   * Since command format 6.
+   *
+   * @generated from field: repeated raftnode.records.v1.KvMember members = 21;
+   */
+  members: KvMember[];
 };
 
 /**
@@ -1256,7 +1376,7 @@ export type KvStoreState = Message<"raftnode.records.v1.KvStoreState"> & {
  * Use `create(KvStoreStateSchema)` to create a new message.
  */
 export const KvStoreStateSchema: GenMessage<KvStoreState> = /*@__PURE__*/
-  messageDesc(file_records, 27);
+  messageDesc(file_records, 30);
 
 /**
  * The first frame of a snapshot body.
@@ -1283,7 +1403,7 @@ export type KvSnapshotHeader = Message<"raftnode.records.v1.KvSnapshotHeader"> &
  * Use `create(KvSnapshotHeaderSchema)` to create a new message.
  */
 export const KvSnapshotHeaderSchema: GenMessage<KvSnapshotHeader> = /*@__PURE__*/
-  messageDesc(file_records, 28);
+  messageDesc(file_records, 31);
 
 /**
  * The last frame of a snapshot body. A body without it is incomplete.
@@ -1312,7 +1432,7 @@ export type KvSnapshotTrailer = Message<"raftnode.records.v1.KvSnapshotTrailer">
  * Use `create(KvSnapshotTrailerSchema)` to create a new message.
  */
 export const KvSnapshotTrailerSchema: GenMessage<KvSnapshotTrailer> = /*@__PURE__*/
-  messageDesc(file_records, 29);
+  messageDesc(file_records, 32);
 
 /**
  * @generated from enum raftnode.records.v1.Denial

@@ -51,6 +51,8 @@ function summarizeCommand(data: Uint8Array): string {
       return `allow commands of format ${command.value}`;
     case "auth":
       return `users: ${command.value.change.case ?? "nothing that is known here"}`;
+    case "member":
+      return `member ${command.value.id}: ${command.value.change.case ?? "unknown change"}`;
     case "compact":
       return `compact up to revision ${command.value}`;
     case "txn": {

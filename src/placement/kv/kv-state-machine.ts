@@ -34,6 +34,7 @@ import { KvWriteBehind } from "./disk/kv-write-behind.js";
 import type { KvWriteLimits } from "./disk/kv-write-limits.js";
 import type { KvHistory, KvHistoryLimits } from "./history/kv-history.js";
 import type { KeySpan } from "./kv-key-range.js";
+import type { KvMembers } from "./kv-members.js";
 import type { KvSessions } from "./kv-sessions.js";
 import { type KvPage, type KvRangeQuery, type KvReadView, KvState } from "./kv-state.js";
 import { finish, runInSlices, type Work } from "./kv-work.js";
@@ -187,6 +188,11 @@ export class KvStateMachine implements StateMachine {
   /** A read-only view of the users and roles. */
   get auth(): Pick<KvAuth, "state" | "user" | "spaceProblem" | "onChange"> {
     return this.#state.auth;
+  }
+
+  /** A read-only view of the members' records. */
+  get members(): Pick<KvMembers, "records" | "get"> {
+    return this.#state.members;
   }
 
   /** The history of changes. Callers must not modify it. */

@@ -23,6 +23,7 @@ import type { StoreFileSummary } from "./disk/kv-store-check.js";
 import { ValueArena } from "./disk/value-arena.js";
 import { KvHistory, type KvHistoryLimits } from "./history/kv-history.js";
 import type { KeySpan } from "./kv-key-range.js";
+import { KvMembers } from "./kv-members.js";
 import { keyValues } from "./kv-record.js";
 import { KvSessions } from "./kv-sessions.js";
 import { finish, type Work } from "./kv-work.js";
@@ -65,6 +66,7 @@ export class KvState {
   readonly sessions = new KvSessions();
   readonly leases = new KvLeases();
   readonly auth = new KvAuth();
+  readonly members = new KvMembers();
   readonly versions: KvVersions;
   readonly history: KvHistory;
   /** This and the following numbers do not include a command that is still being applied. */
@@ -107,6 +109,7 @@ export class KvState {
     this.versions.load(state.revision, summary, persistentTables(this.commandFormat));
     this.history.load(state.revision, state.compactedRevision);
     this.auth.load(state.auth);
+    this.members.load(state.members);
   }
 
   /** @throws StorageFault */
@@ -192,6 +195,7 @@ export class KvState {
       restoredRevisions: this.restoredRevisions,
       leases: this.leases,
       auth: this.auth,
+      members: this.members,
       reader: new KvReader(this.versions),
       put: (key, value, leaseId, previous) => {
         const modRevision = this.revision + 1n;

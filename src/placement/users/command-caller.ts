@@ -107,6 +107,7 @@ function leaseIdsOf(command: KvCommand["command"]): readonly bigint[] {
     case "allowFormat":
     case "compact":
     case "auth":
+    case "member":
     case undefined:
       return [];
     default:

@@ -55,7 +55,7 @@ test("every command has the answer, and every revision the entries, of a plain l
       let index = 0n;
       for (const { command: init, term } of steps) {
         // Users and write ids have tests of their own.
-        if (init.command?.case === "auth") continue;
+        if (init.command?.case === "auth" || init.command?.case === "member") continue;
         const data = encodeRandom({ ...(init.command && { command: init.command }) });
         const command = fromBinary(KvCommandSchema, data);
         index += 1n;

@@ -227,6 +227,16 @@ const kinds: { readonly [K in Kind]: fc.Arbitrary<CommandInit["command"]> } = {
   etcdTxn: etcdTxn.map((init) => ({ case: "etcdTxn", value: init })),
   compact: revision.map((number) => ({ case: "compact", value: number })),
   auth: authChange.map((change) => ({ case: "auth", value: { change } })),
+  member: fc
+    .record({
+      id: fc.bigInt(1n, 3n),
+      change: fc.constantFrom(
+        { case: "publish", value: { name: "n", clientAddress: "h:1" } } as const,
+        { case: "promote", value: true } as const,
+        { case: "forget", value: true } as const,
+      ),
+    })
+    .map((init) => ({ case: "member", value: init })),
 };
 
 const plainSet = fc.record({ key, value, leaseId }).map((init) => ({ case: "set" as const, value: init }));

@@ -14,6 +14,7 @@ import {
   type KvResult,
   KvResultSchema,
   type LeaseCheckpointSchema,
+  type MemberCommandSchema,
   SessionProblem,
   type SetCommand,
 } from "../../../gen/records_pb.js";
@@ -31,6 +32,7 @@ import {
   LIMITS_BEFORE_FORMAT_5,
   leasedValueProblem,
 } from "../kv-limits.js";
+import type { KvMembers } from "../kv-members.js";
 import { keyValues } from "../kv-record.js";
 import { type KvSessions, writeIdProblem } from "../kv-sessions.js";
 import type { Work } from "../kv-work.js";
@@ -65,7 +67,9 @@ export const AUTH_CHANGES = 3;
 export const LINKED_SESSIONS = 4;
 /** Revisions on disk, etcd's limits, lease checkpoints, and permissions that are checked when a command is applied. */
 export const MULTI_VERSION = 5;
-export const NEWEST_COMMAND_FORMAT = MULTI_VERSION;
+/** Names and client addresses of the members. */
+export const MEMBER_RECORDS = 6;
+export const NEWEST_COMMAND_FORMAT = MEMBER_RECORDS;
 
 export interface WriteOptions {
   /** Writes only if the key was last modified at this revision. 0n requires that the key does not exist. */
@@ -117,6 +121,10 @@ export function encodeAuthChange(change: AuthCommand["change"]): Uint8Array {
   return encode({ case: "auth", value: { change } }, undefined);
 }
 
+export function encodeMemberChange(value: MessageInitShape<typeof MemberCommandSchema>): Uint8Array {
+  return encode({ case: "member", value }, undefined);
+}
+
 export function encodeGrantLease(leaseId: bigint, ttlMs: number, writeId?: WriteId): Uint8Array {
   return encode({ case: "grantLease", value: { leaseId, ttlMs: BigInt(ttlMs) } }, writeId);
 }
@@ -162,6 +170,7 @@ export interface KvView {
   readonly restoredRevisions: readonly bigint[];
   readonly leases: KvLeases;
   readonly auth: KvAuth;
+  readonly members: KvMembers;
   /** Also sees the command's own writes. */
   readonly reader: KvReader;
   /**
@@ -273,8 +282,11 @@ function commandProblem({ command, writeId }: KvCommand, format: number): string
     case "compact":
     case "auth":
       return undefined;
+    case "member":
     case undefined:
-      return "the KvCommand holds no command that is known here";
+      return command.case === "member" && format >= MEMBER_RECORDS
+        ? undefined
+        : "the KvCommand holds no command that is known here";
     default:
       return assertNever(command);
   }
@@ -308,6 +320,11 @@ function* apply(view: KvView, { command, storeId }: KvCommand, index: bigint, te
       return create(KvResultSchema, {
         revision: view.revision,
         rejected: view.auth.apply(command.value) ?? "",
+      });
+    case "member":
+      return create(KvResultSchema, {
+        revision: view.revision,
+        rejected: view.members.apply(command.value) ?? "",
       });
     case undefined:
       return create(KvResultSchema, { revision: view.revision });

@@ -271,6 +271,7 @@ export async function* bodyForNewStore(
 function stateForNewStore(state: KvStoreState, restoredBefore: number): void {
   if (state.commandFormat <= 1) return;
   state.auth = withoutLogins(state.auth);
+  state.members = [];
   for (let time = 0; time <= restoredBefore; time += 1) {
     state.revision += SKIPPED_REVISIONS;
     if (state.commandFormat >= LINKED_SESSIONS) state.restoredRevisions.push(state.revision);

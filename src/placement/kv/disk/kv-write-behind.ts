@@ -232,5 +232,6 @@ function storedState(state: KvState): KvStoreState {
     compactedRevision: state.compactedRevision,
     restoredRevisions: [...state.restoredRevisions],
     auth: state.auth.encoded,
+    members: [...state.members.records],
   });
 }
