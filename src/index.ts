@@ -22,7 +22,12 @@ export type {
 export type { GroupOptions } from "./embed/group/group-options.js";
 export type { SnapshotBody } from "./embed/group/group-startup.js";
 export type { MachineGroup, MachineGroupOptions } from "./embed/group/machine-group.js";
-export type { StateCallOptions, StateReadOptions, WriteResult } from "./embed/group/state-calls.js";
+export type {
+  GroupWriteOptions,
+  StateCallOptions,
+  StateReadOptions,
+  WriteResult,
+} from "./embed/group/state-calls.js";
 export type { BalanceResult } from "./embed/host/groups/leader-balance.js";
 export type { HostOptions } from "./embed/host/host-options.js";
 export type { GroupCounts, HostMetricsView } from "./embed/host/monitoring/host-metrics.js";

@@ -121,7 +121,10 @@ export function parseMemberWord(text: string): readonly [bigint, string] {
 }
 
 export function parseNodeId(text: string): bigint {
-  if (!/^\d{1,20}$/.test(text)) throw new InvalidArgumentError("A node id is a whole number of at least 1.");
+  if (!/^(\d{1,20}|0x[\da-f]{1,16})$/i.test(text)) {
+    const hint = /^[\da-f]{8,16}$/.test(text) ? ` Write an id that etcdctl has printed as 0x${text}.` : "";
+    throw new InvalidArgumentError(`A node id is a whole number of at least 1.${hint}`);
+  }
   const id = BigInt(text);
   if (id < 1n || id > MAX_UINT64)
     throw new InvalidArgumentError(`A node id lies between 1 and ${MAX_UINT64}.`);

@@ -55,8 +55,11 @@ export async function runNode(config: PlacementConfig, logLevel: LogLevel, asJso
     };
     if (!isInTerminal) process.on("SIGHUP", reload);
     reportToSupervisor({ kind: "listening" });
-    const { address, httpAddress, etcdAddress } = center;
-    logger.info({ address, httpAddress, ...(etcdAddress && { etcdAddress }) }, "listening");
+    const { address, httpAddress, etcdAddress, probesAddress } = center;
+    logger.info(
+      { address, httpAddress, ...(etcdAddress && { etcdAddress }), ...(probesAddress && { probesAddress }) },
+      "listening",
+    );
     const failure = await Promise.race([center.fatal, aborted(stop.signal)]);
     if (failure !== undefined) {
       logger.error({ err: failure }, "the node has failed for good");

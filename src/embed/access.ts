@@ -6,7 +6,14 @@ import type { Message } from "@bufbuild/protobuf";
 import type { HandlerContext } from "@connectrpc/connect";
 import type { Clock, Logger } from "../node/ports.js";
 import { connectionOfRequest, type NodeRequest } from "../rpc/adapters/pages.js";
-import { type CallGuard, guardedCall, shownWith, UNAUTHENTICATED } from "../rpc/calls/call-guard.js";
+import {
+  type CallGuard,
+  FORWARDED_USER_HEADER,
+  type GuardedCall,
+  guardedCall,
+  shownWith,
+  UNAUTHENTICATED,
+} from "../rpc/calls/call-guard.js";
 import { type Connection, isLoopback } from "../rpc/calls/connection.js";
 import { AccessControl, type ErrorTranslator, type RequestFilter } from "../services/access/access.js";
 import { needsNoAuthentication, type ServiceRoles } from "../services/access/access-policy.js";
@@ -86,6 +93,8 @@ export class NodeAccess {
   readonly #tls: TlsOptions | undefined;
   readonly #tokens: WatchedFile<TokenTable> | undefined;
   readonly #peerToken: WatchedFile<string> | undefined;
+  /** The connections whose certificates were verified against the separate CA of the peers. */
+  readonly #verifiedByPeerCa = new WeakSet<Connection>();
 
   private constructor(
     control: AccessControl,
@@ -153,8 +162,14 @@ export class NodeAccess {
     return new NodeAccess(control, tls, tokens, peerToken);
   }
 
-  /** The guard that the listeners run for each call. */
-  readonly guard: CallGuard = (call, requestBytes) =>
+  /** The guard of the listener that serves peers. */
+  readonly guard: CallGuard = (call, requestBytes) => {
+    if (this.#tls?.peer !== undefined) this.#verifiedByPeerCa.add(call.connection);
+    return this.clientGuard(call, requestBytes);
+  };
+
+  /** The guard of the listeners that serve only clients. */
+  readonly clientGuard: CallGuard = (call, requestBytes) =>
     needsNoAuthentication(call.method)
       ? UNAUTHENTICATED
       : this.#control.admitCall(call.method, this.#caller(call.connection, call), requestBytes);
@@ -166,10 +181,18 @@ export class NodeAccess {
   }
 
   /** Returns the caller of an accepted call. @throws ServiceError `unauthenticated` if its token has since been revoked */
-  identify({ values, requestHeader }: HandlerContext): Identity {
-    const { connection, ...headers } = shownWith({ contextValues: values, header: requestHeader });
-    return this.#control.identify(this.#caller(connection, headers));
+  identify(context: HandlerContext): Identity {
+    const caller = this.#callerOf(context);
+    const identity = this.#control.identify(caller);
+    const { certificateUser } = caller;
+    return certificateUser === undefined ? identity : { ...identity, certificateUser };
   }
+
+  /** Returns the header that names a client's certificate in a forwarded call, because the leader sees only this node's. */
+  readonly identityHeaders = (context: HandlerContext): Readonly<Record<string, string>> => {
+    const name = this.#tls?.certificateUsers === true ? this.#callerOf(context).certificateUser : undefined;
+    return name === undefined ? {} : { [FORWARDED_USER_HEADER]: Buffer.from(name).toString("base64url") };
+  };
 
   /** Authorizes a request for an operator page. Returns the rejection, or undefined if the request is allowed. */
   authorizePage(path: string, request: NodeRequest): ServiceError | undefined {
@@ -223,21 +246,33 @@ export class NodeAccess {
     this.#peerToken?.close();
   }
 
-  #caller(
-    connection: Connection,
-    {
-      authorization,
-      host,
-    }: { readonly authorization?: string | undefined; readonly host?: string | undefined },
-  ): Caller {
-    const { remoteAddress, isCertified, certificateNames } = connection;
-    const names = this.#tls?.peerNames;
+  #callerOf({ values, requestHeader }: HandlerContext): Caller {
+    const { connection, ...headers } = shownWith({ contextValues: values, header: requestHeader });
+    return this.#caller(connection, headers);
+  }
+
+  #caller(connection: Connection, { authorization, host, forwardedUser }: CallerHeaders): Caller {
+    const { remoteAddress, isCertified, certificateNames, commonName } = connection;
+    const tls = this.#tls;
+    const names = tls?.peerNames;
+    const hasPeerName = names !== undefined && certificateNames.some((name) => names.includes(name));
+    const hasPeerCa = this.#verifiedByPeerCa.has(connection);
     const isPeer =
-      isCertified && (names === undefined || certificateNames.some((name) => names.includes(name)));
+      isCertified && (tls?.peer === undefined || hasPeerCa) && (names === undefined || hasPeerName);
+    // A node's own certificate is no user, or every call that it forwards would have that user's permissions.
+    const clientName = hasPeerName || hasPeerCa || authorization !== undefined ? undefined : commonName;
+    const certificateUser =
+      tls?.certificateUsers !== true ? undefined : isPeer ? decodeUser(forwardedUser) : clientName;
     // Check the Host header too: DNS rebinding and local proxies also produce requests from the loopback address.
     const isLocal = isLoopback(remoteAddress) && (host === undefined || isLocalHostHeader(host));
-    return { remoteAddress, isLocal, isCertified, isPeer, authorization };
+    return { remoteAddress, isLocal, isCertified, isPeer, authorization, certificateUser };
   }
+}
+
+type CallerHeaders = Partial<Pick<GuardedCall, "authorization" | "host" | "forwardedUser">>;
+
+function decodeUser(header: string | undefined): string | undefined {
+  return header === undefined ? undefined : Buffer.from(header, "base64url").toString();
 }
 
 /** Unlike the token file, which holds hashes, the peer token file holds a secret that any reader can use. */
@@ -265,7 +300,7 @@ function requireAuthentication({
   hasPeers,
 }: NodeAccessOptions): void {
   if (access.anonymous === true) return;
-  const isMutual = tls?.caFile !== undefined;
+  const isMutual = (tls?.peer ?? tls)?.caFile !== undefined;
   if (access.tokensFile !== undefined) {
     if (isMutual || access.peerTokenFile !== undefined || !hasPeers) return;
     throw new AccessConfigInvalid(
@@ -273,8 +308,9 @@ function requireAuthentication({
         "configure a CA for mutual TLS (tls.caFile; --tls-ca), or a token with the role peer (access.peerTokenFile; --peer-token-file)",
     );
   }
-  if (isMutual || insecurePeers === true) return;
+  if (tls?.caFile !== undefined || insecurePeers === true) return;
   for (const [name, address] of Object.entries(addresses)) {
+    if (isMutual && (name === "listen" || name === "advertise")) continue;
     if (address === undefined || isLoopbackHost(address.host)) continue;
     throw new AccessConfigInvalid(
       `${name} ${formatAddress(address)} can be reached from other machines, but callers are not authenticated: ` +
@@ -289,7 +325,7 @@ function warnOfOpenAccess(
   peerToken: string | undefined,
 ): void {
   if (tokens === undefined) {
-    if (tls !== undefined && tls.caFile === undefined) {
+    if (tls !== undefined && (tls.peer ?? tls).caFile === undefined) {
       logger.warn(
         { certFile: tls.certFile },
         "TLS without a CA (caFile, --tls-ca) and without tokens: traffic is encrypted, but every client that can connect may act as a node of the cluster",
@@ -303,7 +339,7 @@ function warnOfOpenAccess(
       "callers without a token may do everything: restrict them once every client has its token",
     );
   }
-  if (tls?.caFile !== undefined && tls.peerNames === undefined) {
+  if (tls?.caFile !== undefined && tls.peerNames === undefined && tls.peer === undefined) {
     logger.warn(
       {},
       "tokens without peer names (peerNames, --tls-peer-names): every client with a certificate of the CA may act as a node of the cluster, without a token",

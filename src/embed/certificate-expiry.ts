@@ -60,9 +60,13 @@ export class ExpiryWarnings {
   }
 }
 
+/** Splits the text of a PEM file into its certificates. */
+export function pemBlocks(pem: string): readonly string[] {
+  return pem.match(/-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g) ?? [pem];
+}
+
 function earliestExpiry(pem: string): number {
-  const blocks = pem.match(/-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g) ?? [pem];
-  return Math.min(...blocks.map(expiryOfCertificate));
+  return Math.min(...pemBlocks(pem).map(expiryOfCertificate));
 }
 
 /** Ignores a certificate that cannot be parsed, because certificates were validated earlier. */

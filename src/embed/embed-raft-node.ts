@@ -64,6 +64,7 @@ export async function embedRaftNode<M extends StateMachine>(
         authorize: (path, request) => access.authorizePage(path, request),
         probes: gateway && pagesOf(gateway.probes, readiness),
       }),
+      otherProbes: gateway?.probes.keys(),
       gateway: gateway?.paths,
       files: gateway?.files,
     });

@@ -15,7 +15,7 @@ import type { MembershipCalls } from "../services/membership/membership-calls.js
 import type { LmdbStorageStats } from "../storage/lmdb-storage.js";
 import type { TransportMetricsView } from "../transport/transport-metrics.js";
 import type { CertificateExpiry } from "./certificate-expiry.js";
-import type { StateCallOptions, StateReadOptions, WriteResult } from "./group/state-calls.js";
+import type { GroupWriteOptions, StateReadOptions, WriteResult } from "./group/state-calls.js";
 import type { OpenFilesView } from "./host/monitoring/open-files.js";
 import type { AdapterOptions, MountOptions } from "./mount/adapter-options.js";
 import type { DialledRpcView } from "./peer-dialer.js";
@@ -82,7 +82,7 @@ export interface RaftGroup<M extends StateMachine> extends EmbedContext<M> {
    *   found in time. After `outcomeUnknown`, `deadlineExceeded`, `aborted` or `nodeStopped`, the command may be applied, now or
    *   later. The other codes are `inboxFull`, `noSpace`, `tooLarge`, `invalidArgument` and `notMember`.
    */
-  write(command: Uint8Array | string, options?: StateCallOptions): Promise<WriteResult>;
+  write(command: Uint8Array | string, options?: GroupWriteOptions): Promise<WriteResult>;
   /**
    * Calls `reader` with the local state machine once it contains every write that any node acknowledged before the call. Resolves
    * with the result of `reader`. Waits for elections if necessary.
@@ -98,6 +98,7 @@ export interface RunningProcess extends AsyncDisposable {
   readonly address: HostAndPort;
   readonly httpAddress: HostAndPort | undefined;
   readonly clientsAddress: HostAndPort | undefined;
+  readonly probesAddress: HostAndPort | undefined;
   /**
    * Returns the options with which your own HTTP/2 server serves this node, as in
    * `http2.createServer(connectNodeAdapter(replica.adapterOptions()))`. Use it with `listen: false`.

@@ -142,7 +142,9 @@ export interface GivenHostOptions {
   readonly listen: AddressOption | false;
   readonly http?: AddressOption | undefined;
   readonly clients?: AddressOption | undefined;
+  readonly probes?: AddressOption | undefined;
   readonly advertise?: string | undefined;
+  readonly advertiseClients?: string | undefined;
   readonly shutdownGraceMs?: number | undefined;
   readonly transportLimits?: Partial<TransportLimits> | undefined;
   readonly log?: { readonly space?: Partial<SpaceLimits> | undefined } | undefined;
@@ -164,11 +166,15 @@ export interface GivenNodeOptions extends GivenHostOptions, GivenGroupOptions {
   readonly members?: MembersOption | undefined;
 }
 
-export type CheckedOptions<O extends GivenHostOptions> = Omit<O, "id" | "listen" | "http" | "clients"> & {
+export type CheckedOptions<O extends GivenHostOptions> = Omit<
+  O,
+  "id" | "listen" | "http" | "clients" | "probes"
+> & {
   readonly id: NodeId;
   readonly listen: HostAndPort | undefined;
   readonly http: HostAndPort | undefined;
   readonly clients: HostAndPort | undefined;
+  readonly probes: HostAndPort | undefined;
 };
 
 export type MemberList = readonly { readonly id: NodeId; readonly address: string }[];
@@ -188,11 +194,12 @@ export function checkNodeOptions<O extends GivenNodeOptions>(options: O): Checke
 
 /** Has no side effects. @throws RaftNodeError `invalidArgument` naming the option */
 export function checkHostOptions<O extends GivenHostOptions>(options: O): CheckedOptions<O> {
-  const { http, clients, advertise, shutdownGraceMs = 0 } = options;
+  const { http, clients, probes, advertise, advertiseClients, shutdownGraceMs = 0 } = options;
   const id = readId(options.id, "id", invalid);
   requireText(options.clusterId, "clusterId", "a name that all nodes of the cluster share");
   requireText(options.dataDir, "dataDir", "a folder of this node alone, as in ./data/1");
   if (advertise !== undefined) requireDialable(advertise, "advertise", invalid);
+  if (advertiseClients !== undefined) requireDialable(advertiseClients, "advertiseClients", invalid);
   if (!(shutdownGraceMs >= 0)) throw invalid(`shutdownGraceMs must be 0 or more, is ${shutdownGraceMs}`);
   transportLimits(options.transportLimits);
   completeSpaceLimits(options.log?.space);
@@ -202,6 +209,7 @@ export function checkHostOptions<O extends GivenHostOptions>(options: O): Checke
     listen: options.listen === false ? undefined : readAddress(options.listen, "listen", invalid),
     http: http === undefined ? undefined : readAddress(http, "http", invalid),
     clients: clients === undefined ? undefined : readAddress(clients, "clients", invalid),
+    probes: probes === undefined ? undefined : readAddress(probes, "probes", invalid),
   };
 }
 

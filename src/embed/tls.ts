@@ -40,6 +40,18 @@ export interface TlsOptions {
   readonly optionalClientCertificates?: boolean | undefined;
   /** A peer's certificate must have one of these names as its common name or as a DNS name. Requires `caFile`. Default: any name. */
   readonly peerNames?: readonly string[] | undefined;
+  /**
+   * Separate certificates for `listen` and for the connections to other nodes. The other files then apply only to `http` and
+   * `clients`, so certificates of their CA can never act as a node. Default: one set for everything.
+   */
+  readonly peer?:
+    | { readonly certFile: string; readonly keyFile: string; readonly caFile: string }
+    | undefined;
+  /**
+   * Treats a client without a token as the store's user whose name is the common name of its certificate. The certificate of a node
+   * is never a user. Requires `caFile`, and `peerNames` or `peer`. Default false.
+   */
+  readonly certificateUsers?: boolean | undefined;
   /** How often the files are checked for changes. With 0 or Infinity, only `reloadTls()` reloads them. Default 10,000. */
   readonly reloadIntervalMs?: number | undefined;
 }
@@ -49,6 +61,12 @@ export interface TlsMaterial {
   readonly cert: string;
   readonly key: string;
   readonly ca?: string;
+}
+
+/** The options of a TLS listener. */
+export interface ServerTls extends TlsMaterial {
+  readonly requestCert?: boolean;
+  readonly rejectUnauthorized?: boolean;
 }
 
 /** The TLS settings of a client, as PEM strings. */
@@ -116,6 +134,11 @@ export class Certificates {
   /** The last valid certificates. */
   get current(): TlsMaterial {
     return this.#current;
+  }
+
+  /** The options of a listener with the current certificates. */
+  get serverTls(): ServerTls {
+    return serverTls(this.#current, this.#files.optionalClientCertificates);
   }
 
   /** When the current certificates expire. */
@@ -255,7 +278,7 @@ function warnOfOwnName({ cert }: TlsMaterial, { certFile, peerNames }: TlsOption
 }
 
 /** Returns the options of a TLS listener. With a CA, clients need a certificate from it unless certificates are optional. */
-export function serverTls({ cert, key, ca }: TlsMaterial, optionalClientCertificates = false) {
+export function serverTls({ cert, key, ca }: TlsMaterial, optionalClientCertificates = false): ServerTls {
   return ca === undefined
     ? { cert, key }
     : { cert, key, ca, requestCert: true, rejectUnauthorized: !optionalClientCertificates };

@@ -65,6 +65,12 @@ export interface PlacementConfig {
   readonly console?: ConsoleMode | undefined;
   /** An additional, client-only address for etcd clients: `host:port`, or only a host for port 2379. Default: none. */
   readonly etcd?: AddressOption | undefined;
+  /** The `host:port` that etcd's member lists give clients for this node. Default: derived from `etcd`, or else `advertise`. */
+  readonly advertiseEtcd?: string | undefined;
+  /** The node's name in etcd's member lists: 1 to 253 ASCII characters, without spaces, `,` or `=`. Default: `node-` and its id. */
+  readonly name?: string | undefined;
+  /** The `host:port` to listen on for probes alone, over plain HTTP even if the node uses TLS. Default: none. */
+  readonly probes?: AddressOption | undefined;
   /**
    * The members of a new cluster, including this node. The list must be the same on every node, and is used only while the data
    * folder is empty. If it is absent or empty, this node waits to be added to a cluster.
@@ -108,12 +114,16 @@ export interface PlacementConfig {
 }
 
 export interface CheckedPlacementConfig
-  extends Omit<PlacementConfig, "id" | "listen" | "http" | "etcd" | "limits" | "members" | "console"> {
+  extends Omit<
+    PlacementConfig,
+    "id" | "listen" | "http" | "etcd" | "probes" | "limits" | "members" | "console"
+  > {
   readonly id: NodeId;
   readonly members: ReadonlyMap<NodeId, string>;
   readonly listen: HostAndPort;
   readonly http: HostAndPort | undefined;
   readonly etcd: HostAndPort | undefined;
+  readonly probes: HostAndPort | undefined;
   readonly limits: PlacementLimits;
   readonly console: ConsoleMode;
 }
@@ -141,6 +151,9 @@ const ETCD_PORT = 2379;
 const MIN_RETENTION_MS = 1_000;
 const MAX_RETENTION_MS = 100 * 24 * 60 * 60_000;
 const CLUSTER_ID = /^[A-Za-z0-9._-]{1,64}$/;
+/** etcdctl prints members as `name=URL,name=URL`. */
+export const MEMBER_NAME = /^(?!.*[,=])[\x21-\x7e]{1,253}$/;
+export const MEMBER_NAME_RULE = '1 to 253 ASCII characters, without spaces, "," or "="';
 const MAX_NODE_ID = (1n << 64n) - 1n;
 
 /**
@@ -203,6 +216,10 @@ export function checkPlacementConfig(config: PlacementConfig): CheckedPlacementC
   if (typeof config.dataDir !== "string" || config.dataDir === "")
     throw new PlacementConfigInvalid("data folder is empty: name a folder, as in ./data/1");
   if (config.advertise !== undefined) requireDialable(config.advertise, "advertise", invalid);
+  if (config.advertiseEtcd !== undefined) requireDialable(config.advertiseEtcd, "advertiseEtcd", invalid);
+  if (config.name !== undefined && !MEMBER_NAME.test(config.name)) {
+    throw invalid(`name ${JSON.stringify(config.name)} must be ${MEMBER_NAME_RULE}`);
+  }
   if (needsMembers(config)) checkMembers(id, members, invalid);
   if (config.autoCompaction !== undefined) checkAutoCompaction(config.autoCompaction);
   const { console = "on", watchProgressIntervalMs = DEFAULT_WATCH_PROGRESS_INTERVAL_MS } = config;
@@ -222,6 +239,7 @@ export function checkPlacementConfig(config: PlacementConfig): CheckedPlacementC
     listen: readAddress(config.listen, "listen", invalid),
     http: config.http === undefined ? undefined : readAddress(config.http, "http", invalid),
     etcd: config.etcd === undefined ? undefined : readEtcdAddress(config.etcd),
+    probes: config.probes === undefined ? undefined : readAddress(config.probes, "probes", invalid),
     console,
     limits: checkLimits({
       ...DEFAULT_PLACEMENT_LIMITS,

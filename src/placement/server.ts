@@ -2,7 +2,8 @@
 
 import type { ConnectRouter } from "@connectrpc/connect";
 import { embedRaftNode } from "../embed/embed-raft-node.js";
-import type { EmbedContext, EmbeddedNode } from "../embed/embedded-node.js";
+import type { EmbeddedNode, RaftGroup } from "../embed/embedded-node.js";
+import { clientsAddressAt } from "../embed/host/addresses.js";
 import { findStartProblems } from "../embed/host/host-process.js";
 import { consoleFiles } from "../embed/http/console-files.js";
 import { systemClock } from "../node/loop/system-clock.js";
@@ -19,6 +20,7 @@ import { kvMetrics } from "./kv/kv-metrics.js";
 import { kvRoutes } from "./kv/kv-service.js";
 import { KvStateMachine } from "./kv/kv-state-machine.js";
 import { KvWriter } from "./kv/kv-writer.js";
+import { defaultMemberName, maintainMemberRecords } from "./member-records.js";
 import { storeUsers } from "./users/store-users.js";
 
 /** A running placement center node, as returned by `startPlacementCenter`. */
@@ -29,6 +31,7 @@ export interface PlacementCenter extends AsyncDisposable {
   readonly address: HostAndPort;
   readonly httpAddress: HostAndPort | undefined;
   readonly etcdAddress: HostAndPort | undefined;
+  readonly probesAddress: HostAndPort | undefined;
   /** Resolves when the node has failed permanently. It acknowledges nothing after that, and the process should exit. */
   readonly fatal: Promise<Error>;
   /** Reloads the certificates now, which also happens automatically every few seconds. Resolves with whether they changed. */
@@ -60,6 +63,8 @@ export async function startPlacementCenter(config: PlacementConfig): Promise<Pla
     limits,
     space,
     etcd,
+    advertiseEtcd,
+    name = defaultMemberName(checked.id),
     autoCompaction,
     watchProgressIntervalMs: _,
     console: consoleMode,
@@ -70,6 +75,7 @@ export async function startPlacementCenter(config: PlacementConfig): Promise<Pla
   const embedded = await embedRaftNode({
     ...common,
     clients: etcd,
+    advertiseClients: advertiseEtcd,
     stateDir: "kv",
     log: space && { space },
     stateMachine: (dir) =>
@@ -93,12 +99,19 @@ export async function startPlacementCenter(config: PlacementConfig): Promise<Pla
     },
     callBudget: { defaultDeadlineMs: limits.defaultDeadlineMs },
   });
+  const addresses = { clients: embedded.clientsAddress, advertiseClients: advertiseEtcd };
+  maintainMemberRecords({
+    ...embedded,
+    clock: systemClock,
+    profileAt: (address) => ({ name, clientAddress: clientsAddressAt(address, addresses) ?? "" }),
+  });
   return {
     node: embedded.node,
     store: embedded.stateMachine,
     address: embedded.address,
     httpAddress: embedded.httpAddress,
     etcdAddress: embedded.clientsAddress,
+    probesAddress: embedded.probesAddress,
     fatal: embedded.node.fatal,
     reloadTls: () => embedded.reloadTls(),
     reloadAccess: () => embedded.reloadAccess(),
@@ -110,7 +123,7 @@ export async function startPlacementCenter(config: PlacementConfig): Promise<Pla
 /** Builds the routes of the store's own API and of etcd's API, which share one writer. */
 function storeRoutes(
   { limits, tls, autoCompaction, watchProgressIntervalMs, logger }: CheckedPlacementConfig,
-  { stateMachine: machine, formats, ...context }: EmbedContext<KvStateMachine>,
+  { stateMachine: machine, formats, ...context }: RaftGroup<KvStateMachine>,
   maxCommandBytes: number,
 ): (router: ConnectRouter) => void {
   const { node } = context;

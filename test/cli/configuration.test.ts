@@ -387,7 +387,7 @@ describe("a mistake is named with the place where it stands:", () => {
     );
   });
 
-  test.each(["PLACEMENT_ZONE", "PLACEMENT_PORTS", "PLACEMENT_SUPPORT", "PLACEMENT_PORT_HTTP"])(
+  test.each(["PLACEMENT_ZONE", "PLACEMENT_SUPPORT", "PLACEMENT_PORT_HTTP"])(
     "%s, which is like no variable that is known",
     (name) => {
       expect(() => gatherSettings(undefined, { [name]: "1" }, NO_FLAGS)).toThrow(

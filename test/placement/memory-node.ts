@@ -152,6 +152,11 @@ export async function startMemoryNode(
     maxCommandBytes: 1.5 * 1024 * 1024,
     tokens: () => undefined,
     reauthorize: () => {},
+    identify: () => ({ name: "a test", roles: ["admin"] }),
+    write: async (command) => {
+      const { result, index } = await node.propose(Buffer.from(command));
+      return { result: Buffer.from(result), index };
+    },
     membershipCalls: membershipCalls({ node, calls, dialer }),
     clientsAddresses: async () => new Map(),
     scheme: "http",

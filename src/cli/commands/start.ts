@@ -23,6 +23,7 @@ import type { Output } from "../output.js";
 import { describeStartFailure } from "../processes/start-failure.js";
 
 const CLIENT_FILES = [SETTINGS.tlsCert, SETTINGS.tlsKey, SETTINGS.tlsCa];
+const PEER_FILES = [SETTINGS.tlsPeerCert, SETTINGS.tlsPeerKey, SETTINGS.tlsPeerCa];
 
 export function startCommand(output: Output): Command {
   const command = new Command("start")
@@ -153,12 +154,15 @@ function requireOneBeginning(given: ConfiguredSettings): void {
 function readPlacementConfig(given: ConfiguredSettings) {
   return {
     id: requiredSetting(given, SETTINGS.id),
+    name: settingValue(given, SETTINGS.name),
     clusterId: requiredSetting(given, SETTINGS.clusterId),
     dataDir: requiredSetting(given, SETTINGS.data),
     listen: requiredSetting(given, SETTINGS.listen),
     http: settingValue(given, SETTINGS.http),
     console: requiredSetting(given, SETTINGS.console),
     etcd: settingValue(given, SETTINGS.etcd),
+    advertiseEtcd: settingValue(given, SETTINGS.advertiseEtcd),
+    probes: settingValue(given, SETTINGS.probes),
     advertise: settingValue(given, SETTINGS.advertise),
     members: settingValue(given, SETTINGS.members),
     tls: tlsOf(given),
@@ -217,19 +221,34 @@ function tlsOf(given: ConfiguredSettings): PlacementConfig["tls"] {
   const caFile = settingValue(given, SETTINGS.tlsCa);
   const peerNames = settingValue(given, SETTINGS.tlsPeerNames);
   const optionalClientCertificates = settingValue(given, SETTINGS.tlsOptionalClientCerts);
+  const certificateUsers = settingValue(given, SETTINGS.tlsCertUsers);
   if (certFile !== undefined && keyFile !== undefined) {
-    return { certFile, keyFile, caFile, peerNames, optionalClientCertificates };
+    const peer = peerTlsOf(given);
+    return { certFile, keyFile, caFile, peer, peerNames, optionalClientCertificates, certificateUsers };
   }
-  if (certFile === undefined && keyFile === undefined && caFile === undefined && peerNames === undefined) {
-    return undefined;
-  }
-  const found = [...CLIENT_FILES, SETTINGS.tlsPeerNames].flatMap(({ key }) => {
+  const dependent = [
+    ...PEER_FILES,
+    SETTINGS.tlsPeerNames,
+    ...(certificateUsers ? [SETTINGS.tlsCertUsers] : []),
+  ];
+  const found = [...CLIENT_FILES, ...dependent].flatMap(({ key }) => {
     const { origin } = given.get(key) ?? {};
     return origin === undefined ? [] : [`${key} (${origin})`];
   });
+  if (found.length === 0) return undefined;
   throw usage(
     `TLS needs both tls-cert and tls-key; tls-ca and tls-peer-names come on top of them: there is only ${found.join(", ")}`,
   );
+}
+
+/** @throws CommandError if only some of the three files are given */
+function peerTlsOf(given: ConfiguredSettings): NonNullable<PlacementConfig["tls"]>["peer"] {
+  if (!PEER_FILES.some(({ key }) => given.has(key))) return undefined;
+  return {
+    certFile: requiredSetting(given, SETTINGS.tlsPeerCert),
+    keyFile: requiredSetting(given, SETTINGS.tlsPeerKey),
+    caFile: requiredSetting(given, SETTINGS.tlsPeerCa),
+  };
 }
 
 function originOf(given: ConfiguredSettings, key: string): string {

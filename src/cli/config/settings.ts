@@ -10,6 +10,8 @@ import {
   MAX_HISTORY_BYTES,
   MAX_HISTORY_REVISIONS,
   MAX_WATCH_PROGRESS_INTERVAL_MS,
+  MEMBER_NAME,
+  MEMBER_NAME_RULE,
   MIN_WATCH_PROGRESS_INTERVAL_MS,
 } from "../../placement/config.js";
 
@@ -100,6 +102,27 @@ export const SETTINGS = {
     whenAbsent: "none: `listen` serves them",
     parse: parseEtcdHostPort,
   }),
+  name: setting({
+    key: "name",
+    valueName: "name",
+    description: "the name of this node in etcd's member lists",
+    whenAbsent: "node-ID",
+    parse: parseName,
+  }),
+  advertiseEtcd: setting({
+    key: "advertise-etcd",
+    valueName: "host:port",
+    description: "the address that etcd's member lists give clients for this node; without a port: 2379",
+    whenAbsent: "derived from `etcd`, else `advertise`",
+    parse: parseEtcdHostPort,
+  }),
+  probes: setting({
+    key: "probes",
+    valueName: "host:port",
+    description: "plain HTTP, even with TLS, for /livez, /readyz, /health and /version alone",
+    whenAbsent: "none",
+    parse: parseHostPort,
+  }),
   advertise: setting({
     key: "advertise",
     valueName: "host:port",
@@ -143,6 +166,28 @@ export const SETTINGS = {
     whenAbsent: "none: clients need no certificate",
     parse: parseFile,
   }),
+  tlsPeerCert: setting({
+    key: "tls-peer-cert",
+    valueName: "file",
+    description:
+      "PEM: a separate certificate for `listen` and for connections to other nodes; requires `tls-peer-key` and `tls-peer-ca`",
+    whenAbsent: "`tls-cert`",
+    parse: parseFile,
+  }),
+  tlsPeerKey: setting({
+    key: "tls-peer-key",
+    valueName: "file",
+    description: "PEM: the key of `tls-peer-cert`",
+    whenAbsent: "`tls-key`",
+    parse: parseFile,
+  }),
+  tlsPeerCa: setting({
+    key: "tls-peer-ca",
+    valueName: "file",
+    description: "PEM: the CA that signs the certificates of nodes; `listen` accepts no others",
+    whenAbsent: "`tls-ca`",
+    parse: parseFile,
+  }),
   tlsPeerNames: setting({
     key: "tls-peer-names",
     valueName: "name,...",
@@ -153,6 +198,13 @@ export const SETTINGS = {
   tlsOptionalClientCerts: setting({
     key: "tls-optional-client-certs",
     description: "with `tls-ca`, accept clients without a certificate: they authenticate by their tokens",
+    defaultText: "false",
+    parse: parseSwitch,
+  }),
+  tlsCertUsers: setting({
+    key: "tls-cert-users",
+    description:
+      "the common name of a client's certificate is its user, as in etcd; requires `tls-ca`, and `tls-peer-names` or `tls-peer-ca`",
     defaultText: "false",
     parse: parseSwitch,
   }),
@@ -326,6 +378,11 @@ export function parseLogLevel(text: string): LogLevel {
 
 function parseFolder(text: string): string {
   if (text === "") throw new InvalidArgumentError("Name a folder, as in ./data/1.");
+  return text;
+}
+
+function parseName(text: string): string {
+  if (!MEMBER_NAME.test(text)) throw new InvalidArgumentError(`It must be ${MEMBER_NAME_RULE}.`);
   return text;
 }
 

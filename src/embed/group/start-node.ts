@@ -75,6 +75,17 @@ export async function startNode<M extends StateMachine>(
   const { callBudget: budget, forwarding } = options;
   const rulesRevision = rules?.users && (() => rules.users?.revision);
   const tracing = host.tracing?.propagation;
-  calls = new LeaderCalls({ tracing, node, dialer, clock, logger, budget, forwarding, rulesRevision });
+  const { identityHeaders } = host.access;
+  calls = new LeaderCalls({
+    tracing,
+    node,
+    dialer,
+    clock,
+    logger,
+    budget,
+    forwarding,
+    rulesRevision,
+    identityHeaders,
+  });
   return { node, inbox, dialer, calls, stateCalls: new StateCalls({ node, calls, stateMachine }) };
 }

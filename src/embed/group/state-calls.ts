@@ -29,6 +29,12 @@ import { onAbortOf } from "../../util/shared-signal.js";
 
 export type { StateCallOptions, StateReadOptions };
 
+/** Options of a group's `write`. */
+export interface GroupWriteOptions extends StateCallOptions {
+  /** Forwards the command to the leader even with `forwarding: "refuse"`. Default false. */
+  readonly alwaysForward?: boolean | undefined;
+}
+
 /** The result of a committed and applied command. */
 export interface WriteResult {
   /** The value that the state machine returned. */
@@ -80,9 +86,11 @@ export class StateCalls<M extends StateMachine> {
   constructor(private readonly options: StateCallsOptions<M>) {}
 
   /** @throws RaftNodeError */
-  async write(command: Uint8Array | string, options: StateCallOptions = {}): Promise<WriteResult> {
+  async write(command: Uint8Array | string, options: GroupWriteOptions = {}): Promise<WriteResult> {
     const request = create(WriteRequestSchema, { command: Buffer.from(command) });
-    const { result, index } = await this.#call("write", options, (context) => this.take(request, context));
+    const { result, index } = await this.#call("write", options, (context) =>
+      this.take(request, context, options.alwaysForward),
+    );
     return withJson({ result: Buffer.from(result.buffer, result.byteOffset, result.length), index });
   }
 
@@ -109,10 +117,11 @@ export class StateCalls<M extends StateMachine> {
   }
 
   /** Runs a command on the leader. A forwarded command is never forwarded again. */
-  take(request: WriteRequest, context: HandlerContext): Promise<WriteResponse> {
+  take(request: WriteRequest, context: HandlerContext, alwaysForward = false): Promise<WriteResponse> {
     const { node, calls } = this.options;
     const operation: LeaderOperation<WriteResponse> = {
       withoutSignal: true,
+      alwaysForward,
       here: async (call) => create(WriteResponseSchema, await node.propose(request.command, call)),
       there: async (transport, call) => {
         try {

@@ -16,11 +16,12 @@ export function advertisedAddress({ advertise, listen }: AddressOptions): string
   return formatAddress({ host: isWildcard(listen.host) ? hostname() : listen.host, port: listen.port });
 }
 
-/** Returns the `clients` address for callers that reach the process at `address`, or undefined if they cannot reach it. */
+/** Returns the client address for callers that reach the process at `address`, or undefined if there is none that they can reach. */
 export function clientsAddressAt(
   address: string,
-  { clients }: Pick<AddressOptions, "clients">,
+  { clients, advertiseClients }: Pick<CheckedHostOptions, "clients" | "advertiseClients">,
 ): string | undefined {
+  if (advertiseClients !== undefined) return advertiseClients;
   const reached = splitAddress(address);
   if (clients === undefined || "problem" in reached) return undefined;
   if (isLoopbackHost(clients.host) && !isLoopbackHost(reached.host)) return undefined;

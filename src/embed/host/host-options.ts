@@ -35,6 +35,10 @@ export interface HostOptions {
    * the same as `http`. Default: none.
    */
   readonly clients?: AddressOption | undefined;
+  /** The `host:port` at which clients reach this node, for member lists. Default: derived from `clients`. */
+  readonly advertiseClients?: string | undefined;
+  /** An address that serves only the probes, over plain HTTP/1.1 even if the node uses TLS. Default: none. */
+  readonly probes?: AddressOption | undefined;
   /**
    * Certificates for the listeners and for connections to other nodes. Either all nodes of a cluster use TLS or none does.
    * Without it (the default), `listen`, `http` and `advertise` must be loopback addresses.
@@ -58,7 +62,7 @@ export interface HostOptions {
 }
 
 /** The host options after validation. */
-export type CheckedHostOptions = Omit<HostOptions, "id" | "listen" | "http" | "clients"> & {
+export type CheckedHostOptions = Omit<HostOptions, "id" | "listen" | "http" | "clients" | "probes"> & {
   /** How long a process may be silent before it counts as lost. Only set in a process with many groups. */
   readonly electionTimeoutMs?: number | undefined;
   readonly id: NodeId;
@@ -66,6 +70,7 @@ export type CheckedHostOptions = Omit<HostOptions, "id" | "listen" | "http" | "c
   readonly listen: HostAndPort | undefined;
   readonly http: HostAndPort | undefined;
   readonly clients: HostAndPort | undefined;
+  readonly probes?: HostAndPort | undefined;
 };
 
 /** The validated options, with the addresses that this process has reserved. */
@@ -73,4 +78,5 @@ export type ListeningOptions = CheckedHostOptions & {
   readonly listen: ListenTarget | undefined;
   readonly http: ListenTarget | undefined;
   readonly clients: ListenTarget | undefined;
+  readonly probes?: ListenTarget | undefined;
 };

@@ -17,10 +17,11 @@ import { NodeAccess, type StoreRules } from "../access.js";
 import { Cleanup } from "../cleanup.js";
 import type { RunningProcess } from "../embedded-node.js";
 import { GroupLoggers } from "../group/group-logger.js";
+import { NodeCertificates } from "../node-certificates.js";
 import { loadTracing, type Tracing } from "../open-telemetry.js";
 import { packageVersion } from "../package-files.js";
 import { ConnectDialer } from "../peer-dialer.js";
-import { Certificates, requireLoopback } from "../tls.js";
+import { requireLoopback } from "../tls.js";
 import { addressesOf } from "./addresses.js";
 import { GroupTotals } from "./groups/group-totals.js";
 import { logFolder, requireOwnFolder } from "./host-folder.js";
@@ -44,7 +45,7 @@ export interface HostProcess {
   /** Identifies this run of the process. */
   readonly incarnation: string;
   /** Undefined without TLS. */
-  readonly certificates: Certificates | undefined;
+  readonly certificates: NodeCertificates | undefined;
   readonly access: NodeAccess;
   /** Installs the access rules of the store in group 0. */
   readonly useRules: (rules: StoreRules | undefined) => void;
@@ -82,7 +83,7 @@ export async function findStartProblems(
   const common = { clock: systemClock, logger: SILENT };
   const loaded = await Promise.allSettled([
     (async () => requireTls(options))(),
-    options.tls && Certificates.load(options.tls, common),
+    options.tls && NodeCertificates.load(options.tls, common),
     NodeAccess.load({ ...options, ...common, addresses: addressesOf(options), hasPeers }),
   ]);
   return loaded.flatMap((part) => {
@@ -144,8 +145,8 @@ async function loadCertificates({
   clock,
   logger,
   cleanup,
-}: StartContext): Promise<Certificates | undefined> {
-  const certificates = options.tls && (await Certificates.load(options.tls, { clock, logger }));
+}: StartContext): Promise<NodeCertificates | undefined> {
+  const certificates = options.tls && (await NodeCertificates.load(options.tls, { clock, logger }));
   if (certificates !== undefined) cleanup.add(async () => certificates.close());
   return certificates;
 }
@@ -221,7 +222,7 @@ async function openConnections(
   }: Pick<HostProcess, "certificates" | "access"> & { readonly hasGroup0: boolean },
 ): Promise<Pick<HostProcess, "network" | "dialer">> {
   const { clock, options, cleanup } = common;
-  const tls = certificates && (() => certificates.current);
+  const tls = certificates && (() => certificates.peers.current);
   const network = await openNetwork({ ...common, tls, authorization, hasGroup0 });
   const dialer = new ConnectDialer({ clock, limits: options.transportLimits, tls, authorization });
   cleanup.add(() => dialer.close());
@@ -265,7 +266,8 @@ async function reserveAddresses(options: CheckedHostOptions, cleanup: Cleanup): 
   const listen = options.listen && (await reserve(options.listen));
   const http = options.http && (await reserve(options.http));
   const clients = options.clients && (await reserve(options.clients));
-  return { ...options, listen, http, clients };
+  const probes = options.probes && (await reserve(options.probes));
+  return { ...options, listen, http, clients, probes };
 }
 
 /** Each LMDB commit occupies a thread of libuv's pool until the disk is done. File access and DNS lookups need threads too. */

@@ -8,12 +8,15 @@ import { type Http1Listener, http1OnSharedPort, listenHttp1 } from "../../rpc/li
 import { type Http2Listener, listenHttp2 } from "../../rpc/listeners/http2-server.js";
 import { createMemoryBudget } from "../../rpc/listeners/listener.js";
 import type { GatewayPaths } from "../../rpc/protocols/json-gateway.js";
+import type { HostAndPort } from "../../services/address.js";
 import type { RunningProcess } from "../embedded-node.js";
+import { probesOnly } from "../http/operator-http.js";
 import { type WebFiles, webFileHandler } from "../http/web-files.js";
 import { adapterOptions, GROUP_SERVICES } from "../mount/adapter-options.js";
 import { MountedRoutes } from "../mount/mounted-routes.js";
+import { peerTls } from "../node-certificates.js";
 import { invalid, readAddress } from "../node-options.js";
-import { serverTls, type TlsMaterial } from "../tls.js";
+import type { Certificates, ServerTls } from "../tls.js";
 import { advertisedAddress } from "./addresses.js";
 import type { HostProcess } from "./host-process.js";
 
@@ -28,6 +31,8 @@ export interface ListenerServices {
   readonly clientRoutesOfGroup?: RoutesOfGroup | undefined;
   /** Probes, metrics and the status page. */
   readonly pages: NodeHandler;
+  /** The paths among `pages` that are probes, besides the built-in ones. */
+  readonly otherProbes?: Iterable<string> | undefined;
   /** Methods served as plain JSON under custom paths. */
   readonly gateway?: GatewayPaths | undefined;
   /** Static files for browsers, served only on `http`. */
@@ -36,20 +41,37 @@ export interface ListenerServices {
 
 export type HostListeners = Pick<
   RunningProcess,
-  "address" | "httpAddress" | "clientsAddress" | "adapterOptions"
+  "address" | "httpAddress" | "clientsAddress" | "probesAddress" | "adapterOptions"
 >;
 
 /** @throws ListenError */
 export async function openListeners(
   { options, logger, certificates, access, cleanup }: HostProcess,
-  { routes, routesOfGroup, clientRoutes, clientRoutesOfGroup, pages, gateway, files }: ListenerServices,
+  {
+    routes,
+    routesOfGroup,
+    clientRoutes,
+    clientRoutesOfGroup,
+    pages,
+    otherProbes,
+    gateway,
+    files,
+  }: ListenerServices,
 ): Promise<HostListeners> {
   const listeners: (Http1Listener | Http2Listener)[] = [];
   cleanup.add(async () => {
     await Promise.all(listeners.map((listener) => listener.close()));
   });
-  const tlsOf = (material: TlsMaterial) => serverTls(material, options.tls?.optionalClientCertificates);
-  const tls = certificates && tlsOf(certificates.current);
+  /** Opens a listener, which then follows the renewals of its certificates. */
+  const open = async (
+    set: Certificates | undefined,
+    listen: (tls: ServerTls | undefined) => Promise<Http1Listener | Http2Listener>,
+  ): Promise<HostAndPort> => {
+    const listener = await listen(set?.serverTls);
+    listeners.push(listener);
+    set?.onRenewed(() => listener.reloadTls(set.serverTls));
+    return listener.address;
+  };
   const common = {
     logger,
     limits: options.transportLimits,
@@ -58,39 +80,44 @@ export async function openListeners(
     shutdownGraceMs: shutdownGraceMs(options),
     fallback: pages,
   };
-  const main =
-    options.listen && (await listenHttp2({ ...options.listen, ...common, tls, routes, routesOfGroup }));
-  if (main !== undefined) listeners.push(main);
+  const { listen, http, clients, probes } = options;
+  const address =
+    listen &&
+    (await open(certificates?.peers, (tls) =>
+      listenHttp2({ ...listen, ...common, tls, routes, routesOfGroup }),
+    ));
   const forClients = {
     ...common,
+    guard: access.clientGuard,
     routes: clientRoutes,
     routesOfGroup: clientRoutesOfGroup,
     gateway,
   };
   const forBrowsers =
     files === undefined ? forClients : { ...forClients, fallback: webFileHandler(files, pages, logger) };
-  const http = options.http && (await listenHttp1({ ...options.http, ...forBrowsers, tls }));
-  if (http !== undefined) listeners.push(http);
-  const clients =
-    options.clients &&
-    (await listenHttp2({ ...options.clients, ...forClients, tls, http1: http1OnSharedPort(forClients) }));
-  if (clients !== undefined) listeners.push(clients);
-  certificates?.onRenewed((material) => {
-    for (const listener of listeners) listener.reloadTls(tlsOf(material));
-  });
+  const httpAddress =
+    http && (await open(certificates?.clients, (tls) => listenHttp1({ ...http, ...forBrowsers, tls })));
+  const clientsAddress =
+    clients &&
+    (await open(certificates?.clients, (tls) =>
+      listenHttp2({ ...clients, ...forClients, tls, http1: http1OnSharedPort(forClients) }),
+    ));
+  const forProbes = { ...common, routes: () => {}, fallback: probesOnly(pages, otherProbes) };
+  const probesAddress = probes && (await open(undefined, () => listenHttp1({ ...probes, ...forProbes })));
   const maxBytes = maxRequestBytes(transportLimits(options.transportLimits));
   const mounted = new MountedRoutes({
     routes,
     routesOfGroup,
     guard: access.guard,
-    tls: options.tls,
+    tls: options.tls && peerTls(options.tls),
     maxBytes,
   });
   cleanup.add(async () => mounted.close());
   return {
-    address: main?.address ?? readAddress(advertisedAddress(options), "advertise", invalid),
-    httpAddress: http?.address,
-    clientsAddress: clients?.address,
+    address: address ?? readAddress(advertisedAddress(options), "advertise", invalid),
+    httpAddress,
+    clientsAddress,
+    probesAddress,
     adapterOptions: ({ services = [] } = {}) =>
       adapterOptions(mounted, routesOfGroup === undefined ? [] : [...GROUP_SERVICES, ...services], pages),
   };

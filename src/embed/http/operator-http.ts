@@ -39,7 +39,7 @@ export function operatorHandler({
 }: OperatorHandlerOptions): NodeHandler {
   return (request, response) => {
     const isHead = request.method === "HEAD";
-    const path = (request.url ?? "").split("?", 1)[0] ?? "";
+    const path = pathOf(request);
     const probe = probes?.get(path);
     if (!isHead && request.method !== "GET" && probe === undefined && !OPERATOR_PATHS.includes(path)) {
       // RPC clients interpret 404 as an unknown service.
@@ -78,6 +78,20 @@ export function operatorHandler({
       },
     );
   };
+}
+
+/** Restricts a handler to the probes. @param otherProbes the paths of the application's own probes */
+export function probesOnly(pages: NodeHandler, otherProbes: Iterable<string> = []): NodeHandler {
+  const paths = [...PROBES, ...otherProbes];
+  const notFound = `this address serves only ${paths.join(", ")}\n`;
+  return (request, response) => {
+    if (paths.includes(pathOf(request))) pages(request, response);
+    else send(response, 404, "text/plain; charset=utf-8", notFound, request.method === "HEAD");
+  };
+}
+
+function pathOf({ url = "" }: NodeRequest): string {
+  return url.split("?", 1)[0] ?? "";
 }
 
 const NO_SUCH_PATH = "no such path; there are /livez, /readyz, /status and /metrics, and the services\n";

@@ -11,7 +11,7 @@ import type { AuthorizedCall } from "../../services/leader/current-rules.js";
 import { FORWARDED_HEADER } from "../../services/leader/forwarding.js";
 import { callUnary } from "../../services/unary.js";
 import { AUTH_CHANGES, encodeAuthChange } from "../kv/commands/kv-command.js";
-import { AUTH_PROBLEMS } from "../users/auth.js";
+import { AUTH_PROBLEMS, ROOT } from "../users/auth.js";
 import { CallerLimit } from "../users/caller-limit.js";
 import { authRevisionOf } from "../users/command-caller.js";
 import { LoginKey } from "../users/logins.js";
@@ -26,7 +26,7 @@ const MAX_LOGINS = 4;
 const MAX_WAITING_LOGINS = 1_000;
 
 export function etcdAuth(parts: EtcdParts): ServiceImpl<typeof Auth> {
-  const { node, machine, calls, writer, tokens, reauthorize } = parts;
+  const { node, machine, calls, writer, tokens, reauthorize, identify } = parts;
   const { auth } = machine;
   const passwords = new Passwords();
   /**
@@ -49,13 +49,13 @@ export function etcdAuth(parts: EtcdParts): ServiceImpl<typeof Auth> {
   const changes =
     <I extends DescMessage>(
       method: DescMethodUnary<I, DescMessage>,
-      changeOf: (request: MessageShape<I>, caller: string) => Change | Promise<Change>,
+      changeOf: (request: MessageShape<I>, context: HandlerContext) => Change | Promise<Change>,
     ) =>
     (request: MessageShape<I>, context: HandlerContext) =>
       withEtcdErrors(async () => {
         await calls.write(context, {
           here: async (call) => {
-            const change = await changeOf(request, addressOf(context));
+            const change = await changeOf(request, context);
             // Passwords are hashed one at a time, so seconds may have passed. A caller who was deleted meanwhile must not change
             // anything.
             await node.readIndex(call);
@@ -80,9 +80,23 @@ export function etcdAuth(parts: EtcdParts): ServiceImpl<typeof Auth> {
     withEtcdErrors(() => calls.read(context, {}, () => ({ header: header(), ...answer() })));
 
   /** Returns the fields that replace the password in the log. */
-  const hashed = async (password: string, caller: string) => {
+  const hashed = async (password: string, context: HandlerContext) => {
     if (password === "") throw new RaftNodeError("invalidArgument", "the password is empty: give one");
-    return { password: "", hashedPassword: await passwords.hash(password, caller) };
+    return { password: "", hashedPassword: await passwords.hash(password, addressOf(context)) };
+  };
+
+  /** Refuses to enable users if nobody could then administer them. */
+  const requireAdministrator = (context: HandlerContext): void => {
+    const admins = auth.state.users.filter(({ roles }) => roles.includes(ROOT));
+    // A missing root user gets etcd's error when the command is applied.
+    if (tokens() !== undefined || !admins.some(({ name }) => name === ROOT)) return;
+    const { certificateUser } = identify(context);
+    if (admins.some(({ name, passwordHash }) => passwordHash !== "" || name === certificateUser)) return;
+    throw etcdError(
+      "this would lock you out, because no user with the role root has a password: set one (user passwd root), " +
+        "or start the nodes with --tls-cert-users and use the client certificate of such a user",
+      Code.FailedPrecondition,
+    );
   };
 
   const changeKey = async () => {
@@ -135,17 +149,20 @@ export function etcdAuth(parts: EtcdParts): ServiceImpl<typeof Auth> {
         enabled: auth.state.enabled || tokens() !== undefined,
         authRevision: auth.state.revision,
       })),
-    authEnable: changes(Auth.method.authEnable, (value) => ({ case: "enable", value })),
+    authEnable: changes(Auth.method.authEnable, (value, context) => {
+      requireAdministrator(context);
+      return { case: "enable", value };
+    }),
     authDisable: changes(Auth.method.authDisable, (value) => ({ case: "disable", value })),
 
-    userAdd: changes(Auth.method.userAdd, async (request, caller) => {
+    userAdd: changes(Auth.method.userAdd, async (request, context) => {
       const isWithout = request.options?.noPassword === true;
-      const kept = isWithout ? { password: "", hashedPassword: "" } : await hashed(request.password, caller);
+      const kept = isWithout ? { password: "", hashedPassword: "" } : await hashed(request.password, context);
       return { case: "userAdd", value: { ...request, ...kept } };
     }),
-    userChangePassword: changes(Auth.method.userChangePassword, async (request, caller) => ({
+    userChangePassword: changes(Auth.method.userChangePassword, async (request, context) => ({
       case: "userChangePassword",
-      value: { ...request, ...(await hashed(request.password, caller)) },
+      value: { ...request, ...(await hashed(request.password, context)) },
     })),
     userDelete: changes(Auth.method.userDelete, (value) => ({ case: "userDelete", value })),
     userGrantRole: changes(Auth.method.userGrantRole, (value) => ({ case: "userGrantRole", value })),

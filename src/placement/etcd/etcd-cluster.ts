@@ -1,9 +1,11 @@
-// etcd's Cluster service: lists and changes the membership through the calls of RaftAdminService. A new member is already running
-// with an id chosen by its operator, so the node at the given address is asked for its id.
+// etcd's Cluster service: lists and changes the membership through the calls of RaftAdminService. As in etcd, a member can be added
+// or moved before a node runs at its address.
 
-import { create } from "@bufbuild/protobuf";
-import { Code, type HandlerContext, type ServiceImpl } from "@connectrpc/connect";
-import type { Cluster } from "../../gen/etcd/rpc_pb.js";
+import { randomInt } from "node:crypto";
+import { create, type MessageInitShape } from "@bufbuild/protobuf";
+import { Code, ConnectError, type HandlerContext, type ServiceImpl } from "@connectrpc/connect";
+import type { NodeId } from "../../core/types.js";
+import type { Cluster, MemberSchema, ResponseHeader } from "../../gen/etcd/rpc_pb.js";
 import {
   AddLearnerRequestSchema,
   type MembershipResponse,
@@ -15,36 +17,51 @@ import { isMember, isVoter } from "../../node/membership/membership.js";
 import { addressProblem } from "../../services/address.js";
 import { errorDetail } from "../../services/connect-errors.js";
 import { membershipMessage } from "../../services/membership/membership-message.js";
+import { isSameAddress } from "../../util/same-address.js";
+import { messageOf } from "../../util/thrown.js";
+import { encodeMemberChange, MEMBER_RECORDS } from "../kv/commands/kv-command.js";
+import { defaultMemberName } from "../member-records.js";
 import { etcdError, withEtcdErrors } from "./etcd-errors.js";
 import { type EtcdParts, etcdHeader } from "./etcd-parts.js";
 
-export function etcdCluster(parts: EtcdParts): ServiceImpl<typeof Cluster> {
-  const { calls, node, scheme, membershipCalls: changes, clientsAddresses } = parts;
-  const urls = (address: string) => (address === "" ? [] : [`${scheme}://${address}`]);
+interface MemberList {
+  readonly header: ResponseHeader;
+  readonly members: MessageInitShape<typeof MemberSchema>[];
+}
 
-  const answer = async (membership = membershipMessage(node.membership)) => {
-    const clientsAt = await clientsAddresses();
-    return {
-      // etcd sets no revision here.
-      header: etcdHeader(parts, 0n),
-      members: membership.members.map(({ id, address, learner }) => ({
-        ID: id,
-        name: `node-${id}`,
-        isLearner: learner,
-        peerURLs: urls(address),
-        clientURLs: urls(clientsAt.get(address) ?? address),
-      })),
-    };
+export function etcdCluster(parts: EtcdParts): ServiceImpl<typeof Cluster> {
+  const { calls, node, machine, scheme, membershipCalls: changes, clientsAddresses, write } = parts;
+  const urls = (address: string): string[] => (address === "" ? [] : [`${scheme}://${address}`]);
+  const hasRecords = (): boolean => machine.commandFormats.allowed >= MEMBER_RECORDS;
+
+  const list = async (membership = membershipMessage(node.membership)): Promise<MemberList> => {
+    const members = membership.members.map(async ({ id, address, learner }) => {
+      const member = { ID: id, isLearner: learner, peerURLs: urls(address) };
+      const profile = machine.members.get(id)?.profile;
+      if (profile !== undefined)
+        return { ...member, name: profile.name, clientURLs: urls(profile.clientAddress || address) };
+      // etcd's tools recognise a member that has not started by its empty name.
+      if (learner && hasRecords()) return member;
+      // Nothing is published during an upgrade, so the members are asked.
+      const clientAddress = (await clientsAddresses()).get(address) ?? address;
+      return { ...member, name: defaultMemberName(id), clientURLs: urls(clientAddress) };
+    });
+    // etcd sets no revision here.
+    return { members: await Promise.all(members), header: etcdHeader(parts, 0n) };
   };
 
   /** Runs a membership change, and uses etcd's error if the member does not exist. */
-  const change = (id: bigint, context: HandlerContext, run: () => Promise<MembershipResponse>) =>
+  const change = (
+    id: NodeId,
+    context: HandlerContext,
+    run: () => Promise<MembershipResponse>,
+  ): Promise<MemberList> =>
     withEtcdErrors(async () => {
       try {
-        return await answer((await run()).membership);
+        return await list((await run()).membership);
       } catch (error) {
-        if (errorDetail(error)?.reason !== "membershipRefused") throw error;
-        const isKnown = () => isMember(node.membership, id);
+        if (!isRefusal(error)) throw error;
+        const isKnown = (): boolean => isMember(node.membership, id);
         // Confirm with a linearizable read: this node may lag, and clients treat "not found" as "removed".
         if (isKnown() || (await calls.read(context, {}, isKnown).catch(() => true))) throw error;
         throw etcdError("etcdserver: member not found", Code.NotFound);
@@ -53,31 +70,59 @@ export function etcdCluster(parts: EtcdParts): ServiceImpl<typeof Cluster> {
 
   const addressOf = (urls: readonly string[]): string => {
     const [url = "", ...others] = urls;
-    if (others.length === 0 && url.startsWith(`${scheme}://`)) {
-      const address = url.slice(`${scheme}://`.length).replace(/\/$/, "");
-      if (addressProblem(address) === undefined) return address;
+    const address = url.slice(`${scheme}://`.length).replace(/\/$/, "");
+    if (others.length > 0 || !url.startsWith(`${scheme}://`) || addressProblem(address) !== undefined) {
+      const how = `name the one address of the node, as in ${scheme}://10.0.0.4:7001`;
+      throw etcdError(`etcdserver: given member URLs are invalid: ${how}`, Code.InvalidArgument);
     }
-    const how = `name the one address of the node, as in ${scheme}://10.0.0.4:7001`;
-    throw etcdError(`etcdserver: given member URLs are invalid: ${how}`, Code.InvalidArgument);
+    return address;
+  };
+
+  /** Resolves with undefined if no node of this cluster runs at the address. */
+  const runningAt = (address: string, context: HandlerContext): Promise<NodeId | undefined> =>
+    changes.idAt(address, context).catch((error: unknown) => {
+      if (isRefusal(error)) return undefined;
+      throw error;
+    });
+
+  const promoteLater = async (id: NodeId): Promise<void> => {
+    try {
+      await write(encodeMemberChange({ id, change: { case: "promote", value: true } }), {
+        alwaysForward: true,
+      });
+    } catch (error) {
+      const problem = `member ${id.toString(16)} was added as a learner, but may need "member promote"`;
+      throw new ConnectError(`${problem}: ${messageOf(error)}`, Code.Unknown);
+    }
   };
 
   return {
     memberList: ({ linearizable }, context) =>
       withEtcdErrors(() =>
-        linearizable ? calls.read(context, {}, () => answer()) : calls.local("read", context, () => answer()),
+        linearizable ? calls.read(context, {}, () => list()) : calls.local("read", context, () => list()),
       ),
     memberAdd: ({ peerURLs, isLearner }, context) =>
       withEtcdErrors(async () => {
         const address = addressOf(peerURLs);
-        if (!isLearner) {
+        // A script may have just removed the member that had this address.
+        await calls.own(context, (call) => node.readIndex(call));
+        if ([...node.membership.addresses.values()].some((used) => isSameAddress(used, address)))
+          throw etcdError("etcdserver: Peer URLs already exists", Code.FailedPrecondition);
+        if (!isLearner && !hasRecords()) {
           const how =
             "add it as a learner (--learner), and promote it when it has caught up (member promote)";
-          const problem = `a new member has nothing of the log yet, and cannot vote: ${how}`;
-          throw etcdError(problem, Code.FailedPrecondition);
+          throw etcdError(
+            `a voter can be added only when every member is upgraded: ${how}`,
+            Code.FailedPrecondition,
+          );
         }
-        const nodeId = await changes.idAt(address, context);
-        const request = create(AddLearnerRequestSchema, { nodeId, address });
-        const { header, members } = await answer((await changes.addLearner(request, context)).membership);
+        const runningId = await runningAt(address, context);
+        const nodeId = runningId ?? newMemberId();
+        // A voter that has not started would count against the quorum, so every member begins as a learner.
+        const request = create(AddLearnerRequestSchema, { nodeId, address, force: runningId === undefined });
+        const { membership } = await changes.addLearner(request, context);
+        if (!isLearner) await promoteLater(nodeId);
+        const { header, members } = await list(membership);
         const member = members.find(({ ID }) => ID === nodeId);
         return { header, members, ...(member && { member }) };
       }),
@@ -87,7 +132,12 @@ export function etcdCluster(parts: EtcdParts): ServiceImpl<typeof Cluster> {
           throw etcdError("etcdserver: can only promote a learner member", Code.FailedPrecondition);
         }
         const request = create(PromoteLearnerRequestSchema, { nodeId: ID });
-        return changes.promoteLearner(request, context);
+        return changes.promoteLearner(request, context).catch((error: unknown) => {
+          if (!isRefusal(error) || !messageOf(error).includes("caught up")) throw error;
+          // etcd's tools retry after this message.
+          const lags = "etcdserver: can only promote a learner member which is in sync with leader";
+          throw etcdError(lags, Code.FailedPrecondition);
+        });
       }),
     memberRemove: ({ ID }, context) => {
       const request = create(RemoveNodeRequestSchema, { nodeId: ID });
@@ -95,8 +145,22 @@ export function etcdCluster(parts: EtcdParts): ServiceImpl<typeof Cluster> {
     },
     memberUpdate: ({ ID, peerURLs }, context) =>
       change(ID, context, async () => {
-        const request = create(UpdateAddressRequestSchema, { nodeId: ID, address: addressOf(peerURLs) });
+        const address = addressOf(peerURLs);
+        const force = (await runningAt(address, context)) === undefined;
+        const request = create(UpdateAddressRequestSchema, { nodeId: ID, address, force });
         return changes.updateAddress(request, context);
       }),
   };
+}
+
+function isRefusal(error: unknown): boolean {
+  return errorDetail(error)?.reason === "membershipRefused";
+}
+
+/**
+ * Returns a random id, because the ids of former members are unknown and must not be reused. etcdctl prints it in hexadecimal, where
+ * it begins with a letter and so cannot be mistaken for a decimal id.
+ */
+function newMemberId(): NodeId {
+  return BigInt(randomInt(0xa000_0000, 0x1_0000_0000));
 }

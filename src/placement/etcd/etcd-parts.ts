@@ -1,7 +1,7 @@
 // The dependencies of all etcd services, and the header of their responses.
 
 import { createHash } from "node:crypto";
-import type { EmbedContext } from "../../embed/embedded-node.js";
+import type { EmbedContext, RaftGroup } from "../../embed/embedded-node.js";
 import type { ResponseHeader } from "../../gen/etcd/rpc_pb.js";
 import type { Clock } from "../../node/ports.js";
 import type { RaftNode } from "../../node/raft-node.js";
@@ -25,6 +25,9 @@ export interface EtcdParts {
   /** Returns undefined if no tokens are configured. */
   readonly tokens: EmbedContext<KvStateMachine>["tokens"];
   readonly reauthorize: EmbedContext<KvStateMachine>["reauthorize"];
+  readonly identify: EmbedContext<KvStateMachine>["identify"];
+  /** Writes a command with this node's own authority. */
+  readonly write: RaftGroup<KvStateMachine>["write"];
   /** The membership changes that RaftAdminService offers. */
   readonly membershipCalls: MembershipCalls;
   readonly clientsAddresses: EmbedContext<KvStateMachine>["clientsAddresses"];

@@ -33,6 +33,12 @@ export function storeUsers({ auth, leases, now = () => Date.now() }: StoreUsersO
   auth.onChange(() => {
     known = new Map();
   });
+  const cached = (user: KvUser | undefined): StoreUser | undefined => {
+    if (user === undefined) return undefined;
+    const found = known.get(user) ?? storeUser(user, auth.state, usesOf);
+    known.set(user, found);
+    return found;
+  };
   return {
     get revision() {
       return auth.state.enabled ? auth.state.revision : undefined;
@@ -40,12 +46,9 @@ export function storeUsers({ auth, leases, now = () => Date.now() }: StoreUsersO
     find: (token, before) => {
       const { users } = auth.state;
       const same = before && users.find(({ name, since }) => name === before.name && since === before.since);
-      const user = logins.userOf(token, auth.state, now()) ?? same;
-      if (user === undefined) return undefined;
-      const found = known.get(user) ?? storeUser(user, auth.state, usesOf);
-      known.set(user, found);
-      return found;
+      return cached(logins.userOf(token, auth.state, now()) ?? same);
     },
+    findByName: (name) => cached(auth.state.users.find((user) => user.name === name)),
     mayBeNewUser: (token) => logins.mayBeNewUser(token, auth.state, now()),
     onChange: (listener): Cancel => auth.onChange(listener),
   };

@@ -7,7 +7,7 @@ import { Code, ConnectError, type ContextValues, type HandlerContext } from "@co
 import type { CallEnding, Cancel, LazyCallContext } from "../../node/ports.js";
 import { onAbortOf } from "../../util/shared-signal.js";
 import { MAX_31_BITS } from "../limits.js";
-import { credentialsOf, type GuardedCall } from "./call-guard.js";
+import { credentialsOf, FORWARDED_USER_HEADER, type GuardedCall } from "./call-guard.js";
 import { type Connection, valuesOf } from "./connection.js";
 
 /** Shared by all calls, because an error with its stack trace costs more than the rest of ending a call. */
@@ -105,6 +105,7 @@ export class CallContext implements HandlerContext, LazyCallContext, CallEnding 
       connection,
       authorization: credentialsOf(headers.authorization, headers["token"]),
       host: headers.host,
+      forwardedUser: headers[FORWARDED_USER_HEADER]?.toString(),
     };
   }
 

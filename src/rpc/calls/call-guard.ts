@@ -10,6 +10,9 @@ import {
 } from "@connectrpc/connect";
 import { type Connection, connectionKey } from "./connection.js";
 
+/** The header in which a node names the client whose call it forwards. */
+export const FORWARDED_USER_HEADER = "raft-user";
+
 export interface GuardedCall {
   readonly method: DescMethod;
   readonly connection: Connection;
@@ -17,6 +20,8 @@ export interface GuardedCall {
   readonly authorization: string | undefined;
   /** The `host` header: the name by which an HTTP/1.1 client reached the node. */
   readonly host: string | undefined;
+  /** The header `raft-user`. Any caller can send it, so it counts only if the caller is a node. */
+  readonly forwardedUser?: string | undefined;
 }
 
 /** The permission of an accepted call. */
@@ -76,6 +81,7 @@ export function shownWith({
     connection: (contextValues ?? createContextValues()).get(connectionKey),
     authorization: credentialsOf(header.get("authorization"), header.get("token")),
     host: header.get("host") ?? undefined,
+    forwardedUser: header.get(FORWARDED_USER_HEADER) ?? undefined,
   };
 }
 

@@ -13,6 +13,8 @@ export interface Connection {
   readonly isCertified: boolean;
   /** The names in the client's certificate (common name, DNS names), if it presented one that was verified. */
   readonly certificateNames: readonly string[];
+  /** The common name of that certificate, if it has exactly one. */
+  readonly commonName?: string | undefined;
   /** Calls the listener once, when the connection has closed. Absent if that cannot be observed. */
   readonly onClose?: ((listener: () => void) => void) | undefined;
 }
@@ -75,6 +77,7 @@ function inspect(owner: object, socketOf: () => Socket | undefined): Connection 
       isEncrypted: true,
       isCertified: certificate !== undefined,
       certificateNames: certificate === undefined ? [] : namesOf(certificate),
+      commonName: certificate && commonNameOf(certificate),
     };
   } catch {
     // The getters of a socket throw once it has been detached from its session.
@@ -94,9 +97,14 @@ function isCertificate(certificate: Partial<PeerCertificate>): certificate is Pe
   return certificate.raw !== undefined;
 }
 
-function namesOf(certificate: PeerCertificate): string[] {
+function commonNameOf(certificate: PeerCertificate): string | undefined {
   const commonName: unknown = certificate.subject?.CN;
-  const names = typeof commonName === "string" ? [commonName] : [];
+  return typeof commonName === "string" ? commonName : undefined;
+}
+
+function namesOf(certificate: PeerCertificate): string[] {
+  const commonName = commonNameOf(certificate);
+  const names = commonName === undefined ? [] : [commonName];
   for (const part of (certificate.subjectaltname ?? "").split(", ")) {
     if (part.startsWith("DNS:")) names.push(part.slice("DNS:".length));
   }

@@ -161,12 +161,19 @@ export class AccessControl {
     requestBytes = 0,
   ): CallPermission | undefined | Promise<CallPermission | undefined> {
     const catchUp = this.#catchUp;
-    const presented = tokenOf(caller);
-    const isLate = presented !== undefined && this.#options.users?.()?.mayBeNewUser?.(presented) === true;
+    const isLate = this.#mayBeNewUser(caller);
     const isRefused = isLate && this.#checkCaller(this.#resourceOf(method), caller) instanceof ServiceError;
     if (!isRefused || catchUp === undefined || needsNoAuthentication(method))
       return this.authorizeCall(method, caller);
     return this.#authorizeLater(method, caller, catchUp, CALL_BYTES + requestBytes);
+  }
+
+  #mayBeNewUser(caller: Caller): boolean {
+    const users = this.#options.users?.();
+    const { certificateUser } = caller;
+    if (certificateUser !== undefined) return users?.findByName?.(certificateUser) === undefined;
+    const presented = tokenOf(caller);
+    return presented !== undefined && users?.mayBeNewUser?.(presented) === true;
   }
 
   async #authorizeLater(
@@ -253,7 +260,8 @@ export class AccessControl {
     const { translateError } = this.#options;
     if (method === undefined || translateError === undefined) return error;
     const requiresLogin = this.#authenticator.users !== undefined || reasonOf(refusal) === "unauthenticated";
-    const isAnonymous = caller !== undefined && caller.authorization === undefined;
+    const isAnonymous =
+      caller !== undefined && (caller.authorization ?? caller.certificateUser) === undefined;
     return translateError(method, error, isAnonymous && requiresLogin);
   }
 
@@ -293,6 +301,12 @@ function missingRole(identity: Identity, resource: Resource): ServiceError | und
   if (identity === UNKNOWN_BESIDE_USERS)
     return isOpen && !isOpenToAll(resource.roles) ? undefined : noUsersToken();
   if (isOpen) return undefined;
+  if (identity.certificateUser !== undefined && identity.user === undefined) {
+    return new ServiceError(
+      "permissionDenied",
+      `${name} names no user of the store: add that user, or log in`,
+    );
+  }
   if (identity === ANONYMOUS_BESIDE_USERS) {
     const problem = `the store has users: log in (placement-center token login, etcdctl --user), and ${HOW_TO_AUTHENTICATE}`;
     return new ServiceError("unauthenticated", problem);

@@ -16,6 +16,8 @@ export interface Caller {
   readonly isPeer: boolean;
   /** The value of the `authorization` header. */
   readonly authorization: string | undefined;
+  /** The user that the client's certificate names, directly or through a forwarding node. It may not exist. */
+  readonly certificateUser?: string | undefined;
 }
 
 /** The users that the store keeps and authenticates. */
@@ -27,6 +29,8 @@ export interface StoreUsers {
    * @param before the user at the start of a stream. The stream outlives its login for as long as that user is unchanged.
    */
   find(token: string, before?: StoreUser): StoreUser | undefined;
+  /** Returns the user with this name, for clients that a certificate identifies. Default: there is none. */
+  findByName?(name: string): StoreUser | undefined;
   /** Whether the token may belong to a user that this node has not applied yet. Default: never. */
   mayBeNewUser?(token: string): boolean;
   onChange(listener: () => void): Cancel;
@@ -50,6 +54,8 @@ export interface Identity {
   readonly limits?: CallLimits | undefined;
   /** Absent unless the caller is a user of the store. */
   readonly user?: StoreUser;
+  /** The user name in the client's certificate, if certificates are users. It is set even if there is no such user. */
+  readonly certificateUser?: string;
 }
 
 export interface AuthenticatorOptions {
@@ -97,23 +103,25 @@ export class Authenticator {
   authenticate(caller: Caller, before?: StoreUser): Identity | ServiceError {
     const users = this.users;
     if (users === undefined) return this.#authenticateByNode(caller, this.#options.anonymous);
+    if (caller.certificateUser !== undefined) return this.#authenticateByName(caller.certificateUser, users);
     const presented = tokenOf(caller);
     const user = presented === undefined ? undefined : users.find(presented, before);
-    if (user !== undefined) {
-      const { name, limits } = user;
-      return {
-        name: `user ${name}`,
-        tokenName: name,
-        roles: limits === undefined ? ["admin"] : ["client"],
-        limits,
-        user,
-      };
-    }
+    if (user !== undefined) return identityOf(user);
     const found = this.#authenticateByNode(caller, false);
     const { anonymous } = this.#options;
     if (presented !== undefined && this.tokens === undefined)
       return anonymous || found === ANONYMOUS ? UNKNOWN_BESIDE_USERS : noUsersToken();
     return found === ANONYMOUS || (anonymous && presented === undefined) ? ANONYMOUS_BESIDE_USERS : found;
+  }
+
+  /** A certificate keeps its access to the metrics, whether or not it names a user. */
+  #authenticateByName(certificateUser: string, users: StoreUsers): Identity {
+    const roles: AccessRole[] = this.tokens === undefined || this.#options.anonymous ? ["metrics"] : [];
+    const user = users.findByName?.(certificateUser);
+    if (user === undefined)
+      return { name: `certificate ${JSON.stringify(certificateUser)}`, roles, certificateUser };
+    const identity = identityOf(user);
+    return { ...identity, roles: [...identity.roles, ...roles], certificateUser };
   }
 
   /** Authenticates without the store's users. */
@@ -154,6 +162,12 @@ export class Authenticator {
     const roles = caller.isPeer ? [...entry.roles, ...PEER_ROLES] : entry.roles;
     return { ...names, roles, limits: tokenLimits(entry, this.#options.keyUses) };
   }
+}
+
+function identityOf(user: StoreUser): Identity {
+  const { name, limits } = user;
+  const role = limits === undefined ? "admin" : "client";
+  return { name: `user ${name}`, tokenName: name, roles: [role], limits, user };
 }
 
 export function noUsersToken(): ServiceError {

@@ -59,6 +59,8 @@ export interface LeaderOperation<T> {
   readonly repeatable?: boolean;
   /** The operation does not use the replicated state, so it also runs on a leader that has not caught up. */
   readonly needsNoState?: boolean;
+  /** The operation is forwarded even with `forwarding: "refuse"`, because there is no client that could be redirected. */
+  readonly alwaysForward?: boolean;
   /** Runs the operation when this node is the leader. */
   here(options: CallOptions): Promise<T>;
   /** Calls the leader through `transport`. It must pass the options on unchanged. */
@@ -80,6 +82,7 @@ export class Forwarder {
     private readonly dialer: PeerDialer,
     clock: Clock,
     private readonly tracing?: TracePropagation,
+    private readonly identityHeaders?: (context: HandlerContext) => ForwardOptions["headers"],
   ) {
     this.#formerLeaderTimeout = new FormerLeaderTimeout(node, clock);
   }
@@ -92,7 +95,11 @@ export class Forwarder {
     context: HandlerContext,
   ): Promise<T> {
     const { signal, deadlineMs } = budget.options();
-    const headers = { ...clientHeadersOf(context), [FORWARDED_HEADER]: this.node.id.toString() };
+    const headers = {
+      ...clientHeadersOf(context),
+      ...this.identityHeaders?.(context),
+      [FORWARDED_HEADER]: this.node.id.toString(),
+    };
     this.tracing?.inject(headers);
     try {
       const response = operation.there(this.dialer.dial(address), {

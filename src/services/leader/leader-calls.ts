@@ -77,6 +77,8 @@ export interface LeaderCallsOptions {
   readonly budget?: Partial<CallBudgetLimits> | undefined;
   /** Changes whenever permissions do; see CurrentRules. Default: permissions never change. */
   readonly rulesRevision?: (() => bigint | undefined) | undefined;
+  /** Returns the headers that identify a client without a token to the leader. Default: none. */
+  readonly identityHeaders?: ((context: HandlerContext) => Readonly<Record<string, string>>) | undefined;
   /** The maximum number of calls that wait for a leader. Further calls fail with `inboxFull`. Default 10,000. */
   readonly maxWaiting?: number | undefined;
   /** Returns a number in [0, 1), for jitter. */
@@ -122,7 +124,13 @@ export class LeaderCalls {
     this.#maxWaiting = options.maxWaiting ?? 10_000;
     this.#random = options.random ?? Math.random;
     this.#rules = options.rulesRevision && new CurrentRules(options.node, options.rulesRevision);
-    this.#forwarder = new Forwarder(options.node, options.dialer, options.clock, options.tracing);
+    this.#forwarder = new Forwarder(
+      options.node,
+      options.dialer,
+      options.clock,
+      options.tracing,
+      options.identityHeaders,
+    );
   }
 
   /** Whether a client has recently read or written on this node. */
@@ -144,7 +152,8 @@ export class LeaderCalls {
     this.#lastUsedMs = this.#clock.nowMs();
     const guarded = this.#rules?.guard(operation, context) ?? operation;
     return this.#serve("write", context, (budget) => {
-      if (this.#refusesToForward || isForwarded(context)) return this.#runAsLeader(guarded, budget);
+      const refuses = this.#refusesToForward && operation.alwaysForward !== true;
+      if (refuses || isForwarded(context)) return this.#runAsLeader(guarded, budget);
       return this.#withRetries(budget, this.#writeAttempts(guarded, budget, context), operation.repeatable);
     });
   }

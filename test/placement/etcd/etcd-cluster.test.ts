@@ -1,4 +1,4 @@
-// Membership by etcd's Cluster service: a node that was started joins, votes, moves and leaves, with the guards of the node's own
+// Membership by etcd's Cluster service: a node joins, votes, moves and leaves, with the guards of the node's own
 // administration.
 
 import { create } from "@bufbuild/protobuf";
@@ -8,7 +8,9 @@ import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { Cluster, Maintenance } from "../../../src/gen/etcd/rpc_pb.js";
 import { MembershipResponseSchema } from "../../../src/gen/service_pb.js";
 import { RaftNodeError } from "../../../src/node/errors.js";
+import type { PlacementConfig } from "../../../src/placement/config.js";
 import { etcdRoutes } from "../../../src/placement/etcd/etcd-routes.js";
+import { MEMBER_RECORDS } from "../../../src/placement/kv/commands/kv-command.js";
 import { toConnectError } from "../../../src/services/connect-errors.js";
 import { freePorts, TestCluster } from "../cluster.js";
 import { startMemoryNode } from "../memory-node.js";
@@ -26,7 +28,7 @@ test("a node that was started is added as a learner, moves, is promoted, leads f
   const { nodes, cluster, maintenance, url } = await start();
   await nodes.startNode(2n, { join: true });
   const added = await cluster.memberAdd({ peerURLs: [url(2n)], isLearner: true });
-  expect(added.member).toMatchObject({ ID: 2n, name: "node-2", peerURLs: [url(2n)], isLearner: true });
+  expect(added.member).toMatchObject({ ID: 2n, peerURLs: [url(2n)], isLearner: true });
   expect(added.members.map(({ ID }) => ID)).toEqual([1n, 2n]);
   await nodes.stopNode(2n);
   await nodes.startNode(2n, { join: true, at: nodes.address(3n) });
@@ -84,10 +86,8 @@ test("a member that the node has not heard of yet is not called unknown when its
 
 test("what the node's own administration refuses is refused, with what to do", async () => {
   const { nodes, cluster, url } = await start();
-  const add = (peerURLs: string[], isLearner = true) => cluster.memberAdd({ peerURLs, isLearner });
-  await expect(add([url(2n)], false)).rejects.toThrow("add it as a learner (--learner), and promote it");
-  await expect(add([url(2n)])).rejects.toThrow("nothing responds there");
-  await expect(add([url(1n)])).rejects.toThrow("node 1 is a member already");
+  const add = (peerURLs: string[]) => cluster.memberAdd({ peerURLs, isLearner: true });
+  await expect(add([url(1n)])).rejects.toThrow("etcdserver: Peer URLs already exists");
   for (const urls of [[], [url(2n), url(3n)], ["127.0.0.1:7001"], ["http://127.0.0.1"], ["https://a:1"]]) {
     await expect(add(urls)).rejects.toThrow("etcdserver: given member URLs are invalid");
   }
@@ -95,34 +95,56 @@ test("what the node's own administration refuses is refused, with what to do", a
   await expect(cluster.memberRemove({ ID: 7n })).rejects.toMatchObject(unknown);
   await expect(cluster.memberPromote({ ID: 7n })).rejects.toMatchObject(unknown);
   await expect(cluster.memberRemove({ ID: 1n })).rejects.toThrow("a group needs at least one voter");
-  await expect(cluster.memberUpdate({ ID: 1n, peerURLs: [url(3n)] })).rejects.toThrow(
-    "nothing responds there",
-  );
   await nodes.startNode(3n, { join: true });
   await expect(cluster.memberUpdate({ ID: 1n, peerURLs: [url(3n)] })).rejects.toThrow(
     "node 3 responds there",
   );
 });
 
-test("clients are sent to the addresses that serve them, also of a node that is down", async () => {
-  const ports = await freePorts(2);
-  // The third one says nothing of such an address, as nodes of earlier versions.
-  const etcd = ports.map((port) => `127.0.0.1:${port}`);
-  const perNode = (id: bigint) => ({ etcd: etcd[Number(id) - 1] });
-  const nodes = await TestCluster.start(onTestFinished, 3, { perNode });
-  const listed = async (id: bigint) => {
-    const transport = createGrpcTransport({ baseUrl: `http://${nodes.address(id)}` });
-    const { members } = await createClient(Cluster, transport).memberList({});
-    return members.map(({ peerURLs, clientURLs }) => ({ peerURLs, clientURLs }));
+test("a voter that is added before it starts is promoted when it has caught up, and forgotten when it is removed", async () => {
+  const { nodes, cluster, url } = await start();
+  const { store } = nodes.node(1n);
+  await expect.poll(() => store.commandFormats.allowed).toBeGreaterThanOrEqual(MEMBER_RECORDS);
+  const { member } = await cluster.memberAdd({ peerURLs: [url(2n)] });
+  expect(member).toMatchObject({ name: "", peerURLs: [url(2n)], clientURLs: [], isLearner: true });
+  const ID = member?.ID ?? 0n;
+  await expect(cluster.memberPromote({ ID })).rejects.toThrow("which is in sync with leader");
+  await cluster.memberUpdate({ ID, peerURLs: [url(3n)] });
+  await nodes.startNode(ID, { join: true, at: nodes.address(3n) });
+  await expect.poll(() => store.members.get(ID)?.promote).toBe(false);
+  const started = { ID, name: `node-${ID}`, clientURLs: [url(3n)], isLearner: false };
+  expect(await cluster.memberList({})).toMatchObject({ members: [{ ID: 1n }, started] });
+  await cluster.memberRemove({ ID });
+  await expect.poll(() => store.members.records).toEqual([]);
+});
+
+test("names and client addresses are listed while their node is down, and follow its settings", async () => {
+  const [port] = await freePorts(1);
+  const settings: Record<string, Partial<PlacementConfig>> = {
+    1: { etcd: `127.0.0.1:${port}` },
+    2: { name: "two", advertiseEtcd: "two.example:2379" },
   };
-  const expected = [...etcd, nodes.address(3n)].map((address, at) => ({
-    peerURLs: [`http://${nodes.address(BigInt(at + 1))}`],
-    clientURLs: [`http://${address}`],
-  }));
-  // Of one that has never answered yet, nobody knows more than the members' list has.
-  for (const id of [1n, 2n, 3n]) await expect.poll(() => listed(id)).toEqual(expected);
+  // Nodes publish their profiles even if they forward no calls of clients.
+  const overrides = { forwarding: "refuse" } as const;
+  const nodes = await TestCluster.start(onTestFinished, 3, {
+    overrides,
+    perNode: (id) => ({ ...settings[`${id}`] }),
+  });
+  const listed = async (): Promise<string[]> => {
+    const transport = createGrpcTransport({ baseUrl: `http://${nodes.address(3n)}` });
+    const { members } = await createClient(Cluster, transport).memberList({});
+    return members.map(({ name, clientURLs }) => `${name} ${clientURLs}`);
+  };
+  const [first, third] = [`node-1 http://127.0.0.1:${port}`, `node-3 http://${nodes.address(3n)}`];
+  const expected = [first, "two http://two.example:2379", third];
+  await expect.poll(listed).toEqual(expected);
   await nodes.stopNode(2n);
-  expect(await listed(1n)).toEqual(expected);
+  await nodes.stopNode(3n);
+  await nodes.startNode(3n);
+  await expect.poll(listed).toEqual(expected);
+  settings[2] = {};
+  await nodes.startNode(2n);
+  await expect.poll(listed).toEqual([first, `node-2 http://${nodes.address(2n)}`, third]);
 });
 
 describe("a node with TLS that has not applied a change yet", () => {
@@ -179,7 +201,7 @@ describe("a node with TLS that has not applied a change yet", () => {
     ]);
   });
 
-  test("takes no new voter and no address without TLS, with codes after which clients do not try again", async () => {
+  test("takes no new voter before the upgrade is complete, and no address without TLS, with codes after which clients do not try again", async () => {
     const { cluster } = await startLagging();
     await expect(cluster.memberAdd({ peerURLs })).rejects.toMatchObject({ code: Code.FailedPrecondition });
     await expect(cluster.memberUpdate({ ID: 2n, peerURLs: ["http://hh:2"] })).rejects.toMatchObject({

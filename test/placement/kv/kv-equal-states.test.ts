@@ -14,6 +14,7 @@ import {
   encodeDeleteRange,
   encodeEtcdTxn,
   encodeGrantLease,
+  encodeMemberChange,
   encodeSet,
   encodeTxn,
   NEWEST_COMMAND_FORMAT,
@@ -293,6 +294,7 @@ test("whatever a store says of itself in a snapshot is still so after further co
   await applyNext(machine, set(2, machine.revision));
   await machine.restore(machine.appliedIndex, bodyForNewStore(inChunks(await snapshotBytes(machine), 500)));
   await applyNext(machine, encodeSet("later", Buffer.from("1")));
+  await applyNext(machine, encodeMemberChange({ id: 1n, change: { case: "promote", value: true } }));
   const body = await snapshotBytes(machine);
   await machine.close();
   const told: string[] = [];

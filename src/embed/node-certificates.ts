@@ -1,0 +1,86 @@
+// The certificates of a node: one set for everything, or one for peers and one for clients.
+
+import type { Logger } from "../node/ports.js";
+import { type CertificateExpiry, pemBlocks } from "./certificate-expiry.js";
+import { Certificates, type CertificatesOptions, TlsConfigInvalid, type TlsOptions } from "./tls.js";
+
+const USERS_SETTING = "certificates as users (certificateUsers, --tls-cert-users)";
+
+/** Returns the settings of `listen` and of the connections to other nodes. */
+export function peerTls(tls: TlsOptions): TlsOptions {
+  const { peer, peerNames, reloadIntervalMs } = tls;
+  return peer === undefined ? tls : { ...peer, peerNames, reloadIntervalMs };
+}
+
+export class NodeCertificates {
+  readonly #sets: readonly Certificates[];
+
+  private constructor(
+    /** Used by `listen` and by the connections to other nodes. */
+    readonly peers: Certificates,
+    /** Used by the listeners that serve only clients. */
+    readonly clients: Certificates,
+  ) {
+    this.#sets = [...new Set([peers, clients])];
+  }
+
+  /** Reads and checks the files. @throws TlsConfigInvalid */
+  static async load(tls: TlsOptions, options: CertificatesOptions): Promise<NodeCertificates> {
+    const { peer, caFile, certificateUsers } = tls;
+    if (certificateUsers === true && caFile === undefined) {
+      throw new TlsConfigInvalid(`${USERS_SETTING} need the CA that signs them (caFile, --tls-ca)`);
+    }
+    if (peer !== undefined && typeof peer.caFile !== "string") {
+      throw new TlsConfigInvalid("separate peer certificates need their CA (peer.caFile, --tls-peer-ca)");
+    }
+    const peers = await Certificates.load(peerTls(tls), options);
+    let clients = peers;
+    try {
+      if (peer !== undefined) clients = await Certificates.load({ ...tls, peerNames: undefined }, options);
+      if (shareCa(peers, clients)) checkSharedCa(tls, options.logger);
+      return new NodeCertificates(peers, clients);
+    } catch (error) {
+      peers.close();
+      clients.close();
+      throw error;
+    }
+  }
+
+  /** The earliest expiry of either set. */
+  get expiry(): CertificateExpiry {
+    const expiries = this.#sets.map(({ expiry }) => expiry);
+    const authorities = expiries.flatMap(({ authorityMs }) => authorityMs ?? []);
+    return {
+      certificateMs: Math.min(...expiries.map(({ certificateMs }) => certificateMs)),
+      ...(authorities.length > 0 && { authorityMs: Math.min(...authorities) }),
+    };
+  }
+
+  /** Checks the files now, and resolves with true if any certificate was renewed. */
+  async reload(): Promise<boolean> {
+    return (await Promise.all(this.#sets.map((set) => set.reload()))).includes(true);
+  }
+
+  close(): void {
+    for (const set of this.#sets) set.close();
+  }
+}
+
+function shareCa(one: Certificates, other: Certificates): boolean {
+  const [ones, others] = [one, other].map(({ current }) =>
+    pemBlocks(current.ca?.replace(/\r?\n/g, "") ?? ""),
+  );
+  return ones?.some((block) => others?.includes(block)) === true;
+}
+
+/** Without peer names, a client whose CA also signs the nodes counts as a node, and a node can act in the name of any user. */
+function checkSharedCa({ peer, peerNames, certificateUsers }: TlsOptions, logger: Logger): void {
+  if (peerNames !== undefined) return;
+  const remedy =
+    "list the nodes' names (peerNames, --tls-peer-names), or give them a CA of their own (peer, --tls-peer-ca)";
+  if (certificateUsers === true) {
+    throw new TlsConfigInvalid(`${USERS_SETTING} need a way to distinguish nodes from clients: ${remedy}`);
+  }
+  if (peer !== undefined)
+    logger.warn({}, `one CA signs clients and nodes, so every client may act as a node: ${remedy}`);
+}
