@@ -19,24 +19,32 @@ import {
 import type { RaftNode } from "./node/raft-node.js";
 import type { PlacementClient } from "./placement/client/client.js";
 import { PlacementError } from "./placement/client/error.js";
+import {
+  isEtcdSnapshot,
+  restoreEtcdSnapshot,
+  verifyEtcdSnapshot,
+} from "./placement/etcd-import/etcd-import.js";
+import type { EtcdSnapshotDetails } from "./placement/etcd-import/etcd-survey.js";
 import { type StoreContents, storeFormat } from "./placement/store-backup.js";
 import { SnapshotDownloads } from "./services/snapshot-download.js";
 
 /** Describes a backup file. */
 export interface BackupDescription {
-  /** Empty for a file from a node's own `snapshots` folder. */
+  /** Empty for a file from a node's own `snapshots` folder, and for a snapshot of etcd. */
   readonly clusterId: string;
   /** The index of the last log entry that the state contains. */
   readonly index: LogIndex;
   readonly term: Term;
   /** The size of the state. */
   readonly sizeBytes: bigint;
-  /** The CRC-32 of the state. */
+  /** The CRC-32 of the state. For a snapshot of etcd, the first four bytes of its SHA-256. */
   readonly checksum: number;
   /** The members when the backup was made. */
   readonly members: readonly { readonly id: NodeId; readonly address: string; readonly learner: boolean }[];
   /** Undefined unless the state machine is the built-in store. */
   readonly store: StoreContents | undefined;
+  /** Present if etcd wrote the file. */
+  readonly etcd?: EtcdSnapshotDetails;
 }
 
 /** Options that all backup functions share. */
@@ -80,6 +88,13 @@ export interface RestoreOptions extends BackupOptions {
   readonly reuseClusterId?: boolean | undefined;
   /** The number of restores since the backup was made. The built-in store needs it to use no revision twice. Default 0. */
   readonly restoredBefore?: number | undefined;
+  /** Check the backups and the folder, but write nothing. Default false. */
+  readonly dryRun?: boolean | undefined;
+  /**
+   * Set this for a snapshot of etcd if etcd served clients after it was saved. Revisions are then skipped and leases end, as they
+   * do after every other restore. Default false.
+   */
+  readonly outdated?: boolean | undefined;
 }
 
 /** The store remembers each restore. */
@@ -103,14 +118,20 @@ export async function saveBackup(
   return withJson({ ...descriptionOf(saved), endpoint: saved.endpoint });
 }
 
-/** Reads the description of a backup without checking its state. @throws BackupError */
-export async function describeBackup(file: string): Promise<BackupDescription> {
+/**
+ * Reads the description of a backup without checking its state. A snapshot of etcd has no description, so it is read completely.
+ * @throws BackupError
+ */
+export async function describeBackup(file: string, options: BackupOptions = {}): Promise<BackupDescription> {
+  if (await isEtcdSnapshot(file)) return verifyBackup(file, options);
   return descriptionOf(await describeFile(file, storeFormat()));
 }
 
 /** Reads a whole backup and checks its checksums; for the built-in store, also every record. @throws BackupError */
 export async function verifyBackup(file: string, options: BackupOptions = {}): Promise<BackupDescription> {
-  return descriptionOf(await verifyFile(file, storeFormat(), options.onProgress ?? NO_PROGRESS));
+  const { onProgress = NO_PROGRESS } = options;
+  if (await isEtcdSnapshot(file)) return descriptionOf(await verifyEtcdSnapshot(file, onProgress));
+  return descriptionOf(await verifyFile(file, storeFormat(), onProgress));
 }
 
 /**
@@ -136,6 +157,8 @@ export async function restoreGroups(
     clusterId,
     reuseClusterId = false,
     restoredBefore = 0,
+    dryRun = false,
+    outdated = false,
     onProgress = NO_PROGRESS,
   } = options;
   const nodeId = readId(options.id, "id", usage);
@@ -150,17 +173,15 @@ export async function restoreGroups(
   }
   const byGroup = new Map([...files].map(([id, file]) => [readGroupId(id, usage), file]));
   if (byGroup.size === 0 || byGroup.size < files.size) throw usage("name exactly one backup for each group");
-  const summaries = await restoreFiles({
-    files: byGroup,
-    dataDir,
-    nodeId,
-    clusterId,
-    members,
-    reuseClusterId,
-    restoredBefore,
-    format: storeFormat(restoredBefore),
-    onProgress,
-  });
+  const request = { dataDir, nodeId, clusterId, members, restoredBefore, dryRun, onProgress };
+  for (const [id, file] of byGroup) {
+    if (!(await isEtcdSnapshot(file))) continue;
+    if (id !== 0n || byGroup.size > 1)
+      throw usage(`${file} is a snapshot of etcd: restore it without groups`);
+    return new Map([[id, descriptionOf(await restoreEtcdSnapshot(file, { ...request, outdated }))]]);
+  }
+  const format = storeFormat(restoredBefore);
+  const summaries = await restoreFiles({ ...request, files: byGroup, reuseClusterId, format });
   return new Map([...summaries].map(([id, summary]) => [id, descriptionOf(summary)]));
 }
 
@@ -226,10 +247,23 @@ async function leaderAddress(client: BackupClient, options: StateCallOptions): P
   );
 }
 
-function descriptionOf({ info, contents }: BackupSummary<StoreContents>): BackupDescription {
+function descriptionOf({
+  info,
+  contents,
+  etcd,
+}: BackupSummary<StoreContents> & Pick<BackupDescription, "etcd">): BackupDescription {
   const { clusterId, index, term, sizeBytes, checksum, membership } = info;
   const members = (membership?.members ?? []).map(({ id, address, learner }) => ({ id, address, learner }));
-  return withJson({ clusterId, index, term, sizeBytes, checksum, members, store: contents });
+  return withJson({
+    clusterId,
+    index,
+    term,
+    sizeBytes,
+    checksum,
+    members,
+    store: contents,
+    ...(etcd && { etcd }),
+  });
 }
 
 function usage(message: string): BackupError {

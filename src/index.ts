@@ -136,6 +136,7 @@ export {
   parseAddress,
   parsePeers,
 } from "./placement/config.js";
+export type { EtcdSnapshotDetails } from "./placement/etcd-import/etcd-survey.js";
 export type { AutoCompaction } from "./placement/kv/history/kv-auto-compaction.js";
 export { type KvRoutesOptions, kvRoutes } from "./placement/kv/kv-service.js";
 export { KvStateMachine, type KvStateMachineOptions } from "./placement/kv/kv-state-machine.js";

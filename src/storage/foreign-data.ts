@@ -21,7 +21,7 @@ export function findForeignData(folder: string): StorageFault | undefined {
     return new StorageFault("foreignData", {
       file: folder,
       problem: `the folder holds data of ${product} (${marker}), which this node cannot read`,
-      remedy: "give the node an empty folder of its own",
+      remedy: `give the node an empty folder of its own${product === "etcd" ? ", or see docs/migrating-from-etcd.md" : ""}`,
     });
   }
   return undefined;

@@ -7,6 +7,7 @@ import type { StorageFaultCode } from "../../storage/storage-fault.js";
  *
  * - `backupDamaged`: the file is incomplete, or a checksum does not match.
  * - `backupUnreadable`: the file cannot be opened, or needs a newer version. It may be intact.
+ * - `notImportable`: a snapshot of etcd has data that the store cannot hold. The message lists it.
  * - `backupUnwritable`, `noSpace`: the file system refused a write, or is too full.
  * - `fileExists`, `folderNotEmpty`, `folderUnusable`: the target cannot be used.
  * - `locked`: another process is writing the same target.
@@ -18,6 +19,7 @@ import type { StorageFaultCode } from "../../storage/storage-fault.js";
 export type BackupErrorReason =
   | "backupDamaged"
   | "backupUnreadable"
+  | "notImportable"
   | "backupUnwritable"
   | "fileExists"
   | "folderNotEmpty"

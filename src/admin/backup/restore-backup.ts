@@ -33,6 +33,8 @@ export interface RestoreRequest<Contents> extends RestoredMember {
   readonly files: ReadonlyMap<GroupId, string>;
   readonly dataDir: string;
   readonly reuseClusterId: boolean;
+  /** Only checks the backups and the target. */
+  readonly dryRun?: boolean;
   readonly format: StateFormat<Contents>;
   readonly onProgress: OnProgress;
 }
@@ -55,9 +57,14 @@ export async function restoreFiles<C>(
     requireOtherCluster(request, info.clusterId);
     totalBytes += info.sizeBytes;
   }
-  return buildFolder(target, async (folder) => {
-    const summaries = new Map<GroupId, BackupSummary<C>>();
+  const summaries = new Map<GroupId, BackupSummary<C>>();
+  const verifyAll = async (): Promise<typeof summaries> => {
     for (const [id, file] of files) summaries.set(id, await verifyFile(file, format, onProgress));
+    return summaries;
+  };
+  if (request.dryRun === true) return verifyAll();
+  return buildFolder(target, async (folder) => {
+    await verifyAll();
     await requireFreeSpace(folder, totalBytes * SPACE_PER_BACKUP_BYTE);
     await withRestoredLog(folder, request, async (restoreGroup) => {
       for (const [id, file] of files) {
@@ -125,7 +132,7 @@ function requireOtherCluster(
   );
 }
 
-async function requireFreeSpace(folder: string, neededBytes: bigint): Promise<void> {
+export async function requireFreeSpace(folder: string, neededBytes: bigint): Promise<void> {
   const free = await freeSpaceIn(folder);
   if (free >= Number(neededBytes)) return;
   throw new BackupError(

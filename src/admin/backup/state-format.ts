@@ -29,9 +29,9 @@ export interface StateFormat<Contents> {
 export interface BackupProgress {
   /**
    * The current step: data is `received` from a node, `checked`, `copied` into the new folder, or `restored` into the store's
-   * files.
+   * files. A snapshot of etcd is also `indexed` and `converted`.
    */
-  readonly step: "received" | "checked" | "copied" | "restored";
+  readonly step: "received" | "checked" | "indexed" | "converted" | "copied" | "restored";
   readonly doneBytes: bigint;
   readonly totalBytes: bigint;
 }

@@ -20,6 +20,7 @@ import {
 } from "../arguments.js";
 import { withClient } from "../client-session.js";
 import { callEachEndpoint } from "../each-endpoint.js";
+import { etcdNotes, etcdRestoreAdvice, etcdStatusLines } from "../etcd-snapshot.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
 import { type Output, toJsonLine } from "../output.js";
 import { listenForStop } from "../processes/stop-signals.js";
@@ -51,6 +52,8 @@ interface RestoreOptions extends FileOptions {
   readonly group?: GroupFiles;
   readonly reuseClusterId?: boolean;
   readonly restoredBefore?: number;
+  readonly dryRun?: boolean;
+  readonly outdated?: boolean;
 }
 
 export function snapshotCommand(output: Output, end: (status: ExitStatus) => void): Command {
@@ -95,11 +98,16 @@ function saveCommand(output: Output): Command {
 function statusCommand(output: Output): Command {
   return new Command("status")
     .description("Show the description of a backup, without checking its body: see verify.")
-    .argument("<file>", "a backup, or a file in the snapshots folder of a node")
+    .argument("<file>", "a backup, a snapshot of etcd, or a file in the snapshots folder of a node")
     .addOption(jsonOption())
     .action(async (file: string, options: FileOptions) => {
-      const backup = await withBackups(({ describeBackup }) => describeBackup(file));
-      const lines = options.json === true ? [toJsonLine({ file, ...describe(backup) })] : statusLines(backup);
+      const backup = await withBackups(({ describeBackup }, onProgress) =>
+        describeBackup(file, { onProgress }),
+      );
+      const lines =
+        options.json === true
+          ? [toJsonLine({ file, ...describe(backup) })]
+          : (etcdStatusLines(backup) ?? statusLines(backup));
       for (const line of lines) output.line(line);
     });
 }
@@ -109,14 +117,14 @@ function verifyCommand(output: Output): Command {
     .description(
       "Read a whole backup and check its checksums; for the store, also the order and number of its records. Status 1 if it is damaged.",
     )
-    .argument("<file>", "a backup, or a file in the snapshots folder of a node")
+    .argument("<file>", "a backup, a snapshot of etcd, or a file in the snapshots folder of a node")
     .addOption(jsonOption())
     .action(async (file: string, options: FileOptions) => {
       const backup = await withBackups(({ verifyBackup }, onProgress) => verifyBackup(file, { onProgress }));
       output.line(
         options.json === true
           ? toJsonLine({ file, sound: true, ...contentsOf(backup) })
-          : `valid: ${summary(backup)}`,
+          : [`valid: ${summary(backup)}`, ...etcdNotes(backup)].join("\n"),
       );
     });
 }
@@ -126,7 +134,10 @@ function restoreCommand(output: Output): Command {
     .description(
       "Create the data folder of a node of a new cluster from a backup. Run it once for each member, with the same file and --members, then start them all. Writes after the backup are lost.",
     )
-    .argument("[file]", "a backup, or a file in the snapshots folder of a node; required without --group")
+    .argument(
+      "[file]",
+      "a backup, a snapshot of etcd, or a file in the snapshots folder of a node; required without --group",
+    )
     .requiredOption("--data <folder>", "the node's data folder, which must be missing or empty")
     .requiredOption("--id <number>", "the node's id", parseNodeId)
     .requiredOption(
@@ -150,12 +161,20 @@ function restoreCommand(output: Output): Command {
       "how often the store was restored since this backup was made, from whichever file: the revisions and fencing tokens of these clusters are not given out again. The same for all members (default: 0)",
       (text: string) => parseCount(text, 0, MAX_RESTORED_BEFORE),
     )
+    .option(
+      "--dry-run",
+      "check the backup and the folder, and list what cannot be carried over; write nothing",
+    )
+    .option(
+      "--outdated",
+      "for a snapshot of etcd: etcd served clients after it was saved, so skip revisions and end all watches and leases",
+    )
     .addOption(jsonOption())
     .action(async (file: string | undefined, options: RestoreOptions) => {
-      const { data: dataDir, id, clusterId, members, reuseClusterId, restoredBefore } = options;
-      const files = filesOf(file, options.group);
+      const { data: dataDir, group, json: _, ...member } = options;
+      const files = filesOf(file, group);
       const restored = await withBackups(({ restoreGroups }, onProgress) =>
-        restoreGroups(files, { dataDir, id, clusterId, members, reuseClusterId, restoredBefore, onProgress }),
+        restoreGroups(files, { ...member, dataDir, onProgress }),
       );
       const lines =
         options.json === true ? [restoredJson(restored, options)] : restoredLines(restored, options);
@@ -184,10 +203,11 @@ function filesOf(file: string | undefined, groups: GroupFiles = new Map()): Grou
 
 function restoredJson(
   restored: Restored,
-  { data, id: nodeId, clusterId, members, group }: RestoreOptions,
+  { data, id: nodeId, clusterId, members, group, dryRun }: RestoreOptions,
 ): string {
   const first = restored.get(0n);
   return toJsonLine({
+    ...(dryRun && { dryRun }),
     data,
     nodeId,
     clusterId,
@@ -203,6 +223,8 @@ function restoredLines(restored: Restored, options: RestoreOptions): readonly st
     ([groupId, backup]) =>
       `${data}: node ${id} of cluster ${clusterId}, ${group === undefined ? "" : `group ${groupId}, `}${summary(backup)}`,
   );
+  lines.push(...[...restored.values()].flatMap((backup) => etcdRestoreAdvice(backup, options)));
+  if (options.dryRun === true) return [...lines, "dry run: nothing was written"];
   lines.push(
     "next: restore the other members from the same file, then start all of them, as the user that owns these folders",
   );
@@ -254,8 +276,8 @@ function summary({ store, index }: BackupDescription): string {
     : `${store.keys} keys as of revision ${store.revision}`;
 }
 
-function contentsOf({ store, index }: BackupDescription): object {
-  return store ?? { index };
+function contentsOf({ store, index, etcd }: BackupDescription): object {
+  return { ...(store ?? { index }), ...(etcd && { etcd }) };
 }
 
 function describe({
@@ -266,8 +288,18 @@ function describe({
   checksum,
   store,
   members,
+  etcd,
 }: BackupDescription): object {
-  return { clusterId, index, term, sizeBytes, checksum: hex(checksum), ...store, members };
+  return {
+    clusterId,
+    index,
+    term,
+    sizeBytes,
+    checksum: hex(checksum),
+    ...store,
+    members,
+    ...(etcd && { etcd }),
+  };
 }
 
 function statusLines({

@@ -4,6 +4,7 @@
 import { createHmac, randomBytes, type ScryptOptions, scrypt, timingSafeEqual } from "node:crypto";
 import { promisify } from "node:util";
 import { RaftNodeError } from "../../node/errors.js";
+import { bcryptCost, matchesBcrypt } from "./bcrypt.js";
 import { RoundRobin } from "./round-robin.js";
 
 const derive = promisify<string, Buffer, number, ScryptOptions, Buffer>(scrypt);
@@ -61,13 +62,19 @@ export class Passwords {
   }
 
   async #check(password: string, kept: string | undefined, quick: Buffer, caller: string): Promise<boolean> {
-    const [N, r, p, salt = "", expected = ""] = (kept || UNKNOWN_USER_HASH).split("$").slice(1);
-    const cost = { N: Number(N), r: Number(r), p: Number(p) };
-    const hash = await this.#derive(password, Buffer.from(salt, "base64url"), cost, caller);
-    if (!timingSafeEqual(hash, Buffer.from(expected, "base64url")) || !kept) return false;
+    if (!(await this.#matches(password, kept || UNKNOWN_USER_HASH, caller)) || !kept) return false;
     if (this.#known.size >= MAX_KNOWN) this.#known.clear();
     this.#known.set(kept, quick);
     return true;
+  }
+
+  async #matches(password: string, kept: string, caller: string): Promise<boolean> {
+    // Users that were imported from etcd keep their bcrypt hash until they get a new password.
+    if (bcryptCost(kept) !== undefined) return this.#queue.take(caller, () => matchesBcrypt(password, kept));
+    const [N, r, p, salt = "", expected = ""] = kept.split("$").slice(1);
+    const cost = { N: Number(N), r: Number(r), p: Number(p) };
+    const hash = await this.#derive(password, Buffer.from(salt, "base64url"), cost, caller);
+    return timingSafeEqual(hash, Buffer.from(expected, "base64url"));
   }
 
   #derive(password: string, salt: Buffer, cost: ScryptOptions, caller: string): Promise<Buffer> {
