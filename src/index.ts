@@ -4,6 +4,14 @@
 
 export { BackupError, type BackupErrorReason } from "./admin/backup/backup-error.js";
 export type { BackupProgress } from "./admin/backup/state-format.js";
+export {
+  type GroupRecovery,
+  type RecoverOptions,
+  type RecoveryPlan,
+  recoverNode,
+  reportSurvivor,
+} from "./admin/recovery/recover-node.js";
+export { RecoveryError, type RecoveryErrorReason } from "./admin/recovery/recovery-error.js";
 export * from "./backup.js";
 export * from "./client.js";
 export * from "./core/index.js";

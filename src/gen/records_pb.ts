@@ -20,7 +20,7 @@ import type { Message } from "@bufbuild/protobuf";
  * Describes the file records.proto.
  */
 export const file_records: GenFile = /*@__PURE__*/
-  fileDesc("Cg1yZWNvcmRzLnByb3RvEhNyYWZ0bm9kZS5yZWNvcmRzLnYxIiwKDU1lbWJlckFkZHJlc3MSCgoCaWQYASABKAQSDwoHYWRkcmVzcxgCIAEoCSJeChFNZW1iZXJzaGlwQ29udGV4dBI1CglhZGRyZXNzZXMYASADKAsyIi5yYWZ0bm9kZS5yZWNvcmRzLnYxLk1lbWJlckFkZHJlc3MSEgoKcmVxdWVzdF9pZBgCIAEoDCLaAQoQTWVtYmVyc2hpcFJlY29yZBImCgpjb25mX3N0YXRlGAEgASgLMhIuZXJhZnRwYi5Db25mU3RhdGUSDQoFaW5kZXgYAiABKAQSNQoJYWRkcmVzc2VzGAMgAygLMiIucmFmdG5vZGUucmVjb3Jkcy52MS5NZW1iZXJBZGRyZXNzEhkKDGJvb3RzdHJhcF9pZBgEIAEoBEgAiAEBEhoKDWF3YWl0ZWRfaW5kZXgYBSABKARIAYgBAUIPCg1fYm9vdHN0cmFwX2lkQhAKDl9hd2FpdGVkX2luZGV4InoKCVRvbWJzdG9uZRIMCgR0ZXJtGAEgASgEEgwKBHZvdGUYAiABKAQSEgoKbGFzdF9pbmRleBgDIAEoBBIRCglsYXN0X3Rlcm0YBCABKAQSGQoMYm9vdHN0cmFwX2lkGAUgASgESACIAQFCDwoNX2Jvb3RzdHJhcF9pZCKHAQoSU25hcHNob3REZXNjcmlwdG9yEhMKC3NuYXBzaG90X2lkGAEgASgJEhIKCnNpemVfYnl0ZXMYAiABKAQSDQoFY3JjMzIYAyABKA0SOQoKbWVtYmVyc2hpcBgEIAEoCzIlLnJhZnRub2RlLnJlY29yZHMudjEuTWVtYmVyc2hpcFJlY29yZCLaBQoJS3ZDb21tYW5kEi4KA3NldBgBIAEoCzIfLnJhZnRub2RlLnJlY29yZHMudjEuU2V0Q29tbWFuZEgAEjQKBmRlbGV0ZRgCIAEoCzIiLnJhZnRub2RlLnJlY29yZHMudjEuRGVsZXRlQ29tbWFuZEgAEiYKA3R4bhgDIAEoCzIXLnJhZnRub2RlLnYxLlR4blJlcXVlc3RIABI9CgtncmFudF9sZWFzZRgEIAEoCzImLnJhZnRub2RlLnJlY29yZHMudjEuR3JhbnRMZWFzZUNvbW1hbmRIABI/CgxyZXZva2VfbGVhc2UYBSABKAsyJy5yYWZ0bm9kZS5yZWNvcmRzLnYxLlJldm9rZUxlYXNlQ29tbWFuZEgAEj8KDGRlbGV0ZV9yYW5nZRgGIAEoCzInLnJhZnRub2RlLnJlY29yZHMudjEuRGVsZXRlUmFuZ2VDb21tYW5kSAASFgoMYWxsb3dfZm9ybWF0GAcgASgNSAASLAoIZXRjZF90eG4YCCABKAsyGC5ldGNkc2VydmVycGIuVHhuUmVxdWVzdEgAEhEKB2NvbXBhY3QYCSABKARIABIwCgRhdXRoGAogASgLMiAucmFmdG5vZGUucmVjb3Jkcy52MS5BdXRoQ29tbWFuZEgAEkkKEWNoZWNrcG9pbnRfbGVhc2VzGAsgASgLMiwucmFmdG5vZGUucmVjb3Jkcy52MS5DaGVja3BvaW50TGVhc2VzQ29tbWFuZEgAEjQKBm1lbWJlchgMIAEoCzIiLnJhZnRub2RlLnJlY29yZHMudjEuTWVtYmVyQ29tbWFuZEgAEhAKCHN0b3JlX2lkGA0gASgEEi0KBmNhbGxlchgOIAEoCzIdLnJhZnRub2RlLnJlY29yZHMudjEuS3ZDYWxsZXISJgoId3JpdGVfaWQYDyABKAsyFC5yYWZ0bm9kZS52MS5Xcml0ZUlkQgkKB2NvbW1hbmQilAEKClNldENvbW1hbmQSCwoDa2V5GAEgASgJEg0KBXZhbHVlGAIgASgMEhwKD2lmX21vZF9yZXZpc2lvbhgDIAEoBEgAiAEBEhAKCGxlYXNlX2lkGAQgASgEEhcKCmJpbmFyeV9rZXkYBSABKAxIAYgBAUISChBfaWZfbW9kX3JldmlzaW9uQg0KC19iaW5hcnlfa2V5IjUKEUdyYW50TGVhc2VDb21tYW5kEhAKCGxlYXNlX2lkGAEgASgEEg4KBnR0bF9tcxgCIAEoBCJtChJSZXZva2VMZWFzZUNvbW1hbmQSEAoIbGVhc2VfaWQYASABKAQSFwoPZXhwaXJlZF9pbl90ZXJtGAIgASgEEhoKDWdyYW50ZWRfaW5kZXgYAyABKARIAIgBAUIQCg5fZ3JhbnRlZF9pbmRleCJiChdDaGVja3BvaW50TGVhc2VzQ29tbWFuZBIMCgR0ZXJtGAEgASgEEjkKC2NoZWNrcG9pbnRzGAIgAygLMiQucmFmdG5vZGUucmVjb3Jkcy52MS5MZWFzZUNoZWNrcG9pbnQiZgoPTGVhc2VDaGVja3BvaW50EhAKCGxlYXNlX2lkGAEgASgEEhUKDWdyYW50ZWRfaW5kZXgYAiABKAQSGQoMcmVtYWluaW5nX21zGAMgASgESACIAQFCDwoNX3JlbWFpbmluZ19tcyJBCghLdkNhbGxlchIVCg1hdXRoX3JldmlzaW9uGAEgASgEEgwKBHVzZXIYAiABKAkSEAoIcHJlZml4ZXMYAyADKAkikgYKC0F1dGhDb21tYW5kEjEKBmVuYWJsZRgBIAEoCzIfLmV0Y2RzZXJ2ZXJwYi5BdXRoRW5hYmxlUmVxdWVzdEgAEjMKB2Rpc2FibGUYAiABKAsyIC5ldGNkc2VydmVycGIuQXV0aERpc2FibGVSZXF1ZXN0SAASNAoIdXNlcl9hZGQYAyABKAsyIC5ldGNkc2VydmVycGIuQXV0aFVzZXJBZGRSZXF1ZXN0SAASOgoLdXNlcl9kZWxldGUYBCABKAsyIy5ldGNkc2VydmVycGIuQXV0aFVzZXJEZWxldGVSZXF1ZXN0SAASSwoUdXNlcl9jaGFuZ2VfcGFzc3dvcmQYBSABKAsyKy5ldGNkc2VydmVycGIuQXV0aFVzZXJDaGFuZ2VQYXNzd29yZFJlcXVlc3RIABJBCg91c2VyX2dyYW50X3JvbGUYBiABKAsyJi5ldGNkc2VydmVycGIuQXV0aFVzZXJHcmFudFJvbGVSZXF1ZXN0SAASQwoQdXNlcl9yZXZva2Vfcm9sZRgHIAEoCzInLmV0Y2RzZXJ2ZXJwYi5BdXRoVXNlclJldm9rZVJvbGVSZXF1ZXN0SAASNAoIcm9sZV9hZGQYCCABKAsyIC5ldGNkc2VydmVycGIuQXV0aFJvbGVBZGRSZXF1ZXN0SAASOgoLcm9sZV9kZWxldGUYCSABKAsyIy5ldGNkc2VydmVycGIuQXV0aFJvbGVEZWxldGVSZXF1ZXN0SAASTQoVcm9sZV9ncmFudF9wZXJtaXNzaW9uGAogASgLMiwuZXRjZHNlcnZlcnBiLkF1dGhSb2xlR3JhbnRQZXJtaXNzaW9uUmVxdWVzdEgAEk8KFnJvbGVfcmV2b2tlX3Blcm1pc3Npb24YCyABKAsyLS5ldGNkc2VydmVycGIuQXV0aFJvbGVSZXZva2VQZXJtaXNzaW9uUmVxdWVzdEgAEjgKDWFkZF9sb2dpbl9rZXkYDCABKAsyHy5yYWZ0bm9kZS5yZWNvcmRzLnYxLkt2TG9naW5LZXlIAEIICgZjaGFuZ2UigwEKDU1lbWJlckNvbW1hbmQSCgoCaWQYASABKAQSNwoHcHVibGlzaBgCIAEoCzIkLnJhZnRub2RlLnJlY29yZHMudjEuS3ZNZW1iZXJQcm9maWxlSAASEQoHcHJvbW90ZRgDIAEoCEgAEhAKBmZvcmdldBgEIAEoCEgAQggKBmNoYW5nZSJOCg1EZWxldGVDb21tYW5kEgsKA2tleRgBIAEoCRIcCg9pZl9tb2RfcmV2aXNpb24YAiABKARIAIgBAUISChBfaWZfbW9kX3JldmlzaW9uIpsBChJEZWxldGVSYW5nZUNvbW1hbmQSJAoFcmFuZ2UYASABKAsyFS5yYWZ0bm9kZS52MS5LZXlSYW5nZRIfChJpZl91bmNoYW5nZWRfc2luY2UYAiABKARIAIgBARIYChBwcmV2aW91c19lbnRyaWVzGAMgASgIEg0KBWxpbWl0GAQgASgNQhUKE19pZl91bmNoYW5nZWRfc2luY2UirAMKCEt2UmVzdWx0EhAKCHJldmlzaW9uGAEgASgEEg8KB2V4aXN0ZWQYAiABKAgSEAoIcmVqZWN0ZWQYAyABKAkSDwoHcmVmdXNlZBgEIAEoCBIUCgxtb2RfcmV2aXNpb24YBSABKAQSJQoDdHhuGAYgASgLMhgucmFmdG5vZGUudjEuVHhuUmVzcG9uc2USPAoPc2Vzc2lvbl9wcm9ibGVtGAcgASgOMiMucmFmdG5vZGUucmVjb3Jkcy52MS5TZXNzaW9uUHJvYmxlbRIQCghsZWFzZV9pZBgIIAEoBBIYChBtaXNzaW5nX2xlYXNlX2lkGAkgASgEEhIKCm92ZXJfbGltaXQYCiABKAkSDwoHZGVsZXRlZBgLIAEoBBImCgdlbnRyaWVzGAwgAygLMhUucmFmdG5vZGUudjEuS2V5VmFsdWUSDAoEbW9yZRgNIAEoCBIrCghldGNkX3R4bhgOIAEoCzIZLmV0Y2RzZXJ2ZXJwYi5UeG5SZXNwb25zZRIrCgZkZW5pYWwYFCABKA4yGy5yYWZ0bm9kZS5yZWNvcmRzLnYxLkRlbmlhbCK0AQoJS3ZTZXNzaW9uEhEKCWNsaWVudF9pZBgBIAEoDBIWCg5maW5pc2hlZF9iZWxvdxgCIAEoBBISCgpsYXN0X2luZGV4GAMgASgEEhUKDWxhc3RfcmV2aXNpb24YBCABKAQSNQoHcmVzdWx0cxgFIAMoCzIkLnJhZnRub2RlLnJlY29yZHMudjEuS3ZTZXNzaW9uUmVzdWx0EhoKEmZvcmdvdHRlbl9yZXZpc2lvbhgGIAEoBCIzCg9LdlNlc3Npb25SZXN1bHQSEAoIc2VxdWVuY2UYASABKAQSDgoGcmVzdWx0GAIgASgMIo8BCghLdlJlY29yZBINCgV2YWx1ZRgBIAEoDBIXCg9jcmVhdGVfcmV2aXNpb24YAiABKAQSFAoMbW9kX3JldmlzaW9uGAMgASgEEg8KB3ZlcnNpb24YBCABKAQSEAoIbGVhc2VfaWQYBSABKAQSFQoIbG9uZ19rZXkYBiABKAxIAIgBAUILCglfbG9uZ19rZXkiQAoKS3ZQYXN0UGFnZRIyCgdjaGFuZ2VzGAEgAygLMiEucmFmdG5vZGUucmVjb3Jkcy52MS5LdlBhc3RDaGFuZ2UiXgoMS3ZQYXN0Q2hhbmdlEhAKCHJldmlzaW9uGAEgASgEEgsKA2tleRgCIAEoDBIvCghwcmV2aW91cxgDIAEoCzIdLnJhZnRub2RlLnJlY29yZHMudjEuS3ZSZWNvcmQiggEKB0t2TGVhc2USEAoIbGVhc2VfaWQYASABKAQSDgoGdHRsX21zGAIgASgEEhAKCHJlc3RvcmVkGAMgASgIEhUKDWdyYW50ZWRfaW5kZXgYBCABKAQSGgoNY2hlY2twb2ludF9tcxgFIAEoBEgAiAEBQhAKDl9jaGVja3BvaW50X21zIl4KCEt2TWVtYmVyEgoKAmlkGAEgASgEEjUKB3Byb2ZpbGUYAiABKAsyJC5yYWZ0bm9kZS5yZWNvcmRzLnYxLkt2TWVtYmVyUHJvZmlsZRIPCgdwcm9tb3RlGAMgASgIIjcKD0t2TWVtYmVyUHJvZmlsZRIMCgRuYW1lGAEgASgJEhYKDmNsaWVudF9hZGRyZXNzGAIgASgJIrgBCgZLdkF1dGgSDwoHZW5hYmxlZBgBIAEoCBIQCghyZXZpc2lvbhgCIAEoBBIqCgV1c2VycxgDIAMoCzIbLnJhZnRub2RlLnJlY29yZHMudjEuS3ZVc2VyEioKBXJvbGVzGAQgAygLMhsucmFmdG5vZGUucmVjb3Jkcy52MS5LdlJvbGUSMwoKbG9naW5fa2V5cxgFIAMoCzIfLnJhZnRub2RlLnJlY29yZHMudjEuS3ZMb2dpbktleSJLCgZLdlVzZXISDAoEbmFtZRgBIAEoCRIVCg1wYXNzd29yZF9oYXNoGAIgASgJEg0KBXJvbGVzGAMgAygJEg0KBXNpbmNlGAQgASgEIj8KBkt2Um9sZRIMCgRuYW1lGAEgASgJEicKC3Blcm1pc3Npb25zGAIgAygLMhIuYXV0aHBiLlBlcm1pc3Npb24iSgoKS3ZMb2dpbktleRISCgpwdWJsaWNfa2V5GAEgASgMEhQKDGJlZ2luc19hdF9tcxgCIAEoBBISCgplbmRzX2F0X21zGAMgASgEIk4KB0t2TG9naW4SDAoEdXNlchgBIAEoCRINCgVzaW5jZRgCIAEoBBISCgplbmRzX2F0X21zGAMgASgEEhIKCnB1YmxpY19rZXkYBCABKAwiygIKDEt2U3RvcmVTdGF0ZRIVCg1hcHBsaWVkX2luZGV4GAEgASgEEhAKCHJldmlzaW9uGAIgASgEEhQKDHJlY29yZF9jb3VudBgDIAEoBBIVCg1zZXNzaW9uX2NvdW50GAQgASgEEhoKEmZvcmdvdHRlbl9yZXZpc2lvbhgFIAEoBBITCgtsZWFzZV9jb3VudBgGIAEoBBIWCg5jb21tYW5kX2Zvcm1hdBgHIAEoDRITCgtmaWxlX2Zvcm1hdBgIIAEoDRIaChJjb21wYWN0ZWRfcmV2aXNpb24YCSABKAQSDAoEYXV0aBgKIAEoDBIaChJyZXN0b3JlZF9yZXZpc2lvbnMYCyADKAQSEAoIc3RvcmVfaWQYFCABKAQSLgoHbWVtYmVycxgVIAMoCzIdLnJhZnRub2RlLnJlY29yZHMudjEuS3ZNZW1iZXIiXAoQS3ZTbmFwc2hvdEhlYWRlchIWCg5mb3JtYXRfdmVyc2lvbhgBIAEoDRIwCgVzdGF0ZRgCIAEoCzIhLnJhZnRub2RlLnJlY29yZHMudjEuS3ZTdG9yZVN0YXRlIlUKEUt2U25hcHNob3RUcmFpbGVyEhQKDHJlY29yZF9jb3VudBgBIAEoBBIVCg1zZXNzaW9uX2NvdW50GAIgASgEEhMKC2xlYXNlX2NvdW50GAMgASgEKkkKBkRlbmlhbBIPCgtERU5JQUxfTk9ORRAAEhcKE0RFTklBTF9BVVRIX0NIQU5HRUQQARIVChFERU5JQUxfTEVBU0VEX0tFWRACKmgKDlNlc3Npb25Qcm9ibGVtEhgKFFNFU1NJT05fUFJPQkxFTV9OT05FEAASGwoXU0VTU0lPTl9QUk9CTEVNX0VYUElSRUQQARIfChtTRVNTSU9OX1BST0JMRU1fQU5TV0VSX0xPU1QQAkJaChNyYWZ0bm9kZS5yZWNvcmRzLnYxQgxSZWNvcmRzUHJvdG9QAVodcmFmdG5vZGUvcmVjb3Jkcy92MTtyZWNvcmRzdjGqAhNSYWZ0Tm9kZS5SZWNvcmRzLlYxYgZwcm90bzM", [file_eraftpb, file_etcd_auth, file_etcd_rpc, file_service]);
+  fileDesc("Cg1yZWNvcmRzLnByb3RvEhNyYWZ0bm9kZS5yZWNvcmRzLnYxIiwKDU1lbWJlckFkZHJlc3MSCgoCaWQYASABKAQSDwoHYWRkcmVzcxgCIAEoCSJeChFNZW1iZXJzaGlwQ29udGV4dBI1CglhZGRyZXNzZXMYASADKAsyIi5yYWZ0bm9kZS5yZWNvcmRzLnYxLk1lbWJlckFkZHJlc3MSEgoKcmVxdWVzdF9pZBgCIAEoDCKAAgoQTWVtYmVyc2hpcFJlY29yZBImCgpjb25mX3N0YXRlGAEgASgLMhIuZXJhZnRwYi5Db25mU3RhdGUSDQoFaW5kZXgYAiABKAQSNQoJYWRkcmVzc2VzGAMgAygLMiIucmFmdG5vZGUucmVjb3Jkcy52MS5NZW1iZXJBZGRyZXNzEhkKDGJvb3RzdHJhcF9pZBgEIAEoBEgAiAEBEhoKDWF3YWl0ZWRfaW5kZXgYBSABKARIAYgBARIWCglyZWNvdmVyZWQYBiABKAhIAogBAUIPCg1fYm9vdHN0cmFwX2lkQhAKDl9hd2FpdGVkX2luZGV4QgwKCl9yZWNvdmVyZWQingEKDlN1cnZpdm9yUmVwb3J0EhIKCmNsdXN0ZXJfaWQYASABKAkSDwoHbm9kZV9pZBgCIAEoBBI3CghyZXBsaWNhcxgDIAMoCzIlLnJhZnRub2RlLnJlY29yZHMudjEuU3Vydml2aW5nUmVwbGljYRIWCg5kYW1hZ2VkX2dyb3VwcxgEIAMoBBIWCg5kZWxldGVkX2dyb3VwcxgFIAMoBCKGAQoQU3Vydml2aW5nUmVwbGljYRIQCghncm91cF9pZBgBIAEoBBISCgpsYXN0X2luZGV4GAIgASgEEhEKCWxhc3RfdGVybRgDIAEoBBI5CgptZW1iZXJzaGlwGAQgASgLMiUucmFmdG5vZGUucmVjb3Jkcy52MS5NZW1iZXJzaGlwUmVjb3JkInoKCVRvbWJzdG9uZRIMCgR0ZXJtGAEgASgEEgwKBHZvdGUYAiABKAQSEgoKbGFzdF9pbmRleBgDIAEoBBIRCglsYXN0X3Rlcm0YBCABKAQSGQoMYm9vdHN0cmFwX2lkGAUgASgESACIAQFCDwoNX2Jvb3RzdHJhcF9pZCKHAQoSU25hcHNob3REZXNjcmlwdG9yEhMKC3NuYXBzaG90X2lkGAEgASgJEhIKCnNpemVfYnl0ZXMYAiABKAQSDQoFY3JjMzIYAyABKA0SOQoKbWVtYmVyc2hpcBgEIAEoCzIlLnJhZnRub2RlLnJlY29yZHMudjEuTWVtYmVyc2hpcFJlY29yZCLaBQoJS3ZDb21tYW5kEi4KA3NldBgBIAEoCzIfLnJhZnRub2RlLnJlY29yZHMudjEuU2V0Q29tbWFuZEgAEjQKBmRlbGV0ZRgCIAEoCzIiLnJhZnRub2RlLnJlY29yZHMudjEuRGVsZXRlQ29tbWFuZEgAEiYKA3R4bhgDIAEoCzIXLnJhZnRub2RlLnYxLlR4blJlcXVlc3RIABI9CgtncmFudF9sZWFzZRgEIAEoCzImLnJhZnRub2RlLnJlY29yZHMudjEuR3JhbnRMZWFzZUNvbW1hbmRIABI/CgxyZXZva2VfbGVhc2UYBSABKAsyJy5yYWZ0bm9kZS5yZWNvcmRzLnYxLlJldm9rZUxlYXNlQ29tbWFuZEgAEj8KDGRlbGV0ZV9yYW5nZRgGIAEoCzInLnJhZnRub2RlLnJlY29yZHMudjEuRGVsZXRlUmFuZ2VDb21tYW5kSAASFgoMYWxsb3dfZm9ybWF0GAcgASgNSAASLAoIZXRjZF90eG4YCCABKAsyGC5ldGNkc2VydmVycGIuVHhuUmVxdWVzdEgAEhEKB2NvbXBhY3QYCSABKARIABIwCgRhdXRoGAogASgLMiAucmFmdG5vZGUucmVjb3Jkcy52MS5BdXRoQ29tbWFuZEgAEkkKEWNoZWNrcG9pbnRfbGVhc2VzGAsgASgLMiwucmFmdG5vZGUucmVjb3Jkcy52MS5DaGVja3BvaW50TGVhc2VzQ29tbWFuZEgAEjQKBm1lbWJlchgMIAEoCzIiLnJhZnRub2RlLnJlY29yZHMudjEuTWVtYmVyQ29tbWFuZEgAEhAKCHN0b3JlX2lkGA0gASgEEi0KBmNhbGxlchgOIAEoCzIdLnJhZnRub2RlLnJlY29yZHMudjEuS3ZDYWxsZXISJgoId3JpdGVfaWQYDyABKAsyFC5yYWZ0bm9kZS52MS5Xcml0ZUlkQgkKB2NvbW1hbmQilAEKClNldENvbW1hbmQSCwoDa2V5GAEgASgJEg0KBXZhbHVlGAIgASgMEhwKD2lmX21vZF9yZXZpc2lvbhgDIAEoBEgAiAEBEhAKCGxlYXNlX2lkGAQgASgEEhcKCmJpbmFyeV9rZXkYBSABKAxIAYgBAUISChBfaWZfbW9kX3JldmlzaW9uQg0KC19iaW5hcnlfa2V5IjUKEUdyYW50TGVhc2VDb21tYW5kEhAKCGxlYXNlX2lkGAEgASgEEg4KBnR0bF9tcxgCIAEoBCJtChJSZXZva2VMZWFzZUNvbW1hbmQSEAoIbGVhc2VfaWQYASABKAQSFwoPZXhwaXJlZF9pbl90ZXJtGAIgASgEEhoKDWdyYW50ZWRfaW5kZXgYAyABKARIAIgBAUIQCg5fZ3JhbnRlZF9pbmRleCJiChdDaGVja3BvaW50TGVhc2VzQ29tbWFuZBIMCgR0ZXJtGAEgASgEEjkKC2NoZWNrcG9pbnRzGAIgAygLMiQucmFmdG5vZGUucmVjb3Jkcy52MS5MZWFzZUNoZWNrcG9pbnQiZgoPTGVhc2VDaGVja3BvaW50EhAKCGxlYXNlX2lkGAEgASgEEhUKDWdyYW50ZWRfaW5kZXgYAiABKAQSGQoMcmVtYWluaW5nX21zGAMgASgESACIAQFCDwoNX3JlbWFpbmluZ19tcyJBCghLdkNhbGxlchIVCg1hdXRoX3JldmlzaW9uGAEgASgEEgwKBHVzZXIYAiABKAkSEAoIcHJlZml4ZXMYAyADKAkikgYKC0F1dGhDb21tYW5kEjEKBmVuYWJsZRgBIAEoCzIfLmV0Y2RzZXJ2ZXJwYi5BdXRoRW5hYmxlUmVxdWVzdEgAEjMKB2Rpc2FibGUYAiABKAsyIC5ldGNkc2VydmVycGIuQXV0aERpc2FibGVSZXF1ZXN0SAASNAoIdXNlcl9hZGQYAyABKAsyIC5ldGNkc2VydmVycGIuQXV0aFVzZXJBZGRSZXF1ZXN0SAASOgoLdXNlcl9kZWxldGUYBCABKAsyIy5ldGNkc2VydmVycGIuQXV0aFVzZXJEZWxldGVSZXF1ZXN0SAASSwoUdXNlcl9jaGFuZ2VfcGFzc3dvcmQYBSABKAsyKy5ldGNkc2VydmVycGIuQXV0aFVzZXJDaGFuZ2VQYXNzd29yZFJlcXVlc3RIABJBCg91c2VyX2dyYW50X3JvbGUYBiABKAsyJi5ldGNkc2VydmVycGIuQXV0aFVzZXJHcmFudFJvbGVSZXF1ZXN0SAASQwoQdXNlcl9yZXZva2Vfcm9sZRgHIAEoCzInLmV0Y2RzZXJ2ZXJwYi5BdXRoVXNlclJldm9rZVJvbGVSZXF1ZXN0SAASNAoIcm9sZV9hZGQYCCABKAsyIC5ldGNkc2VydmVycGIuQXV0aFJvbGVBZGRSZXF1ZXN0SAASOgoLcm9sZV9kZWxldGUYCSABKAsyIy5ldGNkc2VydmVycGIuQXV0aFJvbGVEZWxldGVSZXF1ZXN0SAASTQoVcm9sZV9ncmFudF9wZXJtaXNzaW9uGAogASgLMiwuZXRjZHNlcnZlcnBiLkF1dGhSb2xlR3JhbnRQZXJtaXNzaW9uUmVxdWVzdEgAEk8KFnJvbGVfcmV2b2tlX3Blcm1pc3Npb24YCyABKAsyLS5ldGNkc2VydmVycGIuQXV0aFJvbGVSZXZva2VQZXJtaXNzaW9uUmVxdWVzdEgAEjgKDWFkZF9sb2dpbl9rZXkYDCABKAsyHy5yYWZ0bm9kZS5yZWNvcmRzLnYxLkt2TG9naW5LZXlIAEIICgZjaGFuZ2UigwEKDU1lbWJlckNvbW1hbmQSCgoCaWQYASABKAQSNwoHcHVibGlzaBgCIAEoCzIkLnJhZnRub2RlLnJlY29yZHMudjEuS3ZNZW1iZXJQcm9maWxlSAASEQoHcHJvbW90ZRgDIAEoCEgAEhAKBmZvcmdldBgEIAEoCEgAQggKBmNoYW5nZSJOCg1EZWxldGVDb21tYW5kEgsKA2tleRgBIAEoCRIcCg9pZl9tb2RfcmV2aXNpb24YAiABKARIAIgBAUISChBfaWZfbW9kX3JldmlzaW9uIpsBChJEZWxldGVSYW5nZUNvbW1hbmQSJAoFcmFuZ2UYASABKAsyFS5yYWZ0bm9kZS52MS5LZXlSYW5nZRIfChJpZl91bmNoYW5nZWRfc2luY2UYAiABKARIAIgBARIYChBwcmV2aW91c19lbnRyaWVzGAMgASgIEg0KBWxpbWl0GAQgASgNQhUKE19pZl91bmNoYW5nZWRfc2luY2UirAMKCEt2UmVzdWx0EhAKCHJldmlzaW9uGAEgASgEEg8KB2V4aXN0ZWQYAiABKAgSEAoIcmVqZWN0ZWQYAyABKAkSDwoHcmVmdXNlZBgEIAEoCBIUCgxtb2RfcmV2aXNpb24YBSABKAQSJQoDdHhuGAYgASgLMhgucmFmdG5vZGUudjEuVHhuUmVzcG9uc2USPAoPc2Vzc2lvbl9wcm9ibGVtGAcgASgOMiMucmFmdG5vZGUucmVjb3Jkcy52MS5TZXNzaW9uUHJvYmxlbRIQCghsZWFzZV9pZBgIIAEoBBIYChBtaXNzaW5nX2xlYXNlX2lkGAkgASgEEhIKCm92ZXJfbGltaXQYCiABKAkSDwoHZGVsZXRlZBgLIAEoBBImCgdlbnRyaWVzGAwgAygLMhUucmFmdG5vZGUudjEuS2V5VmFsdWUSDAoEbW9yZRgNIAEoCBIrCghldGNkX3R4bhgOIAEoCzIZLmV0Y2RzZXJ2ZXJwYi5UeG5SZXNwb25zZRIrCgZkZW5pYWwYFCABKA4yGy5yYWZ0bm9kZS5yZWNvcmRzLnYxLkRlbmlhbCK0AQoJS3ZTZXNzaW9uEhEKCWNsaWVudF9pZBgBIAEoDBIWCg5maW5pc2hlZF9iZWxvdxgCIAEoBBISCgpsYXN0X2luZGV4GAMgASgEEhUKDWxhc3RfcmV2aXNpb24YBCABKAQSNQoHcmVzdWx0cxgFIAMoCzIkLnJhZnRub2RlLnJlY29yZHMudjEuS3ZTZXNzaW9uUmVzdWx0EhoKEmZvcmdvdHRlbl9yZXZpc2lvbhgGIAEoBCIzCg9LdlNlc3Npb25SZXN1bHQSEAoIc2VxdWVuY2UYASABKAQSDgoGcmVzdWx0GAIgASgMIo8BCghLdlJlY29yZBINCgV2YWx1ZRgBIAEoDBIXCg9jcmVhdGVfcmV2aXNpb24YAiABKAQSFAoMbW9kX3JldmlzaW9uGAMgASgEEg8KB3ZlcnNpb24YBCABKAQSEAoIbGVhc2VfaWQYBSABKAQSFQoIbG9uZ19rZXkYBiABKAxIAIgBAUILCglfbG9uZ19rZXkiQAoKS3ZQYXN0UGFnZRIyCgdjaGFuZ2VzGAEgAygLMiEucmFmdG5vZGUucmVjb3Jkcy52MS5LdlBhc3RDaGFuZ2UiXgoMS3ZQYXN0Q2hhbmdlEhAKCHJldmlzaW9uGAEgASgEEgsKA2tleRgCIAEoDBIvCghwcmV2aW91cxgDIAEoCzIdLnJhZnRub2RlLnJlY29yZHMudjEuS3ZSZWNvcmQiggEKB0t2TGVhc2USEAoIbGVhc2VfaWQYASABKAQSDgoGdHRsX21zGAIgASgEEhAKCHJlc3RvcmVkGAMgASgIEhUKDWdyYW50ZWRfaW5kZXgYBCABKAQSGgoNY2hlY2twb2ludF9tcxgFIAEoBEgAiAEBQhAKDl9jaGVja3BvaW50X21zIl4KCEt2TWVtYmVyEgoKAmlkGAEgASgEEjUKB3Byb2ZpbGUYAiABKAsyJC5yYWZ0bm9kZS5yZWNvcmRzLnYxLkt2TWVtYmVyUHJvZmlsZRIPCgdwcm9tb3RlGAMgASgIIjcKD0t2TWVtYmVyUHJvZmlsZRIMCgRuYW1lGAEgASgJEhYKDmNsaWVudF9hZGRyZXNzGAIgASgJIrgBCgZLdkF1dGgSDwoHZW5hYmxlZBgBIAEoCBIQCghyZXZpc2lvbhgCIAEoBBIqCgV1c2VycxgDIAMoCzIbLnJhZnRub2RlLnJlY29yZHMudjEuS3ZVc2VyEioKBXJvbGVzGAQgAygLMhsucmFmdG5vZGUucmVjb3Jkcy52MS5LdlJvbGUSMwoKbG9naW5fa2V5cxgFIAMoCzIfLnJhZnRub2RlLnJlY29yZHMudjEuS3ZMb2dpbktleSJLCgZLdlVzZXISDAoEbmFtZRgBIAEoCRIVCg1wYXNzd29yZF9oYXNoGAIgASgJEg0KBXJvbGVzGAMgAygJEg0KBXNpbmNlGAQgASgEIj8KBkt2Um9sZRIMCgRuYW1lGAEgASgJEicKC3Blcm1pc3Npb25zGAIgAygLMhIuYXV0aHBiLlBlcm1pc3Npb24iSgoKS3ZMb2dpbktleRISCgpwdWJsaWNfa2V5GAEgASgMEhQKDGJlZ2luc19hdF9tcxgCIAEoBBISCgplbmRzX2F0X21zGAMgASgEIk4KB0t2TG9naW4SDAoEdXNlchgBIAEoCRINCgVzaW5jZRgCIAEoBBISCgplbmRzX2F0X21zGAMgASgEEhIKCnB1YmxpY19rZXkYBCABKAwiygIKDEt2U3RvcmVTdGF0ZRIVCg1hcHBsaWVkX2luZGV4GAEgASgEEhAKCHJldmlzaW9uGAIgASgEEhQKDHJlY29yZF9jb3VudBgDIAEoBBIVCg1zZXNzaW9uX2NvdW50GAQgASgEEhoKEmZvcmdvdHRlbl9yZXZpc2lvbhgFIAEoBBITCgtsZWFzZV9jb3VudBgGIAEoBBIWCg5jb21tYW5kX2Zvcm1hdBgHIAEoDRITCgtmaWxlX2Zvcm1hdBgIIAEoDRIaChJjb21wYWN0ZWRfcmV2aXNpb24YCSABKAQSDAoEYXV0aBgKIAEoDBIaChJyZXN0b3JlZF9yZXZpc2lvbnMYCyADKAQSEAoIc3RvcmVfaWQYFCABKAQSLgoHbWVtYmVycxgVIAMoCzIdLnJhZnRub2RlLnJlY29yZHMudjEuS3ZNZW1iZXIiXAoQS3ZTbmFwc2hvdEhlYWRlchIWCg5mb3JtYXRfdmVyc2lvbhgBIAEoDRIwCgVzdGF0ZRgCIAEoCzIhLnJhZnRub2RlLnJlY29yZHMudjEuS3ZTdG9yZVN0YXRlIlUKEUt2U25hcHNob3RUcmFpbGVyEhQKDHJlY29yZF9jb3VudBgBIAEoBBIVCg1zZXNzaW9uX2NvdW50GAIgASgEEhMKC2xlYXNlX2NvdW50GAMgASgEKkkKBkRlbmlhbBIPCgtERU5JQUxfTk9ORRAAEhcKE0RFTklBTF9BVVRIX0NIQU5HRUQQARIVChFERU5JQUxfTEVBU0VEX0tFWRACKmgKDlNlc3Npb25Qcm9ibGVtEhgKFFNFU1NJT05fUFJPQkxFTV9OT05FEAASGwoXU0VTU0lPTl9QUk9CTEVNX0VYUElSRUQQARIfChtTRVNTSU9OX1BST0JMRU1fQU5TV0VSX0xPU1QQAkJaChNyYWZ0bm9kZS5yZWNvcmRzLnYxQgxSZWNvcmRzUHJvdG9QAVodcmFmdG5vZGUvcmVjb3Jkcy92MTtyZWNvcmRzdjGqAhNSYWZ0Tm9kZS5SZWNvcmRzLlYxYgZwcm90bzM", [file_eraftpb, file_etcd_auth, file_etcd_rpc, file_service]);
 
 /**
  * The address of a member.
@@ -107,6 +107,13 @@ export type MembershipRecord = Message<"raftnode.records.v1.MembershipRecord"> &
    * @generated from field: optional uint64 awaited_index = 5;
    */
   awaitedIndex?: bigint | undefined;
+
+  /**
+   * Set if the recovery of a process wrote this membership. The other survivors must then be given the same one.
+   *
+   * @generated from field: optional bool recovered = 6;
+   */
+  recovered?: boolean | undefined;
 };
 
 /**
@@ -115,6 +122,84 @@ export type MembershipRecord = Message<"raftnode.records.v1.MembershipRecord"> &
  */
 export const MembershipRecordSchema: GenMessage<MembershipRecord> = /*@__PURE__*/
   messageDesc(file_records, 2);
+
+/**
+ * Describes the replicas in the data folder of a stopped process, so that all survivors of a lost quorum can compute the
+ * same recovery plan. It is exchanged as JSON.
+ *
+ * @generated from message raftnode.records.v1.SurvivorReport
+ */
+export type SurvivorReport = Message<"raftnode.records.v1.SurvivorReport"> & {
+  /**
+   * @generated from field: string cluster_id = 1;
+   */
+  clusterId: string;
+
+  /**
+   * @generated from field: uint64 node_id = 2;
+   */
+  nodeId: bigint;
+
+  /**
+   * The intact replicas that know their members.
+   *
+   * @generated from field: repeated raftnode.records.v1.SurvivingReplica replicas = 3;
+   */
+  replicas: SurvivingReplica[];
+
+  /**
+   * @generated from field: repeated uint64 damaged_groups = 4;
+   */
+  damagedGroups: bigint[];
+
+  /**
+   * Groups whose replica was deleted here. They have no vote until they receive a snapshot.
+   *
+   * @generated from field: repeated uint64 deleted_groups = 5;
+   */
+  deletedGroups: bigint[];
+};
+
+/**
+ * Describes the message raftnode.records.v1.SurvivorReport.
+ * Use `create(SurvivorReportSchema)` to create a new message.
+ */
+export const SurvivorReportSchema: GenMessage<SurvivorReport> = /*@__PURE__*/
+  messageDesc(file_records, 3);
+
+/**
+ * @generated from message raftnode.records.v1.SurvivingReplica
+ */
+export type SurvivingReplica = Message<"raftnode.records.v1.SurvivingReplica"> & {
+  /**
+   * @generated from field: uint64 group_id = 1;
+   */
+  groupId: bigint;
+
+  /**
+   * The index and term of the last log entry.
+   *
+   * @generated from field: uint64 last_index = 2;
+   */
+  lastIndex: bigint;
+
+  /**
+   * @generated from field: uint64 last_term = 3;
+   */
+  lastTerm: bigint;
+
+  /**
+   * @generated from field: raftnode.records.v1.MembershipRecord membership = 4;
+   */
+  membership?: MembershipRecord | undefined;
+};
+
+/**
+ * Describes the message raftnode.records.v1.SurvivingReplica.
+ * Use `create(SurvivingReplicaSchema)` to create a new message.
+ */
+export const SurvivingReplicaSchema: GenMessage<SurvivingReplica> = /*@__PURE__*/
+  messageDesc(file_records, 4);
 
 /**
  * The state that is kept after a replica is deleted. Empty if its log was damaged, or if an older version deleted it.
@@ -155,7 +240,7 @@ export type Tombstone = Message<"raftnode.records.v1.Tombstone"> & {
  * Use `create(TombstoneSchema)` to create a new message.
  */
 export const TombstoneSchema: GenMessage<Tombstone> = /*@__PURE__*/
-  messageDesc(file_records, 3);
+  messageDesc(file_records, 5);
 
 /**
  * The content of Snapshot.data in every snapshot. Identifies the file that holds the body, and describes its expected
@@ -194,7 +279,7 @@ export type SnapshotDescriptor = Message<"raftnode.records.v1.SnapshotDescriptor
  * Use `create(SnapshotDescriptorSchema)` to create a new message.
  */
 export const SnapshotDescriptorSchema: GenMessage<SnapshotDescriptor> = /*@__PURE__*/
-  messageDesc(file_records, 4);
+  messageDesc(file_records, 6);
 
 /**
  * One command of the key-value state machine, as stored in the log.
@@ -322,7 +407,7 @@ export type KvCommand = Message<"raftnode.records.v1.KvCommand"> & {
  * Use `create(KvCommandSchema)` to create a new message.
  */
 export const KvCommandSchema: GenMessage<KvCommand> = /*@__PURE__*/
-  messageDesc(file_records, 5);
+  messageDesc(file_records, 7);
 
 /**
  * @generated from message raftnode.records.v1.SetCommand
@@ -365,7 +450,7 @@ export type SetCommand = Message<"raftnode.records.v1.SetCommand"> & {
  * Use `create(SetCommandSchema)` to create a new message.
  */
 export const SetCommandSchema: GenMessage<SetCommand> = /*@__PURE__*/
-  messageDesc(file_records, 6);
+  messageDesc(file_records, 8);
 
 /**
  * @generated from message raftnode.records.v1.GrantLeaseCommand
@@ -389,7 +474,7 @@ export type GrantLeaseCommand = Message<"raftnode.records.v1.GrantLeaseCommand">
  * Use `create(GrantLeaseCommandSchema)` to create a new message.
  */
 export const GrantLeaseCommandSchema: GenMessage<GrantLeaseCommand> = /*@__PURE__*/
-  messageDesc(file_records, 7);
+  messageDesc(file_records, 9);
 
 /**
  * @generated from message raftnode.records.v1.RevokeLeaseCommand
@@ -421,7 +506,7 @@ export type RevokeLeaseCommand = Message<"raftnode.records.v1.RevokeLeaseCommand
  * Use `create(RevokeLeaseCommandSchema)` to create a new message.
  */
 export const RevokeLeaseCommandSchema: GenMessage<RevokeLeaseCommand> = /*@__PURE__*/
-  messageDesc(file_records, 8);
+  messageDesc(file_records, 10);
 
 /**
  * Sets or removes upper bounds on the remaining time of leases.
@@ -447,7 +532,7 @@ export type CheckpointLeasesCommand = Message<"raftnode.records.v1.CheckpointLea
  * Use `create(CheckpointLeasesCommandSchema)` to create a new message.
  */
 export const CheckpointLeasesCommandSchema: GenMessage<CheckpointLeasesCommand> = /*@__PURE__*/
-  messageDesc(file_records, 9);
+  messageDesc(file_records, 11);
 
 /**
  * @generated from message raftnode.records.v1.LeaseCheckpoint
@@ -478,7 +563,7 @@ export type LeaseCheckpoint = Message<"raftnode.records.v1.LeaseCheckpoint"> & {
  * Use `create(LeaseCheckpointSchema)` to create a new message.
  */
 export const LeaseCheckpointSchema: GenMessage<LeaseCheckpoint> = /*@__PURE__*/
-  messageDesc(file_records, 10);
+  messageDesc(file_records, 12);
 
 /**
  * The client that requested a command. With neither a user nor prefixes, it may write every key.
@@ -513,7 +598,7 @@ export type KvCaller = Message<"raftnode.records.v1.KvCaller"> & {
  * Use `create(KvCallerSchema)` to create a new message.
  */
 export const KvCallerSchema: GenMessage<KvCaller> = /*@__PURE__*/
-  messageDesc(file_records, 11);
+  messageDesc(file_records, 13);
 
 /**
  * A change to users, roles or permissions, as requested by an etcd client. Passwords are replaced by their hashes.
@@ -606,7 +691,7 @@ export type AuthCommand = Message<"raftnode.records.v1.AuthCommand"> & {
  * Use `create(AuthCommandSchema)` to create a new message.
  */
 export const AuthCommandSchema: GenMessage<AuthCommand> = /*@__PURE__*/
-  messageDesc(file_records, 12);
+  messageDesc(file_records, 14);
 
 /**
  * A change to the record of a member.
@@ -652,7 +737,7 @@ export type MemberCommand = Message<"raftnode.records.v1.MemberCommand"> & {
  * Use `create(MemberCommandSchema)` to create a new message.
  */
 export const MemberCommandSchema: GenMessage<MemberCommand> = /*@__PURE__*/
-  messageDesc(file_records, 13);
+  messageDesc(file_records, 15);
 
 /**
  * @generated from message raftnode.records.v1.DeleteCommand
@@ -676,7 +761,7 @@ export type DeleteCommand = Message<"raftnode.records.v1.DeleteCommand"> & {
  * Use `create(DeleteCommandSchema)` to create a new message.
  */
 export const DeleteCommandSchema: GenMessage<DeleteCommand> = /*@__PURE__*/
-  messageDesc(file_records, 14);
+  messageDesc(file_records, 16);
 
 /**
  * The fields of a DeleteRangeRequest.
@@ -710,7 +795,7 @@ export type DeleteRangeCommand = Message<"raftnode.records.v1.DeleteRangeCommand
  * Use `create(DeleteRangeCommandSchema)` to create a new message.
  */
 export const DeleteRangeCommandSchema: GenMessage<DeleteRangeCommand> = /*@__PURE__*/
-  messageDesc(file_records, 15);
+  messageDesc(file_records, 17);
 
 /**
  * The result of applying a KvCommand.
@@ -825,7 +910,7 @@ export type KvResult = Message<"raftnode.records.v1.KvResult"> & {
  * Use `create(KvResultSchema)` to create a new message.
  */
 export const KvResultSchema: GenMessage<KvResult> = /*@__PURE__*/
-  messageDesc(file_records, 16);
+  messageDesc(file_records, 18);
 
 /**
  * The session of a client, which makes each of its writes take effect only once.
@@ -876,7 +961,7 @@ export type KvSession = Message<"raftnode.records.v1.KvSession"> & {
  * Use `create(KvSessionSchema)` to create a new message.
  */
 export const KvSessionSchema: GenMessage<KvSession> = /*@__PURE__*/
-  messageDesc(file_records, 17);
+  messageDesc(file_records, 19);
 
 /**
  * @generated from message raftnode.records.v1.KvSessionResult
@@ -900,7 +985,7 @@ export type KvSessionResult = Message<"raftnode.records.v1.KvSessionResult"> & {
  * Use `create(KvSessionResultSchema)` to create a new message.
  */
 export const KvSessionResultSchema: GenMessage<KvSessionResult> = /*@__PURE__*/
-  messageDesc(file_records, 18);
+  messageDesc(file_records, 20);
 
 /**
  * The record that the store keeps for a key.
@@ -948,7 +1033,7 @@ export type KvRecord = Message<"raftnode.records.v1.KvRecord"> & {
  * Use `create(KvRecordSchema)` to create a new message.
  */
 export const KvRecordSchema: GenMessage<KvRecord> = /*@__PURE__*/
-  messageDesc(file_records, 19);
+  messageDesc(file_records, 21);
 
 /**
  * A page of the store's history: changes in order, as stored in its file and its snapshots.
@@ -967,7 +1052,7 @@ export type KvPastPage = Message<"raftnode.records.v1.KvPastPage"> & {
  * Use `create(KvPastPageSchema)` to create a new message.
  */
 export const KvPastPageSchema: GenMessage<KvPastPage> = /*@__PURE__*/
-  messageDesc(file_records, 20);
+  messageDesc(file_records, 22);
 
 /**
  * @generated from message raftnode.records.v1.KvPastChange
@@ -999,7 +1084,7 @@ export type KvPastChange = Message<"raftnode.records.v1.KvPastChange"> & {
  * Use `create(KvPastChangeSchema)` to create a new message.
  */
 export const KvPastChangeSchema: GenMessage<KvPastChange> = /*@__PURE__*/
-  messageDesc(file_records, 21);
+  messageDesc(file_records, 23);
 
 /**
  * @generated from message raftnode.records.v1.KvLease
@@ -1043,7 +1128,7 @@ export type KvLease = Message<"raftnode.records.v1.KvLease"> & {
  * Use `create(KvLeaseSchema)` to create a new message.
  */
 export const KvLeaseSchema: GenMessage<KvLease> = /*@__PURE__*/
-  messageDesc(file_records, 22);
+  messageDesc(file_records, 24);
 
 /**
  * What the store records about a member of the cluster.
@@ -1076,7 +1161,7 @@ export type KvMember = Message<"raftnode.records.v1.KvMember"> & {
  * Use `create(KvMemberSchema)` to create a new message.
  */
 export const KvMemberSchema: GenMessage<KvMember> = /*@__PURE__*/
-  messageDesc(file_records, 23);
+  messageDesc(file_records, 25);
 
 /**
  * How a member presents itself in member lists.
@@ -1102,7 +1187,7 @@ export type KvMemberProfile = Message<"raftnode.records.v1.KvMemberProfile"> & {
  * Use `create(KvMemberProfileSchema)` to create a new message.
  */
 export const KvMemberProfileSchema: GenMessage<KvMemberProfile> = /*@__PURE__*/
-  messageDesc(file_records, 24);
+  messageDesc(file_records, 26);
 
 /**
  * Access control of the store: users, roles and their permissions.
@@ -1145,7 +1230,7 @@ export type KvAuth = Message<"raftnode.records.v1.KvAuth"> & {
  * Use `create(KvAuthSchema)` to create a new message.
  */
 export const KvAuthSchema: GenMessage<KvAuth> = /*@__PURE__*/
-  messageDesc(file_records, 25);
+  messageDesc(file_records, 27);
 
 /**
  * @generated from message raftnode.records.v1.KvUser
@@ -1181,7 +1266,7 @@ export type KvUser = Message<"raftnode.records.v1.KvUser"> & {
  * Use `create(KvUserSchema)` to create a new message.
  */
 export const KvUserSchema: GenMessage<KvUser> = /*@__PURE__*/
-  messageDesc(file_records, 26);
+  messageDesc(file_records, 28);
 
 /**
  * @generated from message raftnode.records.v1.KvRole
@@ -1205,7 +1290,7 @@ export type KvRole = Message<"raftnode.records.v1.KvRole"> & {
  * Use `create(KvRoleSchema)` to create a new message.
  */
 export const KvRoleSchema: GenMessage<KvRole> = /*@__PURE__*/
-  messageDesc(file_records, 27);
+  messageDesc(file_records, 29);
 
 /**
  * The public half of the key pair that a leader signs logins with. The private half exists only in the leader's memory.
@@ -1238,7 +1323,7 @@ export type KvLoginKey = Message<"raftnode.records.v1.KvLoginKey"> & {
  * Use `create(KvLoginKeySchema)` to create a new message.
  */
 export const KvLoginKeySchema: GenMessage<KvLoginKey> = /*@__PURE__*/
-  messageDesc(file_records, 28);
+  messageDesc(file_records, 30);
 
 /**
  * The signed content of the token that a user presents after logging in.
@@ -1276,7 +1361,7 @@ export type KvLogin = Message<"raftnode.records.v1.KvLogin"> & {
  * Use `create(KvLoginSchema)` to create a new message.
  */
 export const KvLoginSchema: GenMessage<KvLogin> = /*@__PURE__*/
-  messageDesc(file_records, 29);
+  messageDesc(file_records, 31);
 
 /**
  * The metadata of the store. It is written in the same transaction as the records that it describes.
@@ -1376,7 +1461,7 @@ export type KvStoreState = Message<"raftnode.records.v1.KvStoreState"> & {
  * Use `create(KvStoreStateSchema)` to create a new message.
  */
 export const KvStoreStateSchema: GenMessage<KvStoreState> = /*@__PURE__*/
-  messageDesc(file_records, 30);
+  messageDesc(file_records, 32);
 
 /**
  * The first frame of a snapshot body.
@@ -1403,7 +1488,7 @@ export type KvSnapshotHeader = Message<"raftnode.records.v1.KvSnapshotHeader"> &
  * Use `create(KvSnapshotHeaderSchema)` to create a new message.
  */
 export const KvSnapshotHeaderSchema: GenMessage<KvSnapshotHeader> = /*@__PURE__*/
-  messageDesc(file_records, 31);
+  messageDesc(file_records, 33);
 
 /**
  * The last frame of a snapshot body. A body without it is incomplete.
@@ -1432,7 +1517,7 @@ export type KvSnapshotTrailer = Message<"raftnode.records.v1.KvSnapshotTrailer">
  * Use `create(KvSnapshotTrailerSchema)` to create a new message.
  */
 export const KvSnapshotTrailerSchema: GenMessage<KvSnapshotTrailer> = /*@__PURE__*/
-  messageDesc(file_records, 32);
+  messageDesc(file_records, 34);
 
 /**
  * @generated from enum raftnode.records.v1.Denial

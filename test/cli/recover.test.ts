@@ -6,7 +6,7 @@ import os from "node:os";
 import { join, relative } from "node:path";
 import { PassThrough } from "node:stream";
 import { expect, test } from "vitest";
-import { recover as recoverNode } from "../../src/cli/recover/recover.js";
+import { recoverNode } from "../../src/admin/recovery/recover-node.js";
 import { newHardState, newNormalEntry } from "../../src/core/messages.js";
 import { EntryType } from "../../src/gen/eraftpb_pb.js";
 import { FolderLock } from "../../src/storage/folder-lock.js";
@@ -38,13 +38,21 @@ async function stoppedNode(): Promise<string> {
 }
 
 async function stateOf(folder: string, groupId = 0n) {
-  const rewrite = await MembershipRewrite.open(folder, groupId);
+  const rewrite = await MembershipRewrite.open(folder);
   await rewrite.close();
-  const { identity, hardState, membership, lastIndex } = rewrite.facts;
+  const { hardState, membership, extent } = rewrite.logOf(groupId);
   const members = membership.addresses.map(({ id, address }) => `${id} at ${address}`);
   const { term, vote, commit } = hardState;
   const voters = membership.confState?.voters;
-  return { clusterId: identity.clusterId, term, vote, commit, lastIndex, voters, members };
+  return {
+    clusterId: rewrite.identity.clusterId,
+    term,
+    vote,
+    commit,
+    lastIndex: extent.last,
+    voters,
+    members,
+  };
 }
 
 function audits(folder: string): string[] {
@@ -54,13 +62,6 @@ function audits(folder: string): string[] {
 function auditsIn(folder: string): unknown[] {
   return audits(folder).map((name) => JSON.parse(readFileSync(join(folder, name), "utf8")));
 }
-
-const aloneIn = (folder: string) => ({
-  folder,
-  members: undefined,
-  address: undefined,
-  newClusterId: undefined,
-});
 
 const BEFORE = {
   clusterId: CLUSTER,
@@ -143,9 +144,9 @@ test("what is refused changes nothing, and keeps nobody from doing it right", as
     /^2: .*not the id of this cluster.*nothing was changed/,
   );
   expect(await refused(folder, ...confirmed, "--members", "2=b:1")).toMatch(/^1: .*lack node 1 itself/);
-  expect(await refused(join(folder, "none"), ...confirmed)).toMatch(/^1: .*no such folder/);
+  expect(await refused(join(folder, "none"), ...confirmed)).toMatch(/^1: .*there is no log here/);
   for (const log of [join(folder, "log"), `${relative(process.cwd(), folder)}/log/`]) {
-    expect(await refused(log, ...confirmed)).toMatch(/^1: .*is the folder of a log: name the data folder/);
+    expect(await refused(log, ...confirmed)).toMatch(/^1: .*is the folder of a log.*name the data folder/);
   }
   const running = await openLog(join(folder, "log"));
   expect(await refused(folder, ...confirmed)).toMatch(/^1: .*in use/);
@@ -156,13 +157,15 @@ test("what is refused changes nothing, and keeps nobody from doing it right", as
   await starting.release();
   expect(await stateOf(folder)).toEqual(BEFORE);
   expect(audits(folder)).toEqual([]);
+});
 
-  // As after a crash between the change and the last word about it.
-  for (const term of [4n, 5n]) {
-    expect((await runInProcess("recover", folder, ...confirmed)).status).toBe(0);
-    expect(await stateOf(folder)).toEqual({ ...ALONE, term });
-    expect(audits(folder)).toHaveLength(Number(term - BEFORE.term));
-  }
+test("repeating a recovery that has completed changes nothing", async () => {
+  const folder = await stoppedNode();
+  const recover = () => runInProcess("recover", folder, "--confirm", CLUSTER, "--new-cluster-id", "reborn");
+  await recover();
+  expect(await recover()).toMatchObject({ status: 0, lines: ["node 1 needs no change"] });
+  expect(await stateOf(folder)).toEqual({ ...ALONE, clusterId: "reborn" });
+  expect(audits(folder)).toHaveLength(1);
 });
 
 test("it is written down for good what is done, before that and after it", async () => {
@@ -186,7 +189,7 @@ test("any node goes on at its own address, and its vote and the changes of membe
   const change = { ...newNormalEntry(3n, 2n), entryType: EntryType.EntryConfChangeV2 };
   await log.append({ ...writeOf([change]), hardState: newHardState(3n, 3n, 1n) });
   await log.close();
-  await recoverNode(aloneIn(folder), async () => "flag");
+  await recoverNode(folder);
   expect((await stateOf(folder)).members).toEqual(["2 at node-2:4001"]);
   expect(auditsIn(folder)).toMatchObject([
     { nodeId: "2", before: { hardState: { vote: "3" } }, log: { membershipEntries: ["2"] } },
@@ -196,7 +199,7 @@ test("any node goes on at its own address, and its vote and the changes of membe
 test("nothing is changed where it cannot be written down before", async () => {
   const folder = await stoppedNode();
   const recovered = beforeFileOperations(
-    () => recoverNode(aloneIn(folder), async () => "flag"),
+    () => recoverNode(folder),
     (step) => (step === "writeFile" ? Promise.reject(systemError("ENOSPC")) : undefined),
   );
   await expect(recovered).rejects.toThrow("ENOSPC");
@@ -207,12 +210,7 @@ test("a change that has failed is not written down as done, and leaves the folde
   const folder = await stoppedNode();
   const fault = new StorageFault("writeFailed", { file: "raft.mdb", problem: "torn", remedy: "try again" });
   replace(MembershipRewrite.prototype, "apply", () => Promise.reject(fault));
-  await expect(recoverNode(aloneIn(folder), async () => "flag")).rejects.toMatchObject({
-    name: "CommandError",
-    exitStatus: 1,
-    reason: "writeFailed",
-    message: fault.message,
-  });
+  await expect(recoverNode(folder)).rejects.toBe(fault);
   expect(auditsIn(folder)).toMatchObject([{ state: "begun" }]);
   await (await FolderLock.acquire(folder)).release();
   expect(await stateOf(folder)).toEqual(BEFORE);
@@ -221,9 +219,11 @@ test("a change that has failed is not written down as done, and leaves the folde
 test("no node can be started while the operator is asked", async () => {
   const folder = await stoppedNode();
   let starting: unknown;
-  await recoverNode(aloneIn(folder), async () => {
-    starting = await FolderLock.acquire(folder).catch((error: unknown) => error);
-    return "typed";
+  await recoverNode(folder, {
+    confirm: async () => {
+      starting = await FolderLock.acquire(folder).catch((error: unknown) => error);
+      return "typed";
+    },
   });
   expect(starting).toMatchObject({ code: "locked" });
 });
@@ -241,7 +241,7 @@ test.each([
   const folder = await stoppedNode();
   replace(os, "userInfo", userInfo);
   replace(process, "getuid", () => 1234);
-  await recoverNode(aloneIn(folder), async () => "flag");
+  await recoverNode(folder);
   expect(auditsIn(folder)).toMatchObject([{ user }]);
 });
 
@@ -281,10 +281,10 @@ test.each([
   if (typed === "") keyboard.end();
   const { status, notes } = await runInProcess("recover", folder);
   expect(status, notes).toBe(expected);
-  expect(screen.join("")).toContain("Type yes to go on: ");
+  expect(screen.join("")).toContain("Type yes to continue: ");
   expect(keyboard.isPaused(), "the keyboard keeps the process no longer").toBe(true);
   expect(notes).toMatch(/^node 1 of cluster test-cluster, log up to 9, commit 6, term 3$/m);
-  expect(notes).toMatch(/^What only the members had that are left out is lost/m);
+  expect(notes).toMatch(/^Writes that only node 2, 3 had are lost/m);
   expect(notes).toMatch(
     /^members now: {2}1 at node-1:4001 \(voter\), 2 at .*\nmembers then: 1 at node-1:4001 \(voter\)$/m,
   );
@@ -306,7 +306,7 @@ test("who is asked is told of which group it is, under which name it goes on, an
     return notes.split("\n");
   };
   expect((await told("--group", "7"))[0]).toMatch(/^group 7 of node 1 of cluster test-cluster, /);
-  expect(await told("--new-cluster-id", "reborn")).toEqual([
+  expect(await told("--group", "0", "--new-cluster-id", "reborn")).toEqual([
     expect.stringMatching(/^node 1 of cluster test-cluster, /),
     expect.stringMatching(/^members now: {2}1 at node-1:4001 /),
     "members then: 1 at a:1 (voter), 2 at b:1 (voter), 3 at c:1 (voter), as cluster reborn",
@@ -340,7 +340,7 @@ test.each([
   [
     "with another survivor, as another cluster",
     ["--members", "1=a:1,3=c:1", "--new-cluster-id", "reborn"],
-    /same --members and --new-cluster-id on node 3, then set cluster-id to reborn, then start all of them/,
+    /same options on node 3, then set cluster-id to reborn, then start all of them/,
   ],
   ["with as many others as it had", ["--members", "1=a:1,2=b:1,4=d:1"], /then add new nodes/],
   [

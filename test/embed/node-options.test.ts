@@ -45,7 +45,7 @@ const MISTAKES: readonly (readonly [kind: keyof typeof CHECKS, change: object, m
   ["host", { transportLimits: { maxMessageBytes: 0 } }, "maxMessageBytes"],
   ["host", { log: { space: { quotaBytes: -1 } } }, "quotaBytes"],
   ["group", { stateMachine: "words" }, "stateMachine must be a function that opens one"],
-  ["group", { stateDir: "log" }, "stateDir must not be log, snapshots: those are the node's own"],
+  ["group", { stateDir: "groups" }, "stateDir must not be log, snapshots, groups: those are the node's own"],
   ["group", { stateDir: "" }, 'stateDir must be the name of a folder for the state machine, is ""'],
   ["group", { forwarding: "perhaps" }, 'forwarding must be forward or refuse, is "perhaps"'],
   [

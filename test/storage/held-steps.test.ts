@@ -209,7 +209,7 @@ const WITH_LMDB: Readonly<Record<string, Prepare>> = {
   "a membership is changed by hand": async (dir) => {
     await (await filledGroups(dir)).logs.close();
     const rewrite = await MembershipRewrite.open(dir);
-    const plan = rewrite.plan({ members: new Map([[1n, "new-1:4001"]]) });
+    const plan = { clusterId: "reborn", memberships: new Map([[0n, MEMBERS]]), tombstones: [] };
     return () => rewrite.apply(plan).finally(() => rewrite.close());
   },
 };

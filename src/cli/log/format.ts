@@ -5,6 +5,7 @@ import type { HardState } from "../../gen/eraftpb_pb.js";
 import type { MembershipRecord } from "../../gen/records_pb.js";
 import type { LogInspector } from "../../storage/tools/inspect-log.js";
 import type { LogItem } from "../../storage/tools/log-items.js";
+import { membersOf } from "../../storage/tools/member-roles.js";
 import type { LogReport } from "../../storage/tools/verify-log.js";
 import { toJsonLine } from "../output.js";
 import { entryTypeName, summarizePayload } from "./payload.js";
@@ -54,26 +55,6 @@ function membershipLines(membership: MembershipRecord | undefined): string[] {
     const label = at === 0 ? `members     as of index ${membership.index}: ` : " ".repeat(12);
     return `${label}${id} ${address ?? "(address unknown)"} ${role}`;
   });
-}
-
-interface MemberView {
-  readonly id: bigint;
-  readonly address: string | null;
-  readonly role: string;
-}
-
-/** Lists each member once: voters first, then outgoing voters, then learners. */
-export function membersOf({ confState, addresses }: MembershipRecord): MemberView[] {
-  const known = new Map(addresses.map(({ id, address }) => [id, address]));
-  const roles = new Map<bigint, string>();
-  const add = (ids: readonly bigint[] | undefined, role: string): void => {
-    for (const id of ids ?? []) roles.set(id, roles.has(id) ? `${roles.get(id)}, ${role}` : role);
-  };
-  add(confState?.voters, "voter");
-  add(confState?.votersOutgoing, "outgoing voter");
-  add(confState?.learners, "learner");
-  add(confState?.learnersNext, "becomes learner");
-  return [...roles].map(([id, role]) => ({ id, address: known.get(id) ?? null, role }));
 }
 
 /** Formats an entry or a damaged record as one line. */

@@ -1,133 +1,96 @@
-// Overwrites the membership in a stopped node's log, to recover a cluster that has permanently lost its quorum. The entries and
-// the commit index are kept, and the node moves to a new term.
+// Overwrites memberships in a stopped node's log, to recover groups that have permanently lost their quorum. The entries and the
+// commit index are kept, and each changed group moves to a new term.
 
 import { dirname } from "node:path";
-import { create, toBinary } from "@bufbuild/protobuf";
-import { newConfState, newHardState } from "../../core/messages.js";
-import { type GroupId, type LogIndex, type NodeId, sortedIds } from "../../core/types.js";
-import { EntryType, type HardState, HardStateSchema } from "../../gen/eraftpb_pb.js";
+import { toBinary } from "@bufbuild/protobuf";
+import { newHardState } from "../../core/messages.js";
+import type { GroupId, LogIndex } from "../../core/types.js";
+import { EntryType, HardStateSchema } from "../../gen/eraftpb_pb.js";
 import { type MembershipRecord, MembershipRecordSchema } from "../../gen/records_pb.js";
 import { FolderLock } from "../folder-lock.js";
 import { LogEnvironment } from "../lmdb/environment.js";
-import { loadLogFile } from "../log/loading/load-log.js";
+import type { GroupChange } from "../lmdb/group-change.js";
+import { NO_LOG } from "../log/batch-plan.js";
+import { type LoadedFile, loadLogFile } from "../log/loading/load-log.js";
 import type { LoadedLog } from "../log/loading/loaded-log.js";
 import { RECORD_KEYS, type RecordKey } from "../log/records/keys.js";
 import { encodeIdentity, type LogIdentity } from "../log/records/record-values.js";
-import type { SharedLog } from "../log/shared-log.js";
 import { StorageFault } from "../storage-fault.js";
 import { findLogFile, LogInspector } from "./inspect-log.js";
 
-/** The state of the log before the rewrite. */
-export interface RewriteFacts {
-  readonly file: string;
-  readonly groupId: GroupId;
-  readonly identity: LogIdentity;
-  readonly hardState: HardState;
-  readonly membership: MembershipRecord;
-  readonly boundary: LogIndex;
-  readonly lastIndex: LogIndex;
-  /** Indexes of the membership changes in the log, applied or not. */
-  readonly membershipEntries: readonly LogIndex[];
-}
-
 export interface RewriteTarget {
-  /** The new voters and their addresses. Must include this node. */
-  readonly members: ReadonlyMap<NodeId, string>;
-  /** A new cluster id, so that nodes of the old cluster are refused. Default: unchanged. */
-  readonly clusterId?: string | undefined;
+  readonly clusterId: string;
+  readonly memberships: ReadonlyMap<GroupId, MembershipRecord>;
+  /** Groups without data that get a tombstone. */
+  readonly tombstones: readonly GroupId[];
 }
 
-/** The state of the log after the rewrite. */
-export interface Rewritten {
-  readonly identity: LogIdentity;
-  readonly hardState: HardState;
-  readonly membership: MembershipRecord;
-}
-
-/** Rewrites the membership of one group. Holds the lock on the log's folder until it is closed. */
+/** Holds the lock on the log's folder until it is closed. */
 export class MembershipRewrite {
   private constructor(
-    readonly facts: RewriteFacts,
-    private readonly loaded: LoadedLog,
-    /** Undefined if the file holds only group 0. */
-    private readonly shared: SharedLog | undefined,
+    readonly file: string,
+    readonly identity: LogIdentity,
+    readonly loaded: LoadedFile,
     private readonly lock: FolderLock,
   ) {}
 
   /**
    * Locks the folder and verifies the whole log, as a starting node does.
    * @param path a node's data folder
-   * @param groupId the group whose membership to rewrite
-   * @throws StorageFault `locked` if the node is running, or another code if the log is damaged
+   * @throws StorageFault `locked` if the node is running, or another code if damage affects all groups
    */
-  static async open(path: string, groupId: GroupId = 0n): Promise<MembershipRewrite> {
+  static async open(path: string): Promise<MembershipRewrite> {
     const file = findLogFile(path);
     const lock = await FolderLock.acquire(dirname(file));
     try {
-      const { identity, membershipEntries } = await inspect(file, groupId);
-      const { groups, shared, isShared } = await loadLogFile(file, identity);
-      const loaded = groups.get(groupId);
-      if (loaded === undefined || loaded instanceof StorageFault) throw loaded;
-      const facts = { ...factsOf(file, loaded), groupId, identity, membershipEntries };
-      return new MembershipRewrite(facts, loaded, isShared ? shared : undefined, lock);
+      const identity = await readIdentity(file);
+      return new MembershipRewrite(file, identity, await loadLogFile(file, identity), lock);
     } catch (error) {
       await lock.release();
       throw error;
     }
   }
 
-  /**
-   * Computes the state for `apply` to write.
-   * @throws StorageFault `inconsistent` if the target cannot be reached safely
-   */
-  plan({ members, clusterId }: RewriteTarget): Rewritten {
-    const { groupId, identity, hardState, lastIndex, membership, membershipEntries } = this.facts;
-    if (groupId !== 0n && clusterId !== undefined && clusterId !== identity.clusterId) {
-      throw this.#refused("the cluster's id is that of all groups: it changes with group 0 only");
-    }
-    if (!members.has(identity.nodeId))
-      throw this.#refused(`the new members lack node ${identity.nodeId} itself`);
-    const voters = sortedIds(members.keys());
-    const alone = voters.length === 1;
-    if (!alone && membershipEntries.length > 0) {
-      // Survivors whose logs end at different indexes would apply these changes differently.
-      throw this.#refused(
-        `its log still holds changes of the membership (entries ${membershipEntries.join(", ")}), which several survivors could not carry out alike; recover one node alone and let the others rejoin under new ids`,
-      );
-    }
-    return {
-      identity: { ...identity, clusterId: clusterId ?? identity.clusterId },
-      // Start a new term, so that messages from the old majority are stale.
-      hardState: newHardState(hardState.term + 1n, 0n, hardState.commit),
-      membership: create(MembershipRecordSchema, {
-        confState: newConfState({ voters: [...voters] }),
-        // A sole survivor must not apply any membership change that is still in its log.
-        index: alone ? lastIndex : membership.index,
-        addresses: voters.map((id) => ({ id, address: members.get(id) ?? "" })),
-        bootstrapId: membership.bootstrapId,
-      }),
-    };
+  /** @throws StorageFault if the group is damaged */
+  logOf(groupId: GroupId): LoadedLog {
+    const log = this.loaded.groups.get(groupId);
+    if (log === undefined) throw new RangeError(`there is no group ${groupId}`);
+    if (log instanceof StorageFault) throw log;
+    return log;
   }
 
-  /** Writes the new state atomically: after a crash, either all of it is on disk or none. */
-  async apply({ identity, hardState, membership }: Rewritten): Promise<void> {
-    const { file, groupId } = this.facts;
-    const environment = LogEnvironment.open(file, this.shared);
-    const confState = toBinary(MembershipRecordSchema, membership);
+  /**
+   * Returns the indexes of the membership changes in a group's log, applied or not. Each call scans the file.
+   * @throws StorageFault if there is no such group
+   */
+  async membershipEntries(group: GroupId): Promise<readonly LogIndex[]> {
+    const inspector = await LogInspector.open(this.file, { exclusive: true, group });
     try {
-      if (groupId === 0n) {
-        const records = new Map<RecordKey, Uint8Array>([
-          [RECORD_KEYS.identity, encodeIdentity(identity)],
-          [RECORD_KEYS.hardState, toBinary(HardStateSchema, hardState)],
-          [RECORD_KEYS.confState, confState],
-        ]);
-        await environment.putRecords(records);
-      } else {
-        const records = new Map([[RECORD_KEYS.confState, confState]]);
-        const { extent } = this.loaded;
-        const change = { groupId, records, entries: [], removals: [], extent, hardState, hasNewState: true };
-        await environment.write([change]);
+      const indexes: LogIndex[] = [];
+      for (const item of inspector.items()) {
+        if (item.kind !== "entry" || item.standing === "leftover") continue;
+        if (item.entry.entryType !== EntryType.EntryNormal) indexes.push(item.entry.index);
       }
+      return indexes;
+    } finally {
+      await inspector.close();
+    }
+  }
+
+  /** Writes all changes in one transaction: after a crash, either all of them are on disk or none. */
+  async apply({ clusterId, memberships, tombstones }: RewriteTarget): Promise<void> {
+    const { shared, isShared } = this.loaded;
+    const changes = [...memberships].map(([groupId, membership]) => this.#rewritten(groupId, membership));
+    const first = changes.find(({ groupId }) => groupId === 0n) ?? emptyChange(0n);
+    const identity = encodeIdentity({ ...this.identity, clusterId });
+    const environment = LogEnvironment.open(this.file, isShared ? shared : undefined);
+    try {
+      if (tombstones.length > 0) await environment.prepareForGroups(shared);
+      await environment.write([
+        { ...first, records: new Map(first.records).set(RECORD_KEYS.identity, identity) },
+        ...changes.filter((change) => change !== first),
+        ...tombstones.map((groupId) => ({ ...emptyChange(groupId), tombstone: new Uint8Array(0) })),
+      ]);
     } finally {
       await environment.close();
     }
@@ -137,40 +100,31 @@ export class MembershipRewrite {
     return this.lock.release();
   }
 
-  #refused(problem: string): StorageFault {
-    const remedy = "choose other members, or leave them out to go on with this node alone";
-    return new StorageFault("inconsistent", { file: this.facts.file, problem, remedy });
+  #rewritten(groupId: GroupId, membership: MembershipRecord): GroupChange {
+    const { extent, hardState: before } = this.logOf(groupId);
+    // Start a new term, so that messages from the old majority are stale.
+    const hardState = newHardState(before.term + 1n, 0n, before.commit);
+    const records = new Map<RecordKey, Uint8Array>();
+    records.set(RECORD_KEYS.confState, toBinary(MembershipRecordSchema, membership));
+    if (groupId === 0n) records.set(RECORD_KEYS.hardState, toBinary(HardStateSchema, hardState));
+    return { ...emptyChange(groupId), records, extent, hardState, hasNewState: true };
   }
 }
 
-async function inspect(
-  file: string,
-  group: GroupId,
-): Promise<{ readonly identity: LogIdentity; readonly membershipEntries: readonly LogIndex[] }> {
-  const inspector = await LogInspector.open(file, { exclusive: true, group });
-  try {
-    const membershipEntries: LogIndex[] = [];
-    for (const item of inspector.items()) {
-      if (item.kind !== "entry" || item.standing === "leftover") continue;
-      if (item.entry.entryType !== EntryType.EntryNormal) membershipEntries.push(item.entry.index);
-    }
-    const { identity } = inspector.records;
-    if (identity !== undefined) return { identity, membershipEntries };
-    throw new StorageFault("checksum", {
-      file,
-      key: RECORD_KEYS.identity,
-      problem: "whose log this is cannot be read",
-      remedy: "recover another node of the cluster, whose log is sound",
-    });
-  } finally {
-    await inspector.close();
-  }
+function emptyChange(groupId: GroupId): GroupChange {
+  const { extent, hardState } = NO_LOG;
+  return { groupId, records: new Map(), entries: [], removals: [], extent, hardState };
 }
 
-function factsOf(
-  file: string,
-  loaded: LoadedLog,
-): Omit<RewriteFacts, "groupId" | "identity" | "membershipEntries"> {
-  const { extent, hardState, membership } = loaded;
-  return { file, hardState, membership, boundary: extent.boundary.index, lastIndex: extent.last };
+async function readIdentity(file: string): Promise<LogIdentity> {
+  const inspector = await LogInspector.open(file, { exclusive: true });
+  const { identity } = inspector.records;
+  await inspector.close();
+  if (identity !== undefined) return identity;
+  throw new StorageFault("checksum", {
+    file,
+    key: RECORD_KEYS.identity,
+    problem: "the record that names the log's node and cluster cannot be read",
+    remedy: "recover another node of the cluster, whose log is intact",
+  });
 }

@@ -7,7 +7,6 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { create, fromBinary, type MessageInitShape, toBinary } from "@bufbuild/protobuf";
 import { describe, expect, onTestFinished, test } from "vitest";
-import { membersOf } from "../../../src/cli/log/format.js";
 import { entryTypeName, summarizePayload } from "../../../src/cli/log/payload.js";
 import { OutputClosed } from "../../../src/cli/output.js";
 import { runProgram } from "../../../src/cli/program.js";
@@ -25,6 +24,7 @@ import {
   MembershipRecordSchema,
 } from "../../../src/gen/records_pb.js";
 import { encodeDelete, encodeSet } from "../../../src/placement/kv/commands/kv-command.js";
+import { membersOf } from "../../../src/storage/tools/member-roles.js";
 import { MEMBERS, openGroup, openGroups, openLog, writeOf } from "../../storage/support.js";
 import { runInProcess } from "../recorded-output.js";
 

@@ -1,10 +1,10 @@
-// Rewriting the membership of a stopped node's log: what changes, what stays, and everything that keeps it from being
-// done. Real logs on disk.
+// Rewriting memberships in the log of a stopped node: what changes, what stays, and what prevents it. The logs are real.
 
 import { readFileSync, writeFileSync } from "node:fs";
-import { join } from "node:path";
+import { dirname, join } from "node:path";
 import { create } from "@bufbuild/protobuf";
 import { describe, expect, onTestFinished, test } from "vitest";
+import { type RecoverOptions, recoverNode } from "../../../src/admin/recovery/recover-node.js";
 import { newConfState, newHardState, newNormalEntry } from "../../../src/core/messages.js";
 import { EntryType, SnapshotMetadataSchema } from "../../../src/gen/eraftpb_pb.js";
 import type { MembershipRecord } from "../../../src/gen/records_pb.js";
@@ -14,7 +14,7 @@ import { LmdbFile } from "../../../src/storage/lmdb/lmdb-file.js";
 import { GROUPS_DATABASE } from "../../../src/storage/log/records/group-keys.js";
 import { SnapshotFiles } from "../../../src/storage/snapshots/snapshot-files.js";
 import { LogInspector } from "../../../src/storage/tools/inspect-log.js";
-import { MembershipRewrite, type RewriteTarget } from "../../../src/storage/tools/membership-rewrite.js";
+import { MembershipRewrite } from "../../../src/storage/tools/membership-rewrite.js";
 import { openFiles } from "../../support/open-files.js";
 import { damaged } from "../stored-records.js";
 import {
@@ -37,7 +37,7 @@ const SURVIVORS = new Map([
 
 /** Entries 2 to 20, committed up to 15, in term 3, with a vote for node 2; `change` is one that changes the membership. */
 async function stoppedLog(change?: number): Promise<string> {
-  const dir = await temporaryFolder();
+  const dir = await logFolder();
   const log = await openLog(dir, { bootstrap: MEMBERS });
   const entries = entriesOf(2, 20, 3).map((entry) =>
     entry.index === BigInt(change ?? 0)
@@ -49,40 +49,14 @@ async function stoppedLog(change?: number): Promise<string> {
   return dir;
 }
 
-async function openRewrite(dir: string, groupId?: bigint): Promise<MembershipRewrite> {
-  const rewrite = await MembershipRewrite.open(dir, groupId);
-  onTestFinished(() => rewrite.close());
-  return rewrite;
+async function logFolder(): Promise<string> {
+  return join(await temporaryFolder(), "log");
 }
 
-async function rewriteTo(dir: string, target: RewriteTarget): Promise<void> {
-  const rewrite = await openRewrite(dir);
-  await rewrite.apply(rewrite.plan(target));
-  await rewrite.close();
+async function rewriteTo(dir: string, options: RecoverOptions): Promise<void> {
+  await recoverNode(dirname(dir), options);
   if (process.platform === "linux") expect(openFiles(dir)).toEqual([]);
 }
-
-test("it tells what the log says, and which of its entries change the membership in either way", async () => {
-  const dir = await temporaryFolder();
-  const logs = await openGroups(dir);
-  const log = await openGroup(logs, 7n);
-  const types = [EntryType.EntryNormal, EntryType.EntryConfChange, EntryType.EntryConfChangeV2];
-  const entries = types.map((entryType, at) => ({ ...newNormalEntry(3n, BigInt(at + 6)), entryType }));
-  const hardState = newHardState(3n, 2n, 7n);
-  await log.append({ ...writeOf([...entriesOf(2, 5, 2), ...entries]), hardState });
-  await log.compact(4n);
-  await logs.close();
-  expect((await openRewrite(dir, 7n)).facts).toEqual({
-    file: join(dir, "raft.mdb"),
-    groupId: 7n,
-    identity: { clusterId: "test-cluster", nodeId: 1n },
-    hardState,
-    membership: MEMBERS,
-    boundary: 4n,
-    lastIndex: 8n,
-    membershipEntries: [7n, 8n],
-  });
-});
 
 describe("alone", () => {
   test("the node is its only voter, in a new term, with every entry and its commit index", async () => {
@@ -108,7 +82,7 @@ describe("alone", () => {
 
   test("under another cluster id, the folder is that cluster's from then on", async () => {
     const dir = await stoppedLog();
-    await rewriteTo(dir, { members: ALONE, clusterId: "reborn" });
+    await rewriteTo(dir, { members: ALONE, newClusterId: "reborn" });
     await expect(openLog(dir)).rejects.toMatchObject({ code: "foreignCluster" });
     expect((await openLog(dir, { clusterId: "reborn" })).identity.clusterId).toBe("reborn");
   });
@@ -116,7 +90,7 @@ describe("alone", () => {
 
 describe("of one group among others", () => {
   async function stoppedGroups(): Promise<string> {
-    const dir = await temporaryFolder();
+    const dir = await logFolder();
     const logs = await openGroups(dir);
     for (const groupId of [0n, 7n, 8n]) {
       const log = await openGroup(logs, groupId);
@@ -128,10 +102,8 @@ describe("of one group among others", () => {
 
   test.each([0n, 7n])("the membership is its own: those beside group %d keep theirs", async (changed) => {
     const dir = await stoppedGroups();
-    const rewrite = await MembershipRewrite.open(dir, changed);
-    await rewrite.apply(rewrite.plan({ members: ALONE }));
-    await rewrite.close();
-    const logs = await openGroups(dir);
+    await rewriteTo(dir, { group: changed, members: ALONE, newClusterId: "reborn" });
+    const logs = await openGroups(dir, { clusterId: "reborn" });
     for (const groupId of [0n, 7n, 8n]) {
       const log = await openGroup(logs, groupId);
       expect(contents(log)).toEqual(numbered(2, 20, 3));
@@ -142,17 +114,8 @@ describe("of one group among others", () => {
     }
   });
 
-  test("the cluster's id is not its own", async () => {
-    const rewrite = await MembershipRewrite.open(await stoppedGroups(), 7n);
-    onTestFinished(() => rewrite.close());
-    expect(() => rewrite.plan({ members: ALONE, clusterId: "reborn" })).toThrow(/changes with group 0 only/);
-    expect(rewrite.plan({ members: ALONE, clusterId: "test-cluster" }).identity.clusterId).toBe(
-      "test-cluster",
-    );
-  });
-
   test("a change of the membership that was cut off or replaced is none any more", async () => {
-    const dir = await temporaryFolder();
+    const dir = await logFolder();
     const logs = await openGroups(dir);
     const log = await openGroup(logs, 7n);
     const changes = entriesOf(2, 20, 1).map((entry) =>
@@ -162,14 +125,14 @@ describe("of one group among others", () => {
     await log.append(writeOf(entriesOf(15, 20, 2), 8, 2));
     await log.compact(5n);
     await logs.close();
-    const rewrite = await MembershipRewrite.open(dir, 7n);
+    const rewrite = await MembershipRewrite.open(dir);
     onTestFinished(() => rewrite.close());
-    expect(rewrite.facts.membershipEntries).toEqual([10n]);
+    expect(await rewrite.membershipEntries(7n)).toEqual([10n]);
   });
 
   test("and there must be such a group", async () => {
     const dir = await stoppedGroups();
-    await expect(MembershipRewrite.open(dir, 9n)).rejects.toThrow(/no group 9/);
+    await expect(rewriteTo(dir, { group: 9 })).rejects.toThrow(/no group 9/);
     // The node can be started again.
     await openGroups(dir);
   });
@@ -185,10 +148,11 @@ describe("of several survivors", () => {
   });
 
   test("each writes the same, in whatever order they are named", async () => {
-    const rewrite = await openRewrite(await stoppedLog());
+    const dir = await stoppedLog();
     const members = new Map([10n, 1n, 2n].map((id) => [id, `new-${id}:4001`]));
     const voters = [1n, 2n, 10n];
-    expect(rewrite.plan({ members }).membership).toMatchObject({
+    await rewriteTo(dir, { members });
+    expect((await openLog(dir)).membership).toMatchObject({
       confState: newConfState({ voters }),
       addresses: voters.map((id) => ({ id, address: `new-${id}:4001` })),
     });
@@ -197,18 +161,11 @@ describe("of several survivors", () => {
   test.each([8, 18])(
     "none may hold a change of the membership in its log, committed or not: %d",
     async (index) => {
-      const rewrite = await openRewrite(await stoppedLog(index));
-      expect(rewrite.facts.membershipEntries).toEqual([BigInt(index)]);
-      expect(() => rewrite.plan({ members: SURVIVORS })).toThrow(
+      await expect(rewriteTo(await stoppedLog(index), { members: SURVIVORS })).rejects.toThrow(
         new RegExp(`entries ${index}.*recover one node alone`),
       );
     },
   );
-
-  test("the node itself must be among them", async () => {
-    const rewrite = await openRewrite(await stoppedLog());
-    expect(() => rewrite.plan({ members: new Map([[2n, "node-2:4001"]]) })).toThrow(/lack node 1 itself/);
-  });
 });
 
 describe("nothing is changed", () => {
@@ -226,16 +183,13 @@ describe("nothing is changed", () => {
     const file = join(dir, "raft.mdb");
     writeFileSync(file, damaged(readFileSync(file), Buffer.from(part)));
     const message = expect.stringContaining(says);
-    await expect(MembershipRewrite.open(dir)).rejects.toMatchObject({ code: "checksum", key, message });
+    await expect(rewriteTo(dir, {})).rejects.toMatchObject({ code: "checksum", key, message });
     expect(await findHolder(dir)).toBeUndefined();
   });
 
-  test("by planning alone; and while it is planned no node can be started", async () => {
+  test("by a dry run", async () => {
     const dir = await stoppedLog();
-    const rewrite = await openRewrite(dir);
-    rewrite.plan({ members: ALONE });
-    await expect(openLog(dir)).rejects.toMatchObject({ code: "locked" });
-    await rewrite.close();
+    await rewriteTo(dir, { members: ALONE, dryRun: true });
     const inspector = await LogInspector.open(dir);
     onTestFinished(() => inspector.close());
     expect(inspector.records.membership?.confState?.voters).toEqual([1n, 2n, 3n]);

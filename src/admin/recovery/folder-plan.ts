@@ -1,0 +1,205 @@
+// Turns a recovery request into the new memberships for one data folder: for a single group, or for all groups of a process.
+
+import { create, equals } from "@bufbuild/protobuf";
+import { newConfState } from "../../core/messages.js";
+import { type GroupId, type LogIndex, type NodeId, sortedIds } from "../../core/types.js";
+import {
+  type MembershipRecord,
+  MembershipRecordSchema,
+  type SurvivingReplica,
+  type SurvivorReport,
+} from "../../gen/records_pb.js";
+import {
+  addressList,
+  addressMap,
+  fromRecord,
+  isMember,
+  memberIds,
+} from "../../node/membership/membership.js";
+import type { MembershipRewrite, RewriteTarget } from "../../storage/tools/membership-rewrite.js";
+import { namedNodes, planRecovery, recordOf } from "./plan-recovery.js";
+import { RecoveryError, usage } from "./recovery-error.js";
+import { parseReports, reportOf, requireAllNodes } from "./survivor-report.js";
+
+type Addresses = ReadonlyMap<NodeId, string>;
+
+export interface RecoveryRequest {
+  readonly group: GroupId | undefined;
+  readonly lost: readonly NodeId[] | undefined;
+  readonly survivors: readonly string[] | undefined;
+  readonly members: Addresses | undefined;
+  readonly address: string | undefined;
+  readonly newClusterId: string | undefined;
+}
+
+/** `memberships` holds only those that change, so a finished recovery leaves nothing to do. */
+export interface FolderPlan extends RewriteTarget {
+  /** Set if only one group is concerned: its id, and the membership changes in its log. */
+  readonly single?: { readonly group: GroupId; readonly membershipEntries: readonly LogIndex[] };
+  readonly lost: readonly NodeId[];
+  readonly survivors: readonly NodeId[];
+  readonly unrecoverable: readonly GroupId[];
+}
+
+/** @throws RecoveryError, or StorageFault if the only group concerned is missing or damaged */
+export async function planFolder(folder: MembershipRewrite, request: RecoveryRequest): Promise<FolderPlan> {
+  const hasSurvivors = request.lost !== undefined || request.survivors !== undefined;
+  if (request.group !== undefined && hasSurvivors)
+    throw usage("lost and survivors apply to all groups: omit them, or omit the group");
+  if (request.members !== undefined && request.address !== undefined)
+    throw usage("give the address of this node in members, or omit members");
+  const isSingle = request.group !== undefined || (folder.loaded.groups.size === 1 && !hasSurvivors);
+  const plan = isSingle ? await planGroup(folder, request) : planProcess(folder, request);
+  const changed = [...plan.memberships].filter(
+    ([group, after]) => !equals(MembershipRecordSchema, folder.logOf(group).membership, after),
+  );
+  return { ...plan, memberships: new Map(changed) };
+}
+
+/** The operator has chosen the survivors of this group. */
+async function planGroup(folder: MembershipRewrite, request: RecoveryRequest): Promise<FolderPlan> {
+  const { group = 0n } = request;
+  const { nodeId, clusterId } = folder.identity;
+  const membershipEntries = await folder.membershipEntries(group);
+  const { membership, extent } = folder.logOf(group);
+  const before = fromRecord(membership);
+  if (before.voters.length === 0) throw neverMember(nodeId);
+  const members =
+    request.members ?? new Map([[nodeId, request.address ?? before.addresses.get(nodeId) ?? ""]]);
+  requireAddresses(members);
+  if (!members.has(nodeId)) {
+    throw new RecoveryError(
+      "inconsistent",
+      `the new members lack node ${nodeId} itself: add it, or omit the members to continue with this node alone`,
+    );
+  }
+  const voters = sortedIds(members.keys());
+  const isAlone = voters.length === 1;
+  if (!isAlone && membershipEntries.length > 0) {
+    throw new RecoveryError(
+      "inconsistent",
+      `the log still holds membership changes (entries ${membershipEntries.join(", ")}), which survivors with different logs would apply differently: recover one node alone and let the others rejoin under new ids`,
+    );
+  }
+  const after = create(MembershipRecordSchema, {
+    confState: newConfState({ voters: [...voters] }),
+    // A sole survivor must not apply any membership change that is still in its log.
+    index: isAlone ? extent.last : membership.index,
+    addresses: addressList(members),
+    bootstrapId: membership.bootstrapId,
+  });
+  return {
+    clusterId: request.newClusterId ?? clusterId,
+    memberships: new Map([[group, after]]),
+    tombstones: [],
+    single: { group, membershipEntries },
+    lost: memberIds(before).filter((id) => !members.has(id)),
+    survivors: voters,
+    unrecoverable: [],
+  };
+}
+
+function planProcess(folder: MembershipRewrite, request: RecoveryRequest): FolderPlan {
+  const own = reportOf(folder);
+  const { members, address, survivors, newClusterId: clusterId = own.clusterId } = request;
+  if (request.lost === undefined && survivors === undefined && members !== undefined)
+    return planMove(own, members, clusterId);
+  if (address !== undefined && survivors !== undefined)
+    throw usage("all survivors must learn of a new address: give it in members instead");
+  const reports = survivors === undefined ? [own] : parseReports(survivors, [own.clusterId, clusterId]);
+  const reported = reports.find(({ nodeId }) => nodeId === own.nodeId);
+  if (reported === undefined) throw usage(`the survivors lack the report of node ${own.nodeId} itself`);
+  if (reports.every(({ replicas, damagedGroups }) => replicas.length + damagedGroups.length === 0))
+    throw neverMember(own.nodeId);
+  const lost = request.lost ?? (survivors === undefined ? allOtherNodes(own) : []);
+  requireAllNodes(reports, lost);
+  const { groups, unrecoverable } = planRecovery(reports);
+  requireCurrent(own, reported, (group) => groups.has(group));
+  const addresses = members ?? new Map(address === undefined ? [] : [[own.nodeId, address]]);
+  const memberships = own.replicas.map((replica): [GroupId, MembershipRecord] => {
+    const before = recordOf(replica);
+    const recovered = groups.get(replica.groupId)?.membership;
+    if (recovered === undefined) return [replica.groupId, withAddresses(before, addresses)];
+    const after = withAddresses({ ...recovered, bootstrapId: before.bootstrapId }, addresses);
+    requireAddresses(addressMap(after.addresses));
+    return [replica.groupId, after];
+  });
+  const tombstones = [...groups].flatMap(([group, { withoutReplica }]) =>
+    withoutReplica.includes(own.nodeId) && !folder.loaded.removed.has(group) ? group : [],
+  );
+  return {
+    clusterId,
+    memberships: new Map(memberships),
+    tombstones,
+    lost: sortedIds(new Set(lost)),
+    survivors: sortedIds(reports.map(({ nodeId }) => nodeId)),
+    unrecoverable,
+  };
+}
+
+/** No node is lost, so every group keeps its voters and learners. */
+function planMove({ nodeId, replicas }: SurvivorReport, members: Addresses, clusterId: string): FolderPlan {
+  const current = replicas.filter((replica) => isMember(fromRecord(recordOf(replica)), nodeId));
+  const missing = namedNodes(current).filter((id) => !members.has(id));
+  if (missing.length > 0) {
+    throw usage(
+      `the members lack node ${missing.join(", ")}: list every process, or name those that are permanently lost (--lost)`,
+    );
+  }
+  return {
+    clusterId,
+    memberships: new Map(current.map((each) => [each.groupId, withAddresses(recordOf(each), members)])),
+    tombstones: [],
+    lost: [],
+    survivors: sortedIds(members.keys()),
+    unrecoverable: [],
+  };
+}
+
+/** If all groups have the same voters, they have lost their majority together. Otherwise some may still have one. */
+function allOtherNodes({ nodeId, replicas }: SurvivorReport): readonly NodeId[] {
+  const others = namedNodes(replicas).filter((id) => id !== nodeId);
+  const voterLists = new Set(replicas.map((replica) => fromRecord(recordOf(replica)).voters.join()));
+  if (voterLists.size <= 1) return others;
+  throw usage(
+    `the groups of node ${nodeId} have different voters, so some may still have a majority: say which of the nodes ${others.join(", ")} are permanently lost (--lost)`,
+  );
+}
+
+/** A node that ran after its report may have a newer log than the one that the others chose. */
+function requireCurrent(
+  own: SurvivorReport,
+  reported: SurvivorReport,
+  isRecovered: (group: GroupId) => boolean,
+): void {
+  const logEnds = ({ replicas }: SurvivorReport): string =>
+    replicas
+      .filter(({ groupId }) => isRecovered(groupId))
+      .map(({ groupId, lastTerm, lastIndex }: SurvivingReplica) => `${groupId} ${lastTerm} ${lastIndex}`)
+      .join();
+  if (logEnds(own) === logEnds(reported)) return;
+  throw new RecoveryError(
+    "inconsistent",
+    `the log of node ${own.nodeId} has changed since its report: stop all survivors, create their reports again, and repeat the recovery on each`,
+  );
+}
+
+function withAddresses(record: MembershipRecord, addresses: Addresses): MembershipRecord {
+  const known = addressMap(record.addresses);
+  const moved = memberIds(fromRecord(record)).filter((id) => addresses.has(id));
+  for (const id of moved) known.set(id, addresses.get(id) ?? "");
+  return moved.length === 0 ? record : { ...record, addresses: addressList(known) };
+}
+
+function requireAddresses(members: Addresses): void {
+  for (const [id, address] of members) {
+    if (address === "") throw usage(`the address of node ${id} is not known: give --address host:port`);
+  }
+}
+
+function neverMember(nodeId: NodeId): RecoveryError {
+  return new RecoveryError(
+    "neverMember",
+    `node ${nodeId} never belonged to a cluster: there is nothing to recover`,
+  );
+}

@@ -1,0 +1,180 @@
+// Recovers a stopped node, with one group or many, after other nodes are permanently lost or all addresses have changed.
+
+import { dirname, resolve } from "node:path";
+import { toJsonString } from "@bufbuild/protobuf";
+import { withJson } from "../../core/json-view.js";
+import type { GroupId, LogIndex, NodeId, Term } from "../../core/types.js";
+import {
+  type IdOption,
+  type MembersOption,
+  readGroupId,
+  readId,
+  readMembers,
+  requireDialable,
+  requireDistinct,
+} from "../../embed/node-options.js";
+import { SurvivorReportSchema } from "../../gen/records_pb.js";
+import { fromRecord, type Membership } from "../../node/membership/membership.js";
+import { FolderLock } from "../../storage/folder-lock.js";
+import { StorageFault } from "../../storage/storage-fault.js";
+import { findLogFile } from "../../storage/tools/inspect-log.js";
+import { MembershipRewrite } from "../../storage/tools/membership-rewrite.js";
+import { messageOf } from "../../util/thrown.js";
+import { auditFileFor } from "./audit-file.js";
+import { type FolderPlan, planFolder, type RecoveryRequest } from "./folder-plan.js";
+import { RecoveryError, usage } from "./recovery-error.js";
+import { reportOf } from "./survivor-report.js";
+
+/** Options of `recoverNode`. Give every survivor the same ones. */
+export interface RecoverOptions {
+  /** The nodes that are permanently lost. Default: all others, provided that all groups have the same voters. */
+  readonly lost?: readonly IdOption[] | undefined;
+  /** The result of `reportSurvivor` for every survivor, including this node. Required unless this node is the only one. */
+  readonly survivors?: readonly string[] | undefined;
+  /** Recovers only this group, without checking whether it still has a majority. */
+  readonly group?: IdOption | undefined;
+  /** New addresses for all groups of a process. With a single group, these nodes become its voters. */
+  readonly members?: MembersOption | undefined;
+  /** The new address of this node, if it is the only survivor. */
+  readonly address?: string | undefined;
+  /** A new cluster id for all groups of the process, which keeps the lost nodes out. */
+  readonly newClusterId?: string | undefined;
+  /** Returns the plan, and changes nothing. */
+  readonly dryRun?: boolean | undefined;
+  /**
+   * Receives the plan before anything is changed, while the folder is locked. Throw to cancel. The result is recorded in the
+   * audit file as the way in which the plan was confirmed.
+   */
+  readonly confirm?: ((plan: RecoveryPlan) => string | Promise<string>) | undefined;
+}
+
+/** The change to one group in a `RecoveryPlan`. */
+export interface GroupRecovery {
+  readonly group: GroupId;
+  readonly before: Membership;
+  readonly after: Membership;
+  /** The state of this node's log before the change. The term grows by one. */
+  readonly term: Term;
+  readonly commit: LogIndex;
+  readonly lastIndex: LogIndex;
+}
+
+/** Describes what `recoverNode` changes in a data folder. */
+export interface RecoveryPlan {
+  readonly nodeId: NodeId;
+  readonly clusterId: string;
+  /** Equals `clusterId` unless it changes. */
+  readonly newClusterId: string;
+  /** The only group concerned. Undefined if the plan covers a whole process. */
+  readonly group: GroupId | undefined;
+  readonly lost: readonly NodeId[];
+  /** The nodes that must be recovered with the same options, including this one. */
+  readonly survivors: readonly NodeId[];
+  /** The groups whose members or addresses change. All other groups stay as they are. */
+  readonly changes: readonly GroupRecovery[];
+  /** Groups of which only damaged replicas survive. They must be restored from a backup. */
+  readonly unrecoverable: readonly GroupId[];
+  /** True if there is nothing to change, for example because an earlier call has completed. */
+  readonly isComplete: boolean;
+}
+
+/**
+ * Describes the replicas in the data folder of a stopped node, as JSON for the option `survivors` of `recoverNode`.
+ * @throws StorageFault
+ */
+export function reportSurvivor(dataDir: string): Promise<string> {
+  return withFolder(dataDir, async (folder) => toJsonString(SurvivorReportSchema, reportOf(folder)));
+}
+
+/**
+ * Lets the groups of a stopped node continue without the nodes that are permanently lost. Groups that still have a majority keep
+ * their members. The change is atomic, and the call is safe to repeat. Writes that only the lost nodes had are lost.
+ * @returns the plan, and the path of the audit file if anything was changed
+ * @throws RecoveryError, StorageFault
+ */
+export async function recoverNode(
+  dataDir: string,
+  options: RecoverOptions = {},
+): Promise<RecoveryPlan & { readonly auditFile: string | undefined }> {
+  const request = readRequest(options);
+  return withFolder(dataDir, async (folder) => {
+    const target = await planFolder(folder, request);
+    const plan = describePlan(folder, target);
+    if (options.dryRun === true || plan.isComplete) return withJson({ ...plan, auditFile: undefined });
+    const audit = auditFileFor(dataDir, folder, target, (await options.confirm?.(plan)) ?? "program");
+    await audit.write("begun");
+    await folder.apply(target);
+    await audit.write("done").catch((error: unknown) => {
+      const problem = `node ${plan.nodeId} is recovered, but its audit file could not be completed: ${messageOf(error)}`;
+      throw new RecoveryError("auditUnwritable", problem);
+    });
+    return withJson({ ...plan, auditFile: audit.path });
+  });
+}
+
+function readRequest({
+  lost,
+  survivors,
+  group,
+  members,
+  address,
+  newClusterId,
+}: RecoverOptions): RecoveryRequest {
+  const addresses = readMembers(members, usage);
+  for (const [id, text] of addresses) requireDialable(text, `members: address of node ${id}`, usage);
+  requireDistinct(addresses, "members", usage);
+  if (address !== undefined) requireDialable(address, "address", usage);
+  if (newClusterId === "") throw usage("newClusterId must not be empty");
+  return {
+    lost: lost?.map((id) => readId(id, "lost", usage)),
+    survivors,
+    group: group === undefined ? undefined : readGroupId(group, usage),
+    members: members === undefined ? undefined : addresses,
+    address,
+    newClusterId,
+  };
+}
+
+function describePlan(folder: MembershipRewrite, target: FolderPlan): RecoveryPlan {
+  const { nodeId, clusterId } = folder.identity;
+  const { lost, survivors, unrecoverable } = target;
+  const changes = [...target.memberships].map(([group, after]): GroupRecovery => {
+    const { membership, hardState, extent } = folder.logOf(group);
+    const { term, commit } = hardState;
+    return {
+      group,
+      before: fromRecord(membership),
+      after: fromRecord(after),
+      term,
+      commit,
+      lastIndex: extent.last,
+    };
+  });
+  return {
+    nodeId,
+    clusterId,
+    newClusterId: target.clusterId,
+    group: target.single?.group,
+    lost,
+    survivors,
+    changes,
+    unrecoverable,
+    isComplete: changes.length + target.tombstones.length === 0 && target.clusterId === clusterId,
+  };
+}
+
+/** Locks the data folder as well as the log in it, as a node does. */
+async function withFolder<T>(dataDir: string, work: (folder: MembershipRewrite) => Promise<T>): Promise<T> {
+  // Other tools accept the log's own folder. Here it would be locked twice, and appear to be in use.
+  if (resolve(dirname(findLogFile(dataDir))) === resolve(dataDir)) {
+    const remedy = "name the data folder of the node, the one that was given with --data";
+    throw new StorageFault("notLmdb", { file: dataDir, problem: "this is the folder of a log", remedy });
+  }
+  const lock = await FolderLock.acquire(dataDir);
+  try {
+    const folder = await MembershipRewrite.open(dataDir);
+    return await work(folder).finally(() => folder.close());
+  } finally {
+    await lock.release();
+  }
+}

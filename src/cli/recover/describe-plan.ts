@@ -1,0 +1,76 @@
+// Formats the plan of `recover`, and the steps that follow it, as text and as JSON.
+
+import type { GroupRecovery, RecoveryPlan } from "../../admin/recovery/recover-node.js";
+import { someOf } from "../../diagnosis/check-groups.js";
+import { countOf } from "../../diagnosis/finding.js";
+import { groupBy } from "../../diagnosis/group-by.js";
+import { type Membership, toRecord } from "../../node/membership/membership.js";
+import { membersOf } from "../../storage/tools/member-roles.js";
+
+export function planLines(plan: RecoveryPlan): readonly string[] {
+  const { nodeId, clusterId, newClusterId, group, changes, lost } = plan;
+  const node = `node ${nodeId} of cluster ${clusterId}`;
+  const renamed = newClusterId === clusterId ? "" : `, as cluster ${newClusterId}`;
+  const warning =
+    lost.length === 0
+      ? "Nothing is lost: all members stay. Run the same command on each of them."
+      : `Writes that only node ${lost.join(", ")} had are lost. Never start a lost node again.`;
+  const [only] = changes;
+  if (group !== undefined && only !== undefined) {
+    return [
+      `${group === 0n ? "" : `group ${group} of `}${node}, log up to ${only.lastIndex}, commit ${only.commit}, term ${only.term}`,
+      `members now:  ${list(only.before)}`,
+      `members then: ${list(only.after)}${renamed}`,
+      warning,
+    ];
+  }
+  const same = groupBy(changes, ({ before, after }) => `${list(before)} → ${list(after)}`);
+  return [
+    `${node}${renamed}: new members or addresses for ${countOf(changes.length, "group")}; the others stay as they are`,
+    ...[...same].map(([change, groups]) => `${named(groups.map((each) => each.group))}: ${change}`),
+    warning,
+  ];
+}
+
+export function unrecoverableLines({ unrecoverable }: RecoveryPlan): readonly string[] {
+  if (unrecoverable.length === 0) return [];
+  return [`${named(unrecoverable)}: only damaged replicas survive; restore a backup (docs/backups.md)`];
+}
+
+export function nextStep({ nodeId, clusterId, newClusterId, group, lost, survivors }: RecoveryPlan): string {
+  const others = survivors.filter((id) => id !== nodeId).map((id) => `node ${id}`);
+  const isRenamed = newClusterId !== clusterId;
+  const start = isRenamed ? "start it" : "start it as before";
+  const regrow =
+    group === undefined
+      ? "add new nodes, and give the groups their replicas back (docs/recovery.md)"
+      : "add new nodes with new ids and empty folders (docs/operations.md)";
+  return [
+    ...(others.length === 0 ? [] : [`run this with the same options on ${others.join(" and ")}`]),
+    ...(isRenamed ? [`set cluster-id to ${newClusterId}`] : []),
+    others.length === 0 ? start : "start all of them",
+    ...(lost.length === 0 ? [] : [regrow]),
+  ].join(", then ");
+}
+
+export function planJson(plan: RecoveryPlan): object {
+  const { nodeId, newClusterId: clusterId, group, changes, lost, survivors, unrecoverable } = plan;
+  const [only] = changes;
+  if (group !== undefined) return { nodeId, clusterId, ...(only && changeJson(only)) };
+  const groups = changes.map((change) => ({ id: change.group, ...changeJson(change) }));
+  return { nodeId, clusterId, lost, survivors, groups, unrecoverable };
+}
+
+function changeJson({ term, after }: GroupRecovery): object {
+  return { term: term + 1n, members: membersOf(toRecord(after)) };
+}
+
+function list(membership: Membership): string {
+  return membersOf(toRecord(membership))
+    .map(({ id, address, role }) => `${id} at ${address ?? "an unknown address"} (${role})`)
+    .join(", ");
+}
+
+function named(ids: readonly bigint[]): string {
+  return `${ids.length === 1 ? "group" : "groups"} ${someOf(ids)}`;
+}
