@@ -1942,7 +1942,7 @@ export type LeaseInfo = Message<"raftnode.v1.LeaseInfo"> & {
   keys: number;
 
   /**
-   * Set if `keys_per_lease` was given. In the order in which the keys were attached to the lease.
+   * Set if `keys_per_lease` was given. In key order.
    *
    * @generated from field: repeated raftnode.v1.LeasedKey first_keys = 5;
    */

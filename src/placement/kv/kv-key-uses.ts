@@ -17,13 +17,15 @@ import { etcdSpan } from "./commands/kv-etcd-range.js";
 import { keyText } from "./kv-key.js";
 import { type KeySpan, keySpan, prefixSpan, singleSpan } from "./kv-key-range.js";
 import type { KvLeases } from "./leases/kv-leases.js";
+import type { ReadonlyLeaseKeys } from "./leases/lease-keys.js";
 
 type Leases = Pick<KvLeases, "get">;
 type Uses = (request: Message, leases: Leases) => readonly SpanUse[] | undefined;
 
 export interface SpanUse extends KeyUse {
-  /** Undefined if no key is involved. */
+  /** Undefined if no key is involved, or only those of a lease. */
   readonly span: KeySpan | undefined;
+  readonly leasedKeys?: ReadonlyLeaseKeys;
 }
 
 function rule<D extends DescMessage>(
@@ -77,7 +79,7 @@ const RULES: ReadonlyMap<string, Uses> = new Map([
   rule(etcd.LeaseKeepAliveRequestSchema, ({ ID }, leases) => leased(leases, ID)),
   rule(etcd.LeaseRevokeRequestSchema, ({ ID }, leases) => leased(leases, ID)),
   rule(etcd.LeaseTimeToLiveRequestSchema, ({ ID, keys }, leases) =>
-    keys ? keysOf(leases, ID).map((key) => reads(singleSpan(key))) : [],
+    keys ? usesLeasedKeys(leases, ID, false) : [],
   ),
   rule(etcd.LeaseLeasesRequestSchema, () => []),
   rule(lock.LockRequestSchema, ({ name, lease }, leases) => queue(name, lease, leases)),
@@ -121,14 +123,18 @@ const alsoReads = (span: KeySpan, isTold: boolean) => (isTold ? [reads(span)] : 
 /** A write to the store that changes no key. */
 const WRITES_NOTHING: SpanUse = { span: undefined, isWrite: true, isWithin: () => true };
 
-function keysOf(leases: Leases, id: bigint): readonly string[] {
-  return [...(leases.get(BigInt.asUintN(64, id))?.keys ?? [])];
+function usesLeasedKeys(leases: Leases, id: bigint, isWrite: boolean): readonly SpanUse[] {
+  const leasedKeys = leases.get(BigInt.asUintN(64, id))?.keys;
+  if (leasedKeys === undefined) return [];
+  const isWithinAny = (prefixes: readonly string[]): boolean =>
+    leasedKeys.areWithin(prefixes.map(prefixSpan));
+  return [{ span: undefined, leasedKeys, isWrite, isWithin: (prefix) => isWithinAny([prefix]), isWithinAny }];
 }
 
 /** A call that revokes a lease, keeps it alive, or attaches a key to it affects all keys that are attached. */
 function leased(leases: Leases, id: bigint): readonly SpanUse[] {
   if (id === 0n) return [];
-  return [WRITES_NOTHING, ...keysOf(leases, id).map((key) => writes(singleSpan(key)))];
+  return [WRITES_NOTHING, ...usesLeasedKeys(leases, id, true)];
 }
 
 function ownOperation({ operation }: own.TxnOperation, leases: Leases): readonly SpanUse[] {

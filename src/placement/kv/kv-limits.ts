@@ -27,6 +27,8 @@ export interface CommandLimits {
   readonly maxEtcdResultBytes: number;
   /** Whether that counts previous values and the overhead of entries too. */
   readonly measuresWholeResult: boolean;
+  /** Whether MAX_KEYS_PER_LEASE, MAX_DELETED_KEYS and MAX_DELETED_BYTES apply. */
+  readonly countsKeys: boolean;
 }
 
 export const LIMITS: CommandLimits = {
@@ -35,7 +37,10 @@ export const LIMITS: CommandLimits = {
   boundsDeletions: false,
   maxEtcdResultBytes: 12 * 1024 * 1024,
   measuresWholeResult: true,
+  countsKeys: false,
 };
+
+export const LIMITS_OF_FORMAT_5: CommandLimits = { ...LIMITS, countsKeys: true };
 
 export const LIMITS_BEFORE_FORMAT_5: CommandLimits = {
   maxKeyBytes: 1_024,
@@ -43,6 +48,7 @@ export const LIMITS_BEFORE_FORMAT_5: CommandLimits = {
   boundsDeletions: true,
   maxEtcdResultBytes: 4 * 1024 * 1024,
   measuresWholeResult: false,
+  countsKeys: true,
 };
 
 /** Returns an error message, or undefined if the key is valid. */
@@ -77,7 +83,7 @@ export const MAX_TXN_OPERATIONS = 128;
 export const MAX_TXN_RANGE_ENTRIES = 1_000;
 export const MAX_TXN_RESULT_BYTES = 4 * 1024 * 1024;
 
-/** Limits on the bounded deletions of one command (see `CommandLimits.boundsDeletions`). Part of the replicated state machine. */
+/** Limits on the bounded deletions of one command (see CommandLimits). Part of the replicated state machine. */
 export const MAX_DELETED_KEYS = 10_000;
 export const MAX_DELETED_BYTES = 64 * 1024 * 1024;
 export const MAX_DELETED_EVENT_BYTES = 3.5 * 1024 * 1024;
@@ -93,7 +99,7 @@ export const MAX_SESSION_RESULTS = 1_024;
 /** A larger result is not kept. The session only records that the write was applied. */
 export const MAX_KEPT_RESULT_BYTES = 16 * 1024;
 
-/** Lease limits. Part of the replicated state machine. */
+/** Lease limits (see CommandLimits). Part of the replicated state machine. */
 export const MAX_KEYS_PER_LEASE = 10_000;
 export const MAX_LEASED_KEYS = 1_000_000;
 

@@ -41,7 +41,12 @@ import { runInTurns } from "./kv-work.js";
 import { KvWriter, type ProposingNode } from "./kv-writer.js";
 import { leaseCalls } from "./leases/kv-lease-calls.js";
 import { checkRange, readRangePage } from "./ranges/kv-range-pages.js";
-import { limitTxnResponse, splitResponse, txnResponseProblem } from "./ranges/kv-response-limits.js";
+import {
+  limitTxnResponse,
+  mayReturnValues,
+  splitResponse,
+  txnResponseProblem,
+} from "./ranges/kv-response-limits.js";
 
 /** The options of `kvRoutes`. */
 export interface KvRoutesOptions {
@@ -53,7 +58,6 @@ export interface KvRoutesOptions {
     KvStateMachine,
     | "get"
     | "exists"
-    | "range"
     | "read"
     | "revision"
     | "restoredRevisions"
@@ -144,7 +148,13 @@ export function kvRoutes(options: KvRoutesOptions): (router: ConnectRouter) => v
             const { writeId } = request;
             const isNew = writeId === undefined || machine.sessions.admit(writeId).kind === "new";
             // A retried transaction returns its recorded result, so its current size does not matter.
-            const problem = isNew ? txnResponseProblem(machine, request) : undefined;
+            const problem =
+              isNew && mayReturnValues(request)
+                ? await runInTurns(
+                    machine.read((view) => txnResponseProblem(view, request)),
+                    clock,
+                  )
+                : undefined;
             if (problem !== undefined) throw new RaftNodeError("tooLarge", problem);
             const options = { ...call, essential: storesNothing(request) };
             const format = deletesRanges(request) ? RANGE_DELETIONS : undefined;

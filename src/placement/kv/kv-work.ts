@@ -6,6 +6,7 @@ export type Work<T> = Generator<void, T, void>;
 
 /** How long work may hold the event loop at a time. */
 const SLICE_MS = 5;
+const ITEMS_PER_STEP = 1_024;
 
 /** Runs the work without a pause. */
 export function finish<T>(work: Work<T>): T {
@@ -13,6 +14,12 @@ export function finish<T>(work: Work<T>): T {
     const step = work.next();
     if (step.done === true) return step.value;
   }
+}
+
+export function* mapInSlices<T, R>(items: Iterable<T>, map: (item: T) => R): Work<R[]> {
+  const mapped: R[] = [];
+  for (const item of items) if (mapped.push(map(item)) % ITEMS_PER_STEP === 0) yield;
+  return mapped;
 }
 
 export interface SliceOptions {

@@ -13,6 +13,7 @@ import {
 } from "../../gen/records_pb.js";
 import type { Identity } from "../../services/access/authenticator.js";
 import { RulesChanged, ServiceError } from "../../services/connect-errors.js";
+import { prefixSpan } from "../kv/kv-key-range.js";
 import type { KvLeases } from "../kv/leases/kv-leases.js";
 import type { KvAuth } from "./auth.js";
 import { permissionsOf } from "./permissions.js";
@@ -72,10 +73,9 @@ export function denialOf(
   if (caller.user === "" && caller.prefixes.length === 0) return Denial.NONE;
   const user = auth.user(caller.user);
   const spans = user === undefined ? [] : permissionsOf(user, auth.state).writable;
-  const mayWrite = (key: string): boolean =>
-    caller.prefixes.some((prefix) => key.startsWith(prefix)) || spans.some((span) => span.includes(key));
+  const writable = [...caller.prefixes.map(prefixSpan), ...spans];
   for (const id of new Set(leaseIds)) {
-    for (const key of leases.get(id)?.keys ?? []) if (!mayWrite(key)) return Denial.LEASED_KEY;
+    if (leases.get(id)?.keys.areWithin(writable) === false) return Denial.LEASED_KEY;
   }
   return Denial.NONE;
 }

@@ -63,8 +63,9 @@ function storeUser(
   if (user.roles.includes(ROOT)) return { name, since, limits: undefined };
   const { granted: permissions, readable, writable } = permissionsOf(user, state);
   const [openToReads, openToWrites] = [merged(readable), merged(writable)];
-  const isOpen = ({ span, isWrite }: SpanUse) => {
+  const isOpen = ({ span, leasedKeys, isWrite }: SpanUse) => {
     const spans = isWrite ? openToWrites : openToReads;
+    if (leasedKeys !== undefined) return leasedKeys.areWithin(spans);
     return span === undefined ? spans.length > 0 : spans.some((open) => contains(open, span));
   };
   const isOwn = (request: Message) =>

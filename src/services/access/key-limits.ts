@@ -8,6 +8,8 @@ export interface KeyUse {
   readonly isWrite: boolean;
   /** Whether all these keys have the prefix. */
   isWithin(prefix: string): boolean;
+  /** Whether each of these keys has one of the prefixes. If absent, all keys must have the same one. */
+  isWithinAny?(prefixes: readonly string[]): boolean;
 }
 
 /** Returns the keys that a request uses, or undefined if it is not a request to the store. */
@@ -49,7 +51,8 @@ function refusalOf(
     return `token ${name} may only read: use another token, or remove read_only from this one in the token file`;
   }
   if (prefixes === undefined) return undefined;
-  if (uses.every((use) => prefixes.some((prefix) => use.isWithin(prefix)))) return undefined;
+  if (uses.every((use) => use.isWithinAny?.(prefixes) ?? prefixes.some((prefix) => use.isWithin(prefix))))
+    return undefined;
   const list = prefixes.map((prefix) => JSON.stringify(prefix)).join(", ");
   return `token ${name} gives access only to keys that begin with ${list}, and the call uses other keys: use another token`;
 }

@@ -317,7 +317,7 @@ test("leases that came with a backup are told apart, and no number of a lease th
       [7n, true],
       [leaseId, false],
     ]);
-    expect(machine.leases.get(7n)?.keys).toEqual(new Set(["a/1"]));
+    expect([...(machine.leases.get(7n)?.keys ?? [])]).toEqual(["a/1"]);
   }
 });
 

@@ -37,6 +37,8 @@ import type { EtcdParts } from "../../../src/placement/etcd/etcd-parts.js";
 import { etcdRoutes } from "../../../src/placement/etcd/etcd-routes.js";
 import { kvKeyUses, type SpanUse } from "../../../src/placement/kv/kv-key-uses.js";
 import { kvRoutes } from "../../../src/placement/kv/kv-service.js";
+import { LeaseKeys } from "../../../src/placement/kv/leases/lease-keys.js";
+import { tokenLimits } from "../../../src/services/access/key-limits.js";
 import { LeaderCalls, type RoutedNode } from "../../../src/services/leader/leader-calls.js";
 import { callUnary } from "../../../src/services/unary.js";
 import { propertyRuns } from "../../support/property.js";
@@ -46,7 +48,7 @@ const LEASE = 7n;
 const lease = {
   id: LEASE,
   ttlMs: 1_000,
-  keys: new Set(["held/1", "held/2"]),
+  keys: new LeaseKeys().add("held/1").add("held/2"),
   isRestored: false,
   grantedIndex: 0n,
   checkpointMs: undefined,
@@ -62,10 +64,11 @@ const make = (schema: DescMessage, init: Record<string, unknown>): Message => cr
 
 function shown(method: DescMethod, request: Message): readonly string[] | undefined {
   return usesOf(method, request)
-    ?.map(({ isWrite, span }) => {
-      const keys = span?.key ?? (span && `${span.start}..${span.end ?? ""}`);
-      return [isWrite ? "write" : "read", ...(keys === undefined ? [] : [keys])].join(" ");
-    })
+    ?.flatMap(({ isWrite, span, leasedKeys }) =>
+      [...(leasedKeys ?? [span?.key ?? (span && `${span.start}..${span.end ?? ""}`)])].map((keys) =>
+        [isWrite ? "write" : "read", ...(keys === undefined ? [] : [keys])].join(" "),
+      ),
+    )
     .sort();
 }
 
@@ -352,8 +355,10 @@ function isStreaming(method: DescMethod): method is DescMethodStreaming {
 }
 
 /** Whether who may do the one may do the other. */
-function covers(open: SpanUse, { span, isWrite }: SpanUse): boolean {
+function covers(open: SpanUse, { span, leasedKeys, isWrite }: SpanUse): boolean {
   if (open.isWrite !== isWrite) return false;
+  if (leasedKeys !== undefined)
+    return open.leasedKeys === leasedKeys || leasedKeys.areWithin(open.span ? [open.span] : []);
   if (span === undefined) return true;
   if (open.span === undefined || Buffer.compare(open.span.start, span.start) > 0) return false;
   const { end } = open.span;
@@ -387,10 +392,22 @@ test("an operation of a transaction is authorized as it is by itself, on either 
 test("a lease whose id is negative in etcd's API is authorized by its keys, too", () => {
   const uses = kvKeyUses({ get: (id) => (id === 2n ** 64n - 1n ? lease : undefined) });
   const { leaseRevoke } = Lease.method;
-  const keys = uses(leaseRevoke, create(leaseRevoke.input, { ID: -1n }))?.flatMap(
-    ({ span }) => span?.key ?? [],
-  );
+  const keys = uses(leaseRevoke, create(leaseRevoke.input, { ID: -1n }))?.flatMap(({ leasedKeys = [] }) => [
+    ...leasedKeys,
+  ]);
   expect(keys).toEqual([...lease.keys]);
+});
+
+test("a token may use a lease whose keys are spread over its prefixes", () => {
+  const request = create(own.keepLease.input, { leaseId: LEASE });
+  const isAllowed = (...prefixes: string[]): boolean =>
+    tokenLimits({ name: "t", sha256: "", roles: [], prefixes }, usesOf)?.refusal(own.keepLease, request) ===
+    undefined;
+  expect([isAllowed("held/"), isAllowed("held/2", "held/1"), isAllowed("held/1", "x")]).toEqual([
+    true,
+    true,
+    false,
+  ]);
 });
 
 test("of etcd's other calls, those that only tell how nodes are, and where, are open to whoever has limits", () => {

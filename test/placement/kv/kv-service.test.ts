@@ -371,8 +371,8 @@ test("leases are listed by id, in pages, with as many keys as are asked for", as
       ttlMs: 5_000,
       keys: 3,
       firstKeys: [
-        { key: "b", createRevision: 1n },
         { key: "a", createRevision: 2n },
+        { key: "b", createRevision: 1n },
       ],
     },
     { leaseId: 3n, ttlMs: 5_000, keys: 0, firstKeys: [] },

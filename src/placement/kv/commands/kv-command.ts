@@ -30,6 +30,7 @@ import {
   keyProblem,
   LIMITS,
   LIMITS_BEFORE_FORMAT_5,
+  LIMITS_OF_FORMAT_5,
   leasedValueProblem,
 } from "../kv-limits.js";
 import type { KvMembers } from "../kv-members.js";
@@ -40,7 +41,7 @@ import { checkpointLeases, grantLease, revokeLease } from "../leases/kv-lease-co
 import { leaseLimits, ttlProblem } from "../leases/kv-lease-limits.js";
 import type { KvLeases } from "../leases/kv-leases.js";
 import type { KvReader } from "../tables/kv-reader.js";
-import { deleteRange, isBounded, TOO_MANY_KEYS, visitDeletion } from "./kv-delete-range.js";
+import { deleteRange, isBounded, tooManyKeys, visitDeletion } from "./kv-delete-range.js";
 import { etcdTxnProblem } from "./kv-etcd-check.js";
 import { applyEtcdTxn } from "./kv-etcd-txn.js";
 import { compareModRevision } from "./kv-restores.js";
@@ -69,6 +70,8 @@ export const LINKED_SESSIONS = 4;
 export const MULTI_VERSION = 5;
 /** Names and client addresses of the members. */
 export const MEMBER_RECORDS = 6;
+/** No limit on the number of keys of one lease or one deletion. */
+export const UNCOUNTED_KEYS = 6;
 export const NEWEST_COMMAND_FORMAT = MEMBER_RECORDS;
 
 export interface WriteOptions {
@@ -182,7 +185,8 @@ export interface KvView {
 }
 
 export function limitsOf(commandFormat: number): CommandLimits {
-  return commandFormat >= MULTI_VERSION ? LIMITS : LIMITS_BEFORE_FORMAT_5;
+  if (commandFormat >= UNCOUNTED_KEYS) return LIMITS;
+  return commandFormat >= MULTI_VERSION ? LIMITS_OF_FORMAT_5 : LIMITS_BEFORE_FORMAT_5;
 }
 
 /** Whether a command would be rejected only because format 5 is not enabled yet. */
@@ -358,7 +362,7 @@ function set(view: KvView, command: SetCommand): KvResult {
   const key = binary === undefined ? command.key : keyText(binary);
   const refusal = refusalOf(view, key, ifModRevision);
   if (refusal !== undefined) return refusal;
-  const problem = leaseId === 0n ? undefined : view.leases.problemOf([{ key, leaseId }]);
+  const problem = leaseId === 0n ? undefined : view.leases.problemOf([{ key, leaseId }], view.limits);
   if (problem !== undefined) return create(KvResultSchema, { revision: view.revision, ...problem });
   const previous = view.reader.get(key);
   view.put(key, value, leaseId, previous);
@@ -384,7 +388,7 @@ function* removeRange(view: KvView, command: DeleteRangeCommand): Work<KvResult>
         ifUnchangedSince !== undefined &&
         compareModRevision(record.modRevision, ifUnchangedSince, restoredRevisions) > 0;
     });
-    if (more && limit === 0) return create(KvResultSchema, { revision, overLimit: TOO_MANY_KEYS });
+    if (more && limit === 0) return create(KvResultSchema, { revision, overLimit: tooManyKeys(view.limits) });
     if (refused) return create(KvResultSchema, { revision, refused });
   }
   const { count, previous, more } = yield* deleteRange(view, deletion);

@@ -1,13 +1,20 @@
 // Deletes the keys of a span at one revision. Pure.
 
+import { keyLength } from "../kv-key.js";
 import type { KeySpan } from "../kv-key-range.js";
-import { MAX_DELETED_BYTES, MAX_DELETED_EVENT_BYTES, MAX_DELETED_KEYS } from "../kv-limits.js";
+import {
+  type CommandLimits,
+  MAX_DELETED_BYTES,
+  MAX_DELETED_EVENT_BYTES,
+  MAX_DELETED_KEYS,
+} from "../kv-limits.js";
 import type { Work } from "../kv-work.js";
 import type { KeyRecord } from "../tables/kv-reader.js";
 import type { KvView } from "./kv-command.js";
 
 /** The size of an entry in a message, in addition to its key and value. */
-const OVERHEAD_BYTES = 48;
+export const ENTRY_BYTES = 64;
+const ENTRY_BYTES_BEFORE_FORMAT_6 = 48;
 
 export interface Deletion {
   readonly span: KeySpan;
@@ -15,27 +22,45 @@ export interface Deletion {
   readonly returnsPrevious: boolean;
   /** If 0 or absent, every key is deleted. */
   readonly limit?: number | undefined;
+  /** The size limit of the returned entries, from format 6 on. Default MAX_DELETED_EVENT_BYTES. */
+  readonly maxBytes?: number | undefined;
 }
 
-/** Tracks how much the bounded deletions of one command may still delete. */
+/** Tracks how much the bounded deletions of one command have deleted. */
 export class DeletionBudget {
-  #keys = MAX_DELETED_KEYS;
-  #bytes = MAX_DELETED_BYTES;
-  #messageBytes = MAX_DELETED_EVENT_BYTES;
+  #keys = 0;
+  #valueBytes = 0;
+  #messageBytes = 0;
+
+  constructor(private readonly limits: CommandLimits) {}
 
   /** Returns whether the key fits. */
-  take({ key, record }: KeyRecord, returnsValues: boolean): boolean {
-    const keyBytes = Buffer.byteLength(key, "utf8") + OVERHEAD_BYTES;
-    this.#keys -= 1;
-    this.#bytes -= record.value.length;
-    this.#messageBytes -= keyBytes + (returnsValues ? record.value.length : 0);
-    return this.#keys >= 0 && this.#bytes >= 0 && this.#messageBytes >= 0;
+  take(entry: KeyRecord, { returnsPrevious, maxBytes = MAX_DELETED_EVENT_BYTES }: Deletion): boolean {
+    if (!this.limits.countsKeys) {
+      this.#messageBytes += returnedBytes(entry);
+      return this.#messageBytes <= maxBytes;
+    }
+    const { length } = entry.record.value;
+    this.#keys += 1;
+    this.#valueBytes += length;
+    this.#messageBytes +=
+      ENTRY_BYTES_BEFORE_FORMAT_6 + Buffer.byteLength(entry.key, "utf8") + (returnsPrevious ? length : 0);
+    return (
+      this.#keys <= MAX_DELETED_KEYS &&
+      this.#valueBytes <= MAX_DELETED_BYTES &&
+      this.#messageBytes <= MAX_DELETED_EVENT_BYTES
+    );
   }
 }
 
+/** The size that a deleted entry adds to a response. */
+export function returnedBytes({ key, record }: KeyRecord): number {
+  return ENTRY_BYTES + keyLength(key) + record.value.length;
+}
+
 /** Whether a DeletionBudget applies. */
-export function isBounded(view: KvView, { returnsPrevious, limit = 0 }: Deletion): boolean {
-  return view.limits.boundsDeletions || returnsPrevious || limit > 0;
+export function isBounded({ limits }: KvView, { returnsPrevious, limit = 0 }: Deletion): boolean {
+  return limits.boundsDeletions || returnsPrevious || (limits.countsKeys && limit > 0);
 }
 
 /** Visits the keys that a deletion would delete. Returns whether its limit or its budget leaves some out. */
@@ -43,14 +68,13 @@ export function* visitDeletion(
   view: KvView,
   deletion: Deletion,
   visit: (entry: KeyRecord) => void,
-  budget = new DeletionBudget(),
+  budget = new DeletionBudget(view.limits),
 ): Work<boolean> {
-  const { span, returnsPrevious } = deletion;
   const isBudgeted = isBounded(view, deletion);
   let left = deletion.limit || Number.POSITIVE_INFINITY;
-  for (const chunk of view.reader.scan(span, { expected: left + 1 })) {
+  for (const chunk of view.reader.scan(deletion.span, { expected: left + 1 })) {
     for (const entry of chunk) {
-      if (left === 0 || (isBudgeted && !budget.take(entry, returnsPrevious))) return true;
+      if (left === 0 || (isBudgeted && !budget.take(entry, deletion))) return true;
       left -= 1;
       visit(entry);
     }
@@ -77,4 +101,8 @@ export function* deleteRange(view: KvView, deletion: Deletion): Work<Deleted> {
   return { count, previous, more };
 }
 
-export const TOO_MANY_KEYS = `more keys are in the range than one revision can lose (${MAX_DELETED_KEYS.toLocaleString("en")} keys, or fewer large ones): delete them in parts, with a limit`;
+export function tooManyKeys({ countsKeys }: CommandLimits): string {
+  if (!countsKeys)
+    return "the deleted entries do not fit into one response: delete them in parts, or without their previous values";
+  return `more keys are in the range than one revision can lose (${MAX_DELETED_KEYS.toLocaleString("en")} keys, or fewer large ones): delete them in parts, with a limit`;
+}

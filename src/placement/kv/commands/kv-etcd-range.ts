@@ -10,13 +10,12 @@ import {
 import type { KvRecord } from "../../../gen/records_pb.js";
 import { keyBytes, keyText } from "../kv-key.js";
 import { intervalSpan, type KeySpan, singleSpan } from "../kv-key-range.js";
-import type { Work } from "../kv-work.js";
+import { mapInSlices, type Work } from "../kv-work.js";
 import type { RangeQuery, RangeResult } from "../ranges/kv-range.js";
+import type { KeyRecord } from "../tables/kv-reader.js";
 
 /** The estimated size of an encoded KeyValue, in addition to its key and value. */
 export const ETCD_ENTRY_BYTES = 40;
-
-const SLICE_ENTRIES = 1_024;
 
 const SORTS: Readonly<Partial<Record<RangeRequest_SortTarget, RangeQuery["sortBy"]>>> = {
   [RangeRequest_SortTarget.VERSION]: (a, b) => Number(a.version - b.version),
@@ -44,6 +43,10 @@ export function etcdKeyValue(key: string, record: Omit<KvRecord, "$typeName">): 
     version,
     lease: BigInt.asIntN(64, leaseId),
   };
+}
+
+export function etcdKeyValues(entries: readonly KeyRecord[]): Work<EtcdKeyValue[]> {
+  return mapInSlices(entries, ({ key, record }) => etcdKeyValue(key, record));
 }
 
 /** Whether the request reads one key at the current revision, with no options that change the response. */
@@ -74,8 +77,7 @@ export function etcdRangeQuery(request: RangeRequest, entryBytes: number): Range
 
 /** Builds the response, without a header. */
 export function* etcdRangeResponse({ entries, more, count }: RangeResult): Work<RangeResponse> {
-  const kvs: EtcdKeyValue[] = [];
-  for (const { key, record } of entries) if (kvs.push(etcdKeyValue(key, record)) % SLICE_ENTRIES === 0) yield;
+  const kvs = yield* etcdKeyValues(entries);
   return { $typeName: "etcdserverpb.RangeResponse", kvs, more, count: BigInt(count) };
 }
 

@@ -10,15 +10,17 @@ import {
   type TxnResponse,
 } from "../../../gen/etcd/rpc_pb.js";
 import { keyText } from "../kv-key.js";
+import { LIMITS } from "../kv-limits.js";
 import type { Work } from "../kv-work.js";
 import type { LeaseProblem } from "../leases/kv-leases.js";
 import type { KvView } from "./kv-command.js";
 import type { Comparison, Relation } from "./kv-comparison.js";
-import { TOO_MANY_KEYS } from "./kv-delete-range.js";
+import { tooManyKeys } from "./kv-delete-range.js";
 import { COMPARED, KEY_NOT_FOUND } from "./kv-etcd-check.js";
 import {
   ETCD_ENTRY_BYTES,
   etcdKeyValue,
+  etcdKeyValues,
   etcdRangeQuery,
   etcdRangeResponse,
   etcdSpan,
@@ -53,7 +55,7 @@ export function* applyEtcdTxn(
   if ("results" in outcome) return { etcdTxn: yield* etcdTxnResponse(outcome) };
   if (!("problem" in outcome)) return outcome;
   if (outcome.problem === "keyNotFound") return { rejected: KEY_NOT_FOUND };
-  if (outcome.problem === "tooManyDeletions") return { rejected: TOO_MANY_KEYS };
+  if (outcome.problem === "tooManyDeletions") return { rejected: tooManyKeys(view.limits) };
   return {
     rejected: `the answer would have more than ${maxBytes.toLocaleString("en")} bytes: ask for less at once`,
   };
@@ -101,7 +103,12 @@ function operationOf({ request }: RequestOp, entryBytes: number): Operation | un
     }
     case "requestDeleteRange": {
       const { key, rangeEnd, prevKv } = request.value;
-      return { kind: "deleteRange", deletion: { span: etcdSpan(key, rangeEnd), returnsPrevious: prevKv } };
+      const deletion = {
+        span: etcdSpan(key, rangeEnd),
+        returnsPrevious: prevKv,
+        maxBytes: LIMITS.maxEtcdResultBytes,
+      };
+      return { kind: "deleteRange", deletion };
     }
     case "requestTxn":
       return { kind: "txn", txn: etcdTransaction(request.value, entryBytes) };
@@ -133,7 +140,7 @@ function* responseOf(result: OperationResult): Work<ResponseOp["response"]> {
     }
     case "deleteRange": {
       const { count, previous } = result.deleted;
-      const prevKvs = previous.map(({ key, record }) => etcdKeyValue(key, record));
+      const prevKvs = yield* etcdKeyValues(previous);
       return {
         case: "responseDeleteRange",
         value: { $typeName: "etcdserverpb.DeleteRangeResponse", deleted: BigInt(count), prevKvs },

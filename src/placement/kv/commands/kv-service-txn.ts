@@ -28,7 +28,7 @@ import type { Work } from "../kv-work.js";
 import type { LeaseProblem } from "../leases/kv-leases.js";
 import type { KvView } from "./kv-command.js";
 import type { Comparison, Relation } from "./kv-comparison.js";
-import { TOO_MANY_KEYS } from "./kv-delete-range.js";
+import { tooManyKeys } from "./kv-delete-range.js";
 import { applyTransaction, type Operation, type OperationResult } from "./kv-transaction.js";
 
 const RELATIONS: Readonly<Record<Compare_Relation, Relation>> = {
@@ -62,7 +62,7 @@ export function* applyTxn(view: KvView, txn: TxnRequest): Work<{ readonly txn: T
     beyond: "cut",
   });
   // The other problems need options that only etcd's API has.
-  if ("problem" in outcome) return { overLimit: TOO_MANY_KEYS };
+  if ("problem" in outcome) return { overLimit: tooManyKeys(view.limits) };
   if (!("results" in outcome)) return outcome;
   const results = outcome.results.map(resultOf);
   return {

@@ -8,7 +8,7 @@ import { keyLength } from "../kv-key.js";
 import type { Work } from "../kv-work.js";
 import type { LeaseProblem } from "../leases/kv-leases.js";
 import { type RangeQuery, type RangeResult, readRange } from "../ranges/kv-range.js";
-import type { KvReader } from "../tables/kv-reader.js";
+import type { KeyRecord, KvReader } from "../tables/kv-reader.js";
 import type { KvView } from "./kv-command.js";
 import { allHold, type ComparedStore, type Comparison } from "./kv-comparison.js";
 import {
@@ -17,6 +17,7 @@ import {
   DeletionBudget,
   deleteRange,
   isBounded,
+  returnedBytes,
   visitDeletion,
 } from "./kv-delete-range.js";
 
@@ -129,7 +130,7 @@ function flatten({ steps }: Branch): Step[] {
   return steps.flatMap((step) => (step.kind === "txn" ? flatten(step.branch) : step));
 }
 
-function refusalOfPuts({ reader, leases }: KvView, steps: readonly Step[]): Refusal | undefined {
+function refusalOfPuts({ reader, leases, limits }: KvView, steps: readonly Step[]): Refusal | undefined {
   const leased: { readonly key: string; readonly leaseId: bigint }[] = [];
   for (const step of steps) {
     if (step.kind !== "put") continue;
@@ -138,7 +139,7 @@ function refusalOfPuts({ reader, leases }: KvView, steps: readonly Step[]): Refu
       return { problem: "keyNotFound" };
     if (leaseId !== undefined && leaseId !== 0n) leased.push({ key, leaseId });
   }
-  return leased.length === 0 ? undefined : leases.problemOf(leased);
+  return leased.length === 0 ? undefined : leases.problemOf(leased, limits);
 }
 
 /** Measures the state before the transaction. The transaction's own puts are bounded by the size of its request. */
@@ -147,14 +148,18 @@ function* refusalOfSizes(
   steps: readonly Step[],
   limit: ResultLimit,
 ): Work<Refusal | undefined> {
-  const budget = new DeletionBudget();
+  const budget = new DeletionBudget(view.limits);
   let bytes = 0;
   const countPrevious = (record: KvRecord | undefined): void => {
     if (limit.countsPrevious === true) bytes += record?.value.length ?? 0;
   };
+  const countDeleted = (entry: KeyRecord): void => {
+    if (view.limits.countsKeys) countPrevious(entry.record);
+    else bytes += returnedBytes(entry);
+  };
   for (const step of steps) {
     if (step.kind === "deleteRange" && isBounded(view, step.deletion)) {
-      const more = yield* visitDeletion(view, step.deletion, ({ record }) => countPrevious(record), budget);
+      const more = yield* visitDeletion(view, step.deletion, countDeleted, budget);
       if (more) return { problem: "tooManyDeletions" };
     }
     if (limit.beyond === "cut") continue;

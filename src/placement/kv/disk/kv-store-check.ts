@@ -6,6 +6,7 @@ import { verifyLmdbFile } from "../../../storage/lmdb/lmdb-verify.js";
 import { StorageFault } from "../../../storage/storage-fault.js";
 import { commandFormatProblem } from "../commands/kv-command.js";
 import { leaseIdOf, readRecord } from "../commands/kv-wire.js";
+import { LeaseKeys } from "../leases/lease-keys.js";
 import { PAGE_CODEC, POSITION_BYTES } from "../tables/change-pages.js";
 import { BLOCK_KEYS, type KeyBlock } from "../tables/key-counts.js";
 import type { TableSummary } from "../tables/kv-versions.js";
@@ -18,7 +19,7 @@ import { decodeRecord } from "./kv-record-codec.js";
 export interface StoreFileSummary extends TableSummary {
   readonly state: KvStoreState;
   /** The keys of each lease, by lease id. */
-  readonly leasedKeys: ReadonlyMap<bigint, Set<string>>;
+  readonly leasedKeys: ReadonlyMap<bigint, LeaseKeys>;
   /** Whether the tables hold part of the revision after the state's. That part must be undone before the file is used. */
   readonly hasUnfinishedRevision: boolean;
 }
@@ -38,7 +39,7 @@ export async function checkStoreFile(path: string): Promise<StoreFileSummary> {
 export class StoreFileCheck {
   #state = create(KvStoreStateSchema);
   readonly #counts = { record: 0, session: 0, lease: 0, version: 0 };
-  readonly #leasedKeys = new Map<bigint, Set<string>>();
+  readonly #leasedKeys = new Map<bigint, LeaseKeys>();
   readonly #keyBlocks: KeyBlock[] = [];
   #changeLogBytes = 0;
   #replacedRecords = 0;
@@ -88,7 +89,7 @@ export class StoreFileCheck {
     else this.#keyBlocks.push({ key: block === undefined ? "" : binaryString(key), count: 1 });
     const leaseId = leaseIdOf(body);
     if (leaseId === 0n) return;
-    const keys = this.#leasedKeys.get(leaseId) ?? new Set();
+    const keys = this.#leasedKeys.get(leaseId) ?? new LeaseKeys();
     this.#leasedKeys.set(leaseId, keys.add(keyOf(binaryString(key), isLong(key) ? readRecord(body) : {})));
   }
 

@@ -44,7 +44,8 @@ export function* revokeLease(view: KvView, command: RevokeLeaseCommand, term: bi
     (expiredInTerm !== 0n && expiredInTerm !== term) ||
     (grantedIndex !== undefined && grantedIndex !== lease?.grantedIndex);
   if (lease === undefined || isOutdated) return create(KvResultSchema, { revision: view.revision });
-  for (const key of [...lease.keys].sort()) {
+  // Earlier formats order the keys by their UTF-16 units, and allow few enough to sort them at once.
+  for (const key of view.limits.countsKeys ? [...lease.keys].sort() : lease.keys) {
     const record = view.reader.get(key);
     if (record !== undefined) view.remove(key, record);
     yield;

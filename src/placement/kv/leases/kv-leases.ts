@@ -5,12 +5,13 @@ import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { KvLeaseSchema } from "../../../gen/records_pb.js";
 import type { Cancel } from "../../../node/ports.js";
 import type { MetadataChange } from "../disk/kv-metadata.js";
-import { MAX_KEYS_PER_LEASE, MAX_LEASED_KEYS } from "../kv-limits.js";
+import { type CommandLimits, MAX_KEYS_PER_LEASE, MAX_LEASED_KEYS } from "../kv-limits.js";
+import { LeaseKeys, type ReadonlyLeaseKeys } from "./lease-keys.js";
 
 export interface KvLease {
   readonly id: bigint;
   readonly ttlMs: number;
-  readonly keys: ReadonlySet<string>;
+  readonly keys: ReadonlyLeaseKeys;
   /** The lease was restored from a backup, and cannot be renewed. */
   readonly isRestored: boolean;
   /** The log index of the grant, or 0n if that was before command format 5. */
@@ -20,7 +21,7 @@ export interface KvLease {
 }
 
 interface MutableLease extends KvLease {
-  readonly keys: Set<string>;
+  readonly keys: LeaseKeys;
   checkpointMs: number | undefined;
 }
 
@@ -71,13 +72,13 @@ export class KvLeases implements Iterable<KvLease> {
    * @param keys the keys of each lease. This object takes ownership of the sets.
    * @throws the errors of `fromBinary`
    */
-  load(bodies: Iterable<Uint8Array>, keys: ReadonlyMap<bigint, Set<string>>): void {
+  load(bodies: Iterable<Uint8Array>, keys: ReadonlyMap<bigint, LeaseKeys>): void {
     this.#leases = new Map();
     this.#dirty = new Set();
     this.#keyCount = 0;
     for (const body of bodies) {
       const { leaseId: id, ttlMs, restored, grantedIndex, checkpointMs } = fromBinary(KvLeaseSchema, body);
-      const own = keys.get(id) ?? new Set();
+      const own = keys.get(id) ?? new LeaseKeys();
       this.#leases.set(id, {
         id,
         ttlMs: Number(ttlMs),
@@ -109,7 +110,7 @@ export class KvLeases implements Iterable<KvLease> {
     const lease = {
       id,
       ttlMs,
-      keys: new Set<string>(),
+      keys: new LeaseKeys(),
       isRestored: false,
       grantedIndex,
       checkpointMs: undefined,
@@ -135,7 +136,7 @@ export class KvLeases implements Iterable<KvLease> {
   }
 
   /** Checks that these writes, each of a different key, can be applied together. */
-  problemOf(writes: readonly LeasedWrite[]): LeaseProblem | undefined {
+  problemOf(writes: readonly LeasedWrite[], { countsKeys }: CommandLimits): LeaseProblem | undefined {
     const added = new Map<bigint, number>();
     for (const { key, leaseId } of writes) {
       if (leaseId === 0n) continue;
@@ -144,7 +145,7 @@ export class KvLeases implements Iterable<KvLease> {
       if (lease.keys.has(key)) continue;
       const more = (added.get(leaseId) ?? 0) + 1;
       added.set(leaseId, more);
-      if (lease.keys.size + more > MAX_KEYS_PER_LEASE) {
+      if (countsKeys && lease.keys.size + more > MAX_KEYS_PER_LEASE) {
         return {
           overLimit: `lease ${leaseId} has ${shown(MAX_KEYS_PER_LEASE)} keys, the most that are allowed`,
         };

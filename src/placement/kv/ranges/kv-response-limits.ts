@@ -2,7 +2,6 @@
 // responses, and a transaction that would read more is refused before it is applied.
 
 import { create } from "@bufbuild/protobuf";
-import type { KvRecord } from "../../../gen/records_pb.js";
 import {
   type KeyValue,
   type TxnOperation,
@@ -14,15 +13,15 @@ import {
   WatchResponseSchema,
 } from "../../../gen/service_pb.js";
 import { ServiceError } from "../../../services/connect-errors.js";
-import { holds } from "../commands/kv-comparison.js";
+import { type ComparedStore, holds } from "../commands/kv-comparison.js";
+import { ENTRY_BYTES, returnedBytes } from "../commands/kv-delete-range.js";
 import { comparisonOf } from "../commands/kv-service-txn.js";
-import { type KeySpan, keySpan } from "../kv-key-range.js";
-import { MAX_DELETED_KEYS } from "../kv-limits.js";
+import { keySpan } from "../kv-key-range.js";
+import type { Work } from "../kv-work.js";
+import { readRange } from "./kv-range.js";
 
 /** Leaves a margin below 4 MiB for the rest of the message, and for the overhead of compressing incompressible data. */
 export const MAX_RESPONSE_BYTES = 4 * 1024 * 1024 - 16 * 1024;
-/** The maximum size of an entry, apart from its key and value. */
-const ENTRY_BYTES = 64;
 
 /** Returns as many leading entries as fit, and at least one. */
 export function limitEntries<T extends KeyValue>(
@@ -63,49 +62,37 @@ function limitEvent(event: WatchEvent): WatchEvent {
   return create(WatchEventSchema, { kind, entry, previousOmitted: true });
 }
 
-/** The part of KvStateMachine that is needed to estimate a transaction's response. */
-export interface ReadableStore {
-  readonly restoredRevisions: readonly bigint[];
-  get(key: string): KvRecord | undefined;
-  range(query: {
-    readonly span: KeySpan;
-    readonly limit: number;
-    readonly maxBytes: number;
-    readonly keysOnly: boolean;
-  }): { readonly entries: readonly KeyValue[] };
-}
-
 /**
  * Returns an error message if the response would be too large in the current state, or else undefined. Ranges are not counted,
  * because they are truncated instead.
  */
-export function txnResponseProblem(store: ReadableStore, txn: TxnRequest): string | undefined {
-  if (![...txn.success, ...txn.failure].some(({ operation }) => returnsValues(operation))) {
-    return undefined;
-  }
+export function* txnResponseProblem(store: ComparedStore, txn: TxnRequest): Work<string | undefined> {
   const succeeded = txn.compare.every((compare) =>
-    holds(comparisonOf(compare), store.get(compare.key), store.restoredRevisions),
+    holds(comparisonOf(compare), store.reader.get(compare.key), store.restoredRevisions),
   );
   const operations = succeeded ? txn.success : txn.failure;
   const written = new Map<string, number>();
   let bytes = 0;
   let reads = 0;
-  // The store refuses more deletions that return their entries.
-  let deletionsLeft = MAX_DELETED_KEYS;
   for (const { operation } of operations) {
     if (returnsValues(operation)) reads += 1;
     if (operation.case === "set") written.set(operation.value.key, operation.value.value.length);
     else if (operation.case === "delete") written.set(operation.value.key, 0);
     else if (operation.case === "get") {
       const { key } = operation.value;
-      const valueBytes = written.get(key) ?? store.get(key)?.value.length ?? 0;
+      const valueBytes = written.get(key) ?? store.reader.get(key)?.value.length ?? 0;
       bytes += ENTRY_BYTES + Buffer.byteLength(key, "utf8") + valueBytes;
     } else if (operation.case === "deleteRange" && operation.value.previousEntries) {
       const span = keySpan(operation.value.range);
-      const query = { span, limit: deletionsLeft, maxBytes: MAX_RESPONSE_BYTES - bytes, keysOnly: false };
-      const { entries } = store.range(query);
-      deletionsLeft -= entries.length;
-      bytes += totalBytes(entries);
+      const maxBytes = MAX_RESPONSE_BYTES - bytes;
+      const query = {
+        span,
+        limit: Number.POSITIVE_INFINITY,
+        maxBytes,
+        entryBytes: ENTRY_BYTES,
+        keysOnly: false,
+      };
+      for (const entry of (yield* readRange(store.reader, query)).entries) bytes += returnedBytes(entry);
     }
   }
   // A single value is always returned, as by Get, even if the value limit was raised.
@@ -147,6 +134,11 @@ export function limitTxnResponse(txn: TxnResponse): TxnResponse {
   const problem = "what it read is more than an answer holds: read it in parts";
   if (txn.succeeded) throw new ServiceError("answerLost", `this transaction was applied; ${problem}`);
   throw new ServiceError("txnAnswerLost", `the comparisons of this transaction did not hold; ${problem}`);
+}
+
+/** Whether the transaction needs the check of `txnResponseProblem`. */
+export function mayReturnValues({ success, failure }: TxnRequest): boolean {
+  return [...success, ...failure].some(({ operation }) => returnsValues(operation));
 }
 
 function returnsValues(operation: TxnOperation["operation"]): boolean {

@@ -2,6 +2,7 @@
 
 import { create } from "@bufbuild/protobuf";
 import { expect, onTestFinished, test } from "vitest";
+import { TxnRequestSchema as EtcdTxnSchema } from "../../../../src/gen/etcd/rpc_pb.js";
 import { KvRecordSchema } from "../../../../src/gen/records_pb.js";
 import {
   DeleteRangeRequestSchema,
@@ -13,16 +14,27 @@ import type { KeySelection } from "../../../../src/placement/client/kv.js";
 import { operationMessage, type TxnStep } from "../../../../src/placement/client/kv.js";
 import {
   decodeResult,
+  encodeAllowFormat,
   encodeDeleteRange,
+  encodeEtcdTxn,
   encodeGrantLease,
   encodeSet,
   encodeTxn,
+  MULTI_VERSION,
+  UNCOUNTED_KEYS,
 } from "../../../../src/placement/kv/commands/kv-command.js";
-import { DeletionBudget } from "../../../../src/placement/kv/commands/kv-delete-range.js";
 import { MAX_DELETED_KEYS } from "../../../../src/placement/kv/kv-limits.js";
 import { KvStateMachine } from "../../../../src/placement/kv/kv-state-machine.js";
 import { eventsAt } from "../read-at-once.js";
-import { allowCommand, applyAll, setCommand, snapshotBytes, temporaryFolder, textOf } from "../support.js";
+import {
+  allowCommand,
+  applyAll,
+  memoryStore,
+  setCommand,
+  snapshotBytes,
+  temporaryFolder,
+  textOf,
+} from "../support.js";
 
 async function openMachine(dir = temporaryFolder(onTestFinished)) {
   const machine = await KvStateMachine.open({ dir, flushDelayMs: 3_600_000 });
@@ -160,6 +172,38 @@ test("more keys than one revision can lose are refused as a whole, and go in par
   ]);
 });
 
+function etcdDeleteAll(): Uint8Array {
+  const value = { key: Buffer.of(0), rangeEnd: Buffer.of(0), prevKv: true };
+  return encodeEtcdTxn(
+    create(EtcdTxnSchema, { success: [{ request: { case: "requestDeleteRange", value } }] }),
+  );
+}
+
+test.each([
+  { api: "the store's", keys: MAX_DELETED_KEYS + 1, valueBytes: 1, fits: true },
+  { api: "etcd's", keys: MAX_DELETED_KEYS + 1, valueBytes: 1, fits: true },
+  { api: "the store's", keys: 4, valueBytes: 2 ** 20, fits: false },
+  { api: "etcd's", keys: 11, valueBytes: 2 ** 20, fits: true },
+  { api: "etcd's", keys: 12, valueBytes: 2 ** 20, fits: false },
+])(
+  "from format 6 on, only its size limits a deletion that returns $keys entries through $api API",
+  ({ api, keys, valueBytes, fits }) => {
+    const { records, apply } = memoryStore();
+    const record = create(KvRecordSchema, { value: Buffer.alloc(valueBytes) });
+    for (let at = 0; at < keys; at += 1) records.set(`k${at}`, record);
+    const command =
+      api === "etcd's" ? etcdDeleteAll() : deleteRange({ prefix: "" }, { previousEntries: true });
+    const returnedIn = (format: number): number => {
+      apply(encodeAllowFormat(format));
+      const { entries, etcdTxn } = decodeResult(apply(command));
+      const response = etcdTxn?.responses[0]?.response;
+      return response?.case === "responseDeleteRange" ? response.value.prevKvs.length : entries.length;
+    };
+    expect([returnedIn(MULTI_VERSION), records.size]).toEqual([0, keys]);
+    expect([returnedIn(UNCOUNTED_KEYS), records.size]).toEqual(fits ? [keys, 0] : [0, keys]);
+  },
+);
+
 test("an answer with what was deleted fits into one message of 4 MiB", async () => {
   const machine = await openMachine();
   const value = Buffer.alloc(1024 * 1024);
@@ -220,15 +264,4 @@ test("which format of commands may be used is replicated: it outlives a restart,
     })(),
   );
   expect(other.commandFormats.allowed).toBe(2);
-});
-
-test("what may be deleted at once is counted in bytes, whatever the letters", () => {
-  const record = create(KvRecordSchema, {});
-  const most = (key: string): number => {
-    const budget = new DeletionBudget();
-    let keys = 0;
-    while (budget.take({ key, record }, false)) keys += 1;
-    return keys;
-  };
-  expect(most("\uffee".repeat(340))).toBe(most("k".repeat(3 * 340)));
 });

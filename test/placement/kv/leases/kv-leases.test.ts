@@ -2,6 +2,7 @@
 // of it is still there after a restart and on a node that was brought up by a snapshot.
 
 import { create, toBinary } from "@bufbuild/protobuf";
+import fc from "fast-check";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { TxnRequestSchema as EtcdTxnRequestSchema } from "../../../../src/gen/etcd/rpc_pb.js";
 import { KvLeaseSchema } from "../../../../src/gen/records_pb.js";
@@ -18,11 +19,15 @@ import {
   encodeSet,
   encodeTxn,
   MULTI_VERSION,
+  UNCOUNTED_KEYS,
 } from "../../../../src/placement/kv/commands/kv-command.js";
+import { intervalSpan } from "../../../../src/placement/kv/kv-key-range.js";
 import { MAX_KEYS_PER_LEASE, MAX_LEASED_KEYS } from "../../../../src/placement/kv/kv-limits.js";
 import { KvStateMachine } from "../../../../src/placement/kv/kv-state-machine.js";
 import { MAX_LEASE_TTL_MS, MAX_LEASES } from "../../../../src/placement/kv/leases/kv-lease-limits.js";
 import { KvLeases, type LeasedWrite } from "../../../../src/placement/kv/leases/kv-leases.js";
+import { LeaseKeys } from "../../../../src/placement/kv/leases/lease-keys.js";
+import { propertyRuns } from "../../../support/property.js";
 import { eventsAt } from "../read-at-once.js";
 import { inChunks, memoryStore, snapshotBytes, temporaryFolder, textOf } from "../support.js";
 
@@ -133,15 +138,6 @@ describe("granting", () => {
     await applyNext(machine, encodeGrantLease(1n, TTL_MS));
     const [large] = await applyNext(machine, encodeSet("a", Buffer.alloc(20_000), { leaseId: 1n }));
     expect(large?.rejected).toMatch(/with a lease at most 16,384 are allowed/);
-
-    const leases = new KvLeases();
-    for (const id of [1n, 2n]) leases.grant(id, TTL_MS);
-    for (let key = 0; key < MAX_KEYS_PER_LEASE; key += 1) leases.move(`k${key}`, 0n, 1n);
-    expect(leases.problemOf([{ key: "k1", leaseId: 1n }])).toBeUndefined();
-    expect(leases.problemOf([{ key: "one more", leaseId: 1n }])).toEqual({
-      overLimit: "lease 1 has 10,000 keys, the most that are allowed",
-    });
-    expect(leases.problemOf([{ key: "one more", leaseId: 2n }])).toBeUndefined();
   });
 });
 
@@ -149,8 +145,9 @@ describe("granting", () => {
 function storeWithLeases(counts: readonly number[]) {
   const { state, apply } = memoryStore();
   const names = Array.from({ length: MAX_KEYS_PER_LEASE }, (_, at) => `k${at}`);
-  const most = new Set(names);
-  const keys = counts.map((count) => (count === most.size ? most : new Set(names.slice(0, count))));
+  const first = (count: number) => names.slice(0, count).reduce((own, key) => own.add(key), new LeaseKeys());
+  const most = first(names.length);
+  const keys = counts.map((count) => (count === most.size ? most : first(count)));
   const ids = counts.map((_, at) => BigInt(at + 1));
   state.leases.load(
     ids.map((leaseId) => toBinary(KvLeaseSchema, create(KvLeaseSchema, { leaseId, ttlMs: BigInt(TTL_MS) }))),
@@ -237,9 +234,54 @@ test.each(Object.entries({ txnOf, etcdTxnOf }))(
   },
 );
 
-test("the keys of a lease go in the order of their UTF-16 units, on members of every version and language", () => {
+test("from format 6 on, one lease holds more than 10,000 keys", () => {
+  const { state, run } = storeWithLeases([MAX_KEYS_PER_LEASE]);
+  run(encodeAllowFormat(MULTI_VERSION));
+  expect(run(set("a", 1n)).overLimit).toMatch(/^lease 1 has 10,000 keys/);
+  run(encodeAllowFormat(UNCOUNTED_KEYS));
+  expect([run(set("a", 1n)).overLimit, state.leases.get(1n)?.keys.size]).toEqual([
+    "",
+    MAX_KEYS_PER_LEASE + 1,
+  ]);
+});
+
+test("the keys of a lease behave as a set in byte order", () => {
+  const keyOf = (n: number): string => `${["a", "\uffee", "\u{1f600}"][n % 3]}${n}`;
+  const bound = fc.nat(1_200).map((n) => Buffer.from(keyOf(n)));
+  const run = fc.tuple(fc.boolean(), fc.nat(600), fc.nat(600));
+  const intervals = fc.array(
+    fc.tuple(fc.oneof(fc.constant(Buffer.of()), bound), fc.option(bound, { nil: undefined })),
+  );
+  fc.assert(
+    fc.property(fc.array(run), intervals, (runs, bounds) => {
+      const [keys, model] = [new LeaseKeys(), new Set<string>()];
+      for (const [adds, from, count] of runs) {
+        for (let n = from; n < from + count; n += 1)
+          for (const each of [keys, model]) each[adds ? "add" : "delete"](keyOf(n));
+      }
+      const sorted = [...model]
+        .map((key) => Buffer.from(key))
+        .sort(Buffer.compare)
+        .map(String);
+      expect([keys.size, [...keys].join(), keys.has("a300")]).toEqual([
+        model.size,
+        sorted.join(),
+        model.has("a300"),
+      ]);
+      const spans = bounds.map(([start, end]) => intervalSpan(start, end));
+      expect(keys.areWithin(spans)).toBe(sorted.every((key) => spans.some((span) => span.includes(key))));
+    }),
+    propertyRuns(40),
+  );
+});
+
+test.each([
+  { format: MULTI_VERSION, order: "UTF-16 units", last: ["\u{1f600}", "\uffee"] },
+  { format: UNCOUNTED_KEYS, order: "bytes", last: ["\uffee", "\u{1f600}"] },
+])("format $format deletes the keys of a lease in the order of their $order", ({ format, last }) => {
   const { state, run } = storeWithLeases([0]);
-  const keys = ["B", "a", "a10", "a9", "z", "ä", "\u{1f600}", "\uffee"];
+  run(encodeAllowFormat(format));
+  const keys = ["B", "a", "a10", "a9", "z", "ä", ...last];
   for (const key of keys.toReversed()) run(set(key, 1n));
   const { revision } = run(encodeRevokeLease(1n));
   expect(eventsAt(state.history, revision).map(({ key }) => key)).toEqual(keys);

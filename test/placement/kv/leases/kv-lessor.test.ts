@@ -15,6 +15,7 @@ import {
   NEWEST_COMMAND_FORMAT,
 } from "../../../../src/placement/kv/commands/kv-command.js";
 import { Lessor, type LessorNode } from "../../../../src/placement/kv/leases/kv-lessor.js";
+import { LeaseKeys } from "../../../../src/placement/kv/leases/lease-keys.js";
 import { ServiceError } from "../../../../src/services/connect-errors.js";
 import { ManualClock } from "../../../../src/testing/manual-clock.js";
 import { propertyRuns } from "../../../support/property.js";
@@ -318,7 +319,7 @@ describe("a lease", () => {
       KvLeaseSchema,
       create(KvLeaseSchema, { leaseId: 1n, ttlMs: BigInt(TTL_MS), restored: true }),
     );
-    world.leases.load([body], new Map([[1n, new Set(["k"])]]));
+    world.leases.load([body], new Map([[1n, new LeaseKeys().add("k")]]));
     await world.clock.advance(TTL_MS - 100);
     expect(await outcomeOf(world.first.lessor.keep(1n))).toBe("leaseNotFound");
     expect(world.isThere).toBe(true);

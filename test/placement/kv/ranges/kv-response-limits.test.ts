@@ -16,8 +16,9 @@ import {
   WatchResponseSchema,
 } from "../../../../src/gen/service_pb.js";
 import { operationMessage, type TxnStep } from "../../../../src/placement/client/kv.js";
-import { decodeResult, encodeTxn } from "../../../../src/placement/kv/commands/kv-command.js";
+import { decodeResult, encodeSet, encodeTxn } from "../../../../src/placement/kv/commands/kv-command.js";
 import { txnProblem } from "../../../../src/placement/kv/commands/kv-service-txn.js";
+import { finish } from "../../../../src/placement/kv/kv-work.js";
 import {
   limitEntries,
   limitTxnResponse,
@@ -151,10 +152,7 @@ test("a transaction that is let in has an answer that fits; one that is not woul
       const { state, records, apply } = memoryStore();
       for (const name of ["a1", "a2", "a3", "b1", "b2"])
         records.set(name, create(KvRecordSchema, { value: bytesOfSize(MIB) }));
-      const problem = txnResponseProblem(
-        { restoredRevisions: [], get: (name) => records.get(name), range: (query) => state.range(query) },
-        txn,
-      );
+      const problem = finish(state.read((view) => txnResponseProblem(view, txn)));
       const answer = decodeResult(apply(encodeTxn(txn))).txn ?? create(TxnResponseSchema);
       if (problem === undefined) {
         expect(toBinary(TxnResponseSchema, limitTxnResponse(answer)).length).toBeLessThan(MAX_MESSAGE_BYTES);
@@ -205,10 +203,7 @@ test.each<[string, readonly TxnStep[], readonly string[] | "refused"]>([
   // One comparison that fails is enough for the second list.
   const compare = [true, false].map((value) => ({ key: "a1", target: { case: "exists" as const, value } }));
   const txn = create(TxnRequestSchema, { compare, failure: steps.map((step) => operationMessage(step)) });
-  const problem = txnResponseProblem(
-    { restoredRevisions: [], get: (name) => records.get(name), range: (query) => state.range(query) },
-    txn,
-  );
+  const problem = finish(state.read((view) => txnResponseProblem(view, txn)));
   const ranges = () =>
     limitTxnResponse(decodeResult(apply(encodeTxn(txn))).txn ?? expect.fail()).results.flatMap(
       ({ result }) =>
@@ -220,13 +215,14 @@ test.each<[string, readonly TxnStep[], readonly string[] | "refused"]>([
 });
 
 test("what a transaction would read is judged by the list that a restored store would do", () => {
-  const record = create(KvRecordSchema, { value: bytesOfSize(3 * MIB), modRevision: 1n });
   const txn = create(TxnRequestSchema, {
     compare: [{ key: "a", relation: Compare_Relation.GREATER, target: { case: "modRevision", value: 5n } }],
     success: ["a", "b"].map((key) => operationMessage(get(key))),
   });
+  const { state, apply } = memoryStore();
+  for (const key of ["a", "b"]) apply(encodeSet(key, bytesOfSize(3 * MIB)));
   const problemIn = (restoredRevisions: readonly bigint[]) =>
-    txnResponseProblem({ restoredRevisions, get: () => record, range: () => ({ entries: [] }) }, txn);
+    finish(state.read((view) => txnResponseProblem({ ...view, restoredRevisions }, txn)));
   expect(problemIn([])).toBeUndefined();
   expect(problemIn([1_000_000_001n])).toContain("read less in one transaction");
 });
