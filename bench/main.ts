@@ -8,6 +8,7 @@ import { node } from "./node.js";
 import { placement } from "./placement.js";
 import { type Benchmark, jsonReport, type Lists, type Options, tableReport } from "./report.js";
 import { storage } from "./storage.js";
+import { store } from "./store.js";
 import { transport } from "./transport.js";
 
 // What the processes that a benchmark starts find in this bundle.
@@ -17,6 +18,7 @@ export { runBenchNode } from "./node/child.js";
 export { runEchoServer } from "./node/yardsticks.js";
 export { runClientWorker } from "./placement/client-worker.js";
 export { runStorageOpen } from "./storage.js";
+export { runStoreNode } from "./store/child.js";
 export { runUnaryServer } from "./transport.js";
 
 const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
@@ -27,6 +29,7 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
   failover,
   transport,
   placement,
+  store,
   etcd,
 };
 
