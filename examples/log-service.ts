@@ -161,7 +161,7 @@ async function serve(service: LogService, request: IncomingMessage): Promise<unk
   const numberOf = (name: string, value: string | null | undefined, most: number, least = 0) => {
     const number = Number(value);
     if (Number.isInteger(number) && number >= least && number <= most) return number;
-    throw new RangeError(`${name} must be a whole number from ${least} to ${most}, is ${value}`);
+    throw new RangeError(`${name} must be an integer from ${least} to ${most}, is ${value}`);
   };
   if (topics !== "topics" || topic === "") throw new RangeError("use /topics/NAME");
   if (request.method !== "POST") {

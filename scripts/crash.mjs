@@ -12,7 +12,7 @@ const DEFAULT_KILLS = "2000";
 function wholeNumber(name, text, least) {
   const value = Number(text);
   if (Number.isSafeInteger(value) && value >= least) return value;
-  throw new Error(`--${name} must be a whole number, ${least} or more; it is "${text}"`);
+  throw new Error(`--${name} must be an integer, ${least} or more; it is "${text}"`);
 }
 
 function run() {

@@ -24,7 +24,7 @@ function readArguments() {
   const minutes = Number(values.minutes);
   const seed = values.seed === undefined ? undefined : Number(values.seed);
   if (!(minutes > 0)) throw new Error("--minutes must be a number above 0");
-  if (seed !== undefined && !Number.isSafeInteger(seed)) throw new Error("--seed must be a whole number");
+  if (seed !== undefined && !Number.isSafeInteger(seed)) throw new Error("--seed must be an integer");
   return { minutes, seed, words: positionals };
 }
 

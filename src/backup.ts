@@ -164,12 +164,12 @@ export async function restoreGroups(
   const nodeId = readId(options.id, "id", usage);
   const members = readMembers(options.members, usage);
   if (!members.has(nodeId)) {
-    throw usage(`members names ${[...members.keys()].join(", ") || "no node"} but not this node, ${nodeId}`);
+    throw usage(`members lists ${[...members.keys()].join(", ") || "no node"} but not this node, ${nodeId}`);
   }
   checkMembers(nodeId, members, usage);
   if (!dataDir || !clusterId) throw usage("dataDir and clusterId must not be empty");
   if (!Number.isInteger(restoredBefore) || restoredBefore < 0 || restoredBefore > MAX_RESTORED_BEFORE) {
-    throw usage(`restoredBefore must be an integer from 0 to ${MAX_RESTORED_BEFORE}, is ${restoredBefore}`);
+    throw usage(`restoredBefore must be an integer from 0 to ${MAX_RESTORED_BEFORE}, got ${restoredBefore}`);
   }
   const byGroup = new Map([...files].map(([id, file]) => [readGroupId(id, usage), file]));
   if (byGroup.size === 0 || byGroup.size < files.size) throw usage("name exactly one backup for each group");

@@ -59,14 +59,17 @@ function fileOption(key: string, describe: string): Option {
 }
 
 function endpointsOption(): Option {
-  return new Option("-e, --endpoints <host:port,...>", "nodes of the cluster; one that answers is enough")
+  return new Option(
+    "-e, --endpoints <host:port,...>",
+    "addresses of cluster nodes; one reachable node is enough",
+  )
     .env("PLACEMENT_ENDPOINTS")
     .default(DEFAULT_ENDPOINTS, DEFAULT_ENDPOINTS.join(","))
     .argParser(parseEndpoints);
 }
 
 function deadlineOption(usualMs: number): Option {
-  const option = new Option("--deadline-ms <milliseconds>", "give up after this long")
+  const option = new Option("--deadline-ms <milliseconds>", "time out after this long")
     .default(usualMs)
     .argParser((text: string) => parseCount(text, 1, 3_600_000));
   // A deadline that suits most commands would cut a backup short, so long commands ignore the variable.
@@ -77,7 +80,7 @@ function deadlineOption(usualMs: number): Option {
 export function groupOption(describe: string): Option {
   return new Option("--group <id>", describe).argParser((text: string) => {
     const id = parseUint64(text);
-    if (id === undefined) throw new InvalidArgumentError("A group id is a whole number of at least 0.");
+    if (id === undefined) throw new InvalidArgumentError("A group id is a non-negative integer.");
     return id;
   });
 }
@@ -123,11 +126,11 @@ export function parseMemberWord(text: string): readonly [bigint, string] {
 export function parseNodeId(text: string): bigint {
   if (!/^(\d{1,20}|0x[\da-f]{1,16})$/i.test(text)) {
     const hint = /^[\da-f]{8,16}$/.test(text) ? ` Write an id that etcdctl has printed as 0x${text}.` : "";
-    throw new InvalidArgumentError(`A node id is a whole number of at least 1.${hint}`);
+    throw new InvalidArgumentError(`A node id is an integer of at least 1.${hint}`);
   }
   const id = BigInt(text);
   if (id < 1n || id > MAX_UINT64)
-    throw new InvalidArgumentError(`A node id lies between 1 and ${MAX_UINT64}.`);
+    throw new InvalidArgumentError(`A node id must be between 1 and ${MAX_UINT64}.`);
   return id;
 }
 
@@ -139,7 +142,7 @@ export function parseClusterId(text: string): string {
 export function parseLeaseId(text: string): bigint {
   const id = /^\d{1,20}$/.test(text) ? BigInt(text) : 0n;
   if (id < 1n || id > MAX_UINT64) {
-    throw new InvalidArgumentError("A lease id is a whole number of at least 1, as `lease grant` prints it.");
+    throw new InvalidArgumentError("A lease id is a positive integer, as printed by `lease grant`.");
   }
   return id;
 }
@@ -147,7 +150,7 @@ export function parseLeaseId(text: string): bigint {
 /** Parses a log index. */
 export function parseIndex(text: string): bigint {
   const index = parseUint64(text);
-  if (index === undefined) throw new InvalidArgumentError("An index is a whole number of at least 0.");
+  if (index === undefined) throw new InvalidArgumentError("An index is a non-negative integer.");
   return index;
 }
 
@@ -160,7 +163,7 @@ function parseUint64(text: string): bigint | undefined {
 export function parseCount(text: string, least: number, most: number): number {
   const count = /^\d{1,15}$/.test(text) ? Number(text) : Number.NaN;
   if (count >= least && count <= most) return count;
-  throw new InvalidArgumentError(`It must be a whole number from ${least} to ${most}.`);
+  throw new InvalidArgumentError(`It must be an integer from ${least} to ${most}.`);
 }
 
 function rethrowAsUsage<Result>(parse: () => Result): Result {

@@ -78,11 +78,11 @@ export function certificateProblem({ tlsCert }: ClientOptions): string | undefin
     return undefined;
   }
   const { validFrom, validTo } = certificate;
-  const renew = "use one that is valid now";
+  const renew = "use a certificate that is currently valid";
   if (Date.parse(validTo) < Date.now())
-    return `the certificate in ${tlsCert} has expired on ${validTo}: ${renew}`;
+    return `the certificate in ${tlsCert} expired on ${validTo}: ${renew}`;
   if (Date.parse(validFrom) <= Date.now()) return undefined;
-  return `the certificate in ${tlsCert} is valid only from ${validFrom} on: ${renew}, or set this machine's clock`;
+  return `the certificate in ${tlsCert} is not valid before ${validFrom}: ${renew}, or correct this machine's clock`;
 }
 
 function readPem(file: string | undefined): string | undefined {

@@ -113,12 +113,12 @@ export function toCommandError(error: unknown): unknown {
   const { reason, outcome, requestId } = error;
   const message =
     reason === "internal" && requestId !== undefined
-      ? `${error.message} (the node's log has more under ${requestId})`
+      ? `${error.message} (the node's log has details under ${requestId})`
       : error.message;
   if (reason === "invalidArgument") return new CommandError(ExitStatus.usage, message, reason);
   if (reason === "leaseNotFound") return new CommandError(ExitStatus.notFound, message, reason);
   if (outcome === "unknown") {
-    const advice = "it may or may not have taken effect: check before you repeat it";
+    const advice = "it may or may not have taken effect: check before you retry";
     return new CommandError(ExitStatus.outcomeUnknown, `${message}; ${advice}`, reason);
   }
   return new CommandError(

@@ -15,16 +15,16 @@ export type ExitStatus = (typeof ExitStatus)[keyof typeof ExitStatus];
 
 /** The list of exit statuses in `--help`. */
 export const EXIT_STATUS_HELP = `Exit status:
-  0  done
+  0  success
   1  failed; the message says why
-  2  wrong usage: unknown command or flag, malformed address, missing argument
+  2  invalid usage: unknown command or flag, malformed address, missing argument
   3  there is no such key (get, exists, delete), or no such lease
-  4  unavailable: no node answered, or there was no leader within --deadline-ms; nothing was changed
+  4  unavailable: no node responded, or there was no leader within --deadline-ms; nothing was changed
   5  outcome unknown: a change was sent and may or may not have taken effect
-  6  a condition did not hold (put, delete, txn); nothing was changed but by txn --else;
+  6  a condition did not hold (put, delete, txn); nothing was changed, except by txn --else;
      or the lock was not free in time (lock --wait-ms)
-  7  a lease or a lock was lost (lease keep, lock); otherwise lock ends as the command that it runs
-  128 and the number of a signal that came too early: lock still waited, or watch --count had not seen enough`;
+  7  a lease or a lock was lost (lease keep, lock); otherwise lock exits with the status of its command
+  128 + N  signal N arrived while lock was still waiting, or before watch --count had seen enough changes`;
 
 /** An expected failure. The user sees its message, without a stack trace. */
 export class CommandError extends Error {

@@ -57,7 +57,7 @@ export async function replaceMember(
   try {
     return await takeSteps(client, endpoints, replacement, { done, waiting });
   } catch (error) {
-    throw isBegun ? partlyDone(error, "what was done before stays: repeat this command to continue") : error;
+    throw isBegun ? partlyDone(error, "completed steps are kept: repeat this command to continue") : error;
   }
 }
 
@@ -89,7 +89,7 @@ async function takeSteps(
   } else if (!isSameAddress(replacing.address, address)) {
     throw new CommandError(
       ExitStatus.failed,
-      `node ${newId} is a member already, at ${replacing.address}: choose an id that no node of this cluster ever had`,
+      `node ${newId} is already a member, at ${replacing.address}: choose an id that was never used in this cluster`,
     );
   }
   if (replacing === undefined || replacing.learner) {
@@ -116,7 +116,7 @@ export function requireOtherNode({ oldId, newId }: Replacement): void {
   if (newId !== oldId) return;
   throw new CommandError(
     ExitStatus.usage,
-    `node ${oldId} cannot be replaced by itself: choose an id that no node of this cluster ever had`,
+    `node ${oldId} cannot be replaced by itself: choose an id that was never used in this cluster`,
   );
 }
 

@@ -50,7 +50,9 @@ export async function runProgram(args: readonly string[], output: Output): Promi
 /** @param end receives the exit status of a command that completes with a status other than 0 */
 export function createProgram(output: Output, end: (status: number) => void): Command {
   const program = new Command("placement-center")
-    .description("A replicated metadata store on Raft: run its nodes, read and write it, change its members.")
+    .description(
+      "A replicated metadata store on Raft: run its nodes, read and write keys, and change its members.",
+    )
     .version(packageVersion(), "-V, --version", "print the version")
     .helpOption("-h, --help", "print help, also for one command: placement-center put --help")
     .showSuggestionAfterError(true)
@@ -118,7 +120,7 @@ function asksForVersion({ commands }: Command, [word = "", ...others]: readonly 
 }
 
 const FIRST_STEPS = `First steps:
-  placement-center cluster               a real cluster of three on this machine
+  placement-center cluster               run a three-node cluster on this machine
   placement-center put greeting hello    write, from another terminal
   placement-center get greeting
   placement-center status`;

@@ -49,7 +49,7 @@ export async function runNode(config: PlacementConfig, logLevel: LogLevel, asJso
       logger[level]({ level }, "log level changed");
     });
     reload = () => {
-      logger.info({}, "reading certificates and tokens again");
+      logger.info({}, "reloading certificates and tokens");
       void center.reloadTls();
       void center.reloadAccess();
     };
@@ -62,7 +62,7 @@ export async function runNode(config: PlacementConfig, logLevel: LogLevel, asJso
     );
     const failure = await Promise.race([center.fatal, aborted(stop.signal)]);
     if (failure !== undefined) {
-      logger.error({ err: failure }, "the node has failed for good");
+      logger.error({ err: failure }, "the node has failed permanently");
       // There is nothing left to save. Do not wait, so that the failed component cannot delay the exit.
       void center.stop().catch(() => {});
       throw describeFatalFailure(failure);

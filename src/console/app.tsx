@@ -95,7 +95,7 @@ export function App() {
     dropDrafts();
     enterWithoutToken();
   };
-  if (session.kind === "loading") return <p class="loading">Asking the node …</p>;
+  if (session.kind === "loading") return <p class="loading">Connecting to the node …</p>;
   if (session.kind === "loggedOut") {
     // A stored token that is no longer valid may be the only reason for the refusal.
     const canDoWithout = isGuest || storedToken() !== undefined;

@@ -35,9 +35,9 @@ export function toGroup(id: bigint): { readonly headers: HeadersInit } {
 /** Returns a readable description of an error. */
 export function messageOf(error: unknown): string {
   const { code, rawMessage } = ConnectError.from(error);
-  if (isOutOfReach(error)) return "The node does not answer.";
+  if (isOutOfReach(error)) return "The node does not respond.";
   if (reasonOf(error) === "noLeader") return "This needs a leader, and there is none now.";
-  if (code === Code.DeadlineExceeded) return "There was no answer in time.";
+  if (code === Code.DeadlineExceeded) return "The request timed out.";
   return sentence(rawMessage);
 }
 

@@ -52,15 +52,16 @@ export function Login({ why, onToken, onCancel }: LoginProps) {
           Keep it after the tab is closed
         </label>
         <button type="submit" class="primary" disabled={isBusy}>
-          {isBusy ? "Asking the node …" : "Log in"}
+          {isBusy ? "Connecting to the node …" : "Log in"}
         </button>
         {onCancel !== undefined && (
           <button type="button" onClick={onCancel}>
-            Go on without a token
+            Continue without a token
           </button>
         )}
         <p class="muted">
-          <code>placement-center token new</code> makes one, and <code>token login</code> gets that of a user.
+          <code>placement-center token new</code> makes one, and <code>token login</code> gets a token for a
+          user.
         </p>
       </form>
     </main>

@@ -51,7 +51,7 @@ export const showToken: Interceptor = (next) => async (request) => {
   };
   try {
     if (token !== undefined && !SENT_CHARACTERS.test(token))
-      throw new ConnectError("this is no token: copy it again, as a whole", Code.Unauthenticated);
+      throw new ConnectError("invalid token: copy the whole token and try again", Code.Unauthenticated);
     if (token !== undefined) request.header.set("authorization", `Bearer ${token}`);
     const response = await next(request);
     return response.stream

@@ -33,9 +33,7 @@ export function StoreConsole({ rights, onLogIn, onLeave }: ConsoleProps) {
   return (
     <Frame {...{ rights, pages, page, clusterId, onLogIn, onLeave }}>
       {page === undefined && (
-        <p class="notice">
-          This token gives access to nothing here: it needs the role client, metrics or admin.
-        </p>
+        <p class="notice">This token has no access here: it needs the role client, metrics or admin.</p>
       )}
       {page?.path !== "cluster" && <ErrorNotice cluster={cluster} isOld={page?.path === "keys" && isOld} />}
       {page?.path === "cluster" && <ClusterPage cluster={cluster} />}
@@ -56,11 +54,11 @@ interface ErrorNoticeProps {
 function ErrorNotice({ cluster: { answer, problem }, isOld }: ErrorNoticeProps) {
   const isLed = answer === undefined || leaderOf(answer) !== undefined;
   if (problem === undefined && isLed) {
-    return isOld ? <p class="notice bad trouble">No leader has answered: what is shown may be old.</p> : null;
+    return isOld ? <p class="notice bad trouble">No leader has responded: this data may be stale.</p> : null;
   }
   return (
     <p class="notice bad trouble">
-      {problem ?? "The cluster has no leader: nothing can be written, and what is shown may be old."}{" "}
+      {problem ?? "The cluster has no leader: nothing can be written, and this data may be stale."}{" "}
       <a href={linkTo("cluster")}>See why</a>
     </p>
   );

@@ -107,7 +107,7 @@ export type ConfigInput = Pick<Config, "id" | "randomInt"> & Partial<Config>;
  */
 export function validateConfig(input: ConfigInput): Config {
   const config: Config = { ...DEFAULT_CONFIG, ...defined(input) };
-  refuse(config.id <= NO_NODE, `id must be greater than 0, is ${config.id}`);
+  refuse(config.id <= NO_NODE, `id must be greater than 0, got ${config.id}`);
   requireTicks("heartbeatTick", config.heartbeatTick, 1);
   requireTicks("electionTick", config.electionTick, config.heartbeatTick + 1);
   const minTick = minElectionTick(config);
@@ -141,7 +141,7 @@ export function maxElectionTick(config: Config): number {
 function requireTicks(field: string, value: number, least: number): void {
   refuse(
     !Number.isSafeInteger(value) || value < least,
-    `${field} must be a whole number of at least ${least}, is ${value}`,
+    `${field} must be an integer of at least ${least}, got ${value}`,
   );
 }
 
@@ -149,7 +149,7 @@ function requireLimit(field: string, value: number, least: number): void {
   const isCount = Number.isSafeInteger(value) || value === NO_LIMIT;
   refuse(
     !isCount || value < least,
-    `${field} must be a whole number of at least ${least}, or NO_LIMIT; is ${value}`,
+    `${field} must be an integer of at least ${least}, or NO_LIMIT; got ${value}`,
   );
 }
 

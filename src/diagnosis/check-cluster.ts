@@ -26,7 +26,7 @@ export function checkCluster(results: readonly NodeResult[]): Finding[] {
   const [first] = answers;
   if (first === undefined) {
     return results.map(({ endpoint, ...rest }) =>
-      problem("reachable", endpoint, "why" in rest ? rest.why : "no answer", START_ADVICE),
+      problem("reachable", endpoint, "why" in rest ? rest.why : "no response", START_ADVICE),
     );
   }
   const mixed = checkClusterIds(allAnswers);
@@ -53,15 +53,15 @@ export function checkCluster(results: readonly NodeResult[]): Finding[] {
 }
 
 export const START_ADVICE =
-  "see whether the node runs and what its log says last; if it cannot come back, replace it (docs/operations.md)";
+  "check that the node is running, and read the end of its log; if it cannot be restarted, replace it (docs/operations.md)";
 
 export const LAG_ADVICE =
-  "check again: if the gap grows, its disk or its network is too slow for the writes that arrive";
+  "check again: if the gap grows, its disk or its network is too slow for the write load";
 
 export const IMPAIRMENT_ADVICE =
   "check again: a lost state is fetched from the leader; if something still hangs, check the node's log and disk, then restart it";
 
-export const SNAPSHOT_ADVICE = "wait until it has it, before other nodes are stopped";
+export const SNAPSHOT_ADVICE = "wait for it to finish before you stop other nodes";
 
 function firstOfEachNode(answers: readonly NodeAnswer[]): NodeAnswer[] {
   const byId = new Map<bigint, NodeAnswer>();
@@ -92,17 +92,18 @@ function checkReachability(
     .filter(({ id }) => !answered.has(id))
     .map(({ id, address }) => {
       const why = silent.find(({ endpoint }) => endpoint === address);
-      const says = why !== undefined && "why" in why ? `no answer: ${why.why}` : `no answer at ${address}`;
+      const says =
+        why !== undefined && "why" in why ? `no response: ${why.why}` : `no response at ${address}`;
       return problem("reachable", `node ${id}`, says, START_ADVICE);
     });
   const addresses = new Set(members.map(({ address }) => address));
   const others = silent
     .filter(({ endpoint }) => !addresses.has(endpoint))
     .map(({ endpoint }) =>
-      warning("reachable", endpoint, "no answer, and no member has this address", "correct --endpoints"),
+      warning("reachable", endpoint, "no response, and no member has this address", "correct --endpoints"),
     );
   const all =
-    missing.length === 0 ? [ok("reachable", CLUSTER, `all ${members.length} members answer`)] : missing;
+    missing.length === 0 ? [ok("reachable", CLUSTER, `all ${members.length} members respond`)] : missing;
   return [...all, ...others];
 }
 
@@ -114,7 +115,7 @@ function checkMembership(answers: readonly NodeAnswer[], members: readonly Membe
       warning(
         "members",
         nodeName(answer),
-        `it runs at ${answer.endpoint} but is no member`,
+        `it runs at ${answer.endpoint} but is not a member`,
         "if it was removed, stop it; if it is new, add it: placement-center member add",
       ),
     );
@@ -129,10 +130,10 @@ function checkQuorum(answers: readonly NodeAnswer[], members: readonly Member[])
     const advice = "add it on a node of the cluster: placement-center member add ID HOST:PORT";
     return [problem("quorum", CLUSTER, "these nodes belong to no cluster yet", advice)];
   }
-  const says = `${up} of ${voters.length} voters answer, ${needed} are needed`;
+  const says = `${up} of ${voters.length} voters respond, ${needed} are needed`;
   if (up < needed) {
     const advice =
-      "start the others; if they are lost for good, docs/operations.md, Lost quorum: nothing can be written until then";
+      "start the other voters; if they are permanently lost, see docs/operations.md, Lost quorum. Nothing can be written until then";
     return [problem("quorum", CLUSTER, says, advice)];
   }
   const findings: Finding[] = [];
@@ -145,7 +146,7 @@ function checkQuorum(answers: readonly NodeAnswer[], members: readonly Member[])
           CLUSTER,
           `${voters.length === 1 ? "there is only one voter" : says}: the next failure stops all writes`,
           up < voters.length
-            ? "bring the others back, or replace them"
+            ? "restart the other voters, or replace them"
             : "add members: three voters survive one failure",
         ),
   );
@@ -157,7 +158,7 @@ function checkQuorum(answers: readonly NodeAnswer[], members: readonly Member[])
   if (voters.length > MANY_VOTERS) {
     const says = `every write waits for ${needed} of ${voters.length} voters`;
     findings.push(
-      warning("members", CLUSTER, says, "five or seven voters are enough; let the others be learners"),
+      warning("members", CLUSTER, says, "five or seven voters are enough; make the others learners"),
     );
   }
   return findings;
@@ -174,7 +175,7 @@ function checkLeader(answers: readonly NodeAnswer[], voters: ReadonlySet<bigint>
         "leader",
         CLUSTER,
         says,
-        "stop all nodes at once and keep their folders: this must never happen",
+        "stop all nodes immediately and keep their folders: this must never happen",
       ),
     ];
   }
@@ -188,15 +189,15 @@ function checkLeader(answers: readonly NodeAnswer[], voters: ReadonlySet<bigint>
           nodeName(answer),
           answer.metrics.leaderId === 0n
             ? "it knows no leader"
-            : `it takes node ${answer.metrics.leaderId} for the leader of term ${answer.metrics.term}`,
-          "check again in a moment; if it stays so, it cannot be reached by the leader: check the network between them",
+            : `it considers node ${answer.metrics.leaderId} the leader of term ${answer.metrics.term}`,
+          "check again in a moment; if this persists, the leader cannot reach it: check the network between them",
         ),
       ),
     ];
   }
   const known = answers.find(({ metrics }) => metrics.leaderId !== 0n);
   if (known !== undefined) {
-    const says = `node ${known.metrics.leaderId} is said to lead, but was not reached from here`;
+    const says = `node ${known.metrics.leaderId} is reported as the leader, but could not be reached from here`;
     return [
       passing(
         "leader",
@@ -212,7 +213,7 @@ function checkLeader(answers: readonly NodeAnswer[], voters: ReadonlySet<bigint>
       "leader",
       CLUSTER,
       says,
-      "an election is under way, or a majority does not answer: see quorum, and check again",
+      "an election is in progress, or a majority does not respond: see quorum, and check again",
     ),
   ];
 }
@@ -251,37 +252,37 @@ function checkProgress(
         warning(
           "lag",
           name,
-          `it has caught up (${lag} entries behind) and has no vote`,
+          `it has caught up (${lag} entries behind) and is still a learner`,
           `promote it: placement-center member promote ${id}`,
         ),
       );
     }
     if (pendingProposals > MAX_PENDING_PROPOSALS) {
-      const says = `${pendingProposals} writes wait for their answer`;
+      const says = `${pendingProposals} writes are waiting for a response`;
       findings.push(
-        warning("load", name, says, "the disks of a majority are slower than the writes that arrive"),
+        warning("load", name, says, "the disks of a majority cannot keep up with the write load"),
       );
     }
   }
   for (const peer of leader?.peers ?? []) {
     if (!peer.recentActive) {
-      const advice = "see whether it runs, and whether the leader can reach its address";
-      findings.push(problem("peer", `node ${peer.id}`, "the leader has not heard from it lately", advice));
+      const advice = "check that it is running, and that the leader can reach its address";
+      findings.push(problem("peer", `node ${peer.id}`, "the leader has not heard from it recently", advice));
     } else if (peer.state === "Snapshot") {
-      const says = `it is catching up by a snapshot at index ${peer.pendingSnapshot}`;
+      const says = `it is catching up from a snapshot at index ${peer.pendingSnapshot}`;
       const warn = voters.has(peer.id) ? passing : warning;
       findings.push(warn("peer", `node ${peer.id}`, says, SNAPSHOT_ADVICE));
     }
   }
   if (findings.length === 0)
-    findings.push(ok("lag", CLUSTER, `every node has applied what is committed, ${commit}`));
+    findings.push(ok("lag", CLUSTER, `every node has applied all committed entries, up to ${commit}`));
   const changing = answers.filter(({ metrics }) => metrics.membership?.joint === true);
   if (changing.length > 0) {
     const advice =
-      "it ends by itself; if not, look for voters of the old or the new membership that do not answer";
+      "it should complete automatically; if not, check for unreachable voters in the old or the new membership";
     // A removed node may never learn that the change has finished.
     const warn = changing.some(({ metrics }) => voters.has(metrics.id)) ? passing : warning;
-    findings.push(warn("members", CLUSTER, "a change of members is under way", advice));
+    findings.push(warn("members", CLUSTER, "a membership change is in progress", advice));
   }
   return findings;
 }
@@ -326,7 +327,7 @@ export function checkVersions(answers: readonly NodeAnswer[]): Finding[] {
     .map((answer) => {
       const { version, commandFormat } = answer.metrics;
       const isBehind = Math.max(commandFormat, 1) < newest;
-      return `${nodeName(answer)} runs ${version}${isBehind ? ", which cannot read all that the newest can" : ""}`;
+      return `${nodeName(answer)} runs ${version}${isBehind ? ", which cannot read everything that the newest version can" : ""}`;
     })
     .join("; ");
   return [
@@ -352,7 +353,7 @@ export function checkClocks(answers: readonly NodeAnswer[]): Finding[] {
       "clock",
       CLUSTER,
       says,
-      "let both follow the same time server: elections do not need it, certificates and readers of logs do",
+      "synchronize both with the same time server: elections do not depend on clocks, but certificates and logs do",
     ),
   ];
 }

@@ -140,13 +140,13 @@ function checkBootstraps(views: readonly GroupView[]): Finding[] {
 
 function checkProcesses(processes: readonly ProcessReport[], views: readonly GroupView[]): Finding[] {
   const silent = processes.filter(({ metrics }) => metrics === undefined);
-  if (silent.length === 0) return [ok("reachable", ALL, `all ${processes.length} nodes answer`)];
+  if (silent.length === 0) return [ok("reachable", ALL, `all ${processes.length} nodes respond`)];
   return silent.map(({ id, address, problem: why }) => {
     if (id === 0n) {
       return warning(
         "reachable",
         address,
-        "no answer, and no group has a member there",
+        "no response, and no group has a member there",
         "correct --endpoints",
       );
     }
@@ -154,7 +154,7 @@ function checkProcesses(processes: readonly ProcessReport[], views: readonly Gro
     return problem(
       "reachable",
       `node ${id}`,
-      `no answer: ${why}; ${countOf(members, "group")} lack${members === 1 ? "s" : ""} a voter`,
+      `no response: ${why}; ${countOf(members, "group")} lack${members === 1 ? "s" : ""} a voter`,
       `check that it runs, and what its log says; if it has moved: placement-center member update ${id} HOST:PORT; if it is lost: placement-center member replace ${id} --with NEW-ID=HOST:PORT`,
     );
   });
@@ -219,7 +219,7 @@ function checkMembers(processes: readonly ProcessReport[], views: readonly Group
       );
       if (lacking.length === 0) return [];
       const says = `node ${id} is a member, and does not have ${lacking.length === 1 ? "it" : "them"}`;
-      const advice = `if it stays so, rebuild the replica: placement-center member rebuild ${id} --group ${lacking[0]?.id}`;
+      const advice = `if this persists, rebuild the replica: placement-center member rebuild ${id} --group ${lacking[0]?.id}`;
       return problem("members", named(lacking), says, advice);
     });
 }
@@ -235,7 +235,7 @@ function checkOpening(views: readonly GroupView[]): Finding[] {
   );
   return [...groupBy(opening, ({ processId }) => processId)].map(([id, groups]) => {
     const says = `node ${id} has not opened ${groups.length === 1 ? "it" : "them"} yet`;
-    return passing("opening", named(groups), says, "wait until it has, before other nodes are stopped");
+    return passing("opening", named(groups), says, "wait for it to finish before you stop other nodes");
   });
 }
 
@@ -250,7 +250,8 @@ function checkQuorums(views: readonly GroupView[]): Finding[] {
     const needed = first === undefined ? 0 : neededOf(first);
     if (first !== undefined && first.up.length < needed) {
       const advice =
-        "nothing can be written until the others run: start their nodes, or see why they have failed; if they are lost for good, docs/operations.md, Lost quorum, with --group";
+        "nothing can be written until the other voters run: start their nodes, or find out why they failed; if they " +
+        "are permanently lost, see docs/operations.md, Lost quorum";
       return problem("quorum", named(groups), `${says}, ${needed} are needed`, advice);
     }
     return warning(
@@ -258,7 +259,7 @@ function checkQuorums(views: readonly GroupView[]): Finding[] {
       named(groups),
       `${says}, ${needed} are needed: the next failure stops all writes`,
       first !== undefined && first.up.length < first.voters.length
-        ? "bring the others back, or replace them"
+        ? "restart the other voters, or replace them"
         : "add members: three voters survive one failure",
     );
   });
@@ -270,7 +271,7 @@ function checkLeaders(views: readonly GroupView[]): Finding[] {
   const leaderless = able.filter(({ leaderId }) => leaderId === 0n);
   const findings: Finding[] = [];
   if (leaderless.length > 0) {
-    const advice = "an election takes a moment: check again; if it stays so, the logs of the nodes say why";
+    const advice = "an election takes a moment: check again; if this persists, read the logs of the nodes";
     findings.push(problem("leader", named(leaderless), "there is no leader", advice));
   }
   const apart = able
@@ -285,7 +286,7 @@ function checkLeaders(views: readonly GroupView[]): Finding[] {
   for (const [says, groups] of groupBy(apart, (each) => each.says)) {
     const warn = groups.some(({ isVoter }) => isVoter) ? passing : warning;
     const advice =
-      "check again in a moment; if it stays so, it cannot be reached by the leaders: check the network between them";
+      "check again in a moment; if this persists, the leaders cannot reach it: check the network between them";
     findings.push(warn("leader", named(groups), says, advice));
   }
   return findings.length === 0 ? [ok("leader", ALL, "every group has a leader")] : findings;
@@ -294,7 +295,7 @@ function checkLeaders(views: readonly GroupView[]): Finding[] {
 function followedLeader({ processId, leaderId }: GroupReport): string {
   return leaderId === 0n
     ? `node ${processId} knows no leader`
-    : `node ${processId} takes node ${leaderId} for the leader`;
+    : `node ${processId} considers node ${leaderId} the leader`;
 }
 
 function checkLag(views: readonly GroupView[]): Finding[] {
@@ -321,7 +322,7 @@ function checkSnapshots(views: readonly GroupView[]): Finding[] {
     return receivers.map((receiver) => ({ id, receiver }));
   });
   return [...groupBy(receiving, ({ receiver }) => receiver)].map(([id, groups]) =>
-    passing("peer", named(groups), `node ${id} is catching up by a snapshot`, SNAPSHOT_ADVICE),
+    passing("peer", named(groups), `node ${id} is catching up from a snapshot`, SNAPSHOT_ADVICE),
   );
 }
 
@@ -333,7 +334,7 @@ function checkSpread(processes: readonly ProcessReport[], views: readonly GroupV
     const share = led.reduce((sum, { up }) => sum + (up.includes(id) ? 1 / up.length : 0), 0);
     if (leads <= share * UNEVEN_SHARE + UNEVEN_GROUPS) return [];
     const advice =
-      "balance them: placement-center leader balance; nodes do so by themselves some time after a start, unless that is switched off";
+      "balance them: placement-center leader balance; nodes do this automatically some time after they start, unless it is disabled";
     const says = `it leads ${leads} of ${led.length} groups, its share is ${Math.round(share)}`;
     return warning("balance", `node ${id}`, says, advice);
   });

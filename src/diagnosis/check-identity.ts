@@ -18,8 +18,8 @@ export function checkClusterIds(answers: readonly NodeAnswer[]): Finding | undef
   return problem(
     "identity",
     "cluster",
-    `the endpoints are of several clusters: ${each}`,
-    "name the nodes of one; a node that was started with a wrong --cluster-id needs the right one and an empty folder",
+    `the endpoints belong to different clusters: ${each}`,
+    "list the nodes of one cluster only; a node that was started with a wrong --cluster-id needs the right one and an empty folder",
   );
 }
 
@@ -29,7 +29,7 @@ export function checkDuplicates(results: readonly NodeResult[]): Finding[] {
   const found = new Map<bigint, string>();
   for (const { metrics } of answers) {
     for (const id of metrics.duplicateNodes)
-      found.set(id, `two processes run as this node: node ${metrics.id} receives messages of both`);
+      found.set(id, `two processes run as this node: node ${metrics.id} receives messages from both`);
   }
   for (const { endpoint, metrics } of answers) {
     const other = answers.find(
@@ -53,7 +53,8 @@ export function checkOrigins(answers: readonly NodeAnswer[]): Finding[] {
       "identity",
       "cluster",
       `the members were restored differently, and have different data: ${each.join(" | ")}`,
-      "restore all of them anew, from the same file and with the same --restored-before; or, to keep what was written since, replace those that are wrong (docs/operations.md)",
+      "restore all of them again, from the same file and with the same --restored-before; or, to keep the writes " +
+        "made since, replace the members that differ (docs/operations.md)",
     ),
   ];
 }
@@ -67,7 +68,8 @@ export interface ReplicaBootstrap {
 }
 
 export const BOOTSTRAP_ADVICE =
-  "a member that has acknowledged nothing adopts its group's state by itself: check again; otherwise stop all writes, and replace the members of the wrong side (docs/groups.md, Members that began differently)";
+  "a member that has acknowledged nothing adopts its group's state automatically: check again; otherwise stop all " +
+  "writes, and replace the members of the wrong side (docs/groups.md, Members that began differently)";
 
 /** Describes which replicas of a group were bootstrapped differently. Returns undefined if they all agree. */
 export function bootstrapMismatch(replicas: readonly ReplicaBootstrap[]): string | undefined {
@@ -111,7 +113,7 @@ export function checkAddresses(results: readonly NodeResult[], members: readonly
     problem(
       "address",
       `node ${id}`,
-      `it runs at ${found.endpoint}, but the membership names ${address}, where nothing answers`,
+      `it runs at ${found.endpoint}, but the membership names ${address}, where nothing responds`,
       isMajorityLost
         ? "start the nodes at their old addresses; or stop all of them, and write the new ones into each folder: placement-center recover FOLDER --members ID=HOST:PORT,... (docs/operations.md, All nodes at new addresses)"
         : `placement-center member update ${id} ${found.endpoint}`,

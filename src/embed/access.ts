@@ -227,7 +227,7 @@ export class NodeAccess {
     const isFailing = this.#tokens?.isFailing === true || this.#peerToken?.isFailing === true;
     text.gauge(
       "access_reload_failing",
-      "1 while a token file cannot be used as it stands, and what it held before stays in force.",
+      "1 while a token file is invalid and its previous contents remain in use.",
       isFailing ? 1 : 0,
     );
     for (const { reason, service, count } of this.#control.refusals) {
@@ -334,10 +334,7 @@ function warnOfOpenAccess(
     return;
   }
   if (access.anonymous === true) {
-    logger.warn(
-      {},
-      "callers without a token may do everything: restrict them once every client has its token",
-    );
+    logger.warn({}, "callers without a token have full access: restrict them once every client has a token");
   }
   if (tls?.caFile !== undefined && tls.peerNames === undefined && tls.peer === undefined) {
     logger.warn(

@@ -18,8 +18,8 @@ const CERTIFICATE = {
   over: "the certificate of this node has expired: new connections fail until its file is replaced",
 };
 const AUTHORITY = {
-  soon: "a CA certificate expires soon: add its successor to the CA file, renew what it has signed, then take it out",
-  over: "a CA certificate has expired, and what it has signed is refused: renew that, and take it out of the CA file",
+  soon: "a CA certificate expires soon: add its successor to the CA file, renew the certificates that it signed, then remove it",
+  over: "a CA certificate has expired, and the certificates that it signed are rejected: renew them, and remove it from the CA file",
 };
 
 export function expiryOf({ cert, ca }: { readonly cert: string; readonly ca?: string }): CertificateExpiry {

@@ -163,7 +163,7 @@ export class MemberIdentities {
     if (asOf === 0n || asOf >= this.#asOf || this.#members.has(from)) return undefined;
     return {
       kind: "removed",
-      problem: `node ${from} was removed from the group: the newest membership that it knows is that of index ${asOf}`,
+      problem: `node ${from} was removed from the group: the newest membership that it knows is from index ${asOf}`,
     };
   }
 

@@ -47,10 +47,10 @@ export function readId(value: unknown, name: string, createError: CreateError): 
 function readUint64(value: unknown, name: string, least: bigint, createError: CreateError): bigint {
   const id = typeof value === "number" && Number.isSafeInteger(value) ? BigInt(value) : value;
   if (typeof id !== "bigint") {
-    throw createError(`${name} must be a whole number, as in 1 or 1n, is ${shown(value)}`);
+    throw createError(`${name} must be an integer, as in 1 or 1n, got ${shown(value)}`);
   }
-  if (id < least) throw createError(`${name} must be ${least} or higher, is ${id}`);
-  if (id > MAX_ID) throw createError(`${name} must be ${MAX_ID} or lower, is ${id}`);
+  if (id < least) throw createError(`${name} must be ${least} or higher, got ${id}`);
+  if (id > MAX_ID) throw createError(`${name} must be ${MAX_ID} or lower, got ${id}`);
   return id;
 }
 
@@ -62,7 +62,7 @@ export function readGroupId(value: unknown, createError: CreateError): GroupId {
 export function readAddress(value: unknown, name: string, createError: CreateError): HostAndPort {
   const text = isHostAndPort(value) ? formatAddress(value) : value;
   if (typeof text !== "string") {
-    throw createError(`${name} must be host:port, as in 127.0.0.1:7001, is ${shown(value)}`);
+    throw createError(`${name} must be host:port, as in 127.0.0.1:7001, got ${shown(value)}`);
   }
   const parts = splitAddress(text);
   if ("problem" in parts) throw createError(`${name} ${parts.problem}`);
@@ -81,10 +81,10 @@ export function readMembers(value: unknown, createError: CreateError): ReadonlyM
   if (value === undefined) return members;
   for (const { id, address } of listed(value, createError)) {
     const member = readId(id, "members: id", createError);
-    if (members.has(member)) throw createError(`members names node ${member} twice`);
+    if (members.has(member)) throw createError(`members lists node ${member} twice`);
     if (typeof address !== "string") {
       throw createError(
-        `members: address of node ${member} must be text, as in 127.0.0.1:7001, is ${shown(address)}`,
+        `members: address of node ${member} must be a string, as in 127.0.0.1:7001, got ${shown(address)}`,
       );
     }
     members.set(member, address);
@@ -105,12 +105,12 @@ export function checkMembers(
 ): void {
   if (members.size === 0) return;
   if (members.size > MAX_MEMBERS) {
-    throw createError(`members names ${members.size} nodes, at most ${MAX_MEMBERS} are allowed`);
+    throw createError(`members lists ${members.size} nodes, at most ${MAX_MEMBERS} are allowed`);
   }
   if (!members.has(self)) {
     const ids = [...members.keys()].join(", ");
     throw createError(
-      `members names ${ids} but not this node, ${self}: name it too, or leave members out to join a cluster that runs`,
+      `members lists ${ids} but not this node, ${self}: add it, or omit members to join a running cluster`,
     );
   }
   for (const [id, address] of members)
@@ -197,10 +197,10 @@ export function checkHostOptions<O extends GivenHostOptions>(options: O): Checke
   const { http, clients, probes, advertise, advertiseClients, shutdownGraceMs = 0 } = options;
   const id = readId(options.id, "id", invalid);
   requireText(options.clusterId, "clusterId", "a name that all nodes of the cluster share");
-  requireText(options.dataDir, "dataDir", "a folder of this node alone, as in ./data/1");
+  requireText(options.dataDir, "dataDir", "a folder that only this node uses, as in ./data/1");
   if (advertise !== undefined) requireDialable(advertise, "advertise", invalid);
   if (advertiseClients !== undefined) requireDialable(advertiseClients, "advertiseClients", invalid);
-  if (!(shutdownGraceMs >= 0)) throw invalid(`shutdownGraceMs must be 0 or more, is ${shutdownGraceMs}`);
+  if (!(shutdownGraceMs >= 0)) throw invalid(`shutdownGraceMs must be 0 or more, got ${shutdownGraceMs}`);
   transportLimits(options.transportLimits);
   completeSpaceLimits(options.log?.space);
   return {
@@ -218,21 +218,22 @@ export function checkGroupOptions(options: GivenGroupOptions): void {
   const { stateMachine, stateDir = "state", forwarding, callBudget = {}, raft } = options;
   if (typeof stateMachine !== "function") {
     throw invalid(
-      `stateMachine must be a function that opens one, as in () => new MemoryStateMachine(new Counter()), is ${shown(stateMachine)}`,
+      "stateMachine must be a function that returns a state machine, as in () => new MemoryStateMachine(new " +
+        `Counter()), got ${shown(stateMachine)}`,
     );
   }
   requireText(stateDir, "stateDir", "the name of a folder for the state machine");
   if (OWN_FOLDERS.includes(stateDir)) {
     throw invalid(
-      `stateDir must not be ${OWN_FOLDERS.join(", ")}: those are the node's own, is ${shown(stateDir)}`,
+      `stateDir must not be ${OWN_FOLDERS.join(", ")}: the node uses those folders, got ${shown(stateDir)}`,
     );
   }
   if (forwarding !== undefined && !FORWARDING.some((known) => known === forwarding)) {
-    throw invalid(`forwarding must be ${FORWARDING.join(" or ")}, is ${shown(forwarding)}`);
+    throw invalid(`forwarding must be ${FORWARDING.join(" or ")}, got ${shown(forwarding)}`);
   }
   for (const [name, value] of Object.entries(callBudget)) {
     if (value !== undefined && !(value > 0)) {
-      throw invalid(`callBudget.${name} must be greater than 0, is ${value}`);
+      throw invalid(`callBudget.${name} must be greater than 0, got ${value}`);
     }
   }
   // The node validates these too, but only after its log was bootstrapped with members that may also need correcting.
@@ -252,7 +253,7 @@ export function invalid(message: string): RaftNodeError {
 
 function requireText(value: unknown, name: string, wanted: string): void {
   if (typeof value === "string" && value !== "") return;
-  throw invalid(`${name} must be ${wanted}, is ${shown(value)}`);
+  throw invalid(`${name} must be ${wanted}, got ${shown(value)}`);
 }
 
 function isHostAndPort(value: unknown): value is HostAndPort {
@@ -269,7 +270,7 @@ function listed(
     return value.map(({ id, address }) => ({ id, address }));
   }
   throw createError(
-    `members must be a list of { id, address }, or a Map from id to address, is ${shown(value)}`,
+    `members must be a list of { id, address }, or a Map from id to address, got ${shown(value)}`,
   );
 }
 

@@ -124,7 +124,7 @@ export class Certificates {
       );
     }
     if (files.peerNames?.length === 0) {
-      throw new TlsConfigInvalid("the list of peer names is empty: name the peers, or leave it out");
+      throw new TlsConfigInvalid("the list of peer names is empty: list the peers, or omit it");
     }
     const material = await read(files);
     warnOfOwnName(material, files, options.logger);
@@ -248,9 +248,9 @@ function requireUsable({ cert, key }: TlsMaterial, where: string): void {
 /** Returns why the certificate is not valid now, or undefined if it is. */
 function dateProblem(cert: string, nowMs: number): string | undefined {
   const { validFrom, validTo } = new X509Certificate(cert);
-  if (Date.parse(validTo) <= nowMs) return `has expired on ${validTo}`;
+  if (Date.parse(validTo) <= nowMs) return `expired on ${validTo}`;
   return Date.parse(validFrom) > nowMs
-    ? `is valid only from ${validFrom} on, and is used from then on`
+    ? `is not valid before ${validFrom}, and will be used from then on`
     : undefined;
 }
 
@@ -273,7 +273,7 @@ function warnOfOwnName({ cert }: TlsMaterial, { certFile, peerNames }: TlsOption
   if (peerNames.some((name) => names.has(name))) return;
   logger.warn(
     { certFile, names: [...names], peerNames },
-    "this node's own certificate holds none of the allowed peer names: peers with the same list will refuse it",
+    "this node's own certificate contains none of the allowed peer names: peers with the same list will refuse it",
   );
 }
 
@@ -286,11 +286,11 @@ export function serverTls({ cert, key, ca }: TlsMaterial, optionalClientCertific
 
 /** Returns the TLS options of a client. @throws TlsConfigInvalid if the certificate and key do not match, or one is missing */
 export function clientTls({ ca, cert, key }: ClientTls): { ca?: string; cert?: string; key?: string } {
-  if (ca !== undefined) requireCertificate(ca, "the authorities of the cluster");
+  if (ca !== undefined) requireCertificate(ca, "the cluster's CA certificates");
   if (cert === undefined && key === undefined) return ca === undefined ? {} : { ca };
   if (cert === undefined || key === undefined) {
     throw new TlsConfigInvalid(
-      `a client's ${cert === undefined ? "key needs its certificate" : "certificate needs its key"}`,
+      `a client's ${cert === undefined ? "key requires a certificate" : "certificate requires a key"}`,
     );
   }
   requireUsable({ cert, key }, "the client's certificate and key");

@@ -49,7 +49,7 @@ export class NodeRemoved extends Error {
   ) {
     super(
       `node ${id} was removed from its group by the membership change at index ${index} and must not start again: ` +
-        "the group goes on without it. To bring this machine back, add it to the group as a new node, with an id " +
+        "the group continues without it. To bring this machine back, add it to the group as a new node, with an id " +
         "that was never used and an empty data folder",
     );
   }
@@ -67,8 +67,8 @@ export class DataLossDetected extends Error {
   ) {
     super(
       `node ${id} has lost data that its group relies on: ${problem}. Its data folder was emptied, or replaced by an ` +
-        "older copy; if the node went on, the group could lose acknowledged writes. If the right folder still exists, " +
-        "start the node with that. Otherwise never start it with this one again: put a new node in its place, " +
+        "older copy; if the node continued, the group could lose acknowledged writes. If the right folder still " +
+        "exists, start the node with that. Otherwise never start it with this one again: replace it with a new node, " +
         "with an id that was never used and an empty data folder",
     );
   }

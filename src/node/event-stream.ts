@@ -52,7 +52,7 @@ export class BufferedEvents<T> implements EventStream<T> {
     if (!Number.isSafeInteger(capacity) || capacity < 1 || capacity > MAX_CAPACITY) {
       throw new RaftNodeError(
         "invalidArgument",
-        `capacity must be a whole number in [1, ${MAX_CAPACITY}], is ${capacity}`,
+        `capacity must be an integer in [1, ${MAX_CAPACITY}], got ${capacity}`,
       );
     }
     this.#capacity = capacity;
@@ -96,7 +96,10 @@ export class BufferedEvents<T> implements EventStream<T> {
       return END;
     }
     if (this.#waiting.length >= MAX_WAITING) {
-      throw new RaftNodeError("inboxFull", `${MAX_WAITING} calls wait for the next event; await them first`);
+      throw new RaftNodeError(
+        "inboxFull",
+        `${MAX_WAITING} calls are already waiting for the next event; await them first`,
+      );
     }
     return new Promise((resolve) => {
       this.#waiting.push(resolve);

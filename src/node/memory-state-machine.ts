@@ -43,11 +43,11 @@ export class MemoryStateMachine<S extends MemoryState = MemoryState> implements 
   constructor(readonly state: S) {
     for (const name of ["apply", "snapshot", "restore"] as const) {
       if (typeof state[name] !== "function")
-        throw new TypeError(`a state in memory needs a function ${name}`);
+        throw new TypeError(`an in-memory state must have the method ${name}`);
     }
     if (taken.has(state)) {
       throw new TypeError(
-        "this state was given to a node before, and is not blank: make a new one for every start, as in `() => new MemoryStateMachine(new State())`",
+        "this state was already used by a node: create a new one for every start, as in `() => new MemoryStateMachine(new State())`",
       );
     }
     taken.add(state);
@@ -105,7 +105,8 @@ export class MemoryStateMachine<S extends MemoryState = MemoryState> implements 
     } catch (error) {
       const why = messageOf(error);
       throw new Error(
-        `the state threw at the command with index ${index}: ${why}. Every node stops there: answer such commands instead, and start the nodes again`,
+        `the state threw at the command with index ${index}: ${why}. Every node stops there: return an error result ` +
+          "for such commands instead, and restart the nodes",
         { cause: error },
       );
     }
@@ -130,5 +131,5 @@ function ownBytes(value: unknown, from: string): Uint8Array {
   if (value === undefined) return new Uint8Array();
   if (typeof value === "string" || value instanceof Uint8Array) return Buffer.from(value);
   const got = value instanceof Promise ? "a promise" : typeof value;
-  throw new TypeError(`${from} must return bytes or text at once, not ${got}`);
+  throw new TypeError(`${from} must synchronously return bytes or a string, not ${got}`);
 }

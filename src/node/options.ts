@@ -161,7 +161,7 @@ export const SILENT: Logger = {
 export function completeLimits(input: Partial<NodeLimits> = {}): NodeLimits {
   const limits: NodeLimits = { ...DEFAULT_LIMITS, ...defined(input) };
   for (const [name, value] of Object.entries(limits)) {
-    if (!(value > 0)) throw invalid(`limits.${name} must be greater than 0, is ${value}`);
+    if (!(value > 0)) throw invalid(`limits.${name} must be greater than 0, got ${value}`);
   }
   return limits;
 }
@@ -179,7 +179,7 @@ export function completeCompaction(
   const { afterEntries, keepEntries, snapshots, maxHeldEntries = 0 } = compaction;
   const { maxRetainedEntries = maxHeldEntries } = compaction;
   if (snapshots !== "onDemand" && snapshots !== "always") {
-    throw invalid(`compaction.snapshots must be "onDemand" or "always", is ${JSON.stringify(snapshots)}`);
+    throw invalid(`compaction.snapshots must be "onDemand" or "always", got ${JSON.stringify(snapshots)}`);
   }
   if (inMemory && snapshots === "onDemand") {
     throw invalid(
@@ -188,16 +188,14 @@ export function completeCompaction(
   }
   if (!Number.isSafeInteger(maxRetainedEntries) || maxRetainedEntries < 0) {
     throw invalid(
-      `compaction.maxRetainedEntries must be a whole number of at least 0, is ${maxRetainedEntries}`,
+      `compaction.maxRetainedEntries must be an integer of at least 0, got ${maxRetainedEntries}`,
     );
   }
   if (!Number.isSafeInteger(keepEntries) || keepEntries < 0) {
-    throw invalid(`compaction.keepEntries must be a whole number of at least 0, is ${keepEntries}`);
+    throw invalid(`compaction.keepEntries must be an integer of at least 0, got ${keepEntries}`);
   }
   if (!Number.isSafeInteger(afterEntries) || afterEntries <= keepEntries) {
-    throw invalid(
-      `compaction.afterEntries must be a whole number greater than keepEntries, is ${afterEntries}`,
-    );
+    throw invalid(`compaction.afterEntries must be an integer greater than keepEntries, got ${afterEntries}`);
   }
   return compaction;
 }
@@ -260,7 +258,7 @@ export function maxTicksAtOnce({ electionTick }: Config): number {
 /** @throws RaftNodeError `invalidArgument`. */
 export function completeTickInterval(input: number | undefined): number {
   const tickIntervalMs = input ?? DEFAULT_TICK_INTERVAL_MS;
-  if (!(tickIntervalMs > 0)) throw invalid(`tickIntervalMs must be greater than 0, is ${tickIntervalMs}`);
+  if (!(tickIntervalMs > 0)) throw invalid(`tickIntervalMs must be greater than 0, got ${tickIntervalMs}`);
   return tickIntervalMs;
 }
 

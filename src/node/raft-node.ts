@@ -79,7 +79,7 @@ export class RaftNode implements AsyncDisposable {
    */
   static async start(options: RaftNodeOptions): Promise<RaftNode> {
     if (options.id <= 0n || options.id > MAX_NODE_ID) {
-      throw new RaftNodeError("invalidArgument", `id must lie in [1, ${MAX_NODE_ID}], is ${options.id}`);
+      throw new RaftNodeError("invalidArgument", `id must be in [1, ${MAX_NODE_ID}], got ${options.id}`);
     }
     const { id, log, snapshots, stateMachine, clock = systemClock } = options;
     const logger = safeLogger(options.logger ?? SILENT);

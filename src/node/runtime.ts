@@ -305,7 +305,7 @@ export class Runtime implements NodeContext {
     const error = toError(cause);
     this.state = "failed";
     this.#error = error;
-    this.logger.error({ error }, "the node has failed and stops: going on could lose acknowledged writes");
+    this.logger.error({ error }, "the node has failed and stops: continuing could lose acknowledged writes");
     this.#leadership.end();
     void this.#end((kind, isNotApplied) => {
       if (isNotApplied) return alreadyStopped(`it failed: ${error.message}; `);
@@ -327,7 +327,7 @@ export class Runtime implements NodeContext {
   async shutDown(): Promise<void> {
     this.#leadership.end();
     await this.#end((_, isNotApplied) =>
-      isNotApplied ? alreadyStopped() : nodeStopped("what was proposed before may or may not be applied"),
+      isNotApplied ? alreadyStopped() : nodeStopped("earlier proposals may or may not be applied"),
     );
   }
 

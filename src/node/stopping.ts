@@ -48,7 +48,7 @@ export async function stopInOrder(context: StopContext, options: StopOptions = {
   }
   const { log, stateMachine } = context.options;
   const steps: readonly (readonly [string, () => Promise<void>])[] = [
-    ["the calls under way", () => context.shutDown()],
+    ["the calls in flight", () => context.shutDown()],
     ["the transport", () => context.closeTransport()],
     ["the log", () => log.close()],
     ["the state machine", () => stateMachine.close()],

@@ -179,7 +179,7 @@ export function parsePeers(text: string, name = "peers"): ReadonlyMap<NodeId, st
         `${name} ${JSON.stringify(part)} is not id=host:port with an id of 1 or higher, as in 1=127.0.0.1:7001,2=127.0.0.1:7002`,
       );
     }
-    if (peers.has(id)) throw new PlacementConfigInvalid(`${name} names node ${id} twice`);
+    if (peers.has(id)) throw new PlacementConfigInvalid(`${name} lists node ${id} twice`);
     requireDialable(address, `${name}: address of node ${id}`, invalid);
     peers.set(id, formatAddress(readAddress(address, name, invalid)));
   }
@@ -282,5 +282,5 @@ function checkAutoCompaction(given: AutoCompaction): void {
 
 function requireWhole(name: string, value: number, most: number, least = 1): void {
   if (Number.isSafeInteger(value) && value >= least && value <= most) return;
-  throw new PlacementConfigInvalid(`${name} must be a whole number from ${least} to ${most}, is ${value}`);
+  throw new PlacementConfigInvalid(`${name} must be an integer from ${least} to ${most}, got ${value}`);
 }

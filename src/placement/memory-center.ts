@@ -106,7 +106,7 @@ export class MemoryPlacementCenter implements AsyncDisposable {
 
   #apply(data: Uint8Array) {
     if (data.length > MAX_COMMAND_BYTES) {
-      const problem = `a command may have ${MAX_COMMAND_BYTES} bytes, this one has ${data.length}`;
+      const problem = `a command may have at most ${MAX_COMMAND_BYTES} bytes, this one has ${data.length}`;
       throw new RaftNodeError("tooLarge", problem);
     }
     this.#appliedIndex += 1n;

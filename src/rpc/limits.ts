@@ -161,7 +161,8 @@ export function transportLimits(changes: Partial<TransportLimits> = {}): Transpo
   }
   if (limits.maxEnvelopeBytes > limits.maxMessageBytes) {
     throw new RangeError(
-      `transport limit maxEnvelopeBytes (${limits.maxEnvelopeBytes}) must not exceed maxMessageBytes (${limits.maxMessageBytes}): raise the latter`,
+      `transport limit maxEnvelopeBytes (${limits.maxEnvelopeBytes}) must not exceed maxMessageBytes ` +
+        `(${limits.maxMessageBytes}): raise maxMessageBytes`,
     );
   }
   const cut = Object.entries(limits)

@@ -151,9 +151,9 @@ function causesOf(error: unknown): Error[] {
   return chain;
 }
 
-const NO_TLS_THERE = "it does not speak TLS: all nodes of a cluster have certificates, or none";
-const CERTIFICATE_REQUIRED = "it asks for a certificate: show one that its authority has signed";
-const UNKNOWN_AUTHORITY = "its certificate is signed by an authority that is not among those trusted here";
+const NO_TLS_THERE = "it does not use TLS: either all nodes of a cluster have certificates, or none";
+const CERTIFICATE_REQUIRED = "it requires a client certificate: present one that its CA has signed";
+const UNKNOWN_AUTHORITY = "its certificate is signed by an untrusted CA";
 
 /** Replaces OpenSSL's messages, which name a line of its source, with ones that say what to do. */
 const TLS_SENTENCES: ReadonlyMap<string, string> = new Map([
@@ -161,11 +161,8 @@ const TLS_SENTENCES: ReadonlyMap<string, string> = new Map([
   ["ERR_SSL_PACKET_LENGTH_TOO_LONG", NO_TLS_THERE],
   ["ERR_SSL_TLSV13_ALERT_CERTIFICATE_REQUIRED", CERTIFICATE_REQUIRED],
   ["ERR_SSL_SSLV3_ALERT_HANDSHAKE_FAILURE", CERTIFICATE_REQUIRED],
-  [
-    "ERR_SSL_TLSV1_ALERT_UNKNOWN_CA",
-    "it does not know the authority that signed the certificate shown to it",
-  ],
-  ["ERR_SSL_SSLV3_ALERT_CERTIFICATE_EXPIRED", "the certificate shown to it has expired"],
+  ["ERR_SSL_TLSV1_ALERT_UNKNOWN_CA", "it does not trust the CA that signed the presented certificate"],
+  ["ERR_SSL_SSLV3_ALERT_CERTIFICATE_EXPIRED", "the presented certificate has expired"],
   ["SELF_SIGNED_CERT_IN_CHAIN", UNKNOWN_AUTHORITY],
   ["DEPTH_ZERO_SELF_SIGNED_CERT", UNKNOWN_AUTHORITY],
   ["UNABLE_TO_VERIFY_LEAF_SIGNATURE", UNKNOWN_AUTHORITY],

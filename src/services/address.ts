@@ -22,7 +22,7 @@ export function splitAddress(text: string): HostAndPort | { readonly problem: st
   const portText = text.slice(colon + 1);
   const host = IPV6_HOST.exec(hostText)?.[1] ?? (HOST.test(hostText) ? hostText : undefined);
   if (host === undefined) {
-    return { problem: `${shown} has no proper host: write host:port, as in ${EXAMPLE} or [::1]:7001` };
+    return { problem: `${shown} has no valid host: write host:port, as in ${EXAMPLE} or [::1]:7001` };
   }
   const port = /^[0-9]{1,5}$/.test(portText) ? Number(portText) : Number.NaN;
   if (!(port <= 65_535)) {

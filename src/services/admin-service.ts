@@ -124,7 +124,7 @@ export function adminRoutes(options: AdminRoutesOptions): (router: ConnectRouter
 /** Returns the level after the change. An empty `level` changes nothing. */
 export async function changeLogLevel(logLevel: LogLevelControl | undefined, level: string) {
   if (logLevel === undefined) {
-    throw new ServiceError("unsupported", "this node was not told how its log level is changed");
+    throw new ServiceError("unsupported", "this node does not support changing its log level");
   }
   const { levels } = logLevel;
   if (level !== "" && !levels.includes(level)) {

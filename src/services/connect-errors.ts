@@ -64,7 +64,7 @@ export class ShuttingDown extends ServiceError {
 export class RulesChanged extends ServiceError {
   override readonly name = "RulesChanged";
   /** Nodes of other versions compare this text. */
-  static readonly sentence = "permissions were changed during the call: call again";
+  static readonly sentence = "permissions were changed during the call: retry the call";
   constructor() {
     super("shuttingDown", RulesChanged.sentence);
   }

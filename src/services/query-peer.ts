@@ -33,7 +33,7 @@ export async function queryPeer<T>(
     return { answer: await ask() };
   } catch (error) {
     const { code, rawMessage } = ConnectError.from(error);
-    const why = code === Code.DeadlineExceeded ? `no answer within ${timeoutMs} ms` : rawMessage;
+    const why = code === Code.DeadlineExceeded ? `no response within ${timeoutMs} ms` : rawMessage;
     return { problem: why.includes(address) ? why : `${address}: ${why}` };
   }
 }

@@ -210,7 +210,7 @@ function isProcessDescription(value: unknown): value is ProcessDescription {
 function locked(dir: string, claimName: string): StorageFault {
   const [, pid] = claimName.split("-");
   // A process in another container may have the same id.
-  const self = "this process itself, or by another container's process of the same number";
+  const self = "this process itself, or by another container's process with the same process id";
   const owner = Number(pid) === process.pid ? self : `process ${pid}`;
   return new StorageFault("locked", {
     file: join(dir, claimName),

@@ -287,7 +287,7 @@ export class GroupLog implements DurableLog {
     }
     const reached = maxOf(commit, this.#view.boundary.index);
     if (reached > this.#view.lastIndex) {
-      throw new InvariantViolation(`commit ${reached} lies behind the last entry ${this.#view.lastIndex}`);
+      throw new InvariantViolation(`commit ${reached} is beyond the last entry ${this.#view.lastIndex}`);
     }
     if (write.hardState === undefined && reached === commit) return undefined;
     return newHardState(term, vote, reached);

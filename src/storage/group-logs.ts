@@ -80,7 +80,7 @@ export class GroupLogs {
     const closed = this.#file.whyClosed();
     if (closed !== undefined) throw closed;
     if (groupId < 0n || groupId > MAX_GROUP_ID) {
-      throw new RangeError(`a group's id must be 0 to 2^64 - 1, is ${groupId}`);
+      throw new RangeError(`a group's id must be 0 to 2^64 - 1, got ${groupId}`);
     }
     if (this.#removed.has(groupId)) throw this.#refused("removed", groupId);
     const known = this.#groups.get(groupId) ?? this.#begin(groupId);
@@ -215,7 +215,7 @@ export class GroupLogs {
         })
       : new StorageFault(code, {
           file,
-          problem: `group ${groupId} is open already`,
+          problem: `group ${groupId} is already open`,
           remedy: "close it first",
         });
   }

@@ -193,11 +193,12 @@ export function freeSpaceIn(folder: string): Promise<number> {
 export function completeSpaceLimits(input: Partial<SpaceLimits> = {}): SpaceLimits {
   const limits = { ...DEFAULT_SPACE_LIMITS, ...defined(input) };
   for (const [name, value] of Object.entries(limits)) {
-    if (!(value >= 0)) throw new RangeError(`${name} must be 0 or more, is ${value}`);
+    if (!(value >= 0)) throw new RangeError(`${name} must be 0 or more, got ${value}`);
   }
   if (limits.reserveBytes > limits.minFreeBytes) {
     throw new RangeError(
-      `reserveBytes (${limits.reserveBytes}) must not exceed minFreeBytes (${limits.minFreeBytes}): it is a part of it`,
+      `reserveBytes (${limits.reserveBytes}) must not exceed minFreeBytes (${limits.minFreeBytes}): the reserve is a ` +
+        "part of that space",
     );
   }
   return limits;

@@ -45,7 +45,7 @@ export function groupRoutes(options: GroupRoutesOptions): (router: ConnectRouter
       async (request, context) => {
         checks.admit(context, inbox);
         if (takeCommand !== undefined) return takeCommand(request, context);
-        throw new ConnectError("this node takes no commands from other nodes", Code.Unimplemented);
+        throw new ConnectError("this node does not accept forwarded commands", Code.Unimplemented);
       },
       limits,
     );
@@ -55,7 +55,7 @@ export function groupRoutes(options: GroupRoutesOptions): (router: ConnectRouter
         checks.requireCluster(context);
         if (proposeConfChange === undefined) {
           throw new ConnectError(
-            "this node takes no membership changes here: use RaftAdminService",
+            "this node does not accept membership changes here: use RaftAdminService",
             Code.Unimplemented,
           );
         }

@@ -145,7 +145,10 @@ class HostService {
     return encoded.map((bytes) => {
       const message = decodeMessage(bytes, expect);
       if (message.msgType === MessageType.MsgSnapshot && bodyOf(message, maxSnapshotBytes) !== undefined) {
-        throw new EnvelopeError("malformed", "a MsgSnapshot with a body travels through InstallSnapshot");
+        throw new EnvelopeError(
+          "malformed",
+          "a MsgSnapshot with a body must be sent through InstallSnapshot",
+        );
       }
       return message;
     });

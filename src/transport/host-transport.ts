@@ -142,7 +142,7 @@ class SharedTransport implements HostTransport, GroupServices {
   }
 
   group(id: GroupId, inbox: PeerInbox, snapshots: SnapshotStore): PeerTransport {
-    if (this.#groups.has(id)) throw new Error(`group ${id} is open already`);
+    if (this.#groups.has(id)) throw new Error(`group ${id} is already open`);
     const group = new GroupTransport(id, inbox, snapshots, this);
     this.#groups.set(id, group);
     return group;

@@ -24,18 +24,18 @@ test.runIf(hasBrowser)(
     const [asked = 0, other = 0] = [1, 2, 3].filter((id) => id !== leader);
     const page = await open(`http://127.0.0.1:${httpPort + asked - 1}/#/cluster`, { phone: true });
     const row = (id: number) => page.getByRole("row", { name: `Node ${id}` });
-    await page.getByText("All is well").waitFor();
+    await page.getByText("No problems found").waitFor();
     await row(leader).getByText("leader").waitFor();
     expect(await page.title()).toContain("Cluster · ");
 
     kill(leader);
-    await row(leader).getByText("no answer").waitFor();
+    await row(leader).getByText("no response").waitFor();
     await row(asked).or(row(other)).getByText("leader", { exact: true }).waitFor();
-    await page.getByText("2 of 3 voters answer, 2 are needed: the next failure stops all writes.").waitFor();
+    await page.getByText("2 of 3 voters respond, 2 are needed: the next failure stops all writes.").waitFor();
 
     kill(other);
     await page.getByText("The cluster has no leader.").waitFor();
-    await page.getByText("1 of 3 voters answer, 2 are needed.").waitFor();
+    await page.getByText("1 of 3 voters respond, 2 are needed.").waitFor();
 
     const again = new RegExp(`start it again: (.* --id ${other} .*)`);
     const [, command = ""] = await cluster.says(again);
@@ -44,7 +44,7 @@ test.runIf(hasBrowser)(
 
     // Its own node is the last to go.
     kill(asked);
-    await page.getByText("The node does not answer.").waitFor();
+    await page.getByText("The node does not respond.").waitFor();
     await row(other).waitFor();
   },
 );

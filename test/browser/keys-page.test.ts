@@ -145,7 +145,7 @@ describe.runIf(hasBrowser)("keys", () => {
         },
         { times: 1 },
       );
-    const lost = page.getByText("The node does not answer.");
+    const lost = page.getByText("The node does not respond.");
     await loseAnswer("Set");
     await button(page, "Edit").click();
     await page.getByRole("textbox", { name: "Value" }).fill("new");

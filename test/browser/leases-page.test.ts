@@ -25,11 +25,11 @@ test.runIf(hasBrowser)("a lock goes to whoever waits when its holder's lease is 
     .getByRole("row", { name: new RegExp(`^${hex} `) })
     .getByRole("button", { name: "Revoke" })
     .click();
-  await page.getByText("Its key is deleted at once.").waitFor();
+  await page.getByText("Its key is deleted immediately.").waitFor();
   // The tables cannot be loaded meanwhile: that does not cut short what was asked for.
   await page.route("**/*KvService/Leases", (route) => route.abort());
   await page.route("**/*KvService/RevokeLease", async (route) => {
-    await page.getByText("The node does not answer.").waitFor();
+    await page.getByText("The node does not respond.").waitFor();
     await page.unroute("**/*KvService/Leases");
     await route.continue();
   });

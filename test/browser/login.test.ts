@@ -41,7 +41,7 @@ test.runIf(hasBrowser)("a token opens what its roles do, for as long as the sess
   await logIn(page, "something-else");
   await page.getByText("Unknown access token").waitFor();
   await logIn(page, "pc_not-all-of-it…");
-  await page.getByText("This is no token").waitFor();
+  await page.getByText("Invalid token").waitFor();
   await logIn(page, admin.token);
   await page.getByRole("row", { name: "Node 1" }).waitFor();
   expect(await pagesOf(page)).toEqual(["Cluster", "Keys", "Leases and locks", "Operate"]);

@@ -34,7 +34,7 @@ test.runIf(hasBrowser)(
       const body = Buffer.from(toBinary(ClusterResponseSchema, answer));
       await route.fulfill({ contentType: "application/proto", body });
     });
-    await page.getByText("No node leads.").waitFor();
+    await page.getByText("There is no leader.").waitFor();
     await page.unrouteAll({ behavior: "wait" });
     expect(await dialog.getByRole("combobox").inputValue()).toBe(`${asked}`);
     await confirm("Transfer");
@@ -51,7 +51,7 @@ test.runIf(hasBrowser)(
     await dialog.getByText("nothing responds there").waitFor();
     await cluster.startNode(4n, { join: true });
     await confirm("Replace");
-    await page.getByText(`Node 4 is in the place of node ${first}`).waitFor();
+    await page.getByText(`Node 4 has replaced node ${first}`).waitFor();
     await row(4n).getByText("voter").waitFor();
     await row(first).waitFor({ state: "detached" });
 
@@ -62,7 +62,7 @@ test.runIf(hasBrowser)(
     await dialog.getByLabel("Node ID").fill("5");
     await dialog.getByLabel("Address").fill(address);
     await confirm("Replace");
-    await page.getByText("Node 5 is in the place of node 4").waitFor();
+    await page.getByText("Node 5 has replaced node 4").waitFor();
 
     await page.getByRole("button", { name: "Download" }).click();
     const saved = page.waitForEvent("download");

@@ -116,7 +116,7 @@ describe.runIf(hasBrowser)("the playground", () => {
     await page.getByText("1 / 7").waitFor();
     await page.getByText("<b>Once</b> upon a time.").waitFor();
     await choose("cluster 1 2 3\n\ncampain 1\n");
-    await page.getByText('That cannot be: lesson.txt:3: there is no command "campain".').waitFor();
+    await page.getByText('That is not possible: lesson.txt:3: there is no command "campain".').waitFor();
     await page.getByText("1 / 7").waitFor();
   });
 
@@ -184,6 +184,6 @@ describe.runIf(hasBrowser)("the playground", () => {
 
   test("says what is wrong with a link that carries no story", async () => {
     const page = await open(`${url}#play=nothing`);
-    await page.getByText("That cannot be: the link carries no story").waitFor();
+    await page.getByText("That is not possible: the link carries no story").waitFor();
   });
 });

@@ -315,8 +315,8 @@ const CASES: readonly (readonly [line: string, answers: Kv, said: Said])[] = [
     {
       text: [
         "12\tset\tl\t0xff\tbefore: v",
-        "12\tset\tk\tv\tbefore: left out, too much was replaced at once",
-        '21\tdelete\t"a\\nb"\tbefore: left out, too much was replaced at once',
+        "12\tset\tk\tv\tbefore: omitted, because too much data was replaced at once",
+        '21\tdelete\t"a\\nb"\tbefore: omitted, because too much data was replaced at once',
       ],
       json: [
         { kind: "set", key: "l", value: "/w==", ...REVISIONS, previous: SHOWN },
@@ -351,7 +351,7 @@ const CASES: readonly (readonly [line: string, answers: Kv, said: Said])[] = [
   [
     "lease keep 5 --once",
     { keepLease: () => ({ ttlMs: 7_000 }) },
-    { text: ["lease 5: kept for 7000 ms"], json: [{ id: "5", ttlMs: 7_000 }] },
+    { text: ["lease 5: renewed for 7000 ms"], json: [{ id: "5", ttlMs: 7_000 }] },
   ],
   [
     "lease revoke 5",
@@ -391,7 +391,7 @@ const CASES: readonly (readonly [line: string, answers: Kv, said: Said])[] = [
     {
       text: [
         ...["id  address  role", " 1  h:1      voter", "12  h:12     learner"],
-        ...["", "A change of members is under way."],
+        ...["", "A membership change is in progress."],
       ],
       json: [{ members: MEMBERS, index: "31", joint: true }],
     },
@@ -478,7 +478,7 @@ test("what each node is asked for is done by one after the other, and told of ea
     "h:1                41          43          42",
     "h:2                41          43          42",
   ]);
-  const kept = expect.stringMatching(/^h:\d: the file of the log stays as it is/);
+  const kept = expect.stringMatching(/^h:\d: the log file was not rewritten/);
   expect(compacted.lines.slice(3)).toEqual(["", kept, kept]);
   fileKept = false;
   expect((await run("compact --file", node, ...both)).lines).toEqual(compacted.lines.slice(0, 3));

@@ -24,11 +24,11 @@ test("a certificate is of use from its first moment to its last", () => {
     return certificateProblem({ ...REACH, tlsCert });
   };
   expect(problemAt("2025-12-31T23:59:59Z")).toMatch(
-    /crt is valid only from Jan {2}1 .* 2026 .*set this machine/,
+    /crt is not valid before Jan {2}1 .* 2026 .*correct this machine/,
   );
   expect(problemAt("2026-01-01T00:00:00Z")).toBeUndefined();
   expect(problemAt("2027-01-01T00:00:00Z")).toBeUndefined();
-  expect(problemAt("2027-01-01T00:00:01Z")).toMatch(/crt has expired on Jan {2}1 .* 2027/);
+  expect(problemAt("2027-01-01T00:00:01Z")).toMatch(/crt expired on Jan {2}1 .* 2027/);
   expect(certificateProblem(REACH)).toBeUndefined();
 });
 
@@ -100,5 +100,5 @@ test("notes beside a certificate may be in any code page", () => {
   writeFileSync(tlsCa, `für uns\n${ca}`, "latin1");
   expect(readClientTls({ ...REACH, tlsCa })).toMatchObject({ ca: expect.stringContaining(ca) });
   writeFileSync(tlsCa, `für mich\n${cert}`, "latin1");
-  expect(certificateProblem({ ...REACH, tlsCert: tlsCa })).toMatch(/has expired/);
+  expect(certificateProblem({ ...REACH, tlsCert: tlsCa })).toMatch(/expired on/);
 });

@@ -240,7 +240,7 @@ test("a client's certificate that takes the place of the node's is told", async 
   withEnvironment({ PLACEMENT_TLS_CERT: "me.crt", PLACEMENT_TLS_CA: "ca.crt" });
   const withTls = configFile(`${COMPLETE}tls-cert = "node.crt"\ntls-key = "node.key"\ntls-ca = "ca.crt"\n`);
   const { notes } = await check(withTls);
-  expect(notes).toContain(`tls-cert is me.crt, from PLACEMENT_TLS_CERT, and not what ${withTls} says`);
+  expect(notes).toContain(`tls-cert is me.crt (from PLACEMENT_TLS_CERT), which overrides ${withTls}`);
   expect(notes).not.toMatch(/tls-ca is/);
   expect((await check(configFile(COMPLETE))).notes).toMatch(/only tls-cert \(PLACEMENT_TLS_CERT\), tls-ca/);
 });
@@ -249,7 +249,7 @@ test("so are its key and its authority, unless a flag says that they are meant",
   withEnvironment({ PLACEMENT_TLS_KEY: "me.key", PLACEMENT_TLS_CA: "my.crt", PLACEMENT_ID: "1" });
   const withTls = configFile(`${COMPLETE}tls-cert = "node.crt"\ntls-key = "node.key"\ntls-ca = "ca.crt"\n`);
   const toldOf = async (...flags: readonly string[]) =>
-    (await check(withTls, ...flags)).notes.match(/(?<=^warning: )\S+(?= is .* and not what)/gm);
+    (await check(withTls, ...flags)).notes.match(/(?<=^warning: )\S+(?= is .* which overrides)/gm);
   expect(await toldOf()).toEqual(["tls-key", "tls-ca"]);
   expect(await toldOf("--tls-key", "other.key")).toEqual(["tls-ca"]);
 });
@@ -310,25 +310,29 @@ describe("a mistake is named with the place where it stands:", () => {
       `${COMPLETE}tick_ms = 5`,
       /node.toml: unknown key "tick_ms": did you mean tick-ms\?$/,
     ],
-    ["a key like no other", `${COMPLETE}wonderful = 5`, /unknown key "wonderful": known are id, cluster-id/],
-    ["a table", `${COMPLETE}[listen]\nport = 1`, /listen must be a text, a number, true or false$/],
-    ["members in a list", 'members = ["1=a:1"]', /members must be a text/],
-    ["members with a port for an address", 'members = { 1 = "a:1", 2 = 7002 }', /members must be a text/],
-    ["a date for members", "members = 2026-01-01", /members must be a text/],
-    ["a table of texts", 'listen = { 1 = "a:1" }', /listen must be a text/],
+    [
+      "a key like no other",
+      `${COMPLETE}wonderful = 5`,
+      /unknown key "wonderful": valid names are id, cluster-id/,
+    ],
+    ["a table", `${COMPLETE}[listen]\nport = 1`, /listen must be a string, a number, true or false$/],
+    ["members in a list", 'members = ["1=a:1"]', /members must be a string/],
+    ["members with a port for an address", 'members = { 1 = "a:1", 2 = 7002 }', /members must be a string/],
+    ["a date for members", "members = 2026-01-01", /members must be a string/],
+    ["a table of texts", 'listen = { 1 = "a:1" }', /listen must be a string/],
     ["an empty text", `${COMPLETE}listen = ""`, /listen "" is invalid/],
     ["a file of more than a MiB", `#${" ".repeat(1024 ** 2)}`, /is not a configuration file: it has 1048577/],
     ["a file that is no text", "id = 1\n\0", /^error: \S*node.toml, line 2: it has a NUL character/],
     ...["tls-cert", "tls-key", "tls-ca", "tls-peer-names"].map((key): [string, string, RegExp] => [
       `${key} alone`,
       `${COMPLETE}${key} = "x"`,
-      new RegExp(`TLS needs both tls-cert and tls-key.* only ${key} \\(\\S*node.toml\\)$`),
+      new RegExp(`TLS requires both tls-cert and tls-key,.* only ${key} \\(\\S*node.toml\\)$`),
     ]),
-    ["a list", `${COMPLETE}listen = ["a:1"]`, /listen must be a text/],
+    ["a list", `${COMPLETE}listen = ["a:1"]`, /listen must be a string/],
     [
       "a malformed value",
       `${COMPLETE}tick-ms = 0`,
-      /node.toml: tick-ms "0" is invalid. It must be a whole number from 1 to 60000/,
+      /node.toml: tick-ms "0" is invalid. It must be an integer from 1 to 60000/,
     ],
     ["a fraction", `${COMPLETE}tick-ms = 1.5`, /tick-ms "1.5" is invalid/],
     ["what is no TOML", "\nid = ?\n", /node.toml, line 2, column 6: [^\n]+$/],
@@ -353,7 +357,7 @@ describe("a mistake is named with the place where it stands:", () => {
     [
       "members without this node",
       `${COMPLETE.replace("id = 1", "id = 4")}`,
-      /members names 1 but not this node, 4/,
+      /members lists 1 but not this node, 4/,
     ],
     [
       "a log that keeps more than it cuts",
@@ -373,7 +377,7 @@ describe("a mistake is named with the place where it stands:", () => {
     [
       "a time that is too short to be kept",
       `${COMPLETE}auto-compaction-retention = "1ms"`,
-      /autoCompaction.retentionMs must be a whole number from 1000/,
+      /autoCompaction.retentionMs must be an integer from 1000/,
     ],
   ])("%s", async (_, text, said) => {
     const { status, lines, notes } = await check(configFile(text));
@@ -391,7 +395,7 @@ describe("a mistake is named with the place where it stands:", () => {
     "%s, which is like no variable that is known",
     (name) => {
       expect(() => gatherSettings(undefined, { [name]: "1" }, NO_FLAGS)).toThrow(
-        `unknown variable ${name} in the environment: known are PLACEMENT_ID, `,
+        `unknown variable ${name} in the environment: valid names are PLACEMENT_ID, `,
       );
     },
   );
@@ -432,7 +436,7 @@ describe("a mistake is named with the place where it stands:", () => {
   });
 
   test("a malformed flag, by its name", async () => {
-    expect((await check(configFile(COMPLETE), "--tick-ms", "soon")).notes).toMatch(/--tick-ms.*whole number/);
+    expect((await check(configFile(COMPLETE), "--tick-ms", "soon")).notes).toMatch(/--tick-ms.*an integer/);
   });
 });
 

@@ -57,7 +57,9 @@ test("a lease that is not there is told by status 3, and one that is lost by 7",
   await command("lease grant --id 5 --ttl-ms 2000");
   expect((await command("lease grant --id 5")).status).toBe(ExitStatus.failed);
   await command("put k v --lease 5");
-  expect(await runUntilLost(/^lease 5: kept for 2000 ms$/, "lease", "keep", "5", ...TO_NODE)).toMatchObject({
+  expect(
+    await runUntilLost(/^lease 5: renewed for 2000 ms$/, "lease", "keep", "5", ...TO_NODE),
+  ).toMatchObject({
     status: ExitStatus.lost,
     notes: [expect.stringMatching(/^lease 5 is lost: \w/)],
   });
@@ -89,7 +91,7 @@ test("a lock that is lost ends its command, and is told by status 7", async () =
   expect(await runUntilLost(/locked at revision/, ...lock)).toEqual({
     status: ExitStatus.lost,
     lines: [],
-    notes: [expect.stringContaining("locked"), "jobs: the lock was lost: the command was ended"],
+    notes: [expect.stringContaining("locked"), "jobs: the lock was lost: the command was terminated"],
   });
 });
 

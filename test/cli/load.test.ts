@@ -152,7 +152,7 @@ test("bench has each figure in its column, mixes reads in by their share, and fa
   const about = (...figures: number[]) => figures.map((figure) => expect.closeTo(figure, 0));
   expect(rows[0]?.slice(1).map(Number)).toEqual(about(100, 20, 50, 90, 99, 100, 0));
   expect(rows[1]).toEqual(["get", "0", "0", "-", "-", "-", "-", "1"]);
-  expect([status, lines[4]]).toEqual([1, "5.0 s, 1 at once, 7 keys, values of 9 bytes"]);
+  expect([status, lines[4]]).toEqual([1, "5.0 s, 1 in flight, 7 keys, values of 9 bytes"]);
 });
 
 test.each([1, 3, 20])("%i at once", async (inFlight) => {

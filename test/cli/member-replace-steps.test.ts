@@ -331,7 +331,7 @@ test("a leader of old is not believed, and a moment without any is no reason to 
 test("what cannot be meant changes nothing", async () => {
   const group = new Group(1n);
   await expect(replace(group, addressOf(4n), { newId: 2n })).rejects.toThrow(
-    /node 2 is a member already, at h:2/,
+    /node 2 is already a member, at h:2/,
   );
   await expect(replace(group, addressOf(3n), { newId: 3n })).rejects.toMatchObject({
     exitStatus: ExitStatus.usage,

@@ -106,7 +106,7 @@ describe("exit statuses", () => {
     const answer = toConnectError(new TypeError("x"), "read", nobody, "order-7");
     const error = new PlacementError("it broke", "internal", "notApplied", "h:1", answer);
     expect(toCommandError(error)).toMatchObject({
-      message: "it broke (the node's log has more under order-7)",
+      message: "it broke (the node's log has details under order-7)",
     });
   });
 });

@@ -46,10 +46,10 @@ describe("help", () => {
     const { status, lines } = await runInProcess("start", "-h");
     const text = lines.join(" ").replaceAll(/\s+/g, " ");
     expect(status).toBe(ExitStatus.ok);
-    expect(text).toContain("--data <folder> the data folder of this node alone --listen");
+    expect(text).toContain("--data <folder> the data folder, which only this node may use --listen");
     expect(text).toContain("for peers and clients (default: 127.0.0.1:7001)");
     expect(text).toContain("(default: none: then join is required) --join [true|false]");
-    expect(text).toContain("in place of members --tls-cert <file>");
+    expect(text).toContain("instead of members --tls-cert <file>");
   });
 
   test.each([[""], ["member"]])(

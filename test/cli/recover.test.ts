@@ -286,7 +286,7 @@ test.each([
   expect(notes).toMatch(/^node 1 of cluster test-cluster, log up to 9, commit 6, term 3$/m);
   expect(notes).toMatch(/^Writes that only node 2, 3 had are lost/m);
   expect(notes).toMatch(
-    /^members now: {2}1 at node-1:4001 \(voter\), 2 at .*\nmembers then: 1 at node-1:4001 \(voter\)$/m,
+    /^current members: 1 at node-1:4001 \(voter\), 2 at .*\nmembers then: 1 at node-1:4001 \(voter\)$/m,
   );
   if (expected === 0) {
     const [name = ""] = audits(folder);
@@ -308,7 +308,7 @@ test("who is asked is told of which group it is, under which name it goes on, an
   expect((await told("--group", "7"))[0]).toMatch(/^group 7 of node 1 of cluster test-cluster, /);
   expect(await told("--group", "0", "--new-cluster-id", "reborn")).toEqual([
     expect.stringMatching(/^node 1 of cluster test-cluster, /),
-    expect.stringMatching(/^members now: {2}1 at node-1:4001 /),
+    expect.stringMatching(/^current members: 1 at node-1:4001 /),
     "members then: 1 at a:1 (voter), 2 at b:1 (voter), 3 at c:1 (voter), as cluster reborn",
     expect.stringMatching(/^Nothing is lost/),
     "error: nothing was changed",
@@ -352,7 +352,7 @@ test.each([
   const folder = await stoppedNode();
   const { lines } = await runInProcess("recover", folder, "--confirm", CLUSTER, ...options);
   expect(lines).toEqual([
-    `node 1 is recovered; what was done is in ${join(folder, ...audits(folder))}`,
+    `node 1 is recovered; the changes are recorded in ${join(folder, ...audits(folder))}`,
     expect.stringMatching(next),
   ]);
 });

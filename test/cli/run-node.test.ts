@@ -106,7 +106,7 @@ const NOTHING = [0, 0, 0, 0, 0];
 test("a node reads its files again at SIGHUP, and has ended when all of it has, at the latest seconds later", async () => {
   const { ended, leaves } = await start();
   process.emit("SIGHUP", "SIGHUP");
-  expect(said.slice(-3)).toEqual(["reading certificates and tokens again", "certificates", "tokens"]);
+  expect(said.slice(-3)).toEqual(["reloading certificates and tokens", "certificates", "tokens"]);
   process.emit("SIGTERM", "SIGTERM");
   await says("stop");
   await turnsUntil(() => said.includes("stopped"));
@@ -268,7 +268,7 @@ test("one that has failed for good says so at once, whatever hangs in it", async
   const error = await ended;
   expect(error).toBeInstanceOf(CommandError);
   expect(error).toMatchObject({ exitStatus: ExitStatus.failed, message: expect.stringContaining("no disk") });
-  expect([said.slice(-2), leaves()]).toEqual([["the node has failed for good", "stop"], NOTHING]);
+  expect([said.slice(-2), leaves()]).toEqual([["the node has failed permanently", "stop"], NOTHING]);
   expect(logged.at(-1)).toMatchObject({ level: 50, err: { message: "no disk" } });
   // Nobody waits for it any more: this must not end the process as an unhandled rejection.
   finishStop(new Error("it cannot be closed either"));

@@ -167,7 +167,7 @@ test("a node that fails ends the command as it says, after the warning of a clie
   expect(await runInProcess("start", "--config", file, ...JOINING)).toEqual({
     status: ExitStatus.failed,
     lines: [],
-    notes: expect.stringMatching(/^warning: tls-cert is mine, .*\nerror: the disk is full$/),
+    notes: expect.stringMatching(/^warning: tls-cert is mine .*\nerror: the disk is full$/),
   });
 });
 

@@ -58,8 +58,8 @@ test("each node has its figures in its own lines, and one that is down from the 
   callInMemory((endpoint) => (endpoint === "h:1" ? node : undefined));
   const { lines } = await inTime(runInProcess("status", "--watch", "-e", "h:1,gone:1"));
   expect([...new Set(lines)].toSorted()).toEqual([
-    expect.stringMatching(/^gone:1 {2}no answer: .*ECONNREFUSED/),
-    "h:1     no answer: the node ended the watch",
+    expect.stringMatching(/^gone:1 {2}no response: .*ECONNREFUSED/),
+    "h:1     no response: the node ended the watch",
     "h:1     node 7  follower  term 21  leader 8  last 36  commit 35  applied 34",
   ]);
 });

@@ -143,7 +143,7 @@ describe("token new", () => {
   test("does not write both into one file", async () => {
     const files = ["--out", at("both"), "--append-to", join(folder, ".", "x", "..", "both")];
     const { status, notes } = await runInProcess(...withRoles("client"), ...files);
-    expect([status, notes]).toEqual([2, expect.stringMatching(/--out and --append-to are one file/)]);
+    expect([status, notes]).toEqual([2, expect.stringMatching(/--out and --append-to are the same file/)]);
     expect(existsSync(at("both"))).toBe(false);
   });
 
@@ -182,7 +182,7 @@ describe("token new", () => {
     [["token", "new", "--name", "a b", "--role", "client"], /1 to 64 letters/],
     [["token", "new", "--role", "client"], /--name/],
     [["token", "new", "--name", "shop"], /--role/],
-    [[...withRoles("client"), "--prefix", "app/", ""], /every key begins so/],
+    [[...withRoles("client"), "--prefix", "app/", ""], /matches every key/],
   ])("%j is wrong usage", async (args, message) => {
     const { status, notes } = await runInProcess(...args);
     expect(status).toBe(2);
@@ -222,7 +222,7 @@ test("token login lets commands in as a user of the store", async () => {
   const toPassword = ["--password-file", at("password"), "--out", at("password")];
   expect(await runInProcess("token", "login", "root", ...toPassword, ...reach)).toMatchObject({
     status: 1,
-    notes: expect.stringMatching(/holds no token of a login/),
+    notes: expect.stringMatching(/does not contain a login token/),
   });
   expect(readFileSync(at("password"), "utf8")).toBe("secret\n");
 });
@@ -243,7 +243,7 @@ test("token login asks nobody where the token could not be kept", async () => {
     expect((await loginTo(out)).status, out).toBe(1);
   }
   // Nothing but a file is read: a pipe would never end.
-  expect((await loginTo(folder)).notes).toMatch(/exists, and holds no token/);
+  expect((await loginTo(folder)).notes).toMatch(/exists and does not/);
   // A folder that may only be read, which root does not have.
   replace(fs, "accessSync", (_: string, mode: number) => {
     if (mode === fs.constants.W_OK) throw systemError("EACCES");

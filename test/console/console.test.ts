@@ -135,6 +135,6 @@ describe("the preview of a value", () => {
   });
 
   test("of other bytes says how many they are", () => {
-    expect(preview(new Uint8Array(600).fill(0x80))).toBe("600 bytes that are no text");
+    expect(preview(new Uint8Array(600).fill(0x80))).toBe("600 bytes of binary data");
   });
 });

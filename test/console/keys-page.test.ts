@@ -81,7 +81,7 @@ test("a new key takes no other one's place", async () => {
   await page.enter("Key", "one");
   await page.enter("Value", "another");
   await page.press("Save");
-  await page.says("There is such a key already.");
+  await page.says("This key already exists.");
   expect(await textOf("one")).toBe("first");
   await page.press("Cancel");
   await page.press("New");
@@ -110,7 +110,7 @@ test.each([true, false])(
   "a change and a deletion are made by a second try when there was no answer, done or not: %s",
   async (isDone) => {
     const { page, textOf } = await openKeys("#/keys/doubt", { doubt: "old" });
-    const away = "The node does not answer.";
+    const away = "The node does not respond.";
     await page.press("Edit");
     await page.enter("Value", "new");
     lose(page, "Set", isDone);
@@ -178,7 +178,7 @@ test("what was loaded, and what somebody writes, stays to be seen while the node
   await page.says("first");
   page.intercept(outOfReach);
   await page.press("Reload");
-  await page.says("The node does not answer.");
+  await page.says("The node does not respond.");
   expect(page.text()).toContain("first");
   const isDisabled = (name: string) => all("button").find((button) => nameOf(button) === name)?.disabled;
   expect(["Edit", "Delete"].filter(isDisabled), "the disabled buttons").toEqual(["Edit", "Delete"]);
@@ -187,7 +187,7 @@ test("what was loaded, and what somebody writes, stays to be seen while the node
   await page.enter("Value", "better");
   page.intercept(outOfReach);
   await page.press("two");
-  await page.says("The node does not answer.");
+  await page.says("The node does not respond.");
   await page.press("one");
   await page.until(() => all("textarea")[0]?.value === "better" || undefined);
   await page.press("Cancel");
@@ -202,12 +202,12 @@ test("who does not see the cluster is told, too, that nobody leads, and reads wh
     return Response.json({ code: "deadline_exceeded", message: "late" }, { status: 504 });
   });
   await page.says("as it was");
-  await page.says("No leader has answered: what is shown may be old.");
+  await page.says("No leader has responded: this data may be stale.");
   expect(document.title).toBe("Keys · placement center");
   await page.press("Edit");
   await page.enter("Value", "newer");
   await page.press("Save");
-  await page.hides("No leader has answered");
+  await page.hides("No leader has responded");
   await page.says("newer");
 });
 
@@ -229,7 +229,7 @@ test("changes are followed, each once, also after the node was away, and not whi
   await write("a", "one");
   await page.says("one");
   cut();
-  await page.says("The node does not answer.");
+  await page.says("The node does not respond.");
   await others.delete({ key: "a" });
   await page.says("deleted");
   expect(told()).toEqual(["3deleteda", "2setaone"]);
@@ -290,7 +290,7 @@ test("changes that the node has forgotten are said to be missing", async () => {
       },
     });
   }, "#/keys");
-  await page.says("are missing: they are compacted.");
+  await page.says("are missing, because they were compacted.");
   await page.says("listening");
   expect(asked).toEqual([0n, 8n, 0n]);
 });
@@ -298,7 +298,7 @@ test("changes that the node has forgotten are said to be missing", async () => {
 test("a key is shown as soon as a node that was away answers", async () => {
   const { page } = await openKeys("#/keys/one", { one: "there again" });
   page.intercept((method, answer) => (method === "Get" ? outOfReach() : answer()));
-  await page.says("The node does not answer.");
+  await page.says("The node does not respond.");
   page.intercept(undefined);
   await page.says("there again");
 });
@@ -352,7 +352,7 @@ test("a search never shows what was found before as all there is, and goes on wh
   page.intercept((method, answer) => (method === "Range" ? outOfReach() : answer()));
   await page.enter("Search keys", "on");
   await page.says("2 keys found in 3 …");
-  await page.says("The node does not answer.");
+  await page.says("The node does not respond.");
   expect(all("aside a")).toEqual([]);
   page.intercept(undefined);
   await page.says("1 key found in 3");

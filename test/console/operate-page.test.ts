@@ -130,7 +130,7 @@ test.each([
     };
     begin();
     await expect(replace(3n)).rejects.toThrow("cannot be replaced by itself");
-    await expect(replace(2n)).rejects.toThrow("is a member already");
+    await expect(replace(2n)).rejects.toThrow("is already a member");
     expect(group.done).toEqual([]);
     for (const call of steps.keys()) {
       for (const isDone of [false, true]) {
@@ -175,14 +175,14 @@ test("members are added, promoted in spite of what the node says where that is w
   await page.press("Promote");
   await page.press("Promote", "dialog");
   await page.says("It lags.");
-  expect(page.text()).toContain("Promote it although it lags");
+  expect(page.text()).toContain("Promote it even if it lags");
   await page.press("Promote", "dialog");
   await page.until(() => group.lag === 0 || undefined);
   group.lag = 1;
   await page.says("It lags.");
   all("dialog input")[0]?.click();
   await page.press("Promote", "dialog");
-  await page.says("Node 4 votes from now on.");
+  await page.says("Node 4 is now a voter.");
   await page.press("Transfer");
   await page.enter("To", "4");
   await page.press("Transfer", "dialog");
@@ -232,7 +232,7 @@ test("a backup is what the command would save, and none where a byte is missing 
   writeFileSync(saved, Buffer.concat(parts));
   expect([name, readFileSync(saved)]).toEqual([`old-${info.index}.backup`, readFileSync(file)]);
   expect(reports).toEqual([
-    "The node writes a copy of the store …",
+    "The node is writing a copy of the store …",
     `70 B of ${body.length} B`,
     `${body.length} B of ${body.length} B`,
   ]);
@@ -241,12 +241,12 @@ test("a backup is what the command would save, and none where a byte is missing 
   const wrong = Buffer.from(body);
   wrong[60] = (wrong[60] ?? 0) ^ 1;
   for (sent of [[body.subarray(1)], [wrong], [body, body.subarray(0, 1)], []]) {
-    await expect(take()).rejects.toThrow("not the whole backup");
+    await expect(take()).rejects.toThrow("incomplete");
   }
 });
 
 test.each([
-  ["is never begun", [], 600_000, "The node writes a copy of the store …", "10 min"],
+  ["is never begun", [], 600_000, "The node is writing a copy of the store …", "10 min"],
   ["comes to a halt", [new Uint8Array(70)], 60_000, "70 B of 0 B", "1 min"],
 ] as const)("a backup that %s is given up", async (_, sent, patienceMs, step, silence) => {
   const page = await openPage((router) => {

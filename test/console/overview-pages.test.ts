@@ -98,9 +98,9 @@ test("a cluster is shown node by node, with what is wrong, and as of when the no
   expect(rowsOf()).toEqual([
     first,
     { ...first, name: "Node 2h:2", Role: "leader", Lag: "0", Log: "–", "Disk free": "–" },
-    { name: "Node 3h:3", Role: "no answer", "": "connect ECONNREFUSED" },
+    { name: "Node 3h:3", Role: "no response", "": "connect ECONNREFUSED" },
   ]);
-  expect(page.text()).toMatch(/Problem|Node 3: no answer/);
+  expect(page.text()).toMatch(/Problem|Node 3: no response/);
   const graphs = all("figcaption").map(textOf);
   expect(graphs).toEqual(["Writes10 /s", "Latency of writes2 ms", "Largest lag7 entries"]);
 
@@ -116,9 +116,9 @@ test("a cluster is shown node by node, with what is wrong, and as of when the no
   expect(await certificates(NOW_MS)).toEqual(["expired", "bad-text"]);
 
   page.intercept(outOfReach);
-  await page.says("The node does not answer. What you see is as of");
+  await page.says("The node does not respond. This data is as of");
   page.intercept(undefined);
-  await page.hides("What you see is as of");
+  await page.hides("This data is as of");
   for (const { metrics } of answer.nodes ?? []) if (metrics) metrics.role = Role.FOLLOWER;
   await page.says("The cluster has no leader.");
 });
@@ -171,7 +171,7 @@ test("leases and locks are shown as they are now, and a revoked one goes with it
   ]);
   expect(leases[0]?.["Time left"]).toMatch(/^(1|2) min of 2 min$/);
   await page.press("Revoke");
-  await page.says("Its key is deleted at once.");
+  await page.says("Its key is deleted immediately.");
   await page.press("Revoke", "dialog");
   await page.hides("lease 1a");
   expect(rowsOf()[0]).toMatchObject({ name: "jobs", "Held by": "lease 2b", Waiting: "none" });
@@ -180,10 +180,10 @@ test("leases and locks are shown as they are now, and a revoked one goes with it
   await page.hides("service");
 
   page.intercept(outOfReach);
-  await page.says("The node does not answer. What you see is as of");
+  await page.says("The node does not respond. This data is as of");
   expect(page.text()).toContain("lease 2b");
   page.intercept(undefined);
-  await page.hides("What you see is as of");
+  await page.hides("This data is as of");
   setVisibility("hidden");
   await page.wait(2_500);
   const before = page.calls.length;
@@ -265,7 +265,7 @@ test("unhealthy groups are shown a page at a time, and each by its members", asy
   page.intercept((method, answer) => (method === "Groups" ? new Promise(() => {}) : answer()));
   await page.press("More");
   await page.until(() => all("button").find((button) => nameOf(button) === "More" && button.disabled));
-  await page.says("There was no answer in time. What you see is as of");
+  await page.says("The request timed out. This data is as of");
   await page.says("Group 1Node 1 failed torn");
   page.intercept(undefined);
   await page.says("Group 21Node 1 failed torn");
@@ -283,7 +283,7 @@ test("unhealthy groups are shown a page at a time, and each by its members", asy
       "Disk free": "–",
       Version: "1.2.3",
     },
-    { name: "Node 2h:2", "": "no answer away" },
+    { name: "Node 2h:2", "": "no response away" },
   ]);
   const show = () => all("button").find((element) => nameOf(element) === "Show");
   // As in an address that somebody has typed.

@@ -56,7 +56,7 @@ test("a token lets somebody in, is kept for as long as was asked for, and forgot
   expect(kept()).toEqual([null, "right"]);
   await page.press("Log out");
   await logIn("cut off…");
-  await page.says("This is no token: copy it again, as a whole.");
+  await page.says("Invalid token: copy the whole token and try again.");
 });
 
 test("who looked at some of it without a token can go back to that, and late answers about another token change nothing", async () => {
@@ -68,7 +68,7 @@ test("who looked at some of it without a token can go back to that, and late ans
       },
     });
   });
-  const without = "Go on without a token";
+  const without = "Continue without a token";
   await page.press("Log in");
   await page.press(without);
   await page.press("Log in");
@@ -83,7 +83,7 @@ test("who looked at some of it without a token can go back to that, and late ans
     return answer();
   });
   await page.press("Log in");
-  await page.says("Asking the node …");
+  await page.says("Connecting to the node …");
   page.intercept(undefined);
   await page.press(without);
   await page.says("Playground");
@@ -106,11 +106,11 @@ test("what a token has opened is gone as soon as somebody logs out, also when th
   const page = await openConsole(guarded);
   await page.enter("Token", "right");
   await page.press("Log in");
-  await page.says("This token gives access to nothing here");
+  await page.says("This token has no access here");
   page.intercept(() => new Promise(() => {}));
   await page.press("Log out");
-  await page.hides("This token gives access to nothing here");
-  await page.says("There was no answer in time.");
+  await page.hides("This token has no access here");
+  await page.says("The request timed out.");
   // It is asked again by itself.
   page.intercept(undefined);
   await page.says("This node wants a token.");
@@ -129,7 +129,7 @@ test("whose token is withdrawn is asked for another, and who may only not see th
   });
   await page.until(() => document.title === "Cluster · shop" || undefined);
   refusal = new ConnectError("this token may not do that", Code.PermissionDenied);
-  await page.says("This token may not do that. What you see is as of");
+  await page.says("This token may not do that. This data is as of");
   refusal = new ConnectError("this token was withdrawn", Code.Unauthenticated);
   await page.says("This token was withdrawn.");
   expect(document.title).toBe("placement center");
@@ -197,15 +197,15 @@ test("on every page it is said that nobody leads, or that the node is away", asy
     });
   }, "#/operate");
   await page.says("It is starting. See why");
-  expect(page.text()).not.toContain("Asking the nodes");
+  expect(page.text()).not.toContain("Querying the nodes");
   role = Role.FOLLOWER;
-  await page.says("The cluster has no leader: nothing can be written, and what is shown may be old. See why");
+  await page.says("The cluster has no leader: nothing can be written, and this data may be stale. See why");
   role = Role.LEADER;
   await page.hides("See why");
   page.intercept(outOfReach);
-  await page.says("The node does not answer. See why");
+  await page.says("The node does not respond. See why");
   await page.press("See why");
-  await page.says("The node does not answer. What you see is as of");
+  await page.says("The node does not respond. This data is as of");
 });
 
 test("a browser that keeps nothing for pages knows the token and the colours until they are left", async () => {
@@ -237,10 +237,10 @@ test("a node that does not answer at first is asked again, and its page has the 
   });
   page.intercept(outOfReach);
   await page.says("This node cannot be used from here");
-  await page.says("The node does not answer.");
+  await page.says("The node does not respond.");
   page.intercept(undefined);
   await page.press("Try again");
-  await page.says("This token gives access to nothing here");
+  await page.says("This token has no access here");
   for (const [now, next, applied] of [
     ["system", "light", "light"],
     ["light", "dark", "dark"],

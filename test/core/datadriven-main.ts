@@ -17,7 +17,7 @@ export function newHandler(): DatadrivenHandler {
     if (QUORUM_COMMANDS.has(current.command)) return quorumCommand(current);
     if (CONFCHANGE_COMMANDS.has(current.command)) return confChange(current);
     const known = [...QUORUM_COMMANDS, ...CONFCHANGE_COMMANDS].join(", ");
-    throw new Error(`unknown command ${current.command}; known are ${known}`);
+    throw new Error(`unknown command ${current.command}; valid names are ${known}`);
   };
 }
 

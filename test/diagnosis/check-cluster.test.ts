@@ -196,7 +196,7 @@ test("of any cluster, all is said that is so, and nothing else", () => {
       expect(quorum.says).toContain(
         isOnly
           ? "there is only one voter"
-          : `${votersUp} of ${voters.length} voters answer, ${needed} are needed`,
+          : `${votersUp} of ${voters.length} voters respond, ${needed} are needed`,
       );
       if (votersUp > needed) expect(quorum.says).toContain(`; ${votersUp - needed} more may fail`);
     }),

@@ -101,7 +101,7 @@ describe("a cluster on this machine", () => {
     for (const id of [1, 2]) process.kill(pidOfNode(folder, id), "SIGKILL");
     const { status, stderr } = await cluster.finished;
     expect(status).toBe(1);
-    expect(stderr).toContain("all nodes have ended");
+    expect(stderr).toContain("all nodes have exited");
   });
 
   test("leaves no process behind when it is killed itself", async () => {

@@ -207,7 +207,7 @@ describe("operating", () => {
       /^endpoint +id +role +term +leader +first +last +commit +applied +snapshot +version$/,
     );
     expect(table.match(/ leader /g)).toHaveLength(2);
-    expect(table).toMatch(new RegExp(`^127.0.0.1:${dead} +no answer$`, "m"));
+    expect(table).toMatch(new RegExp(`^127.0.0.1:${dead} +no response$`, "m"));
     const nodes = (await ok("status", "--json", "-e", asked))
       .trimEnd()
       .split("\n")
@@ -300,7 +300,7 @@ describe("what is refused says why", () => {
     [["put", "k"], /either as an argument or with --file/],
     [["put", "k", "--file", "no/such/file"], /--file cannot be read/],
     [["get", "k", "--endpoints", "nowhere"], /--endpoints.*"nowhere" has no port/],
-    [["get", "k", "--deadline-ms", "soon"], /--deadline-ms.*whole number/],
+    [["get", "k", "--deadline-ms", "soon"], /--deadline-ms.*an integer/],
     [["member", "add", "zero", "a:1"], /'zero'.*node id/],
     [["member", "add", "4", "a:99999"], /"a:99999" has no port between/],
     [["member"], /Usage: placement-center member/],
@@ -316,7 +316,7 @@ describe("what is refused says why", () => {
     ],
     [
       ["start", "--id", "4", "--cluster-id", "c", "--data", "d", "--members", "1=a:1"],
-      /members names 1 but not this node, 4/,
+      /members lists 1 but not this node, 4/,
     ],
     [
       ["start", "--id", "1", "--cluster-id", "c", "--data", "d", "--join", "--log-level", "loud"],

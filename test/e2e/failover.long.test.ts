@@ -9,7 +9,7 @@ import { runAlone, start, temporaryFolder } from "./support.js";
 test("nothing that was acknowledged is lost when the leader is killed, and nothing is left behind", async () => {
   const folder = temporaryFolder();
   const { status, stdout, stderr } = await runAlone(["demo", "--json"], { TMPDIR: folder });
-  expect(stderr).toMatch(/killing the leader, node \d, with SIGKILL[\s\S]*writing goes on/);
+  expect(stderr).toMatch(/killing the leader, node \d, with SIGKILL[\s\S]*writes resumed/);
   expect(status, stderr).toBe(0);
   const records = readLockFile("package-lock.json").length;
   const summary: unknown = JSON.parse(stdout);

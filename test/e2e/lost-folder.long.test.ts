@@ -39,8 +39,9 @@ test("a voter that lost its folder says what to do, and that is all that is to b
   const ended = await startNode(2, address, "--members", members).finished;
   expect(ended.status).toBe(1);
   const [, advice = ""] =
-    /node 2 has lost data[\s\S]*Start that with --join, and then: placement-center (.*)/.exec(ended.stderr) ??
-    [];
+    /node 2 has lost data[\s\S]*Start the new node with --join, and then: placement-center (.*)/.exec(
+      ended.stderr,
+    ) ?? [];
   expect(advice, ended.stderr).toMatch(/^member replace 2 /);
 
   await startNode(4, address, "--join").says(/"msg":"listening"/);
@@ -50,6 +51,6 @@ test("a voter that lost its folder says what to do, and that is all that is to b
   ]);
   expect(replaced.status, replaced.stderr).toBe(0);
   const doctor = await run(["doctor", "--wait-ms", "30000", ...endpoints]);
-  expect(doctor.stdout).toMatch(/3 of 3 voters answer[\s\S]*healthy, 0 warnings/);
+  expect(doctor.stdout).toMatch(/3 of 3 voters respond[\s\S]*healthy, 0 warnings/);
   expect(await run(["get", "greeting", "-e", address])).toMatchObject({ status: 0, stdout: "hello" });
 });

@@ -51,7 +51,7 @@ describe("one node", () => {
       const { args } = await newNode();
       const node = await startNode(args);
       node.signal("SIGHUP");
-      await node.says(/reading certificates and tokens again/);
+      await node.says(/reloading certificates and tokens/);
       node.signal(signal);
       const { status, stdout, stderr } = await node.finished;
       expect({ status, stderr }).toEqual({ status: 0, stderr: "" });
@@ -95,7 +95,7 @@ describe("one node", () => {
     expect((await node.finished).status).toBe(0);
     expect(await run(["log-level", data, "debug"])).toMatchObject({
       status: 1,
-      stderr: expect.stringContaining("no node runs in"),
+      stderr: expect.stringContaining("no node is running in"),
     });
   });
 

@@ -44,7 +44,7 @@ test("a node with certificates answers commands that show one of the same author
   const expired = flagsOf(authority.issue("somebody", { until: "210101" }));
   const { status, stderr } = await run(["get", "greeting", "-e", address, ...expired]);
   expect(status).toBe(4);
-  expect(stderr).toMatch(/the certificate in .*crt\.pem has expired on Jan {2}1 .*2021/);
+  expect(stderr).toMatch(/the certificate in .*crt\.pem expired on Jan {2}1 .*2021/);
   expect(stderr).not.toMatch(/start a node/);
 });
 
@@ -61,7 +61,7 @@ test("a command with --tls alone trusts the authorities that Node.js trusts", as
   expect(await runAlone(put, { NODE_EXTRA_CA_CERTS: authorities })).toMatchObject({ status: 0 });
   const refused = await run(put);
   expect(refused.status).toBe(4);
-  expect(refused.stderr).toMatch(/not among those trusted here/);
+  expect(refused.stderr).toMatch(/untrusted CA/);
 });
 
 test("a node without certificates does not start where other machines reach it, unless told to", async () => {

@@ -184,7 +184,8 @@ const FOUND: {
   ],
   forwarding: [
     "refuse",
-    async (opened) => (String(await errorOfWrite(opened)).includes("does not lead") ? "refuse" : "forward"),
+    async (opened) =>
+      String(await errorOfWrite(opened)).includes("is not the leader") ? "refuse" : "forward",
   ],
 };
 

@@ -130,7 +130,7 @@ test("the services of a program are open to whom it names, and else to administr
 /** What is said of options that let in more, or fewer, than one may think. */
 const WARNINGS = {
   isEncryptedOnly: /^TLS without a CA/,
-  isOpen: /^callers without a token may do everything/,
+  isOpen: /^callers without a token have full access/,
   hasNamelessPeers: /^tokens without peer names/,
   isForeign: /^the peer token of this node is not among its own/,
 };

@@ -31,23 +31,27 @@ const CHECKS = {
 } as const;
 
 const MISTAKES: readonly (readonly [kind: keyof typeof CHECKS, change: object, message: string])[] = [
-  ["host", { id: MOST + 1n }, `id must be ${MOST} or lower, is ${MOST + 1n}`],
-  ["host", { id: 2 ** 53 }, "id must be a whole number"],
-  ["host", { id: -1n }, "id must be 1 or higher, is -1"],
-  ["host", { clusterId: "" }, 'clusterId must be a name that all nodes of the cluster share, is ""'],
-  ["host", { dataDir: 7 }, "dataDir must be a folder of this node alone, as in ./data/1, is 7"],
+  ["host", { id: MOST + 1n }, `id must be ${MOST} or lower, got ${MOST + 1n}`],
+  ["host", { id: 2 ** 53 }, "id must be an integer"],
+  ["host", { id: -1n }, "id must be 1 or higher, got -1"],
+  ["host", { clusterId: "" }, 'clusterId must be a name that all nodes of the cluster share, got ""'],
+  ["host", { dataDir: 7 }, "dataDir must be a folder that only this node uses, as in ./data/1, got 7"],
   ["host", { clients: "2379" }, 'clients "2379" has no port'],
   ["host", { http: "h:" }, 'http "h:" has no port between'],
   ["host", { listen: { host: "a b", port: 1 } }, 'listen "a b:1" has no proper host'],
   ["host", { advertise: "h" }, 'advertise "h" has no port'],
-  ["host", { shutdownGraceMs: -1 }, "shutdownGraceMs must be 0 or more, is -1"],
-  ["host", { shutdownGraceMs: Number.NaN }, "shutdownGraceMs must be 0 or more, is NaN"],
+  ["host", { shutdownGraceMs: -1 }, "shutdownGraceMs must be 0 or more, got -1"],
+  ["host", { shutdownGraceMs: Number.NaN }, "shutdownGraceMs must be 0 or more, got NaN"],
   ["host", { transportLimits: { maxMessageBytes: 0 } }, "maxMessageBytes"],
   ["host", { log: { space: { quotaBytes: -1 } } }, "quotaBytes"],
-  ["group", { stateMachine: "words" }, "stateMachine must be a function that opens one"],
-  ["group", { stateDir: "groups" }, "stateDir must not be log, snapshots, groups: those are the node's own"],
-  ["group", { stateDir: "" }, 'stateDir must be the name of a folder for the state machine, is ""'],
-  ["group", { forwarding: "perhaps" }, 'forwarding must be forward or refuse, is "perhaps"'],
+  ["group", { stateMachine: "words" }, "stateMachine must be a function that returns a state machine"],
+  [
+    "group",
+    { stateDir: "groups" },
+    "stateDir must not be log, snapshots, groups: the node uses those folders",
+  ],
+  ["group", { stateDir: "" }, 'stateDir must be the name of a folder for the state machine, got ""'],
+  ["group", { forwarding: "perhaps" }, 'forwarding must be forward or refuse, got "perhaps"'],
   [
     "group",
     { callBudget: { defaultDeadlineMs: Number.NaN } },
@@ -57,9 +61,9 @@ const MISTAKES: readonly (readonly [kind: keyof typeof CHECKS, change: object, m
   ["group", { nodeLimits: { maxProposalBytes: 0 } }, "maxProposalBytes"],
   ["group", { compaction: { keepEntries: -1 } }, "keepEntries"],
   ["group", { raft: { electionTick: 1 } }, "electionTick"],
-  ["members", { given: [...members(2), { id: 2n, address: "h:1" }] }, "members names node 2 twice"],
-  ["members", { given: members(101) }, "members names 101 nodes, at most 100 are allowed"],
-  ["members", { given: members(2, 2) }, "members names 2, 3 but not this node, 1"],
+  ["members", { given: [...members(2), { id: 2n, address: "h:1" }] }, "members lists node 2 twice"],
+  ["members", { given: members(101) }, "members lists 101 nodes, at most 100 are allowed"],
+  ["members", { given: members(2, 2) }, "members lists 2, 3 but not this node, 1"],
   [
     "members",
     { given: [...members(1), { id: 2, address: "h:0" }] },
@@ -82,7 +86,7 @@ test.each(MISTAKES.map(([kind, change, message]) => ({ kind, change, message }))
 
 test("ids may be as high as they are in messages, and only those of groups begin with 0", () => {
   for (const id of [1, 1n, MOST]) expect(readId(id, "id", invalid)).toBe(BigInt(id));
-  expect(() => readId(0, "id", invalid)).toThrow("id must be 1 or higher, is 0");
+  expect(() => readId(0, "id", invalid)).toThrow("id must be 1 or higher, got 0");
   for (const id of [0, 0n, MOST]) expect(readGroupId(id, invalid)).toBe(BigInt(id));
   expect(() => checkMembers(1n, readMembers(members(100), invalid), invalid)).not.toThrow();
 });

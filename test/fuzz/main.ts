@@ -43,7 +43,7 @@ function parse(args: readonly string[]) {
     const seconds = Number(values.seconds);
     const seed = values.seed === undefined ? Math.floor(Math.random() * 2 ** 31) : Number(values.seed);
     if (!(seconds > 0)) return "--seconds must be a number above 0";
-    if (!Number.isSafeInteger(seed)) return "--seed must be a whole number";
+    if (!Number.isSafeInteger(seed)) return "--seed must be an integer";
     return { seconds, seed, json: values.json };
   } catch (error) {
     return error instanceof Error ? error.message : String(error);

@@ -65,7 +65,7 @@ function parse(args: readonly string[]) {
     const seed = values.seed === undefined ? Math.floor(Math.random() * MAX_SEED) : Number(values.seed);
     const size = Number(values.size);
     if (!(minutes > 0)) return "--minutes must be a number above 0";
-    if (!Number.isSafeInteger(seed)) return "--seed must be a whole number";
+    if (!Number.isSafeInteger(seed)) return "--seed must be an integer";
     if (!Number.isInteger(size) || size < 3 || size > 7) return "--size must be 3 to 7";
     return { minutes, seed, size, json: values.json };
   } catch (error) {

@@ -115,7 +115,7 @@ export class Member {
     this.state = "up";
   }
 
-  /** A node that is no member any more ends by itself, from now on at any time. */
+  /** A node that is no longer a member ends by itself, from now on at any time. */
   expectItsEnd(): void {
     this.#isLeaving = true;
     this.#isEndForeseen = true;

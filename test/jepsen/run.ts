@@ -115,7 +115,7 @@ export async function runOnce(options: RunOptions): Promise<Report> {
     watchOver.abort();
     await Promise.all(watchers);
     const ends = cluster.all.filter(({ unforeseenEnds }) => unforeseenEnds > 0);
-    for (const { id, logFile } of ends) record.problem(`node ${id} ended by itself: see ${logFile}`);
+    for (const { id, logFile } of ends) record.problem(`node ${id} exited unexpectedly: see ${logFile}`);
     tell("checking the record");
     return {
       ...checkRecord(record, finals),

@@ -88,9 +88,9 @@ test("a state machine that hangs is named, and does not keep a node from stoppin
   expect(log.closed, "the log is closed").toBe(true);
   expect(machine.closed, "the state machine is closed").toBe(true);
   expect(await stopped).toMatchObject({
-    errors: [{ message: "the calls under way did not close within 200 ms" }],
+    errors: [{ message: "the calls in flight did not close within 200 ms" }],
   });
-  expect(warnings.at(-1)).toMatch(/^the calls under way did not close/);
+  expect(warnings.at(-1)).toMatch(/^the calls in flight did not close/);
 });
 
 test("a node whose transport cannot be made leaves the log to its caller", async () => {

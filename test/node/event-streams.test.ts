@@ -166,7 +166,7 @@ test("a capacity that makes no sense and too many waiting calls are refused", as
   const group = await Group.of(IDS);
   const { node } = group.at(1n);
   for (const capacity of [0, 1.5, 65_537]) {
-    expect(() => node.events("leader", { capacity })).toThrow("capacity must be a whole number");
+    expect(() => node.events("leader", { capacity })).toThrow("capacity must be an integer");
   }
   const stream = node.events("snapshot", { capacity: 65_536 });
   const waiting = Array.from({ length: 64 }, () => stream.next());

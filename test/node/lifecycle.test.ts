@@ -415,7 +415,7 @@ test.each([true, false])("a stopped node leaves nothing behind: everything close
   expect(await stopped).toBe(closes);
   expect(group.clock.timerCount).toBe(0);
   expect(door.isClosed).toBe(true);
-  expect(() => door.step([newMessage(MessageType.MsgHeartbeat, 1n)])).toThrow("it takes no messages");
+  expect(() => door.step([newMessage(MessageType.MsgHeartbeat, 1n)])).toThrow("it does not accept messages");
   const before = [...warnings];
   log.space.found("full");
   expect(warnings).toEqual(before);
@@ -542,7 +542,7 @@ test("a state machine that throws ends the node, and what it held up is in doubt
 });
 
 test.each<readonly [string, Station["machine"]["apply"], RegExp]>([
-  ["answers too few commands", async () => [], /answered 0 of 1 commands/],
+  ["answers too few commands", async () => [], /returned 0 results for 1 commands/],
   ["does not move on", async (commands) => commands.map(({ data }) => data), /is at index 2 instead of 3$/],
 ])("a state machine that %s ends the node", async (_, apply, problem) => {
   const group = await Group.led([1n]);
@@ -579,5 +579,5 @@ test("options that make no sense are refused by name", async () => {
   expect((await start({ raft: { electionTick: 1 } })).message).toContain("electionTick");
   expect((await start({ tickIntervalMs: 0 })).message).toContain("tickIntervalMs");
   expect((await start({ compaction: { afterEntries: 1, keepEntries: 2 } })).message).toContain("keepEntries");
-  expect((await errorOf(Group.of([0n]))).message).toContain("id must lie in");
+  expect((await errorOf(Group.of([0n]))).message).toContain("id must be in");
 });

@@ -145,19 +145,19 @@ test("a restore that is async, as its type allows, is waited for, and its error 
 test.each(["apply", "snapshot", "restore"])("a state without a function %s is refused at once", (name) => {
   const state = { apply: () => undefined, snapshot: () => "", restore: () => {}, [name]: undefined };
   const make = () => Reflect.construct(MemoryStateMachine, [state]);
-  expect(make).toThrow(`a state in memory needs a function ${name}`);
+  expect(make).toThrow(`an in-memory state must have the method ${name}`);
 });
 
 test("a state is given to one node only: it is not blank afterwards", () => {
   const state = new Bytes();
   expect(new MemoryStateMachine(state).inMemory).toBe(true);
-  expect(() => new MemoryStateMachine(state)).toThrow(/given to a node before/);
+  expect(() => new MemoryStateMachine(state)).toThrow(/already used by a node/);
 });
 
 test.each<[string, () => unknown, string | RegExp]>([
   ["nothing", () => undefined, ""],
   ["text", () => "grün", "grün"],
-  ["a number", () => 7, /index 5: apply must return bytes or text at once, not number/],
+  ["a number", () => 7, /index 5: apply must synchronously return bytes or a string, not number/],
   ["a promise", async () => "late", /index 5: .* not a promise/],
 ])("a state that answers with %s", (_, apply, expected) => {
   const machine = new MemoryStateMachine(Object.assign(new Bytes(), { apply }));

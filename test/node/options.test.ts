@@ -58,7 +58,7 @@ test("programs that name no limits have these", () => {
 test.each(LIMITS)("a node has limits.%s, or refuses by name what is none", (name) => {
   for (const value of [0, -1, Number.NaN])
     expect(() => completeLimits({ [name]: value })).toThrow(
-      `limits.${name} must be greater than 0, is ${value}`,
+      `limits.${name} must be greater than 0, got ${value}`,
     );
 });
 

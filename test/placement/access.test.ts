@@ -486,7 +486,7 @@ test("a node warns of what makes its tokens worth less", async () => {
   // A busy machine gives a node more to warn of.
   expect(warnings.filter((message) => /token|anonymous/.test(message))).toEqual([
     expect.stringMatching(/every user of this machine can read the peer token/),
-    expect.stringMatching(/callers without a token may do everything/),
+    expect.stringMatching(/callers without a token have full access/),
     expect.stringMatching(/not among its own tokens with the role peer/),
   ]);
 });

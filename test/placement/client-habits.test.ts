@@ -68,16 +68,16 @@ describe.each(Object.entries(PLACES))("%s", (_, open) => {
     const halfMisspelt: object = { start: "a", ned: "b" };
     const compare = [{ key: "a", version: 1n, value: "2" }];
     const mistakes: Readonly<Record<string, () => Promise<unknown>>> = {
-      "key must be text, is undefined": () => client.set(name, "1"),
-      "prefix must be text, is undefined": () => client.deleteRange({ prefix: name }),
-      "start must be text, is null": () => client.range(JSON.parse('{ "start": null }')),
+      "key must be a string, got undefined": () => client.set(name, "1"),
+      "prefix must be a string, got undefined": () => client.deleteRange({ prefix: name }),
+      "start must be a string, got null": () => client.range(JSON.parse('{ "start": null }')),
       "not by { prefix, end }": () => client.deleteRange(both),
       "not by { prefx }": () => client.deleteRange(misspelt),
       "not by { start, ned }": () => client.deleteRange(halfMisspelt),
       "not of version and value": () => client.txn({ compare, success: [{ kind: "delete", key: "a" }] }),
-      'a relation is equal, notEqual, less, greater, not ">"': () =>
+      'a relation must be equal, notEqual, less, greater, not ">"': () =>
         client.txn({ compare: [JSON.parse('{ "key": "a", "relation": ">", "exists": true }')], success: [] }),
-      'a step is set, delete, deleteRange, get or range, not "put"': () =>
+      'a step must be set, delete, deleteRange, get or range, not "put"': () =>
         client.txn({ success: [JSON.parse('{ "kind": "put", "key": "a", "value": "2" }')] }),
       "limit must be 1 or higher, is 0": () => client.deleteRange({ prefix: "" }, { limit: 0 }),
     };
@@ -87,8 +87,8 @@ describe.each(Object.entries(PLACES))("%s", (_, open) => {
     }
     const optional = { key: "a", version: 1n, modRevision: undefined };
     expect((await client.txn({ compare: [optional], success: [] })).succeeded).toBe(true);
-    await expect(client.watch({ prefix: name }).next()).rejects.toThrow("prefix must be text");
-    expect(() => client.namespace(name)).toThrow("prefix must be text");
+    await expect(client.watch({ prefix: name }).next()).rejects.toThrow("prefix must be a string");
+    expect(() => client.namespace(name)).toThrow("prefix must be a string");
     expect((await client.range({})).entries.map(({ key }) => key)).toEqual(["a"]);
   });
 

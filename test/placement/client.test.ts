@@ -137,9 +137,7 @@ describe("what is tried again", () => {
     const ca = createAuthority("ours").certificate;
     const failure = await failureOf(clientOf(addresses, { deadlineMs: 3_600_000, tls: { ca } }).get("k"));
     expect(failure).toMatchObject({ reason: "unreachable", outcome: "notApplied" });
-    expect(failure.message).toMatch(
-      /its certificate is signed by an authority that is not among those trusted here/,
-    );
+    expect(failure.message).toMatch(/its certificate is signed by an untrusted CA/);
   });
 
   test("a watch that was never answered ends where no node's certificate is trusted", async () => {
@@ -149,7 +147,7 @@ describe("what is tried again", () => {
     const ca = createAuthority("ours").certificate;
     const failure = await failureOf(clientOf(addresses, { tls: { ca } }).watch({ key: "k" }).next());
     expect(failure).toMatchObject({ reason: "unreachable", outcome: "notApplied" });
-    expect(failure.message).toMatch(/not among those trusted here/);
+    expect(failure.message).toMatch(/untrusted CA/);
   });
 
   test("certificates that are renewed are used for the next connection", async () => {
@@ -282,7 +280,7 @@ describe("nodes that are not there", () => {
     const client = clientOf([`127.0.0.1:${port}`], { deadlineMs: 400 });
     const failure = await failureOf(inSimulatedTime(() => client.get("k")));
     expect(connections.length).toBeGreaterThan(1);
-    expect(failure.message).not.toContain("no answer");
+    expect(failure.message).not.toContain("no response");
   });
 
   test("a write to a node that hangs ends at the deadline, unknown", async () => {

@@ -37,15 +37,15 @@ describe("addresses", () => {
 
   test.each([
     ["7001", '--listen "7001" has no port: write host:port, as in 127.0.0.1:7001'],
-    [":7001", '--listen ":7001" has no proper host: write host:port, as in 127.0.0.1:7001 or [::1]:7001'],
+    [":7001", '--listen ":7001" has no valid host: write host:port, as in 127.0.0.1:7001 or [::1]:7001'],
     [
       "::1:7001",
-      '--listen "::1:7001" has no proper host: write host:port, as in 127.0.0.1:7001 or [::1]:7001',
+      '--listen "::1:7001" has no valid host: write host:port, as in 127.0.0.1:7001 or [::1]:7001',
     ],
-    ["a b:1", '--listen "a b:1" has no proper host: write host:port, as in 127.0.0.1:7001 or [::1]:7001'],
+    ["a b:1", '--listen "a b:1" has no valid host: write host:port, as in 127.0.0.1:7001 or [::1]:7001'],
     [
       "http://h:1",
-      '--listen "http://h:1" has no proper host: write host:port, as in 127.0.0.1:7001 or [::1]:7001',
+      '--listen "http://h:1" has no valid host: write host:port, as in 127.0.0.1:7001 or [::1]:7001',
     ],
     ["host:", '--listen "host:" has no port between 0 and 65535: write host:port, as in 127.0.0.1:7001'],
     [
@@ -84,7 +84,7 @@ describe("peers", () => {
     ],
     ["0=h:1", '"0=h:1" is not id=host:port with an id of 1 or higher'],
     ["18446744073709551616=h:1", "is not id=host:port with an id of 1 or higher"],
-    ["1=h:1,1=h:2", "--members names node 1 twice"],
+    ["1=h:1,1=h:2", "--members lists node 1 twice"],
     ["1=h:1,2=h:1", "--members gives nodes 1 and 2 the same address h:1"],
     ["1=h:1,2=h:01", "--members gives nodes 1 and 2 the same address h:1"],
     ["x1=h:1", '"x1=h:1" is not id=host:port'],
@@ -169,7 +169,7 @@ describe("a configuration", () => {
 
   const mistakes: readonly (readonly [string, Partial<PlacementConfig>, string])[] = [
     ["id 0", { id: 0n }, "id must be 1 or higher, is 0"],
-    ["half an id", { id: 1.5 }, "id must be a whole number, as in 1 or 1n, is 1.5"],
+    ["half an id", { id: 1.5 }, "id must be an integer, as in 1 or 1n, got 1.5"],
     [
       "an odd cluster id",
       { clusterId: "a/b" },
@@ -185,14 +185,14 @@ describe("a configuration", () => {
     [
       "members without this node",
       { members: new Map([[2n, "h:1"]]) },
-      "members names 2 but not this node, 1",
+      "members lists 2 but not this node, 1",
     ],
     ["an undialable advertise", { advertise: "h:0" }, 'advertise "h:0" has port 0'],
     ["a malformed http", { http: "8080" }, 'http "8080" has no port'],
     [
       "a limit of 0",
       { limits: { maxValueBytes: 0 } },
-      "maxValueBytes must be a whole number from 1 to 8388608, is 0",
+      "maxValueBytes must be an integer from 1 to 8388608, is 0",
     ],
   ];
   test.each(mistakes)("with %s is refused", (_, change, message) => {
@@ -248,7 +248,7 @@ describe("a configuration", () => {
     onTestFinished(() => center.stop());
     const baseUrl = `http://127.0.0.1:${center.address.port}`;
     const client = createClient(KvService, createGrpcTransport({ baseUrl }));
-    await expect(client.set({ key: "a" })).rejects.toThrow("no leader took the call within 20 ms");
+    await expect(client.set({ key: "a" })).rejects.toThrow("no leader accepted the call within 20 ms");
   });
 
   const limits: readonly (readonly [
@@ -282,7 +282,7 @@ describe("a configuration", () => {
     }
     for (const value of [least - 1, most + 1, least + 0.5, Number.NaN]) {
       expect(() => checkPlacementConfig({ ...good, ...with_(value) })).toThrow(
-        `${name} must be a whole number from ${least} to ${most}, is ${value}`,
+        `${name} must be an integer from ${least} to ${most}, is ${value}`,
       );
     }
   });
@@ -310,7 +310,7 @@ test("the address for etcd's clients has their port unless it names one", () => 
     { host: "::1", port: 2379 },
     { host: "::1", port: 0 },
   ]);
-  expect(() => parseEtcdAddress(":2379", "--etcd")).toThrow(/--etcd ":2379" has no proper host/);
+  expect(() => parseEtcdAddress(":2379", "--etcd")).toThrow(/--etcd ":2379" has no valid host/);
 });
 
 /** Every option, so that a new one is thought of here. */

@@ -195,7 +195,7 @@ test("bad ranges and transactions are refused with what is wrong", async () => {
     'invalidArgument notApplied: the interval from "b" to "a" is empty: its end must come behind its start',
     "invalidArgument notApplied: prefix has more than 16,384 bytes of UTF-8: no key is that long",
     "invalidArgument notApplied: limit is 10001, at most 10,000 is allowed",
-    "invalidArgument notApplied: page_token is not one that a page of a range came with",
+    "invalidArgument notApplied: page_token is invalid: use the token from the previous page",
     "invalidArgument notApplied: revision 99 is in the future: the store's is 0",
     "invalidArgument notApplied: success[0]: key is empty: give 1 to 16,384 bytes of UTF-8",
     'invalidArgument notApplied: failure[1]: key "a" is written twice',

@@ -88,6 +88,8 @@ test("a revision that the store has not reached yet is nobody's to go on from", 
   const beyond = client.watch({ prefix: "" }, { fromRevision: revision + 2n });
   await expect(beyond.next()).rejects.toMatchObject({
     reason: "compacted",
-    message: expect.stringMatching(/revision 2 is not of this store, which is at 1 .*read what is there now/),
+    message: expect.stringMatching(
+      /revision 2 does not belong to this store, which is at 1 .*read the current state/,
+    ),
   });
 });

@@ -94,7 +94,7 @@ describe("reads and writes", () => {
     const write = await errorOf(patient.set({ key: "key", value: Buffer.from("2") }, { headers }));
     expect([write.code, errorDetail(write)?.reason]).toEqual([Code.Unavailable, "noLeader"]);
     expect(errorDetail(write)?.outcome).toBe(ErrorDetail_Outcome.NOT_APPLIED);
-    expect(write.rawMessage).toMatch(/no leader took the call within \d+ ms/);
+    expect(write.rawMessage).toMatch(/no leader accepted the call within \d+ ms/);
     const read = await errorOf(kv.get({ key: "key" }, { timeoutMs: 800 }));
     // Where the node was late, the client has not waited for its words.
     expect([Code.Unavailable, Code.DeadlineExceeded]).toContain(read.code);
@@ -140,7 +140,7 @@ describe("reads and writes", () => {
       "key is empty: give 1 to 16,384 bytes of UTF-8",
       "key has more than 16,384 bytes of UTF-8 (at least 16,386): use a shorter one",
       "key has more than 16,384 bytes of UTF-8 (at least 16,385): use a shorter one",
-      "value has 1,001 bytes, the limit is 1,000: store something smaller",
+      "value has 1,001 bytes, the limit is 1,000: store a smaller value",
     ]);
     await kv.set({ key: "x".repeat(16_384), value: new Uint8Array(1_000) });
   });

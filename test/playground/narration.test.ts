@@ -12,7 +12,7 @@ test.each<[string, readonly string[], readonly string[]]>([
   [
     "entries and heartbeats of a leader that was deposed are turned away",
     [...DEPOSED, "deliver 3 from=1"],
-    ["Node 3 turns away what node 1 sends as the leader of term 2: it is in term 3 already."],
+    ["Node 3 rejects what node 1 sends as the leader of term 2: it is in term 3 already."],
   ],
   [
     "a deposed leader learns of the later term from any answer",
@@ -92,14 +92,9 @@ test.each([
 });
 
 test.each([
-  ["hold", "nothing to hold", "A message is held up on its way.", "2 messages are held up on their way."],
-  ["release", "nothing to release", "A message goes on.", "2 messages go on."],
-  [
-    "duplicate",
-    "nothing to duplicate",
-    "A message is on its way twice.",
-    "2 messages are on their way twice.",
-  ],
+  ["hold", "nothing to hold", "A message is delayed.", "2 messages are delayed."],
+  ["release", "nothing to release", "A message is released.", "2 messages are released."],
+  ["duplicate", "nothing to duplicate", "A message is duplicated.", "2 messages are duplicated."],
   ["drop", "nothing to drop", "“New entries” from node 1 to node 2 is lost.", "“New entries” from node 1 to"],
   ["deliver", "nothing to deliver", "Node 2 gets entry 3 “a”", "Nodes 2 and 3 get entry 3 “a”"],
 ])("%s says how many messages it is about, and when there are none", (verb, output, one, several) => {
@@ -108,7 +103,7 @@ test.each([
   const step = session.steps.at(-1);
   expect([step?.output, ...(step?.remarks ?? []).map(sentenceOf)]).toEqual([
     output,
-    "There is no such message on its way.",
+    "There is no such message in flight.",
   ]);
   expect(saidOf([...led(), "propose 1 a", `${verb} 2`]).join("\n")).toContain(one);
   expect(saidOf([...led(), "propose 1 a", verb]).join("\n")).toContain(several);

@@ -120,7 +120,7 @@ test("a window over the page has the keyboard for itself", async () => {
 
 test("keys for a message say when none is chosen, and that is gone with the next thing that is done", async () => {
   const { page, playground, key } = await openPlayground();
-  const why = "That cannot be: no message is chosen.";
+  const why = "That is not possible: no message is chosen.";
   for (const goOn of [() => key("2"), () => key("ArrowLeft"), () => playground.run()]) {
     for (const verb of ["d", "l", "h"]) key(verb);
     await page.says(why);
@@ -171,7 +171,7 @@ test("what can be done to a node is one command each, and depends on how the nod
   const { page, playground, last, key } = await openPlayground();
   for (const things of [
     { "Cut its power": "crash 2", "Start it again": "restart 2" },
-    { "Cut it off": "isolate 2", "Mend the network": "heal" },
+    { "Cut it off": "isolate 2", "Heal the network": "heal" },
     { "Make its disk slow": "disk 2 slow", "Make its disk quick": "disk 2 instant" },
     { "Make it leader": "transfer 1 to=2" },
     { "Read from it": "read 2 r4", "Stand for election": "campaign 2" },
@@ -230,7 +230,7 @@ test("the network is split and mended, nodes are added, and what was played is t
   await page.wait(20);
   await page.press("Split");
   expect(last()).toBe("partition 1 3");
-  await page.press("Mend the network");
+  await page.press("Heal the network");
   expect(last()).toBe("heal");
   await page.press("Add a node");
   expect(last()).toBe("change 1 l4");
@@ -255,9 +255,9 @@ test("a file that cannot be read, or is no story, is named, and what is shown st
     fire(field, "change");
   };
   await choose(() => Promise.reject(new Error("gone")));
-  await page.says("That cannot be: lesson.txt cannot be read.");
+  await page.says("That is not possible: lesson.txt cannot be read.");
   await choose(async () => "cluster 1\ndance\n");
-  await page.says('That cannot be: lesson.txt:2: there is no command "dance".');
+  await page.says('That is not possible: lesson.txt:2: there is no command "dance".');
   expect(playground.steps).toHaveLength(4);
   await choose(async () => "# A lesson.\ncluster 1\nrun\n");
   await page.says("A lesson.");

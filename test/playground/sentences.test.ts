@@ -37,13 +37,13 @@ describe("what is done to nodes", () => {
       [...led(), "partition 1 2"],
       "The network breaks in two: nodes 1 and 2 on one side, the others on the other.",
     ],
-    [[...led(), "heal"], "The network is whole again."],
+    [[...led(), "heal"], "The network is healed."],
     [[...led(), "compact 1 up-to=2"], "Node 1 compacts its log up to entry 2: its state has all of that."],
     [
       [...led(), "disk 2 slow"],
-      "The disk of node 2 does not answer. Until it does, the node promises nothing new.",
+      "The disk of node 2 does not respond. Until it does, the node promises nothing new.",
     ],
-    [[...led(), "disk 2 instant"], "The disk of node 2 answers again."],
+    [[...led(), "disk 2 instant"], "The disk of node 2 responds again."],
     [[...led(), "sync 2"], "The disk of node 2 has written everything."],
     [[...led(), "sync 2 up-to=1"], "The disk of node 2 has written a part of what it was given."],
     [
@@ -52,7 +52,7 @@ describe("what is done to nodes", () => {
     ],
     [
       ["cluster 1 2 3", "campaign 1", "store-ready 1"],
-      "Node 1 writes, and its disk has not answered yet: what depends on that is not sent.",
+      "Node 1 writes, and its disk has not confirmed yet: what depends on that is not sent.",
     ],
     [[...led(), "unreachable 1 peer=2"], "Node 1 could not reach node 2."],
     [
@@ -155,7 +155,7 @@ describe("elections", () => {
       "Node 1 steps down: it has not heard from a majority for an election timeout.",
       "Node 1 waits for another leader.",
     ],
-    [[...led(), "node 4", "campaign 4"], "Node 4 does not stand for election: it is no voter."],
+    [[...led(), "node 4", "campaign 4"], "Node 4 does not stand for election: it is not a voter."],
   );
 });
 
@@ -177,7 +177,7 @@ describe("another leader", () => {
     ],
     [
       [...led(), "isolate 3", "transfer 1 to=3", "tick 1 times=10"],
-      "Node 1 gives up the transfer of leadership to node 3, and goes on leading.",
+      "Node 1 cancels the transfer of leadership to node 3, and remains the leader.",
     ],
   );
 });
@@ -202,12 +202,12 @@ describe("what clients ask for", () => {
     [
       [...led(), "transfer 1 to=3", "propose 1 a"],
       "A client asks node 1 to write “a”.",
-      "Node 1 refuses: a leadership transfer is under way.",
+      "Node 1 refuses: a leadership transfer is in progress.",
     ],
     [
       [...led("max-size-per-msg=0 max-uncommitted=1"), "propose 1 a", "propose 1 b"],
       "A client asks node 1 to write “b”.",
-      "Node 1 refuses: too much waits to be committed.",
+      "Node 1 refuses: too many entries are uncommitted.",
     ],
     [
       [...led(), "read 1 r", "stabilize"],
@@ -229,13 +229,13 @@ describe("logs and snapshots", () => {
     ],
     [
       [...led("check-quorum=off"), "isolate 1", "campaign 2", "stabilize", "heal", "tick 1", "deliver 2 3"],
-      "Nodes 2 and 3 turn away what node 1 sends as the leader of term 2: they are in term 3 already.",
+      "Nodes 2 and 3 reject what node 1 sends as the leader of term 2: they are in term 3 already.",
     ],
     [
       [...led(), "request-snapshot 3", "stabilize"],
       "Node 3 asks node 1 for a snapshot.",
       "Node 1 sends node 3 a snapshot of everything up to entry 2: node 3 has asked for one.",
-      "Node 3 puts the snapshot in the place of its log up to entry 2.",
+      "Node 3 replaces its log up to entry 2 with the snapshot.",
     ],
     [
       [...START, "request-snapshot 2"],
@@ -268,7 +268,7 @@ describe("changes of members", () => {
       "Node 4 follows node 1 in term 2.",
       "Node 4 cannot add the entries: its log does not have the same ones before them. Node 1 tries again from further back.",
       "Node 1 sends node 4 a snapshot of everything up to entry 3: its log does not go back as far as node 4 needs.",
-      "Node 4 puts the snapshot in the place of its log up to entry 3.",
+      "Node 4 replaces its log up to entry 3 with the snapshot.",
     ],
     [
       [...JOINT, "change 1 l5"],
@@ -313,7 +313,7 @@ describe("changes of members", () => {
       [...led(), "change 1 r1", "deliver 2", "deliver 1"],
       "Entry 3 is committed: a majority has it on disk.",
       "Node 1 knows the new members: nodes 2 and 3 vote.",
-      "Node 1 is no member any more, and follows nobody.",
+      "Node 1 is no longer a member, and follows nobody.",
     ],
   );
 });
@@ -324,7 +324,7 @@ describe("messages that change nothing", () => {
       [...led(), "propose 1 a", "duplicate 2", "deliver 2 nth=1", "deliver 2 nth=1"],
       "Node 2 gets entry 3 “a” from node 1 again, and has all of that already.",
     ],
-    [[...led(), "tick 1", "deliver 2 3"], "Nodes 2 and 3 hear from their leader, node 1, and go on waiting."],
+    [[...led(), "tick 1", "deliver 2 3"], "Nodes 2 and 3 hear from their leader, node 1, and keep waiting."],
     [[...led(), "tick 1", "deliver 2", "deliver 1"], "Node 1 hears that node 2 is there."],
     [
       ["cluster 1 2 3 4 5", "automatic", "campaign 1", "stabilize", "propose 1 a", "deliver 2", "deliver 1"],

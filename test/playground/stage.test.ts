@@ -152,7 +152,7 @@ describe("a command that cannot be", () => {
 
   test("would fill the memory with messages or nodes", () => {
     const doubled = Array.from({ length: 20 }, () => "duplicate");
-    expect(() => new Play("propose 1 a", ...doubled)).toThrow("at most 100000 messages can be under way");
+    expect(() => new Play("propose 1 a", ...doubled)).toThrow("at most 100000 messages can be in flight");
     const ids = Array.from({ length: 101 }, (_, at) => at + 4).join(" ");
     expect(() => new Play(`cluster ${ids}`)).toThrow("a story has at most 100 nodes");
   });

@@ -114,16 +114,16 @@ test("certificates that do not fit are said to, but not when that is an old stor
 });
 
 test.each([
-  ["does not speak TLS", ["ERR_SSL_WRONG_VERSION_NUMBER", "ERR_SSL_PACKET_LENGTH_TOO_LONG"]],
+  ["does not use TLS", ["ERR_SSL_WRONG_VERSION_NUMBER", "ERR_SSL_PACKET_LENGTH_TOO_LONG"]],
   [
-    "asks for a certificate",
+    "requires a client certificate",
     ["ERR_SSL_TLSV13_ALERT_CERTIFICATE_REQUIRED", "ERR_SSL_SSLV3_ALERT_HANDSHAKE_FAILURE"],
   ],
-  ["does not know the authority", ["ERR_SSL_TLSV1_ALERT_UNKNOWN_CA"]],
-  ["the certificate shown to it has expired", ["ERR_SSL_SSLV3_ALERT_CERTIFICATE_EXPIRED"]],
+  ["does not trust the CA", ["ERR_SSL_TLSV1_ALERT_UNKNOWN_CA"]],
+  ["the presented certificate has expired", ["ERR_SSL_SSLV3_ALERT_CERTIFICATE_EXPIRED"]],
   ["its certificate has expired", ["CERT_HAS_EXPIRED"]],
   [
-    "not among those trusted here",
+    "untrusted CA",
     [
       "SELF_SIGNED_CERT_IN_CHAIN",
       "DEPTH_ZERO_SELF_SIGNED_CERT",
@@ -160,7 +160,7 @@ test("of several causes the one counts that was classified last, also where they
 
 test("a call that never left fails as one that has: of its deadline, or in the words of the attempt before it", () => {
   expect(classifyFailure(new DeadlineBeforeSending(50))).toBe("deadline");
-  const earlier = new TransportError("frozen", "it did not answer");
+  const earlier = new TransportError("frozen", "it did not respond");
   expect(new EarlierFailure(earlier)).toMatchObject({
     failure: "frozen",
     message: earlier.message,

@@ -86,7 +86,7 @@ export async function onceAllAnswer<T>(change: () => Promise<T>): Promise<T> {
     try {
       return await change();
     } catch (error) {
-      if (!String(error).includes("answer now")) throw error;
+      if (!String(error).includes("respond")) throw error;
     }
     await new Promise((resolve) => setTimeout(resolve, TICK_MS));
   }

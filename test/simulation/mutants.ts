@@ -423,7 +423,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "writes under way called undone by a stop",
     why: "the client sends again what the next leader commits all the same",
-    find: 'isNotApplied ? alreadyStopped() : nodeStopped("what was proposed before may or may not be applied")',
+    find: 'isNotApplied ? alreadyStopped() : nodeStopped("earlier proposals may or may not be applied")',
     replace: "alreadyStopped()",
     theme: "orderly stops",
   },

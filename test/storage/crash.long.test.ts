@@ -152,6 +152,6 @@ async function writeUntilKilled(
     else complaint += line;
   }
   const [code] = await closed;
-  if (code !== null) complaint += ` ended by itself with ${code}`;
+  if (code !== null) complaint += ` exited unexpectedly with ${code}`;
   return { opened, acked, complaint };
 }

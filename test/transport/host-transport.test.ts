@@ -241,7 +241,7 @@ describe("a group that closes", () => {
   it("is opened once, and again when it was closed", async () => {
     const one = await start(1n);
     const first = one.group(7n);
-    const isOpen = "group 7 is open already";
+    const isOpen = "group 7 is already open";
     expect(() => one.group(7n)).toThrow(isOpen);
     const closing = first.transport.close();
     // What it has under way would be taken for that of its successor.

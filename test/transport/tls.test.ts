@@ -137,14 +137,14 @@ describe("mutual TLS", () => {
       from.transport.setMembers(new Map([[2n, to.address]]));
       return failureOfSending(from);
     };
-    expect(await failure(secured)).toMatch(/is it a --listen address, and does it want TLS\?/);
-    expect(await failure(plain, () => authority.issue("node-1"))).toMatch(/does not speak TLS: all nodes/);
-    expect(await failure(secured, () => otherAuthority.issue("node-1"))).toMatch(
-      /signed by an authority that is not among those trusted here/,
+    expect(await failure(secured)).toMatch(/is it a --listen address, and does it require TLS\?/);
+    expect(await failure(plain, () => authority.issue("node-1"))).toMatch(
+      /does not use TLS: either all nodes/,
     );
+    expect(await failure(secured, () => otherAuthority.issue("node-1"))).toMatch(/signed by an untrusted CA/);
     expect(
       await failure(secured, () => ({ ...otherAuthority.issue("node-1"), ca: authority.certificate })),
-    ).toMatch(/does it trust this certificate\?|does not know the authority/);
+    ).toMatch(/does it trust this certificate\?|does not trust the CA/);
   });
 
   it("lives on after a client that speaks no TLS", async () => {

@@ -44,7 +44,7 @@ export class BackupError extends Error {
 }
 
 export function damagedBackup(path: string, problem: string): BackupError {
-  return new BackupError("backupDamaged", `${path}: ${problem}; use another backup, this one is damaged`);
+  return new BackupError("backupDamaged", `${path}: ${problem}; this backup is damaged, use another one`);
 }
 
 export function unreadableBackup(problem: string): BackupError {

@@ -128,7 +128,8 @@ function requireOtherCluster(
   if (clusterId !== former || reuseClusterId) return;
   throw new BackupError(
     "usage",
-    `the backup is of cluster ${former} itself, whose running nodes would mix with the restored ones: choose another cluster id, or state that all of them are gone for good (reuseClusterId; --reuse-cluster-id)`,
+    `the backup was taken from cluster ${former}, whose running nodes would mix with the restored ones: choose ` +
+      "another cluster id, or confirm that all of them are permanently gone (reuseClusterId; --reuse-cluster-id)",
   );
 }
 

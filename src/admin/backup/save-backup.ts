@@ -93,6 +93,6 @@ async function requireNoFile(file: string): Promise<void> {
   if (!exists) return;
   throw new BackupError(
     "fileExists",
-    `${file} exists already: choose another name, or allow replacing it (overwrite; --overwrite)`,
+    `${file} already exists: choose another name, or allow replacing it (overwrite; --overwrite)`,
   );
 }

@@ -99,7 +99,7 @@ function refuseSharedPorts({ nodes }: ClusterFile): void {
   if (twice === undefined) return;
   throw new CommandError(
     ExitStatus.usage,
-    `${twice} would be needed twice: leave ${NODE_COUNT} ports from --port on, and as many others from --http-port on`,
+    `${twice} would be used twice: the ${NODE_COUNT} ports starting at --port must not overlap those starting at --http-port`,
   );
 }
 
@@ -150,7 +150,7 @@ function checkPorts(cluster: ClusterFile, { port, httpPort }: ClusterPorts, fold
   const listens = cluster.nodes.map((node) => node.listen).join(", ");
   throw new CommandError(
     ExitStatus.failed,
-    `The cluster in ${folder} was made for ${listens}: leave out --port and --http-port, or choose another folder with --data.`,
+    `The cluster in ${folder} was created for ${listens}: omit --port and --http-port, or choose another folder with --data.`,
     "foreignData",
   );
 }

@@ -22,7 +22,7 @@ export function exampleCommands(file: ClusterFile): string[] {
   const isDefault = first.listen.endsWith(`:${DEFAULT_PORT}`);
   const at = isDefault ? "" : ` --endpoints ${endpoints}`;
   return [
-    `Look at it in a browser: http://${first.http}/`,
+    `Open the console in a browser: http://${first.http}/`,
     "",
     "Try it from another terminal:",
     `  ${own} put greeting hello${at}`,

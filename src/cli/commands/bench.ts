@@ -29,22 +29,21 @@ export function benchCommand(output: Output, end: (status: number) => void): Com
   const command = new Command("bench")
     .summary("measure throughput and latency of the cluster")
     .description(
-      "Write and read test keys for a while, then remove them; shows operations per second and their latencies, as measured on this machine. The load slows down other clients of the cluster. Ctrl-C ends it early, and a second one leaves the keys where they are. Status 1 if an operation failed.",
+      "Write and read test keys for a while, then remove them. Reports operations per second and latencies, as " +
+        "measured on this machine. The load slows down other clients of the cluster. Ctrl-C ends the run early; a " +
+        "second Ctrl-C skips removing the keys. Exits with status 1 if an operation failed.",
     )
     .addOption(countOption("seconds", "how long", 10, 1, 86_400))
     .addOption(
-      new Option("--operations <count>", "end after so many operations, if that is sooner").argParser(
+      new Option("--operations <count>", "stop after this many operations, if that comes first").argParser(
         (text: string) => parseCount(text, 1, 1_000_000_000),
       ),
     )
-    .addOption(countOption("in-flight", "operations at once", 32, 1, 4_096))
-    .addOption(countOption("keys", "how many different keys", 1_000, 1, 1_000_000))
+    .addOption(countOption("in-flight", "operations in flight", 32, 1, 4_096))
+    .addOption(countOption("keys", "number of distinct keys", 1_000, 1, 1_000_000))
     .addOption(countOption("value-bytes", "size of a value", 256, 0, MAX_VALUE_BYTES))
-    .addOption(countOption("reads", "how many of 100 operations read", 50, 0, 100))
-    .option(
-      "--serializable",
-      "read from the state of the node that is asked, without the leader; may be stale",
-    );
+    .addOption(countOption("reads", "percentage of operations that are reads", 50, 0, 100))
+    .option("--serializable", "read from the contacted node without consulting the leader; may be stale");
   return addClientOptions(command).action(async (options: BenchOptions) => {
     const result = await withClient(options, (client) => bench(client, options));
     if (typeof result === "number") {
@@ -141,7 +140,7 @@ function toTable(options: BenchOptions, { seconds, kinds }: LoadResult): string[
   return [
     ...formatTable(["operation", ...NUMBERS], rows, new Set(NUMBERS)),
     "",
-    `${seconds.toFixed(1)} s, ${inFlight} at once, ${keys} keys, values of ${valueBytes} bytes`,
+    `${seconds.toFixed(1)} s, ${inFlight} in flight, ${keys} keys, values of ${valueBytes} bytes`,
     ...reasons,
   ];
 }

@@ -29,9 +29,9 @@ interface ClusterOptions {
 
 export function clusterCommand(output: Output): Command {
   return new Command("cluster")
-    .summary("run a real cluster of three on this machine")
+    .summary("run a three-node cluster on this machine")
     .description(
-      "Run three nodes as three processes, show what they do, and stop them with Ctrl-C. A second start finds all data again.",
+      "Run three nodes as three processes and show their status until Ctrl-C. The data is kept for the next start.",
     )
     .option("--data <folder>", "where the nodes keep their data and logs", "./data")
     .option(
@@ -95,7 +95,7 @@ async function runCluster(
     if (allDied)
       throw new CommandError(
         ExitStatus.failed,
-        `all nodes have ended; their logs are in ${shownFolder}/logs`,
+        `all nodes have exited; their logs are in ${shownFolder}/logs`,
       );
     if (killed.length > 0) {
       const names = killed.map((node) => `node ${node.id}`).join(", ");
@@ -136,7 +136,7 @@ function textReporter(output: Output, shownFolder: string, file: ClusterFile): R
       output.line("\nstopping all nodes ...");
     },
     stopped: () =>
-      output.line(`All nodes have stopped. The data is in ${shownFolder}: start again to go on.`),
+      output.line(`All nodes have stopped. The data is in ${shownFolder}: start again to continue.`),
   };
 }
 

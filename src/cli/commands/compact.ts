@@ -21,14 +21,15 @@ export function compactCommand(output: Output, end: (status: ExitStatus) => void
   const command = new Command("compact")
     .summary("compact the logs of nodes, and free disk space")
     .description(
-      "Compact the log of every node of --endpoints: removes entries that its state on disk contains. Nodes do so by themselves; this is for a disk that gets full. Members that lag behind get a snapshot.",
+      "Compact the log of every node of --endpoints, removing entries that its state on disk already contains. Nodes " +
+        "do this automatically; use this command when a disk is filling up. Members that lag behind get a snapshot.",
     )
     .option(
       "--up-to <index>",
-      "keep the entries after this index (default, and 0: as few as possible)",
+      "keep the entries after this index (default or 0: as few as possible)",
       parseIndex,
     )
-    .addOption(groupOption("the group whose log it is, where nodes have several"))
+    .addOption(groupOption("the group to compact, on nodes with several groups"))
     .option("--file", "also rewrite the files of the log and the store without their free pages");
   return addClientOptions(command, LONG_DEADLINE_MS).action((options: CompactOptions) =>
     callEachEndpoint(options, output, end, {
@@ -42,7 +43,7 @@ export function compactCommand(output: Output, end: (status: ExitStatus) => void
       ],
       note: ({ fileKept }) =>
         fileKept
-          ? "the file of the log stays as it is: the disk has no space for a copy of what is in it, or too much is written now"
+          ? "the log file was not rewritten: the disk has no space for a copy, or the write load is too high"
           : undefined,
     }),
   );

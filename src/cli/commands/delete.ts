@@ -20,7 +20,8 @@ export function deleteCommand(output: Output, end: (status: ExitStatus) => void)
   const command = new Command("delete")
     .summary("delete a key, or all keys of a range")
     .description(
-      "Delete a key, or with --prefix, or --from and --to, every key of a range at one revision; done when a majority of the cluster has it on disk.",
+      "Delete a key, or with --prefix, or --from and --to, every key of a range at one revision. Returns when a " +
+        "majority of the cluster has the change on disk.",
     )
     .argument("[key]")
     .option("--prefix", "every key with this prefix")
@@ -32,28 +33,29 @@ export function deleteCommand(output: Output, end: (status: ExitStatus) => void)
     .addOption(
       new Option(
         "--if-unchanged-since <number>",
-        "of a range: only if none of its keys was written after this revision",
+        "for a range: only if none of its keys was written after this revision",
       )
         .argParser(parseRevision)
         .conflicts("inParts"),
     )
     .option(
       "--in-parts",
-      "of a range: 10,000 keys at each revision, so that other writes proceed in between",
+      "for a range: delete 10,000 keys per revision, so that other writes proceed in between",
     );
   return addClientOptions(addIntervalOptions(command)).action(
     async (key: string | undefined, options: DeleteOptions) => {
       const isInterval = options.from !== undefined || options.to !== undefined;
       // An empty bound most likely comes from an unset shell variable, and would delete every key on that side.
-      if (options.from === "") throw usage("--from is empty: leave it out to delete from the first key on");
-      if (options.to === "") throw usage("--to is empty: leave it out to delete up to the last key");
+      if (options.from === "") throw usage("--from is empty: omit it to start at the first key");
+      if (options.to === "") throw usage("--to is empty: omit it to delete up to the last key");
       if (isInterval || options.prefix === true) {
-        if (!isInterval && key === undefined) throw usage("say which prefix: `delete --prefix jobs/`");
+        if (!isInterval && key === undefined)
+          throw usage("specify the prefix, as in `delete --prefix jobs/`");
         await deleteMany(selectKeys(key, options), options, output, end);
         return;
       }
       if (key === undefined)
-        throw usage("say what to delete: a key, --prefix and a prefix, or --from and --to");
+        throw usage("specify what to delete: a key, --prefix and a prefix, or --from and --to");
       if (options.ifUnchangedSince !== undefined || options.inParts === true) {
         throw usage("--if-unchanged-since and --in-parts are for ranges: give --prefix, or --from and --to");
       }

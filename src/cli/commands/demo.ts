@@ -21,13 +21,13 @@ export function demoCommand(output: Output): Command {
   return new Command("demo")
     .summary("kill the leader of a test cluster, and check that no data is lost")
     .description(
-      "Start three nodes in a temporary folder, write real data, kill the leader with SIGKILL in the middle, bring it back, " +
-        "add a fourth node, transfer leadership, remove a node, and compare every record on every member. " +
-        "Exit status 0 only if nothing that was acknowledged is lost. Leaves nothing behind.",
+      "Start three nodes in a temporary folder, write real data, kill the leader with SIGKILL in the middle, restart " +
+        "it, add a fourth node, transfer leadership, remove a node, and compare every record on every member. Exits " +
+        "with status 0 only if no acknowledged write was lost. Removes its files afterwards.",
     )
     .option(
       "--input <package-lock.json>",
-      "whose packages are the records (default: this project's own)",
+      "the lock file whose packages are used as records (default: this project's own)",
       OWN_LOCK_FILE,
     )
     .addOption(jsonOption())
@@ -48,7 +48,7 @@ export function demoCommand(output: Output): Command {
         );
         if (summary.lost > 0)
           throw new CommandError(ExitStatus.failed, `${summary.lost} acknowledged records are lost`, "lost");
-        if (!options.json) output.line("\nNothing that was acknowledged was lost.");
+        if (!options.json) output.line("\nNo acknowledged write was lost.");
       } finally {
         signals.release();
       }

@@ -30,20 +30,22 @@ export function doctorCommand(output: Output, end: (status: ExitStatus) => void)
     new Command("doctor")
       .summary("check the health of a cluster, or of a data folder")
       .description(
-        "Examine the nodes of --endpoints and all members that they know, or, with a folder, the data of one node on this machine. Changes nothing. Status 0: healthy, perhaps with warnings; 1: there are problems, or --wait-ms was too short.",
+        "Check the nodes of --endpoints and all members that they know, or, given a folder, the data of one node on " +
+          "this machine. Changes nothing. Exit status 0: healthy, possibly with warnings; 1: there are problems, or " +
+          "--wait-ms expired.",
       )
       .argument("[folder]", "the data folder of a node, stopped or running")
-      .addOption(groupOption("check this group alone, where nodes have several"))
+      .addOption(groupOption("check only this group, on nodes with several groups"))
       .addOption(
         new Option(
           "--metrics <host:port,...>",
-          "the --http addresses of nodes: also check disk and event loop by their metrics",
+          "the --http addresses of nodes, whose metrics are used to check disks and event loops",
         ).argParser(parseEndpoints),
       )
       .addOption(
         new Option(
           "--wait-ms <milliseconds>",
-          "wait until there is no problem and every voter can take part, at most this long",
+          "wait at most this long until there are no problems and every voter is ready",
         )
           .default(0)
           .argParser((text: string) => parseCount(text, 0, MAX_WAIT_MS)),
@@ -51,7 +53,7 @@ export function doctorCommand(output: Output, end: (status: ExitStatus) => void)
   ).action(async (folder: string | undefined, options: DoctorOptions) => {
     const { waitMs, json = false } = options;
     if (folder !== undefined && (options.group !== undefined || options.metrics !== undefined)) {
-      const problem = "--group and --metrics are for nodes that are asked: leave them out, or the folder";
+      const problem = "--group and --metrics apply to running nodes: omit them, or omit the folder";
       throw new CommandError(ExitStatus.usage, problem);
     }
     const progress = progressOn();
@@ -72,7 +74,7 @@ export function doctorCommand(output: Output, end: (status: ExitStatus) => void)
     if (left.length === 0) return;
     end(ExitStatus.failed);
     const what = left.map(({ subject, says }) => `${subject}: ${says}`).join("; ");
-    if (waitMs > 0) output.note(`after ${waitMs} ms still waiting for this to end: ${what}`);
+    if (waitMs > 0) output.note(`timed out after ${waitMs} ms: ${what}`);
   });
 }
 
@@ -94,7 +96,14 @@ async function runChecks(
   const own =
     certificate === undefined
       ? []
-      : [problem("certificate", "this client", certificate, "nodes that ask for one refuse it")];
+      : [
+          problem(
+            "certificate",
+            "this client",
+            certificate,
+            "nodes that require a certificate will reject it",
+          ),
+        ];
   return [...(await checkNodes(options)), ...(await counted).flat(), ...own];
 }
 

@@ -16,9 +16,9 @@ export function getCommand(output: Output, end: (status: ExitStatus) => void): C
   return addClientOptions(
     new Command("get")
       .summary("read a key")
-      .description("Read a key; sees every write that was acknowledged before.")
+      .description("Read a key. The result includes every write that was acknowledged earlier.")
       .argument("<key>")
-      .option("--serializable", "read from the state of the first node that answers; may be stale"),
+      .option("--serializable", "read from the state of the first node that responds; may be stale"),
   ).action(async (key: string, options: GetOptions) => {
     const consistency = options.serializable === true ? "serializable" : "linearizable";
     const entry = await withClient(options, (client) => client.get(key, { consistency }));

@@ -17,9 +17,9 @@ export function leaderCommand(output: Output, end: (status: ExitStatus) => void)
   const command = new Command("leader").summary("transfer leadership, spread leaders over the nodes");
   const transfer = command
     .command("transfer")
-    .description("Transfer leadership to another voter; done when it leads.")
-    .argument("[id]", "the voter that is to lead (default: the leader chooses)", parseNodeId)
-    .addOption(groupOption("the group that it is to lead, where nodes have several"))
+    .description("Transfer leadership to another voter, and wait until it leads.")
+    .argument("[id]", "the new leader (default: the current leader chooses)", parseNodeId)
+    .addOption(groupOption("the group to transfer, on nodes with several groups"))
     .action(async (id: bigint | undefined, options: ClientOptions) => {
       const leaderId = await withClient(options, (client) => client.transfer(id));
       output.line(options.json ? toJsonLine({ leaderId }) : `node ${leaderId} leads`);
@@ -27,7 +27,8 @@ export function leaderCommand(output: Output, end: (status: ExitStatus) => void)
   const balance = command
     .command("balance")
     .description(
-      "Spread the leaders of many groups evenly over the nodes, now. Nodes do so by themselves, some time after one has come or gone.",
+      "Spread the leaders of many groups evenly over the nodes now. Nodes also do this automatically, some time " +
+        "after a node joins or leaves.",
     )
     .action(async (options: ClientOptions) => {
       const nodes = await balanceLeaders(options);

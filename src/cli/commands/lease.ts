@@ -40,13 +40,13 @@ export function leaseCommand(output: Output, end: (status: ExitStatus) => void):
   command
     .command("keep")
     .description("Renew a lease until Ctrl-C.")
-    .argument("<id>", "as `lease grant` printed it", parseLeaseId)
+    .argument("<id>", "the lease id, as printed by `lease grant`", parseLeaseId)
     .option("--once", "renew it once, and exit")
     .action((id: bigint, options: KeepOptions) => keep(id, options, output, end));
   command
     .command("revoke")
-    .description("End a lease, and delete its keys.")
-    .argument("<id>", "as `lease grant` printed it", parseLeaseId)
+    .description("Revoke a lease, and delete its keys.")
+    .argument("<id>", "the lease id, as printed by `lease grant`", parseLeaseId)
     .action(async (id: bigint, options: ClientOptions) => {
       const revoked = await withClient(options, (client) => client.revokeLease(id));
       if (!revoked) end(ExitStatus.notFound);
@@ -56,7 +56,7 @@ export function leaseCommand(output: Output, end: (status: ExitStatus) => void):
     });
   command
     .command("list")
-    .description("List every lease, with the time that it has left unless it is renewed.")
+    .description("List every lease with its remaining time to live.")
     .action(async (options: ClientOptions) => {
       const leases = await withClient(options, (client) => client.leases());
       if (options.json === true) {
@@ -74,7 +74,10 @@ export function leaseCommand(output: Output, end: (status: ExitStatus) => void):
 }
 
 export function ttlOption(usualMs: number): Option {
-  return new Option("--ttl-ms <milliseconds>", "how long after the last renewal the keys are deleted")
+  return new Option(
+    "--ttl-ms <milliseconds>",
+    "time to live: the keys are deleted this long after the last renewal",
+  )
     .default(usualMs)
     .argParser((text: string) => parseCount(text, MIN_LEASE_TTL_MS, MAX_LEASE_TTL_MS));
 }
@@ -90,7 +93,7 @@ async function keep(
     await withClient(options, async (client) => {
       const lease = await client.keepLease(id, { signal: signals.first });
       const { ttlMs } = lease;
-      output.line(options.json === true ? toJsonLine({ id, ttlMs }) : `lease ${id}: kept for ${ttlMs} ms`);
+      output.line(options.json === true ? toJsonLine({ id, ttlMs }) : `lease ${id}: renewed for ${ttlMs} ms`);
       if (options.once === true) return;
       await fired(AbortSignal.any([signals.first, lease.signal]));
       if (!lease.signal.aborted) return;

@@ -29,9 +29,11 @@ export function lockCommand(output: Output, end: (status: number) => void): Comm
     new Command("lock")
       .summary("run a command while holding a lock")
       .description(
-        "Wait for a lock, first come, first served, run a command, and release the lock when it has ended: `lock NAME -- COMMAND ARGS`.\n" +
-          "The exit status is the command's, or 7 when the lock was lost meanwhile. Then the command, and what it has started, is ended before the lock can expire; in a terminal only the command itself.\n" +
-          "The command finds its fencing token in PLACEMENT_LOCK_REVISION.",
+        "Wait for a lock (first come, first served), run a command, and release the lock when the command exits: " +
+          "`lock NAME -- COMMAND ARGS`.\n" +
+          "The exit status is the command's, or 7 if the lock was lost. In that case the command and its child " +
+          "processes are terminated before the lock can expire; in a terminal, only the command itself is.\n" +
+          "The command receives its fencing token in PLACEMENT_LOCK_REVISION.",
       )
       .argument("<name>", "the name of the lock, the prefix of its keys")
       .argument("<command...>", "behind `--`")
@@ -39,7 +41,7 @@ export function lockCommand(output: Output, end: (status: number) => void): Comm
       .addOption(
         new Option(
           "--wait-ms <milliseconds>",
-          "give up waiting after this long, with status 6; 0: at once, if it is not free",
+          "stop waiting after this long, with status 6; 0 fails immediately if the lock is held",
         ).argParser((text: string) => parseCount(text, 0, MAX_WAIT_MS)),
       ),
   ).action(async (name: string, command: readonly string[], options: LockCommandOptions) => {
@@ -78,7 +80,7 @@ export function lockCommand(output: Output, end: (status: number) => void): Comm
             ownSession: process.platform !== "win32" && !hasTerminal(),
             note: (text) => output.note(text),
           });
-          if (lock.signal.aborted) output.note(`${name}: the lock was lost: the command was ended`);
+          if (lock.signal.aborted) output.note(`${name}: the lock was lost: the command was terminated`);
           end(lock.signal.aborted ? ExitStatus.lost : status);
         } finally {
           await lock[Symbol.asyncDispose]();
@@ -124,6 +126,6 @@ async function requireHolder(client: PlacementClient, name: string): Promise<voi
   for await (const entry of client.entries(keys, { keysOnly: true, deadlineMs: HOLDER_CHECK_MS })) {
     if (isContender(entry)) return;
   }
-  const message = `${name}: not locked: the cluster did not answer in time; no client holds the lock now, so try again`;
+  const message = `${name}: not locked: the cluster did not respond in time; no client holds the lock now, so try again`;
   throw new CommandError(ExitStatus.unavailable, message);
 }

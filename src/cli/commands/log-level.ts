@@ -13,7 +13,7 @@ export function logLevelCommand(output: Output): Command {
   return new Command("log-level")
     .summary("show or change the log level of a running node")
     .description(
-      "Show or change the level of a running node's logs, on the machine where it runs. The change lasts until the node stops.",
+      "Show or change the log level of a running node, on the machine where it runs. The change lasts until the node stops.",
     )
     .argument("<folder>", "the data folder of the node")
     .addArgument(new Argument("[level]", "the new level").choices([...LOG_LEVELS, AS_CONFIGURED]))
@@ -36,6 +36,6 @@ async function requireRunning(folder: string): Promise<void> {
   if (holder !== undefined) return;
   throw new CommandError(
     ExitStatus.failed,
-    `no node runs in ${folder}: name the folder that its --data says; a node that is stopped is given its level with --log-level`,
+    `no node is running in ${folder}: specify the folder of its --data; for a stopped node, set the level with --log-level`,
   );
 }

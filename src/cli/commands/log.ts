@@ -35,12 +35,13 @@ export function logCommand(output: Output, end: (status: ExitStatus) => void): C
   command
     .command("dump")
     .description(
-      "Print the entries of a log: index, term, type, bytes, command. Damaged records are listed, too. With --json one object a line.",
+      "Print the entries of a log: index, term, type, bytes, command. Damaged records are listed too. With --json, " +
+        "prints one object per line.",
     )
     .argument("<folder>", "the data folder of a node, stopped or running")
     .option("--from <index>", "the first entry to print", parseIndex)
     .option("--to <index>", "the last entry to print", parseIndex)
-    .option("--limit <count>", "print at most so many entries", (text: string) =>
+    .option("--limit <count>", "print at most this many entries", (text: string) =>
       parseCount(text, 1, MAX_LIMIT),
     )
     .action(async (folder: string, options: DumpOptions) => {
@@ -50,7 +51,8 @@ export function logCommand(output: Output, end: (status: ExitStatus) => void): C
   command
     .command("verify")
     .description(
-      "Read the whole log and check everything: pages, checksums, order, gaps; without --group, those of all groups. Status 1 if anything is wrong.",
+      "Read the whole log and check its pages, checksums, order and gaps. Without --group, checks all groups. Exits " +
+        "with status 1 if anything is wrong.",
     )
     .argument("<folder>", "the data folder of a node, stopped or running")
     .action(async (folder: string, options: LogOptions) => {
@@ -61,14 +63,14 @@ export function logCommand(output: Output, end: (status: ExitStatus) => void): C
     });
   command
     .command("stats")
-    .description("Print what a log holds: entries by type and term, bytes, pages, membership.")
+    .description("Print statistics of a log: entries by type and term, bytes, pages and membership.")
     .argument("<folder>", "the data folder of a node, stopped or running")
     .action(async (folder: string, options: LogOptions) => {
       await withLog(folder, options, (inspector) => report(inspector, "stats", options, output));
     });
   for (const child of command.commands) {
     child
-      .addOption(groupOption("the group whose log it is, where a process has several (default: 0)"))
+      .addOption(groupOption("the group to inspect, in a process with several groups (default: 0)"))
       .addOption(jsonOption());
   }
   return command;

@@ -59,7 +59,7 @@ export function memberCommand(output: Output): Command {
   addRebuild(command, output);
   for (const child of command.commands) {
     addClientOptions(
-      child.addOption(groupOption("the group whose members they are, where nodes have several")),
+      child.addOption(groupOption("the group whose members to use, on nodes with several groups")),
     );
   }
   return command;
@@ -68,32 +68,32 @@ export function memberCommand(output: Output): Command {
 function addCommandsForOne(command: Command, show: Show): void {
   command
     .command("list")
-    .description("Show the members, as the node that answers first has applied them.")
+    .description("Show the members known to the first node that responds.")
     .action((options: ClientOptions) => show(options, (client) => client.members()));
   command
     .command("add")
     .description("Add a node that receives the log but does not vote yet. Start it with --join first.")
-    .argument("<id>", "an id that no node of this cluster ever had", parseNodeId)
-    .argument("<host:port>", "the address where the other nodes reach it: its --advertise", parseHostPort)
-    .option("--force", "add it although no node answers there")
+    .argument("<id>", "an id that was never used in this cluster", parseNodeId)
+    .argument("<host:port>", "the address at which other nodes reach it (its --advertise)", parseHostPort)
+    .option("--force", "add it even if no node responds at that address")
     .action(async (id: bigint, address: string, options: ForceOptions) => {
       const { force = false } = options;
       await show(options, (client) => client.addLearner(id, address, { force }));
     });
   command
     .command("promote")
-    .description("Make a learner that has caught up a voter.")
-    .argument("<id>", "of the learner", parseNodeId)
-    .option("--force", "promote it although it lags")
+    .description("Promote a learner that has caught up to voter.")
+    .argument("<id>", "the id of the learner", parseNodeId)
+    .option("--force", "promote it even if it lags")
     .action(async (id: bigint, options: ForceOptions) => {
       const { force = false } = options;
       await show(options, (client) => client.promote(id, { force }));
     });
   command
     .command("remove")
-    .description("Remove a node. It can never come back under the same id, except to one of many groups.")
-    .argument("<id>", "of the node", parseNodeId)
-    .option("--force", "remove it although the remaining voters that answer are no majority")
+    .description("Remove a node. It can never rejoin with the same id, except in one of many groups.")
+    .argument("<id>", "the id of the node", parseNodeId)
+    .option("--force", "remove it even if the remaining reachable voters are not a majority")
     .action(async (id: bigint, options: ForceOptions) => {
       const { force = false } = options;
       await show(options, (client) => client.remove(id, { force }));
@@ -105,9 +105,9 @@ function addUpdate(command: Command, show: Show, output: Output): void {
     .description(
       "Change the address of a member, in all its groups unless --group names one. Move the node first with its data, and start it there.",
     )
-    .argument("<id>", "of the node", parseNodeId)
-    .argument("<host:port>", "the address where the other nodes reach it: its --advertise", parseHostPort)
-    .option("--force", "change it although no node answers there")
+    .argument("<id>", "the id of the node", parseNodeId)
+    .argument("<host:port>", "the address at which other nodes reach it (its --advertise)", parseHostPort)
+    .option("--force", "change it even if no node responds at that address")
     .action(async (id: bigint, address: string, options: ForceOptions & EachGroupOptions) => {
       const { force = false } = options;
       if (await changeAllGroups(options, (host) => planMove(host, id, address, force), output)) return;
@@ -119,16 +119,17 @@ function addCommandsForAll(command: Command, show: Show): void {
   command
     .command("set")
     .description(
-      "Change the membership to exactly these members, in one step: by joint consensus if more than one voter changes. Start new nodes with --join first; members that are not named are removed for good.",
+      "Set the membership to exactly these members in one step, by joint consensus if more than one voter changes. " +
+        "Start new nodes with --join first. Members that are not listed are removed permanently.",
     )
-    .argument("<id=host:port...>", "the voters; an id without an address keeps the present one")
+    .argument("<id=host:port...>", "the voters; an id without an address keeps the current one")
     .option(
       "--learners <id=host:port,...>",
-      "the members without a vote; an id without an address keeps the present one",
+      "the learners; an id without an address keeps the current one",
       // Accumulate repeated flags. Otherwise the learners of the first flag would be removed from the cluster.
       (text: string, before: SetOptions["learners"]) => [...(before ?? []), ...parseMemberWords(text)],
     )
-    .option("--force", "change it although new voters lag, or too few voters answer")
+    .option("--force", "change it even if new voters lag, or too few voters respond")
     .action(async (words: readonly string[], options: SetOptions) => {
       const voters = words.flatMap((word) => parseMemberWords(word));
       const { force = false } = options;
@@ -138,7 +139,7 @@ function addCommandsForAll(command: Command, show: Show): void {
   command
     .command("init")
     .description(
-      "Form a cluster of nodes that were all started with --join and have no data; in place of --members at their start.",
+      "Form a cluster of empty nodes that were all started with --join. This is an alternative to starting them with --members.",
     )
     .argument("<id=host:port...>", "the voters: each node's --id and --advertise")
     .action(async (words: readonly string[], options: ClientOptions) => {
@@ -160,7 +161,7 @@ function addReplace(command: Command, show: Show, output: Output): void {
     .argument("<id>", "the node to replace; it may be down", parseNodeId)
     .requiredOption(
       "--with <id=host:port>",
-      "the new node: an id that no node of this cluster ever had",
+      "the new node, with an id that was never used in this cluster",
       parseMember,
     )
     .addOption(waitOption())
@@ -230,9 +231,9 @@ async function changeAllGroups(
 
 function addEachGroupOptions(command: Command): Command {
   return command
-    .option("--dry-run", "of many groups: print the plan, and change nothing")
+    .option("--dry-run", "with many groups: print the plan, and change nothing")
     .addOption(
-      new Option("--parallel <groups>", "of many groups: how many are changed at a time")
+      new Option("--parallel <groups>", "with many groups: the number of groups to change concurrently")
         .default(DEFAULT_PARALLEL)
         .argParser((text: string) => parseCount(text, 1, MAX_PARALLEL)),
     );
@@ -260,7 +261,7 @@ function toTable(membership: ClusterMembers): string[] {
     member.learner ? "learner" : "voter",
   ]);
   const table = formatTable(["id", "address", "role"], rows, new Set(["id"]));
-  return membership.joint ? [...table, "", "A change of members is under way."] : table;
+  return membership.joint ? [...table, "", "A membership change is in progress."] : table;
 }
 
 function toJson(membership: ClusterMembers): string {

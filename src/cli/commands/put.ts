@@ -21,9 +21,9 @@ export function putCommand(output: Output, end: (status: ExitStatus) => void): C
   return addClientOptions(
     new Command("put")
       .summary("write a key")
-      .description("Write a key; done when a majority of the cluster has it on disk.")
+      .description("Write a key. Returns when a majority of the cluster has it on disk.")
       .argument("<key>", "1 to 16,384 bytes of UTF-8")
-      .argument("[value]", "text; `-` reads standard input; behind `--` it may begin with a dash")
+      .argument("[value]", "text; `-` reads standard input; after `--` it may begin with a dash")
       .option("-f, --file <path>", "take the value from a file, byte for byte")
       .option("--if-absent", "only if the key does not exist")
       .addOption(
@@ -72,6 +72,6 @@ async function readLimited(source: AsyncIterable<Buffer>, name: string): Promise
     throw new CommandError(ExitStatus.usage, `${name} cannot be read: ${messageOf(error)}`);
   }
   if (bytes <= MAX_VALUE_BYTES) return Buffer.concat(chunks);
-  const problem = `${name} has more than ${MAX_VALUE_BYTES.toLocaleString("en")} bytes, which no node takes as a value: store something smaller`;
+  const problem = `${name} exceeds the maximum value size of ${MAX_VALUE_BYTES.toLocaleString("en")} bytes: store a smaller value`;
   throw new CommandError(ExitStatus.failed, problem, "tooLarge");
 }

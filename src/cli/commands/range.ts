@@ -21,17 +21,19 @@ export function rangeCommand(output: Output): Command {
   const command = new Command("range")
     .summary("list keys and values")
     .description(
-      "List keys in the order of their bytes, all as of one revision: key, tab, value. A key or value with line breaks or other control characters stands there as JSON text, one that is no text in hexadecimal. With --json one object a line.",
+      "List keys in byte order at one revision, as key, tab, value. A key or value with line breaks or other control " +
+        "characters is printed as a JSON string, and binary data in hexadecimal. With --json, prints one object per " +
+        "line.",
     )
     .argument("[prefix]", "only keys with this prefix (default: every key)")
     .addOption(
-      new Option("--limit <count>", "at most so many").argParser((text: string) =>
+      new Option("--limit <count>", "list at most this many keys").argParser((text: string) =>
         parseCount(text, 1, MAX_LIMIT),
       ),
     )
     .option("--keys-only", "without values")
-    .option("--revision <number>", "as the store was at this revision", parseRevision)
-    .option("--serializable", "as the first node that answers has applied it; may be stale");
+    .option("--revision <number>", "read the store as it was at this revision", parseRevision)
+    .option("--serializable", "read from the first node that responds; may be stale");
   return addClientOptions(addIntervalOptions(command)).action(
     async (prefix: string | undefined, options: RangeOptions) => {
       const keys = selectKeys(prefix, options);

@@ -44,7 +44,10 @@ export function recoverCommand(output: Output): Command {
     )
     .argument("<folder>", "the data folder of the node")
     .option("--dry-run", "print the plan, and change nothing")
-    .option("--confirm <cluster-id>", "the id of the cluster, to confirm; without it you are asked")
+    .option(
+      "--confirm <cluster-id>",
+      "the id of the cluster, as confirmation; without it, the command prompts",
+    )
     .option(
       "--lost <id,...>",
       "the nodes that are permanently lost (default: all others, if all groups have the same voters)",
@@ -109,7 +112,7 @@ async function recover(folder: string, options: RecoverOptions, output: Output):
   else if (plan.isComplete) output.line(`node ${nodeId} needs no change`);
   else if (auditFile === undefined) for (const line of planLines(plan)) output.line(line);
   else {
-    output.line(`node ${nodeId} is recovered; what was done is in ${auditFile}`);
+    output.line(`node ${nodeId} is recovered; the changes are recorded in ${auditFile}`);
     output.line(`next: ${nextStep(plan)}`);
   }
 }

@@ -77,7 +77,7 @@ function saveCommand(output: Output): Command {
       "take it from this node, whatever it has applied (default: the leader)",
       parseHostPort,
     )
-    .addOption(groupOption("the group to save, where nodes have several"))
+    .addOption(groupOption("the group to save, on nodes with several groups"))
     .option("--overwrite", "replace the file if it exists");
   return addClientOptions(command).action(async (file: string, options: SaveOptions) => {
     const { from: endpoint, overwrite, deadlineMs } = options;
@@ -97,7 +97,7 @@ function saveCommand(output: Output): Command {
 
 function statusCommand(output: Output): Command {
   return new Command("status")
-    .description("Show the description of a backup, without checking its body: see verify.")
+    .description("Show the description of a backup without checking its body (see verify).")
     .argument("<file>", "a backup, a snapshot of etcd, or a file in the snapshots folder of a node")
     .addOption(jsonOption())
     .action(async (file: string, options: FileOptions) => {
@@ -115,7 +115,8 @@ function statusCommand(output: Output): Command {
 function verifyCommand(output: Output): Command {
   return new Command("verify")
     .description(
-      "Read a whole backup and check its checksums; for the store, also the order and number of its records. Status 1 if it is damaged.",
+      "Read a whole backup and check its checksums; for the store, also the order and number of its records. Exits " +
+        "with status 1 if it is damaged.",
     )
     .argument("<file>", "a backup, a snapshot of etcd, or a file in the snapshots folder of a node")
     .addOption(jsonOption())
@@ -155,10 +156,11 @@ function restoreCommand(output: Output): Command {
       "for a process of many groups: the backup of one group; repeat it for each group",
       addGroupFile,
     )
-    .option("--reuse-cluster-id", "allow the id of the old cluster, which is gone for good")
+    .option("--reuse-cluster-id", "allow reusing the id of the old cluster, which must be permanently gone")
     .option(
       "--restored-before <count>",
-      "how often the store was restored since this backup was made, from whichever file: the revisions and fencing tokens of these clusters are not given out again. The same for all members (default: 0)",
+      "how many times the store was restored, from any file, since this backup was taken. Revisions and fencing " +
+        "tokens of those clusters are not reused. Must be the same on all members (default: 0)",
       (text: string) => parseCount(text, 0, MAX_RESTORED_BEFORE),
     )
     .option(
@@ -231,13 +233,13 @@ function restoredLines(restored: Restored, options: RestoreOptions): readonly st
   if (![...restored.values()].some(({ store }) => store !== undefined)) return lines;
   return [
     ...lines,
-    `should this backup have to be restored once more, give --restored-before ${restoredBefore + 1} then, or revisions and fencing tokens are given out again`,
+    `if you restore this backup again, pass --restored-before ${restoredBefore + 1}, or revisions and fencing tokens will be reused`,
   ];
 }
 
 function takeCommand(output: Output, end: (status: ExitStatus) => void): Command {
   const command = new Command("take").description(
-    "Have every node of --endpoints take a snapshot into its own data folder, for new and lagging members.",
+    "Make every node of --endpoints write a snapshot to its own data folder, for new and lagging members.",
   );
   return addClientOptions(command, LONG_DEADLINE_MS).action((options: ClientOptions) =>
     callEachEndpoint(options, output, end, {
@@ -315,7 +317,7 @@ function statusLines({
     ({ id, address, learner }) => `${id} at ${address} (${learner ? "learner" : "voter"})`,
   );
   return [
-    `cluster   ${clusterId === "" ? "not said: the file is from a node's own folder" : clusterId}`,
+    `cluster   ${clusterId === "" ? "unknown: the file is from a node's own folder" : clusterId}`,
     `as of     entry ${index} of term ${term}${store === undefined ? "" : `, revision ${store.revision}`}`,
     `holds     ${store === undefined ? "an application's state" : `${store.keys} keys, the last writes of ${store.sessions} clients`}`,
     `body      ${sizeBytes} bytes, CRC-32 ${hex(checksum)}`,

@@ -29,9 +29,13 @@ export function startCommand(output: Output): Command {
   const command = new Command("start")
     .summary("run one node")
     .description(
-      "Run one node until Ctrl-C or SIGTERM. SIGHUP makes it read certificates and tokens again; where it runs in a terminal, it ends when that is closed. Logs go to standard output: as readable lines in a terminal, as JSON elsewhere and with --json.\n" +
-        "A new cluster: the same --members on each of its first nodes. A node for a cluster that runs: --join here, and `member add` there.\n" +
-        "Every setting can also stand in the file of --config (TOML) as its flag without the dashes, or in the environment: --tick-ms is PLACEMENT_TICK_MS. Flags win over the environment, and that over the file.",
+      "Run one node until Ctrl-C or SIGTERM. SIGHUP reloads certificates and tokens; in a terminal, the node exits " +
+        "when the terminal closes. Logs go to standard output: as readable lines in a terminal, and as JSON elsewhere " +
+        "or with --json.\n" +
+        "To create a cluster, give each initial node the same --members. To join a running cluster, use --join here " +
+        "and `member add` there.\n" +
+        "Every setting can also be given in the TOML file of --config, as its flag without the dashes, or in the " +
+        "environment: --tick-ms is PLACEMENT_TICK_MS. Flags override the environment, which overrides the file.",
     )
     .option("--config <file>", "read settings from a TOML file (PLACEMENT_CONFIG)")
     .option("--check-config", "print the effective settings, each with its origin, and exit");
@@ -141,7 +145,7 @@ function requireOneBeginning(given: ConfiguredSettings): void {
   if (hasMembers && joins) {
     const [from, other] = [originOf(given, SETTINGS.members.key), originOf(given, SETTINGS.join.key)];
     throw usage(
-      `members (${from}) cannot be used with join (${other}): a node either begins a cluster or joins one`,
+      `members (${from}) cannot be used with join (${other}): a node either creates a cluster or joins one`,
     );
   }
   if (!hasMembers && !joins) {
@@ -211,7 +215,7 @@ function warnOfClientFiles(given: ConfiguredSettings, output: Output): void {
   for (const { key } of CLIENT_FILES) {
     const { text, origin, inPlaceOf } = given.get(key) ?? {};
     if (inPlaceOf === undefined) continue;
-    output.note(`warning: ${key} is ${text}, from ${origin}, and not what ${inPlaceOf} says`);
+    output.note(`warning: ${key} is ${text} (from ${origin}), which overrides ${inPlaceOf}`);
   }
 }
 
@@ -237,7 +241,7 @@ function tlsOf(given: ConfiguredSettings): PlacementConfig["tls"] {
   });
   if (found.length === 0) return undefined;
   throw usage(
-    `TLS needs both tls-cert and tls-key; tls-ca and tls-peer-names come on top of them: there is only ${found.join(", ")}`,
+    `TLS requires both tls-cert and tls-key, and tls-ca and tls-peer-names require TLS: found only ${found.join(", ")}`,
   );
 }
 

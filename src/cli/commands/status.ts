@@ -30,14 +30,15 @@ const RETRY_MS = 1_000;
 export function statusCommand(output: Output): Command {
   return addClientOptions(
     new Command("status")
-      .summary("show what every node knows about itself")
+      .summary("show the status of every node")
       .description(
-        "Ask every endpoint, and every member that an endpoint knows, for its role, term, log and members. With --json one object per node and line.",
+        "Query every endpoint, and every member that an endpoint knows, for its role, term, log and members. With " +
+          "--json, prints one line per node.",
       )
-      .addOption(groupOption("show one group: what each of its members knows"))
-      .option("--watch", "print a line whenever something has changed on a node, until Ctrl-C")
+      .addOption(groupOption("show the status of each member of this group"))
+      .option("--watch", "print a line whenever a node's status changes, until Ctrl-C")
       .addOption(
-        new Option("--interval-ms <milliseconds>", "with --watch: at most one line per node in this time")
+        new Option("--interval-ms <milliseconds>", "with --watch: at most one line per node in this interval")
           .default(DEFAULT_INTERVAL_MS)
           .argParser((text: string) => parseCount(text, 100, MAX_INTERVAL_MS)),
       ),
@@ -52,7 +53,7 @@ export function statusCommand(output: Output): Command {
       if (isWatch === true) {
         throw new CommandError(
           ExitStatus.usage,
-          "these nodes have many groups: name the one to watch, --group ID",
+          "these nodes have many groups: select one to watch with --group ID",
         );
       }
       for (const line of json ? hostJson(host) : hostTable(host)) output.line(line);

@@ -54,7 +54,8 @@ export function tokenCommand(output: Output): Command {
   command
     .command("new")
     .description(
-      "Create an access token, and its entry for the file of --tokens. The token is shown once: the entry has only its hash.",
+      "Create an access token and its entry for the --tokens file. The token is shown only once, because the entry " +
+        "contains only its hash.",
     )
     .addOption(
       new Option("--name <name>", "the name of its holder, for logs")
@@ -71,17 +72,17 @@ export function tokenCommand(output: Output): Command {
         parsePrefix,
       ),
     )
-    .addOption(new Option("--read-only", "may read the store, but not change it"))
+    .addOption(new Option("--read-only", "allow reads of the store, but no writes"))
     .addOption(new Option("--out <file>", "write the token to this new file instead of showing it"))
     .addOption(new Option("--append-to <file>", "add the entry to this file of tokens instead of showing it"))
     .addOption(jsonOption())
     .action((options: NewOptions) => makeToken(options, output));
   const login = command
     .command("login")
-    .description("Get a token for a user that is kept in the store. It ends after some hours.")
-    .argument("<user>", "as in `etcdctl user add`")
-    .requiredOption("--password-file <file>", "holds the password; /dev/stdin to type it")
-    .option("--out <file>", "write the token to this file, in place of that of an earlier login");
+    .description("Get a token for a user of the store. The token expires after a few hours.")
+    .argument("<user>", "the user name, as in `etcdctl user add`")
+    .requiredOption("--password-file <file>", "file that contains the password; /dev/stdin to type it")
+    .option("--out <file>", "write the token to this file, replacing the token of an earlier login");
   addClientOptions(login).action((user: string, options: LoginOptions) => logIn(user, options, output));
   return command;
 }
@@ -97,7 +98,7 @@ async function logIn(user: string, options: LoginOptions, output: Output): Promi
   if (out !== undefined) saveLogin(out, token);
   if (json === true) output.line(toJsonLine({ user, ...(out === undefined ? { token } : { out }) }));
   else if (out === undefined) output.line(token);
-  else output.note(`the token is in ${out}: commands take it as --token-file`);
+  else output.note(`the token is in ${out}: pass it to commands with --token-file`);
 }
 
 /**
@@ -114,7 +115,7 @@ function requireLoginFile(file: string): void {
   if (isLogin) return;
   throw new CommandError(
     ExitStatus.failed,
-    `${file} exists, and holds no token of a login: name another file`,
+    `${file} exists and does not contain a login token: choose another file`,
   );
 }
 
@@ -137,7 +138,7 @@ function makeToken(options: NewOptions, output: Output): void {
   requireValid(lines);
   // Run all checks before the first write, so that a failure leaves nothing half done.
   if (out !== undefined && appendTo !== undefined && resolve(out) === resolve(appendTo)) {
-    const problem = `--out and --append-to are one file, ${out}: a token does not belong among the entries`;
+    const problem = `--out and --append-to are the same file, ${out}: the token must not be stored with the entries`;
     throw new CommandError(ExitStatus.usage, problem);
   }
   const known = appendTo === undefined ? NO_BYTES : readEntries(appendTo, lines);
@@ -173,7 +174,7 @@ function requireValid(lines: readonly string[]): void {
     parseTokens(lines.join("\n"), "the entry");
   } catch (error) {
     if (!(error instanceof AccessConfigInvalid)) throw error;
-    throw new CommandError(ExitStatus.usage, `nothing was made: ${error.message}`);
+    throw new CommandError(ExitStatus.usage, `nothing was created: ${error.message}`);
   }
 }
 
@@ -208,7 +209,9 @@ function attempt<T>(file: string, work: () => T): T {
 /** Appends a prefix to those already parsed. */
 function parsePrefix(text: string, before: readonly string[] | undefined): readonly string[] {
   if (text !== "") return [...(before ?? []), text];
-  throw new InvalidArgumentError("It is empty, and every key begins so: leave it out to give access to all.");
+  throw new InvalidArgumentError(
+    "An empty prefix matches every key: omit the option to give access to all keys.",
+  );
 }
 
 function parseName(text: string): string {

@@ -26,7 +26,9 @@ export function txnCommand(output: Output, end: (status: ExitStatus) => void): C
     new Command("txn")
       .summary("compare and change several keys in one transaction")
       .description(
-        "Do every --then if every --if holds, otherwise every --else: all at one revision, or nothing. Status 6 when not every --if held. Each of these may be repeated. A value loses quotes that stand around all of it: where they belong to it, put it into another pair.",
+        "Run every --then if every --if holds, and every --else otherwise, atomically at one revision. Exits with " +
+          "status 6 if an --if did not hold. Each option may be repeated. Quotes around a whole value are removed: to " +
+          "keep them, add another pair.",
       )
       .option(
         "--if <condition>",
@@ -42,7 +44,7 @@ export function txnCommand(output: Output, end: (status: ExitStatus) => void): C
   ).action(async (options: TxnOptions) => {
     const { if: compare = [], then: success = [], else: failure = [] } = options;
     if (success.length + failure.length === 0) {
-      throw new CommandError(ExitStatus.usage, "say what is to be done: --then, --else or both");
+      throw new CommandError(ExitStatus.usage, "specify the operations: --then, --else or both");
     }
     const { succeeded, revision, results } = await withClient(options, (client) =>
       client.txn({ compare, success, failure }),

@@ -31,19 +31,20 @@ export function watchCommand(output: Output, end: (status: number) => void): Com
   const command = new Command("watch")
     .summary("print changes as they happen")
     .description(
-      "Print every change of the selected keys, once and in order, until Ctrl-C, over failures of nodes. With --json one object a line. Waits for a cluster that is not there yet.",
+      "Print every change of the selected keys, once and in order, until Ctrl-C. The watch survives node failures, " +
+        "and waits for a cluster that has not started yet. With --json, prints one object per line.",
     )
     .argument("[prefix]", "only keys with this prefix (default: every key)");
   command
-    .addOption(keyOption(command, "--key <key>", "only this key, in place of a prefix"))
+    .addOption(keyOption(command, "--key <key>", "only this key, instead of a prefix"))
     .option(
       "--from-revision <number>",
-      "begin with the changes from this revision on (default, and 0: with the next change)",
+      "start at this revision (default or 0: the next change)",
       parseRevision,
     )
-    .option("--previous", "with the previous value of the key")
+    .option("--previous", "include the previous value of the key")
     .addOption(
-      new Option("--count <number>", "end after so many changes").argParser((text: string) =>
+      new Option("--count <number>", "exit after this many changes").argParser((text: string) =>
         parseCount(text, 1, MAX_COUNT),
       ),
     );
@@ -115,7 +116,7 @@ function changeLine(change: WatchedChange): string {
 }
 
 function beforeOf({ previous, previousOmitted }: WatchedChange): string {
-  if (previousOmitted) return "\tbefore: left out, too much was replaced at once";
+  if (previousOmitted) return "\tbefore: omitted, because too much data was replaced at once";
   return previous === undefined ? "" : `\tbefore: ${valueLine(previous.value)}`;
 }
 

@@ -19,7 +19,7 @@ export function parseCompactionMode(text: string): Mode {
 export function parseRetention(text: string): Retention {
   if (/^\d{1,9}$/.test(text)) return { count: Number(text) };
   if (!/^(\d{1,9}(\.\d{1,9})?(ms|s|m|h))+$/.test(text)) {
-    throw new InvalidArgumentError("It must be a time, as in 90m, 24h or 1h30m, or a whole number.");
+    throw new InvalidArgumentError("It must be a time, as in 90m, 24h or 1h30m, or an integer.");
   }
   const parts = [...text.matchAll(/([\d.]+)([a-z]+)/g)];
   return {

@@ -148,7 +148,7 @@ function toText(path: string, key: string, value: unknown): string {
       return members.map(([id, address]) => `${id}=${String(address)}`).join(",");
     }
   }
-  throw usage(`${path}: ${key} must be a text, a number, true or false`);
+  throw usage(`${path}: ${key} must be a string, a number, true or false`);
 }
 
 function isTable(value: unknown): value is object {
@@ -194,7 +194,7 @@ export function unknownVariables(environment: NodeJS.ProcessEnv): UnknownVariabl
 }
 
 function adviceFor(nearest: string | undefined, known: readonly string[]): string {
-  return nearest === undefined ? `known are ${known.join(", ")}` : `did you mean ${nearest}?`;
+  return nearest === undefined ? `valid names are ${known.join(", ")}` : `did you mean ${nearest}?`;
 }
 
 function usage(message: string): CommandError {

@@ -55,21 +55,21 @@ export const SETTINGS = {
   id: setting({
     key: "id",
     valueName: "number",
-    description: "the id of this node; never used by another node of the cluster",
+    description: "the id of this node; no other node of the cluster may ever use it",
     whenAbsent: "required",
     parse: parseNodeId,
   }),
   clusterId: setting({
     key: "cluster-id",
     valueName: "name",
-    description: "nodes of other clusters are refused: 1 to 64 letters, digits, . _ -",
+    description: "nodes with another cluster id are rejected; 1 to 64 letters, digits, . _ -",
     whenAbsent: "required",
     parse: parseClusterId,
   }),
   data: setting({
     key: "data",
     valueName: "folder",
-    description: "the data folder of this node alone",
+    description: "the data folder, which only this node may use",
     whenAbsent: "required",
     parse: parseFolder,
   }),
@@ -90,7 +90,7 @@ export const SETTINGS = {
   console: setting({
     key: "console",
     valueName: "mode",
-    description: "the pages for browsers at `/` of `http`: on, read-only, or off",
+    description: "the web console at `/` of `http`: on, read-only, or off",
     defaultText: "on",
     parse: parseConsoleMode,
   }),
@@ -98,7 +98,7 @@ export const SETTINGS = {
     key: "etcd",
     valueName: "host:port",
     description:
-      "a further address for clients, which those of etcd find in member lists; without a port: 2379",
+      "an additional address for clients, which etcd clients find in member lists; the default port is 2379",
     whenAbsent: "none: `listen` serves them",
     parse: parseEtcdHostPort,
   }),
@@ -133,13 +133,13 @@ export const SETTINGS = {
   members: setting({
     key: "members",
     valueName: "id=host:port,...",
-    description: "the first members of a new cluster; ignored once the data folder has data",
+    description: "the initial members of a new cluster; ignored once the data folder has data",
     whenAbsent: "none: then `join` is required",
     parse: parseMembers,
   }),
   join: setting({
     key: "join",
-    description: "wait to be added to a running cluster, in place of `members`",
+    description: "wait to be added to a running cluster, instead of `members`",
     defaultText: "false",
     parse: parseSwitch,
   }),
@@ -147,7 +147,7 @@ export const SETTINGS = {
     key: "tls-cert",
     valueName: "file",
     description:
-      "PEM: the certificate of this node with its chain; read again when it changes. Goes with `tls-key`",
+      "PEM: the certificate of this node with its chain; reloaded when it changes. Requires `tls-key`",
     whenAbsent: "none: no TLS",
     parse: parseFile,
   }),
@@ -191,7 +191,7 @@ export const SETTINGS = {
   tlsPeerNames: setting({
     key: "tls-peer-names",
     valueName: "name,...",
-    description: "names of which a peer's certificate must have one",
+    description: "a peer's certificate must contain one of these names",
     whenAbsent: "any name",
     parse: parseNames,
   }),
@@ -218,7 +218,7 @@ export const SETTINGS = {
   tokens: setting({
     key: "tokens",
     valueName: "file",
-    description: "TOML: the access tokens and their roles; read again when it changes",
+    description: "TOML: the access tokens and their roles; reloaded when it changes",
     whenAbsent: "none: callers on this machine, or with a certificate, have full access",
     parse: parseFile,
   }),
@@ -239,28 +239,28 @@ export const SETTINGS = {
   tickMs: setting({
     key: "tick-ms",
     valueName: "milliseconds",
-    description: "the length of a tick: ten to fifteen of them without a leader start an election",
+    description: "the duration of a tick; ten to fifteen ticks without a leader start an election",
     defaultText: String(DEFAULT_TICK_INTERVAL_MS),
     parse: (text) => parseCount(text, 1, MAX_TICK_MS),
   }),
   maxValueBytes: setting({
     key: "max-value-bytes",
     valueName: "bytes",
-    description: `larger values are refused; at most ${MAX_VALUE_BYTES}; gRPC clients take messages of 4 MiB unless told otherwise`,
+    description: `larger values are rejected; at most ${MAX_VALUE_BYTES}; gRPC clients accept messages of 4 MiB by default`,
     defaultText: String(DEFAULT_PLACEMENT_LIMITS.maxValueBytes),
     parse: (text) => parseCount(text, 1, MAX_VALUE_BYTES),
   }),
   leaseReads: setting({
     key: "lease-reads",
     description:
-      "let the leader answer reads that allow it by its lease, without a round to the followers; the same on every node",
+      "let the leader serve reads that allow it from its lease, without a round trip to the followers; must be the same on every node",
     defaultText: "false",
     parse: parseSwitch,
   }),
   fastFailover: setting({
     key: "fast-failover",
     description:
-      "elect a new leader at once when the leader's process has ended, without waiting for the election timeout",
+      "elect a new leader immediately when the leader's process has exited, without waiting for the election timeout",
     defaultText: "true",
     parse: parseSwitch,
   }),
@@ -268,14 +268,14 @@ export const SETTINGS = {
     key: "forwarding",
     valueName: "way",
     description:
-      "what a node that does not lead does with writes and linearizable reads: forward them to the leader, or refuse them and name the leader",
+      "how a follower handles writes and linearizable reads: forward them to the leader, or refuse them and name the leader",
     defaultText: "forward",
     parse: parseForwarding,
   }),
   defaultDeadlineMs: setting({
     key: "default-deadline-ms",
     valueName: "milliseconds",
-    description: "the deadline of calls without one",
+    description: "the deadline for calls that do not set one",
     defaultText: String(DEFAULT_PLACEMENT_LIMITS.defaultDeadlineMs),
     parse: (text) => parseCount(text, 1, MAX_DEADLINE_MS),
   }),
@@ -283,7 +283,8 @@ export const SETTINGS = {
     key: "history-revisions",
     valueName: "count",
     description:
-      "revisions that a node keeps at most, for watches and for ranges of earlier revisions; no limit by default if `auto-compaction-retention` is set",
+      "the maximum number of revisions that a node keeps for watches and historical reads; no limit by default if " +
+      "`auto-compaction-retention` is set",
     defaultText: String(DEFAULT_PLACEMENT_LIMITS.historyRevisions),
     parse: (text) => parseCount(text, 1, MAX_HISTORY_REVISIONS),
   }),
@@ -291,7 +292,7 @@ export const SETTINGS = {
     key: "history-bytes",
     valueName: "bytes",
     description:
-      "the size of these revisions on disk, at most; no limit by default if `auto-compaction-retention` is set",
+      "the maximum size of these revisions on disk; no limit by default if `auto-compaction-retention` is set",
     defaultText: String(DEFAULT_PLACEMENT_LIMITS.historyBytes),
     parse: (text) => parseCount(text, 1, MAX_HISTORY_BYTES),
   }),
@@ -306,21 +307,23 @@ export const SETTINGS = {
     key: "auto-compaction-retention",
     valueName: "time",
     description:
-      "compact earlier revisions, but none within this time: `90m`, `24h`, or a number of hours; with `auto-compaction-mode` `revision` the number of revisions that stay; 0: only what `history-revisions` and `history-bytes` say",
+      "compact revisions older than this: `90m`, `24h`, or a number of hours; with `auto-compaction-mode` " +
+      "`revision`, the number of revisions to keep; with 0, only `history-revisions` and `history-bytes` apply",
     defaultText: "0",
     parse: parseRetention,
   }),
   autoCompactionMode: setting({
     key: "auto-compaction-mode",
     valueName: "mode",
-    description: "what `auto-compaction-retention` is: periodic (a time) or revision (a count)",
+    description: "how to read `auto-compaction-retention`: periodic (a time) or revision (a count)",
     defaultText: "periodic",
     parse: parseCompactionMode,
   }),
   logQuotaBytes: setting({
     key: "log-quota-bytes",
     valueName: "bytes",
-    description: "limit of the data in the log: beyond it writes are refused until the log is compacted",
+    description:
+      "the maximum size of the log's data; above it, writes are refused until the log is compacted",
     defaultText: String(DEFAULT_SPACE_LIMITS.quotaBytes),
     parse: (text) => parseCount(text, MIB, MAX_QUOTA_BYTES),
   }),
@@ -328,7 +331,7 @@ export const SETTINGS = {
     key: "min-free-bytes",
     valueName: "bytes",
     description:
-      "with less than this free on the disk, writes are refused until a quarter more is free; deletes and reads go on",
+      "writes are refused when the disk has less free space than this, until a quarter more is free; deletes and reads continue",
     defaultText: String(DEFAULT_SPACE_LIMITS.minFreeBytes),
     parse: (text) => parseCount(text, DEFAULT_SPACE_LIMITS.reserveBytes, MAX_QUOTA_BYTES),
   }),
@@ -336,21 +339,21 @@ export const SETTINGS = {
     key: "compact-after-entries",
     valueName: "count",
     description:
-      "the log is compacted when so many of its entries are applied and on disk, or fills half its quota",
+      "the log is compacted when this many of its entries are applied and on disk, or when it fills half its quota",
     defaultText: String(DEFAULT_COMPACTION.afterEntries),
     parse: (text) => parseCount(text, 1, MAX_LOG_ENTRIES),
   }),
   compactKeepEntries: setting({
     key: "compact-keep-entries",
     valueName: "count",
-    description: "entries that stay for nodes that are a little behind; fewer than `compact-after-entries`",
+    description: "entries to keep for nodes that lag slightly; must be lower than `compact-after-entries`",
     defaultText: String(DEFAULT_COMPACTION.keepEntries),
     parse: (text) => parseCount(text, 0, MAX_LOG_ENTRIES),
   }),
   logLevel: setting({
     key: "log-level",
     valueName: "level",
-    description: `what to log: ${LOG_LEVELS.join(", ")}; \`placement-center log-level\` changes it while the node runs`,
+    description: `the log level: ${LOG_LEVELS.join(", ")}; \`placement-center log-level\` changes it while the node runs`,
     defaultText: "info",
     parse: parseLogLevel,
   }),
@@ -393,7 +396,7 @@ function parseFile(text: string): string {
 
 function parseNames(text: string): readonly string[] {
   const names = text.split(",").map((name) => name.trim());
-  if (names.includes("")) throw new InvalidArgumentError("Write names with commas between them.");
+  if (names.includes("")) throw new InvalidArgumentError("Separate the names with commas.");
   return names;
 }
 

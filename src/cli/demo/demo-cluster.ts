@@ -99,7 +99,7 @@ export class DemoCluster {
 
   #node(id: number): DemoNode {
     const node = this.#nodes.find((candidate) => candidate.id === id);
-    if (node === undefined) throw new Error(`the demonstration has no node ${id}`);
+    if (node === undefined) throw new Error(`the demo has no node ${id}`);
     return node;
   }
 }

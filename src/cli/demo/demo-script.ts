@@ -90,7 +90,7 @@ class Demo {
 
     const { failoverMs, killed } = await this.#writeThroughFailover();
 
-    this.#log(`starting node ${killed} again with what it had on disk`);
+    this.#log(`restarting node ${killed} with its data on disk`);
     await this.#cluster.start(killed);
     await this.#waitUntilCaughtUp(initialMembers);
     this.#log(`node ${killed} has caught up`);
@@ -139,7 +139,7 @@ class Demo {
         this.#acknowledged.add(record);
         if (beganAfterKill !== undefined && failoverMs === undefined) {
           failoverMs = performance.now() - beganAfterKill;
-          this.#log(`writing goes on ${Math.round(failoverMs)} ms after the kill`);
+          this.#log(`writes resumed ${Math.round(failoverMs)} ms after the kill`);
         }
       }
     };
@@ -173,7 +173,7 @@ class Demo {
 
   async #remove(id: number): Promise<void> {
     this.#log(`removing node ${id}`);
-    await this.#until(`node ${id} to be no member`, async () => {
+    await this.#until(`node ${id} to leave the cluster`, async () => {
       if (!(await this.#memberIds()).includes(id)) return true;
       await this.#client.remove(BigInt(id));
       return !(await this.#memberIds()).includes(id);
@@ -273,12 +273,12 @@ class Demo {
         if (await attempt()) return;
       } catch (error) {
         if (!(error instanceof PlacementError)) throw error;
-        lastError = `; the last answer was: ${error.message}`;
+        lastError = `; the last response was: ${error.message}`;
       }
       const [dead] = this.#cluster.unexpectedExit;
-      if (dead !== undefined) throw failure(`node ${dead} ended by itself`);
+      if (dead !== undefined) throw failure(`node ${dead} exited unexpectedly`);
       if (performance.now() > deadlineMs) {
-        throw failure(`waited ${STEP_DEADLINE_MS / 1000} s in vain for ${what}${lastError}`);
+        throw failure(`timed out after ${STEP_DEADLINE_MS / 1000} s waiting for ${what}${lastError}`);
       }
       await sleep(RETRY_PAUSE_MS, undefined, { signal: this.#signal }).catch(() => {});
     }

@@ -46,7 +46,11 @@ export async function checkFolder(path: string, progress: (what: string) => void
   findings.push(
     holder === undefined
       ? ok("lock", folder, "no process uses it")
-      : ok("lock", folder, `process ${holder.pid} runs with it: checked is what can be read beside it`),
+      : ok(
+          "lock",
+          folder,
+          `process ${holder.pid} is using it: only the parts that can be read concurrently are checked`,
+        ),
   );
   findings.push(await checkDisk(folder));
   progress("reading the log");
@@ -98,7 +102,7 @@ async function folderProblem(folder: string): Promise<Finding | undefined> {
       return problem(
         "folder",
         folder,
-        "it holds no data of a node: there is no log in it",
+        "it contains no node data: there is no log in it",
         "give the folder of the node's --data; a node that never ran has none yet",
       );
     }
@@ -115,7 +119,7 @@ async function checkDisk(folder: string): Promise<Finding> {
   const share = blocks === 0 ? 1 : bavail / blocks;
   const says = `${Math.floor(free / MIB)} MiB are free, ${Math.floor(share * 100)} % of the disk`;
   const advice =
-    "free some space or give the folder a larger disk before writes fail: the node stops for good when one does (docs/operations.md, Full disk)";
+    "free some space or move the folder to a larger disk: a failed write stops the node permanently (docs/operations.md, Full disk)";
   if (free < LOW_SPACE_BYTES) return problem("disk", folder, says, advice);
   return share < LOW_SPACE_SHARE ? warning("disk", folder, says, advice) : ok("disk", folder, says);
 }
@@ -244,7 +248,7 @@ async function checkSnapshot(file: string): Promise<{ readonly index: bigint; re
       throw new StorageFault("checksum", {
         file,
         problem: "the body's checksum does not match",
-        remedy: "delete this file: a snapshot that is needed is made or received anew",
+        remedy: "delete this file: the node creates or receives a new snapshot when it needs one",
       });
     }
     return { index: snapshot.metadata?.index ?? 0n, bytes: sizeBytes };
@@ -273,7 +277,7 @@ async function checkState(
   const found = [ok("state", folder, says)];
   if (log === undefined) return found;
   if (appliedIndex < log.boundary && newestSnapshot < log.boundary && log.boundary > 1n) {
-    const gap = `the state ends at ${appliedIndex}, but the log begins after ${log.boundary} and no snapshot lies between`;
+    const gap = `the state ends at ${appliedIndex}, but the log begins after ${log.boundary} and no snapshot covers the gap`;
     found.push(problem("state", folder, gap, FETCH_STATE));
   }
   if (appliedIndex > log.last && newestSnapshot < appliedIndex) {
@@ -293,9 +297,9 @@ async function checkMissingState(
     return ok("state", folder, "only the program that writes it can read it");
   }
   if (log === undefined || log.boundary <= 1n || newestSnapshot >= log.boundary) {
-    return ok("state", folder, "there is none yet: it is made from the log");
+    return ok("state", folder, "there is none yet: it will be built from the log");
   }
-  const lost = `there is none, and it cannot be made anew: the log begins after ${log.boundary}, and there is no snapshot of what was before`;
+  const lost = `it is missing and cannot be rebuilt: the log begins after ${log.boundary}, and no snapshot covers the earlier entries`;
   if (await exists(join(folder, "kv"))) return problem("state", folder, lost, FETCH_STATE);
   return warning("state", folder, lost, `if no other program keeps it elsewhere, ${FETCH_STATE}`);
 }
@@ -303,7 +307,7 @@ async function checkMissingState(
 /** Reports manual rewrites of the membership, which can explain later oddities. */
 async function findAudits(folder: string): Promise<Finding[]> {
   const audits = (await readdir(folder)).filter((name) => /^recovery-.*\.json$/.test(name));
-  return audits.map((name) => ok("recovery", folder, `the membership was rewritten by hand: see ${name}`));
+  return audits.map((name) => ok("recovery", folder, `the membership was rewritten manually: see ${name}`));
 }
 
 /** @param file the file to name in the finding, because system errors do not always include it */

@@ -16,7 +16,7 @@ const SLOW_FSYNC_SECONDS = 0.01;
 const SLOW_LOOP_SECONDS = 0.1;
 const PERCENTILE = 0.99;
 const HINT = "give the address of the node's --http, and check that it can be reached from here";
-const TOKEN_HINT = "ask with a token that has the role metrics or admin (--token-file)";
+const TOKEN_HINT = "use a token that has the role metrics or admin (--token-file)";
 
 /** Scrapes and checks the metrics of one node. Never throws. */
 export async function checkMetrics(
@@ -35,7 +35,7 @@ export async function checkMetrics(
         : findingsInMetrics(address, text);
     }
     if (status === 401 || status === 403) return [problem("metrics", address, text.trim(), TOKEN_HINT)];
-    return [problem("metrics", address, `it answers with status ${status}`, HINT)];
+    return [problem("metrics", address, `it responds with status ${status}`, HINT)];
   } catch (error) {
     return [problem("metrics", address, describeError(error), HINT)];
   }
@@ -61,7 +61,7 @@ export function findingsInMetrics(address: string, text: string, earlier = ""): 
       problem(
         "node",
         address,
-        "it has failed and does not recover by itself",
+        "it has failed and will not recover automatically",
         "look for the cause at the end of its log, then restart it",
       ),
     );

@@ -41,7 +41,7 @@ export function getPage(address: string, path: string, options: PageOptions): Pr
           return;
         }
         // Reject first: the rest of the response may already be buffered, and would end as if it were complete.
-        reject(new Error(`the answer exceeds ${maxBytes} bytes`));
+        reject(new Error(`the response exceeds ${maxBytes} bytes`));
         call.destroy();
       });
       response.once("error", reject);

@@ -14,7 +14,7 @@ export function noAnswer(
     const problems = [...new Set(failures.map(({ why }) => why))].join("\n");
     return new CommandError(ExitStatus.failed, problems, failures[0]?.reason);
   }
-  const wanted = group === undefined ? "no node answered" : `no node answered for group ${group}`;
+  const wanted = group === undefined ? "no node responded" : `no node responded for group ${group}`;
   return new CommandError(
     ExitStatus.unavailable,
     `${wanted}: is one running at ${endpoints.join(", ")}?\n${failures.map(({ why }) => why).join("\n")}`,

@@ -31,7 +31,7 @@ function impairmentOf({ id, impairment }: MetricsResponse): string[] {
 }
 
 function cellsOf(answer: NodeAnswer): string[] {
-  if ("problem" in answer) return [String(answer.id ?? ""), answer.state ?? "no answer"];
+  if ("problem" in answer) return [String(answer.id ?? ""), answer.state ?? "no response"];
   const { metrics } = answer;
   return [
     String(metrics.id),
@@ -50,7 +50,7 @@ function cellsOf(answer: NodeAnswer): string[] {
 /** Formats one node as a labelled line, for streamed output that cannot be aligned as a table. */
 export function nodeLine(answer: NodeAnswer, width: number): string {
   const endpoint = answer.endpoint.padEnd(width);
-  if ("problem" in answer) return `${endpoint}  no answer: ${answer.problem}`;
+  if ("problem" in answer) return `${endpoint}  no response: ${answer.problem}`;
   const { id, role, term, leaderId, lastIndex, commit, applied } = answer.metrics;
   const leader = leaderId === 0n ? "none" : String(leaderId);
   return `${endpoint}  node ${id}  ${roleName(role)}  term ${term}  leader ${leader}  last ${lastIndex}  commit ${commit}  applied ${applied}`;

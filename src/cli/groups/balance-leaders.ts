@@ -27,10 +27,10 @@ export async function balanceLeaders(options: ClientOptions): Promise<readonly B
     const nodes = await queryNodes(options);
     const failures = nodes.flatMap((asked) => ("why" in asked ? asked : []));
     if (failures.length === nodes.length) throw noAnswer(failures, options);
-    const advice = "`placement-center leader transfer` chooses the leader of a single one";
+    const advice = "`placement-center leader transfer` chooses the leader of a single group";
     throw new CommandError(
       ExitStatus.failed,
-      `${options.endpoints.join(", ")}: no node with many groups answers; ${advice}`,
+      `${options.endpoints.join(", ")}: no node with many groups responds; ${advice}`,
     );
   }
   return withDialer(options, (dialer) =>

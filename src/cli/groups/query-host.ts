@@ -80,7 +80,7 @@ export async function queryOneGroup(options: ClientOptions, id: GroupId): Promis
   if (host === undefined || host.groups.length > 0) return host;
   const nodes = host.processes.flatMap(({ metrics, id: nodeId }) => (metrics === undefined ? [] : nodeId));
   const silent = host.processes.flatMap(({ metrics, address }) => (metrics === undefined ? address : []));
-  const unknown = silent.length === 0 ? "" : `; no answer from ${silent.join(", ")}`;
+  const unknown = silent.length === 0 ? "" : `; no response from ${silent.join(", ")}`;
   const problem = `there is no group ${id} on the nodes ${nodes.join(", ")}${unknown}`;
   throw new CommandError(ExitStatus.failed, problem);
 }

@@ -39,7 +39,7 @@ export function hostTable({ processes, groups }: HostFacts): string[] {
 function processTable(processes: readonly ProcessReport[]): string[] {
   const rows = processes.map(({ id, address, metrics, groups }) => {
     const name = [address, id === 0n ? "" : String(id)];
-    if (metrics === undefined || groups === undefined) return [...name, "no answer"];
+    if (metrics === undefined || groups === undefined) return [...name, "no response"];
     const { running, led, asleep, withoutLeader, opening, failed, removed } = groups;
     const counts = [running, led, asleep, withoutLeader, opening, failed, removed];
     return [...name, ...counts.map(String), metrics.version];

@@ -25,7 +25,7 @@ export async function deleteInParts(
       if (deleted === 0) throw error;
       throw partlyDone(
         error,
-        `${deleted} keys were deleted before: repeat this command to delete the others`,
+        `${deleted} keys were already deleted: repeat this command to delete the others`,
       );
     }
   }

@@ -11,8 +11,8 @@ export interface SelectionOptions {
 
 export function addIntervalOptions(command: Command): Command {
   return command
-    .addOption(keyOption(command, "--from <key>", "the first key of an interval, in place of a prefix"))
-    .addOption(keyOption(command, "--to <key>", "the key behind the last one of an interval"));
+    .addOption(keyOption(command, "--from <key>", "the first key of an interval, instead of a prefix"))
+    .addOption(keyOption(command, "--to <key>", "the end of an interval (exclusive)"));
 }
 
 /**
@@ -24,7 +24,7 @@ export function keyOption(command: Command, flags: string, description: string):
     const [name = ""] = text.split("=");
     if (!command.options.some(({ long, short }) => name === long || name === short)) return text;
     throw new InvalidArgumentError(
-      `It is an option, and the key is missing: put a variable in quotes, as in --from "$KEY".`,
+      'This is an option, so the key is missing: put variables in quotes, as in --from "$KEY".',
     );
   });
 }
@@ -41,5 +41,5 @@ export function selectKeys(prefix: string | undefined, { from, to }: SelectionOp
 
 export function parseRevision(text: string): bigint {
   if (/^\d{1,19}$/.test(text)) return BigInt(text);
-  throw new InvalidArgumentError("A revision is a whole number, as `get --json` shows it.");
+  throw new InvalidArgumentError("A revision is an integer, as shown by `get --json`.");
 }

@@ -64,7 +64,9 @@ function unquoted(word: string): string {
   try {
     return String(JSON.parse(word));
   } catch {
-    throw new InvalidArgumentError(`${word} is not a quoted text: write " and \\ in it as \\" and \\\\.`);
+    throw new InvalidArgumentError(
+      `${word} is not a valid quoted string: write " and \\ in it as \\" and \\\\.`,
+    );
   }
 }
 

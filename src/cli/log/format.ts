@@ -21,10 +21,10 @@ export function formatHeader(inspector: LogInspector): string[] {
     `file        ${inspector.path}, ${inspector.fileBytes} bytes${holderText(inspector)}`,
     `identity    ${identity === undefined ? UNKNOWN : `node ${identity.nodeId} of cluster ${identity.clusterId}`}, format version ${formatVersion ?? UNKNOWN}`,
     ...groupLines(inspector),
-    `boundary    ${boundary === undefined ? UNKNOWN : `index ${boundary.index}, term ${boundary.term}: what came before is in the state`}`,
+    `boundary    ${boundary === undefined ? UNKNOWN : `index ${boundary.index}, term ${boundary.term}: earlier entries are in the state`}`,
     `last index  ${lastIndex ?? UNKNOWN}`,
     `hard state  ${hardState === undefined ? UNKNOWN : hardStateText(hardState)}`,
-    `snapshot    ${metadata === undefined ? "the log was never replaced by one" : `index ${metadata.index}, term ${metadata.term}: the log was replaced by it`}`,
+    `snapshot    ${metadata === undefined ? "the log was never replaced by a snapshot" : `index ${metadata.index}, term ${metadata.term}: the log was replaced by it`}`,
     ...membershipLines(membership),
     ...inspector.problems.map(({ place, problem }) => `DAMAGED     ${place}: ${problem}`),
     "",
@@ -147,7 +147,8 @@ function statsLines({
 }: LogReport): string[] {
   const average = entries === 0 ? 0 : Math.round(recordBytes.total / entries);
   return [
-    `entries     ${entries}: ${committed} committed, ${uncommitted} after the commit index on disk; ${leftovers} leftovers wait to be deleted`,
+    `entries     ${entries}: ${committed} committed, ${uncommitted} after the commit index on disk; ${leftovers} ` +
+      "obsolete records await deletion",
     `types       ${byType.normal} commands, ${byType.empty} empty, ${byType.membership} membership changes`,
     `bytes       ${recordBytes.total} in records: smallest ${recordBytes.smallest}, average ${average}, largest ${recordBytes.largest}`,
     ...(pages === undefined

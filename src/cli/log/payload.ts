@@ -50,18 +50,18 @@ function summarizeCommand(data: Uint8Array): string {
     case "allowFormat":
       return `allow commands of format ${command.value}`;
     case "auth":
-      return `users: ${command.value.change.case ?? "nothing that is known here"}`;
+      return `users: ${command.value.change.case ?? "unknown command"}`;
     case "member":
       return `member ${command.value.id}: ${command.value.change.case ?? "unknown change"}`;
     case "compact":
       return `compact up to revision ${command.value}`;
     case "txn": {
       const { compare, success, failure } = command.value;
-      return `txn ${compare.length} comparisons, ${success.length} or else ${failure.length} operations`;
+      return `txn ${compare.length} comparisons, ${success.length} success and ${failure.length} failure operations`;
     }
     case "etcdTxn": {
       const { compare, success, failure } = command.value;
-      return `etcd txn ${compare.length} comparisons, ${success.length} or else ${failure.length} operations`;
+      return `etcd txn ${compare.length} comparisons, ${success.length} success and ${failure.length} failure operations`;
     }
     case "grantLease": {
       const { leaseId, ttlMs } = command.value;

@@ -53,7 +53,7 @@ export async function runLocked(
         process.kill(target, signal);
       } catch (error) {
         // The process may belong to another user, as with sudo. Wait for it, however long it takes.
-        if (!isGone(error)) note(`${file} cannot be signalled to end: ${messageOf(error)}`);
+        if (!isGone(error)) note(`${file} cannot be terminated: ${messageOf(error)}`);
       }
     }
   };

@@ -159,7 +159,7 @@ export class NodeProcess {
 /** Describes an exit, such as "ended with exit status 1" or "was killed by SIGKILL". */
 export function describeExit({ code, signal }: ExitReport): string {
   if (signal !== null) return `was killed by ${signal}`;
-  if (code !== null) return `ended with exit status ${code}`;
+  if (code !== null) return `exited with status ${code}`;
   return "could not be started";
 }
 

@@ -33,12 +33,12 @@ export function describeStartFailure(error: unknown): unknown {
 
 /** Describes the fatal error of a node that was running. */
 export function describeFatalFailure(failure: Error): CommandError {
-  const message = `the node has failed for good: ${failure.message}`;
+  const message = `the node has failed permanently: ${failure.message}`;
   if (!(failure instanceof DataLossDetected)) return new CommandError(ExitStatus.failed, message, "fatal");
   const command = `placement-center member replace ${failure.id} --with NEW-ID=HOST:PORT`;
   return new CommandError(
     ExitStatus.failed,
-    `${message}. Start that with --join, and then: ${command}`,
+    `${message}. Start the new node with --join, and then: ${command}`,
     "memoryLost",
   );
 }

@@ -19,8 +19,8 @@ export function planLines(plan: RecoveryPlan): readonly string[] {
   if (group !== undefined && only !== undefined) {
     return [
       `${group === 0n ? "" : `group ${group} of `}${node}, log up to ${only.lastIndex}, commit ${only.commit}, term ${only.term}`,
-      `members now:  ${list(only.before)}`,
-      `members then: ${list(only.after)}${renamed}`,
+      `current members: ${list(only.before)}`,
+      `new members:     ${list(only.after)}${renamed}`,
       warning,
     ];
   }

@@ -11,7 +11,7 @@ export function ClusterPage({ cluster }: { readonly cluster: ClusterState }) {
   const { answer, problem } = cluster;
   if (answer === undefined) {
     return problem === undefined ? (
-      <p class="loading">Asking the nodes …</p>
+      <p class="loading">Querying the nodes …</p>
     ) : (
       <p class="notice bad">{problem}</p>
     );

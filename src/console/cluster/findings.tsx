@@ -22,7 +22,7 @@ export function Findings({ findings }: { readonly findings: readonly Finding[] }
       <details>
         <summary>
           {wrong.length === 0 ? (
-            <strong class="verdict">All is well</strong>
+            <strong class="verdict">No problems found</strong>
           ) : (
             `${fine.length} checks found nothing wrong`
           )}

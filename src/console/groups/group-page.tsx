@@ -42,7 +42,7 @@ export function GroupPage({ id, nodes, isAway }: GroupPageProps) {
   }, []);
   const { answer, problem } = polled;
   if (answer === undefined) return <p class={problem ? "notice bad" : "loading"}>{problem ?? "Loading …"}</p>;
-  if (answer.reports.length === 0) return <p class="notice">No node that answers has a group {`${id}`}.</p>;
+  if (answer.reports.length === 0) return <p class="notice">No reachable node has a group {`${id}`}.</p>;
   const commit = answer.metrics.find((own) => own.id === own.leaderId)?.commit;
   return (
     <section class="panel section">

@@ -21,8 +21,8 @@ export function GroupsConsole({ rights, onLogIn, onLeave }: ConsoleProps) {
   return (
     <Frame {...{ rights, clusterId, onLogIn, onLeave }} pages={isOpen ? [GROUPS] : []} page={GROUPS}>
       {!isOpen && <p class="notice">To see the groups, a token needs the role metrics or admin.</p>}
-      {problem !== undefined && <p class="notice bad trouble">{problem} Other nodes have this page, too.</p>}
-      {isOpen && answer === undefined && problem === undefined && <p class="loading">Asking the nodes …</p>}
+      {problem !== undefined && <p class="notice bad trouble">{problem} Other nodes serve this page too.</p>}
+      {isOpen && answer === undefined && problem === undefined && <p class="loading">Querying the nodes …</p>}
       {answer !== undefined && (
         <div class={problem === undefined ? "stack" : "stack stale"}>
           <GroupSearch key={rest} shown={rest} />

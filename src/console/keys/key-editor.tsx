@@ -73,8 +73,9 @@ function useDraft({ entry: seen, name, onSaved }: Omit<KeyEditorProps, "onCancel
       if (isLatest()) change({ inDoubt });
       setProblem(
         entry === undefined
-          ? "There is such a key already. Nothing was changed."
-          : "Another client has changed or deleted this key since you opened it. Nothing was changed: copy your text, cancel, and look at the newer value.",
+          ? "This key already exists. Nothing was changed."
+          : "Another client has changed or deleted this key since you opened it. Nothing was changed: copy your text, " +
+              "cancel, and check the newer value.",
       );
     } catch (error) {
       setProblem(messageOf(error));

@@ -88,7 +88,7 @@ export function LiveTail({ prefix }: { readonly prefix: string }) {
     return () => clearInterval(timer);
   }, [isPaused, newest]);
   return (
-    <section class="panel tail" aria-label="Changes as they happen">
+    <section class="panel tail" aria-label="Live changes">
       <header>
         <h2>
           Live <span class={isOpen ? "badge good" : "badge"}>{isOpen ? "listening" : "not connected"}</span>
@@ -101,7 +101,7 @@ export function LiveTail({ prefix }: { readonly prefix: string }) {
       </header>
       {problem !== undefined && <p class="notice bad">{problem}</p>}
       {gapAt !== undefined && (
-        <p class="notice">Changes shortly before {gapAt} are missing: they are compacted.</p>
+        <p class="notice">Some earlier changes {gapAt} are missing, because they were compacted.</p>
       )}
       {lines.length === 0 && problem === undefined && (
         <p class="muted">

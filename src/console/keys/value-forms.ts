@@ -26,7 +26,7 @@ export function preview(value: Uint8Array): string {
   // Cut at a character boundary, or the whole preview would fail to decode.
   for (let back = 1; back < MAX_CHARACTER_BYTES && isContinuation(value[end]); back += 1) end -= 1;
   const text = textOf(value.subarray(0, end));
-  if (text === undefined) return `${count(value.length)} bytes that are no text`;
+  if (text === undefined) return `${count(value.length)} bytes of binary data`;
   const first = [...text].slice(0, PREVIEW_CHARACTERS).join("");
   const isCut = first.length < text.length || end < value.length;
   return isCut ? `${visible(first)} …` : visible(first);

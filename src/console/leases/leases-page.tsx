@@ -48,8 +48,8 @@ export function LeasesPage({ mayWrite }: { readonly mayWrite: boolean }) {
           onClose={() => setRevoked(undefined)}
         >
           <p>
-            {whatGoesWith(revoked)} Locks that it holds go to the next client in the queue, while the program
-            that held them may not know yet.
+            {whatGoesWith(revoked)} Its locks pass to the next client in the queue, possibly before the
+            program that held them notices.
           </p>
         </Dialog>
       )}
@@ -59,7 +59,7 @@ export function LeasesPage({ mayWrite }: { readonly mayWrite: boolean }) {
 
 function whatGoesWith({ keys }: LeaseInfo): string {
   if (keys === 0) return "It has no keys.";
-  return keys === 1 ? "Its key is deleted at once." : `Its ${count(keys)} keys are deleted at once.`;
+  return keys === 1 ? "Its key is deleted immediately." : `Its ${count(keys)} keys are deleted immediately.`;
 }
 
 interface TablesProps {
@@ -91,7 +91,8 @@ function Tables({ polled, onRevoke, onMore }: TablesProps) {
         <h2>Leases</h2>
         {leases.length === 0 ? (
           <p class="muted">
-            There are none. Keys that are attached to a lease are deleted when its holder stops renewing it.
+            There are no leases. Keys that are attached to a lease are deleted when its holder stops renewing
+            it.
           </p>
         ) : (
           <LeaseTable leases={leases} onRevoke={onRevoke} />

@@ -25,7 +25,7 @@ export async function takeBackup(signal: AbortSignal, report: (step: string) => 
   let info: SnapshotInfo | undefined;
   let received = 0;
   let checksum = 0;
-  report("The node writes a copy of the store …");
+  report("The node is writing a copy of the store …");
   const open = (call: CallOptions) => admin.downloadSnapshot({ take: true }, call);
   for await (const { part } of untilSilent(open, signal, SILENCE)) {
     if (part.case === "snapshot") info = part.value;
@@ -37,7 +37,7 @@ export async function takeBackup(signal: AbortSignal, report: (step: string) => 
     report(`${bytes(received)} of ${bytes(info?.sizeBytes ?? 0n)}`);
   }
   if (info === undefined || BigInt(received) !== info.sizeBytes || checksum !== info.checksum) {
-    throw new Error("What arrived is not the whole backup. Nothing was saved: try again.");
+    throw new Error("The backup is incomplete. Nothing was saved: try again.");
   }
   return { name: `${info.clusterId}-${info.index}.backup`, parts: [...parts, encodeBackupTrailer(info)] };
 }

@@ -16,17 +16,17 @@ export interface MemberDialogProps {
 export function PromoteDialog({ member: { id }, onDone, onClose }: MemberDialogProps) {
   const promote = async ({ force, signal }: ActionContext) => {
     await admin.promoteLearner({ nodeId: id, force }, { signal });
-    onDone(`Node ${id} votes from now on.`);
+    onDone(`Node ${id} is now a voter.`);
   };
   return (
     <Dialog
-      title={`Give node ${id} a vote?`}
+      title={`Promote node ${id} to voter?`}
       action="Promote"
-      forcing="Promote it although it lags"
+      forcing="Promote it even if it lags"
       onConfirm={promote}
       onClose={onClose}
     >
-      <p>It counts for the majority from then on. It needs to have caught up with the leader.</p>
+      <p>It then counts towards the majority. It must have caught up with the leader.</p>
     </Dialog>
   );
 }
@@ -41,13 +41,13 @@ export function RemoveDialog({ member: { id, address }, onDone, onClose }: Membe
       title={`Remove node ${id}?`}
       action="Remove"
       isDangerous
-      forcing="Remove it although the others that answer are no majority"
+      forcing="Remove it even if the remaining reachable voters are not a majority"
       onConfirm={remove}
       onClose={onClose}
     >
       <p>
-        The node at <span class="mono">{address}</span> can never come back with the same ID. The voters that
-        remain and answer must be a majority. If it leads, it transfers leadership first.
+        The node at <span class="mono">{address}</span> can never rejoin with the same ID. The remaining
+        reachable voters must be a majority. If it is the leader, it transfers leadership first.
       </p>
     </Dialog>
   );
@@ -68,7 +68,7 @@ function NewMemberFields({ id, address, onId, onAddress }: NewMemberFieldsProps)
         <input
           inputMode="numeric"
           pattern="[1-9][0-9]{0,19}"
-          title="A whole number from 1 on that no node of this cluster ever had"
+          title="A positive integer that was never used in this cluster"
           required
           ref={focusOnMount}
           value={id}
@@ -80,7 +80,7 @@ function NewMemberFields({ id, address, onId, onAddress }: NewMemberFieldsProps)
         <input
           placeholder="host:port"
           pattern=".+:[0-9]+"
-          title="host:port, as others reach its --listen"
+          title="The host:port at which other nodes reach it"
           required
           autocapitalize="off"
           spellcheck={false}
@@ -103,13 +103,13 @@ export function AddDialog({ onDone, onClose }: Omit<MemberDialogProps, "member">
     <Dialog
       title="Add a node"
       action="Add"
-      forcing="Add it although no node answers there"
+      forcing="Add it even if no node responds at that address"
       onConfirm={add}
       onClose={onClose}
     >
       <p>
-        It receives the log, and does not vote yet. Start it first, with <code>--join</code>, an ID that no
-        node of this cluster ever had, and an empty folder.
+        It receives the log, and does not vote yet. Start it first, with <code>--join</code>, an ID that was
+        never used in this cluster, and an empty folder.
       </p>
       <NewMemberFields id={id} address={address} onId={setId} onAddress={setAddress} />
     </Dialog>
@@ -125,14 +125,14 @@ export function ReplaceDialog({ member, members, onDone, onClose }: ReplaceDialo
   const [address, setAddress] = useState("");
   const replace = async (doing: ActionContext) => {
     await replaceMember(member, { id: BigInt(id), address }, members, doing);
-    onDone(`Node ${id} is in the place of node ${member.id}: stop that one, and never start it again.`);
+    onDone(`Node ${id} has replaced node ${member.id}: stop the old node, and never start it again.`);
   };
   return (
     <Dialog title={`Replace node ${member.id}`} action="Replace" onConfirm={replace} onClose={onClose}>
       <p>
-        A new node learns, then votes, and then node {`${member.id}`} is removed, dead or alive. Start the new
-        one first, with <code>--join</code>, an ID that no node of this cluster ever had, and an empty folder.
-        If you stop waiting, do the same again later to go on.
+        The new node is added as a learner and promoted, and then node {`${member.id}`} is removed, whether it
+        is running or not. Start the new node first, with <code>--join</code>, an ID that was never used in
+        this cluster, and an empty folder. If you stop waiting, repeat this later to continue.
       </p>
       <NewMemberFields id={id} address={address} onId={setId} onAddress={setAddress} />
     </Dialog>

@@ -29,13 +29,13 @@ export function TransferDialog({ members, leaderId, onDone, onClose }: TransferD
   return (
     <Dialog title="Transfer leadership" action="Transfer" onConfirm={transfer} onClose={onClose}>
       <p>
-        Node {`${leaderId}`} leads. Another voter takes over as soon as it has the whole log; until then,
-        writes wait for a moment. It is done when the new leader leads.
+        Node {`${leaderId}`} is the leader. Another voter takes over as soon as it has the whole log; until
+        then, writes wait briefly.
       </p>
       <label>
         To{" "}
         <select value={to} onChange={(event) => setTo(event.currentTarget.value)}>
-          <option value="0">the voter that is furthest</option>
+          <option value="0">the most up-to-date voter</option>
           {members
             .filter(({ id, learner }) => !learner && id !== leaderId)
             .map(({ id, address }) => (
@@ -53,15 +53,14 @@ export function BackupDialog({ onDone, onClose }: NodeDialogProps) {
   const save = async ({ signal, report }: ActionContext) => {
     const { name, parts } = await takeBackup(signal, report);
     download(name, parts);
-    onDone(`${name} is complete and checked.`);
+    onDone(`${name} is complete and verified.`);
   };
   return (
     <Dialog title="Download a backup" action="Download" onConfirm={save} onClose={onClose}>
       <p>
-        It holds the whole store, with every write that was acknowledged before. This node needs space on its
-        disk for a copy, and this browser, too: where there is little, use{" "}
-        <code>placement-center snapshot save</code>. <code>placement-center snapshot restore</code> makes a
-        new cluster of it.
+        The backup contains the whole store, including every acknowledged write. Both this node and this
+        browser need disk space for a copy. If space is short, use <code>placement-center snapshot save</code>
+        . <code>placement-center snapshot restore</code> creates a new cluster from it.
       </p>
     </Dialog>
   );
@@ -81,12 +80,12 @@ export function CompactDialog({ onDone, onClose }: NodeDialogProps) {
   return (
     <Dialog title="Compact the log of this node" action="Compact" onConfirm={compact} onClose={onClose}>
       <p>
-        Entries that the state has on disk are removed from the log. Nodes do so by themselves: this is for a
-        disk that gets full. Members that lag behind are sent a snapshot.
+        Entries that the state already has on disk are removed from the log. Nodes do this automatically; use
+        it when a disk is filling up. Members that lag behind are sent a snapshot.
       </p>
       <label class="check">
         <input type="checkbox" checked={file} onChange={(event) => setFile(event.currentTarget.checked)} />
-        Give free pages back to the disk, too, which needs space for a copy
+        Also return free pages to the file system (needs space for a copy)
       </label>
     </Dialog>
   );

@@ -23,7 +23,7 @@ export function OperatePage({ cluster: { answer, problem } }: { readonly cluster
     if (done !== undefined) told.current?.scrollIntoView({ block: "nearest" });
   }, [done]);
   // The error is already shown above every page.
-  if (answer === undefined) return problem === undefined ? <p class="loading">Asking the nodes …</p> : null;
+  if (answer === undefined) return problem === undefined ? <p class="loading">Querying the nodes …</p> : null;
   const members = membersOf(answer);
   const leaderId = leaderOf(answer)?.id;
   const ask = (next: Question) => () => {
@@ -59,7 +59,10 @@ export function OperatePage({ cluster: { answer, problem } }: { readonly cluster
       </section>
       <section class="panel section">
         <h2>Cluster</h2>
-        <Task name="Leadership" says={leaderId === undefined ? "No node leads." : `Node ${leaderId} leads.`}>
+        <Task
+          name="Leadership"
+          says={leaderId === undefined ? "There is no leader." : `Node ${leaderId} leads.`}
+        >
           <button
             type="button"
             disabled={leaderId === undefined}
@@ -68,7 +71,7 @@ export function OperatePage({ cluster: { answer, problem } }: { readonly cluster
             Transfer
           </button>
         </Task>
-        <Task name="Backup" says="The whole store in one file, as of now.">
+        <Task name="Backup" says="Save the whole store in one file.">
           <button type="button" onClick={ask({ kind: "backup" })}>
             Download
           </button>
@@ -84,7 +87,7 @@ export function OperatePage({ cluster: { answer, problem } }: { readonly cluster
             Compact
           </button>
         </Task>
-        <Task name="Log level" says="How much this node writes to its own log, until it is restarted.">
+        <Task name="Log level" says="Set this node's log level until it is restarted.">
           <LogLevel onDone={setDone} />
         </Task>
       </section>

@@ -23,12 +23,12 @@ export async function replaceMember(
   // Otherwise the node would be taken for a new member that already votes, and then removed as the old one.
   if (id === old.id) {
     throw new Error(
-      `Node ${id} cannot be replaced by itself: choose a number that no node of this cluster ever had.`,
+      `Node ${id} cannot be replaced by itself: choose a number that was never used in this cluster.`,
     );
   }
   const known = members.find((member) => member.id === id);
   if (known !== undefined && known.address !== address) {
-    throw new Error(`Node ${id} is a member already: choose a number that no node of this cluster ever had.`);
+    throw new Error(`Node ${id} is already a member: choose a number that was never used in this cluster.`);
   }
   if (known === undefined && old.address === address) {
     // The old node can no longer be running, and two members cannot share an address.

@@ -6,7 +6,7 @@ export function AsOf({ polled: { atMs, problem } }: { readonly polled: Polled<un
   if (problem === undefined) return null;
   return (
     <p class="notice bad">
-      {problem} What you see is as of {new Date(atMs).toLocaleTimeString()}. Other nodes have this page, too.
+      {problem} This data is as of {new Date(atMs).toLocaleTimeString()}. Other nodes serve this page too.
     </p>
   );
 }

@@ -69,7 +69,7 @@ export function encodeConfChange(change: ConfChange | ConfChangeV2): EncodedConf
       ? { entryType: EntryType.EntryConfChangeV2, data: toBinary(ConfChangeV2Schema, change) }
       : { entryType: EntryType.EntryConfChange, data: toBinary(ConfChangeSchema, change) };
   } catch (error) {
-    throw new ConfChangeError("the change of membership cannot be encoded", { cause: error });
+    throw new ConfChangeError("the membership change cannot be encoded", { cause: error });
   }
 }
 
@@ -92,7 +92,7 @@ function parse(entryType: EntryType, data: Uint8Array): ConfChange | ConfChangeV
   } catch (error) {
     throw new ConfChangeError("the entry's data is not a membership change", { cause: error });
   }
-  throw new ConfChangeError(`an entry of type ${String(EntryType[entryType])} changes no membership`);
+  throw new ConfChangeError(`an entry of type ${String(EntryType[entryType])} is not a membership change`);
 }
 
 /** Protobuf enums are open, so the decoder accepts any number. */

@@ -123,7 +123,7 @@ export class MemoryStorage implements Storage {
     if (first === undefined) return;
     if (first.index < this.firstIndex() || first.index > this.lastIndex() + 1n) {
       throw new InvariantViolation(
-        `append at ${first.index} does not follow on [${this.firstIndex()}, ${this.lastIndex()}]`,
+        `append at ${first.index} is not contiguous with [${this.firstIndex()}, ${this.lastIndex()}]`,
       );
     }
     this.#entries.length = this.#position(first.index);

@@ -159,9 +159,9 @@ export class RaftLog {
     invariant(
       index <= this.lastIndex(),
       () =>
-        `told to commit ${index}, but the log ends at ${this.lastIndex()}: entries that this node acknowledged ` +
-        "are gone. Its disk lost data, or its data folder was replaced by an older copy. Replace this node by one with " +
-        "an empty data folder and an id that was never used",
+        `cannot commit ${index}, because the log ends at ${this.lastIndex()}: entries that this node acknowledged ` +
+        "are gone. Its disk lost data, or its data folder was replaced by an older copy. Replace this node with one " +
+        "that has an empty data folder and an id that was never used",
     );
     this.committed = index;
   }

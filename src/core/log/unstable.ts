@@ -75,7 +75,7 @@ export class Unstable {
       this.offset = after;
       this.entries = [...entries];
     } else {
-      invariant(after < end, () => `append at ${after} leaves a gap behind ${end - 1n}`);
+      invariant(after < end, () => `append at ${after} leaves a gap after ${end - 1n}`);
       this.entries.length = Number(after - this.offset);
       this.#push(entries);
     }

@@ -39,7 +39,7 @@ function checkLog({ log }: RaftState, holds: Holds): void {
       entry.index === unstable.offset + BigInt(position),
       `unstable entry ${entry.index} is out of place`,
     );
-    holds(entry.term >= previousTerm, `the term falls at entry ${entry.index}`);
+    holds(entry.term >= previousTerm, `the term decreases at entry ${entry.index}`);
     holds(Object.isFrozen(entry), `entry ${entry.index} can be changed from outside`);
     previousTerm = entry.term;
   }
@@ -54,13 +54,13 @@ function checkRole(raft: RaftState, holds: Holds): void {
   );
   switch (role.kind) {
     case "leader":
-      holds(raft.vote === raft.id, "leads without having voted for itself");
-      holds(raft.pendingRequestSnapshot === 0n, "a leader asks for a snapshot");
-      holds(role.transferTarget !== raft.id, "transfers leadership to itself");
+      holds(raft.vote === raft.id, "the leader did not vote for itself");
+      holds(raft.pendingRequestSnapshot === 0n, "the leader requests a snapshot");
+      holds(role.transferTarget !== raft.id, "the leader transfers leadership to itself");
       holds(role.uncommitted.bytes >= 0, "the size of uncommitted entries is negative");
       return;
     case "candidate":
-      holds(raft.vote === raft.id, "campaigns without having voted for itself");
+      holds(raft.vote === raft.id, "the candidate did not vote for itself");
       return;
     case "preCandidate":
       return;
@@ -88,7 +88,7 @@ function checkProgress(raft: RaftState, holds: Holds): void {
   if (own !== undefined) {
     holds(
       own.matched <= minOf(log.persisted, log.lastIndex()),
-      "counts entries of its own that are not persisted",
+      "the node counts its own entries before they are persisted",
     );
   }
 }

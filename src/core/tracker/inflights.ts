@@ -78,7 +78,10 @@ export class Inflights {
    * @throws InvariantViolation when no message is in flight.
    */
   growLast(lastIndex: LogIndex, bytes: number): void {
-    invariant(this.#count > 0, () => `there is no append that entries up to ${lastIndex} were added to`);
+    invariant(
+      this.#count > 0,
+      () => `there is no append in flight to which entries up to ${lastIndex} could be added`,
+    );
     const slot = (this.#start + this.#count - 1) % this.#lastIndexes.length;
     this.#lastIndexes[slot] = lastIndex;
     this.#sizes[slot] = (this.#sizes[slot] ?? 0) + bytes;
@@ -136,6 +139,6 @@ export class Inflights {
 
 function requireCapacity(capacity: number): void {
   if (!Number.isSafeInteger(capacity) || capacity < 0) {
-    throw new ConfigInvalid(`the inflight capacity must be a whole number of at least 0, is ${capacity}`);
+    throw new ConfigInvalid(`the inflight capacity must be an integer of at least 0, got ${capacity}`);
   }
 }

@@ -63,7 +63,7 @@ export class DurableTextFile {
       try {
         await this.write(text());
       } catch (error) {
-        this.logger.warn({ file: this.file, error }, "a file could not be written; it stays as it was");
+        this.logger.warn({ file: this.file, error }, "a file could not be written; it is unchanged");
       }
     }
   }

@@ -40,6 +40,6 @@ export class GroupLoggers {
     this.#times.set(message, times);
     if (times > MAX_TIMES) this.logger.debug(fields, message);
     else if (times < MAX_TIMES) this.logger[level](fields, message);
-    else this.logger[level]({ ...fields, more: "suppressed: many groups log the same" }, message);
+    else this.logger[level]({ ...fields, more: "suppressed: many groups log the same message" }, message);
   }
 }

@@ -64,7 +64,7 @@ export async function openStorage<M extends StateMachine>({
   const stateMachine = await options.stateMachine(join(folder, options.stateDir ?? "state"));
   if (typeof stateMachine?.appliedIndex !== "bigint") {
     throw invalid(
-      "what stateMachine opens is no state machine: make one of a plain state by new MemoryStateMachine(state)",
+      "stateMachine did not return a state machine: wrap a plain state in new MemoryStateMachine(state)",
     );
   }
   const keepStateMachineOpen = cleanup.add(() => stateMachine.close());

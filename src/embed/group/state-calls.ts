@@ -99,7 +99,7 @@ export class StateCalls<M extends StateMachine> {
     const { consistency = "linearizable", maxStalenessMs } = options;
     if (LEVELS[consistency] === undefined) {
       const known = Object.keys(LEVELS).join(", ");
-      throw new RaftNodeError("invalidArgument", `consistency must be one of ${known}, is ${consistency}`);
+      throw new RaftNodeError("invalidArgument", `consistency must be one of ${known}, got ${consistency}`);
     }
     const { calls, stateMachine } = this.options;
     const level = {
@@ -141,7 +141,7 @@ export class StateCalls<M extends StateMachine> {
     run: (context: HandlerContext) => Promise<T>,
   ): Promise<T> {
     if (deadlineMs !== undefined && !(deadlineMs > 0)) {
-      throw new RaftNodeError("invalidArgument", `deadlineMs must be greater than 0, is ${deadlineMs}`);
+      throw new RaftNodeError("invalidArgument", `deadlineMs must be greater than 0, got ${deadlineMs}`);
     }
     requireWanted(signal);
     const context = new CallContext({
@@ -191,7 +191,7 @@ function refusal(error: unknown, node: RaftNode): ConnectError | undefined {
     return undefined;
   const why =
     error.code === Code.Unimplemented
-      ? "it runs an older version, which takes no commands from other nodes"
+      ? "it runs an older version, which does not accept forwarded commands"
       : error.rawMessage;
   const refused = new RaftNodeError("noLeader", `the leader refused the command: ${why}`, { cause: error });
   return toConnectError(refused, "write", node);

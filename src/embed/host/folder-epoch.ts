@@ -42,7 +42,7 @@ export class FolderEpoch {
     if (/^[0-9]{1,20}$/.test(text)) return new FolderEpoch(options, file, BigInt(text));
     throw new StorageFault("inconsistent", {
       file: path,
-      problem: "the file holds no number",
+      problem: "the file does not contain a number",
       remedy: REBUILD_REMEDY,
     });
   }

@@ -277,6 +277,6 @@ function adviseThreads(logger: Logger): void {
   if (threads >= ADVISED_THREADS) return;
   logger.info(
     { threads },
-    `set UV_THREADPOOL_SIZE=${ADVISED_THREADS} or more in the environment: disk writes share ${threads} threads now`,
+    `set UV_THREADPOOL_SIZE=${ADVISED_THREADS} or more in the environment: disk writes currently share ${threads} threads`,
   );
 }

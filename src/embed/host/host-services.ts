@@ -73,7 +73,7 @@ export function routesWithoutGroup(host: HostProcess): Routes {
     }
   };
   const refuse = (): never => {
-    const problem = "there is no group 0 here: name a group, by --group or in the header raft-group";
+    const problem = "there is no group 0 on this node: select a group with --group or the header raft-group";
     throw toConnectError(new ServiceError("unknownGroup", problem), "write", NO_LEADER);
   };
   return (router) => {

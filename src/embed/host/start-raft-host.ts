@@ -84,7 +84,7 @@ export async function startRaftHost<M extends StateMachine>(
       },
       splitGroup: ({ parent, id, state }) => {
         if (state === undefined)
-          throw invalid("state is missing: give the part of the parent's state that moves");
+          throw invalid("state is missing: pass the part of the parent's state that moves");
         return splitGroup(host, groups, {
           parent: readGroupId(parent, invalid),
           id: readGroupId(id, invalid),
@@ -114,14 +114,15 @@ function checkOwnOptions<M extends StateMachine>({
 }: Pick<RaftHostOptions<M>, "group" | "electionTimeoutMs" | "console">): void {
   if (typeof group !== "function") {
     throw invalid(
-      `group must be a function that says what a group is made of, as in () => ({ stateMachine: (dir) => new Shard(dir) }), is ${shown(group)}`,
+      "group must be a function that returns the options of a group, as in () => ({ stateMachine: (dir) => new " +
+        `Shard(dir) }), got ${shown(group)}`,
     );
   }
   if (!(electionTimeoutMs > 0)) {
-    throw invalid(`electionTimeoutMs must be greater than 0, is ${electionTimeoutMs}`);
+    throw invalid(`electionTimeoutMs must be greater than 0, got ${electionTimeoutMs}`);
   }
   if (!CONSOLE_MODES.includes(console)) {
-    throw invalid(`console must be ${CONSOLE_MODES.join(", ")}, is ${shown(console)}`);
+    throw invalid(`console must be ${CONSOLE_MODES.join(", ")}, got ${shown(console)}`);
   }
 }
 
@@ -199,7 +200,7 @@ function bootstrapOf(
   const isBystander = state !== undefined && !members.has(self);
   if (!isHere(id) && !isBystander) checkMembers(self, members, invalid);
   if (state !== undefined && members.size === 0) {
-    throw invalid(`group ${id} has a state to begin with, but no members: name them`);
+    throw invalid(`group ${id} has an initial state, but no members: pass members too`);
   }
   // If this process is not an initial member, it waits for the leader to add it.
   return { id, begin: members.has(self) ? { members: memberList(members), state } : { members: [] } };

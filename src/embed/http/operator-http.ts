@@ -72,7 +72,7 @@ export function operatorHandler({
           response,
           500,
           "text/plain; charset=utf-8",
-          "internal error: the log of the node has more\n",
+          "internal error: see the node's log for details\n",
           isHead,
         );
       },
@@ -94,7 +94,7 @@ function pathOf({ url = "" }: NodeRequest): string {
   return url.split("?", 1)[0] ?? "";
 }
 
-const NO_SUCH_PATH = "no such path; there are /livez, /readyz, /status and /metrics, and the services\n";
+const NO_SUCH_PATH = "no such path; available are /livez, /readyz, /status and /metrics, and the services\n";
 
 function send(
   response: NodeResponse,

@@ -92,7 +92,7 @@ function writeServer(
   text.counter("server_read_rounds_total", "ReadIndex rounds that were started.", counters.readRounds);
   text.counter(
     "server_slow_read_indexes_total",
-    "ReadIndex rounds without an answer for an election timeout.",
+    "ReadIndex rounds without a response for an election timeout.",
     counters.slowReadRounds,
   );
   text.counter(
@@ -113,7 +113,7 @@ function writeServer(
   );
   text.histogram(
     "server_proposal_duration_seconds",
-    "Duration of proposals, until they are applied and answered.",
+    "Duration of proposals, until they are applied.",
     durations.proposalDuration,
   );
   text.histogram(
@@ -140,12 +140,8 @@ function writeStatus(text: PrometheusText, status: NodeStatus): void {
   // These are gauges, as in etcd: after a restart they resume from the values on disk.
   text.gauge("server_proposals_committed_total", "The commit index of this node.", status.commit);
   text.gauge("server_proposals_applied_total", "The applied index of this node.", status.applied);
-  text.gauge(
-    "server_proposals_pending",
-    "Proposals of this node that are not answered yet.",
-    status.pendingProposals,
-  );
-  text.gauge("server_reads_pending", "Linearizable reads that are not answered yet.", status.pendingReads);
+  text.gauge("server_proposals_pending", "Proposals in flight on this node.", status.pendingProposals);
+  text.gauge("server_reads_pending", "Linearizable reads in flight.", status.pendingReads);
 }
 
 /** Writes the health gauges of a node, or of a process with many groups. */
@@ -183,7 +179,7 @@ function writeDisk(
   );
   text.counter(
     "disk_log_file_compactions_total",
-    "Compactions of the log file, which give free pages back to the file system.",
+    "Compactions of the log file, which return free pages to the file system.",
     log.fileCompactions,
   );
   if (log.diskFreeBytes !== undefined) {

@@ -236,8 +236,8 @@ export class Applier {
     invariant(
       results.length === commands.length && stateMachine.appliedIndex === upTo,
       () =>
-        `the state machine answered ${results.length} of ${commands.length} commands ` +
-        `and is at index ${stateMachine.appliedIndex} instead of ${upTo}`,
+        `the state machine returned ${results.length} results for ${commands.length} commands and is at index ` +
+        `${stateMachine.appliedIndex} instead of ${upTo}`,
     );
     return results;
   }

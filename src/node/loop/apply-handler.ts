@@ -54,7 +54,7 @@ export class ApplyHandler implements ApplyObserver {
     if (outcome.kind === "refused") {
       logger.warn(
         { index: entry.index, error: outcome.error },
-        "a membership change was not applied: it does not fit the present membership",
+        "a membership change was not applied: it does not fit the current membership",
       );
     }
     requests.confChanges.applied(entry, outcome);

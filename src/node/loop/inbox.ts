@@ -44,7 +44,7 @@ export class Inbox {
     if (!fits && this.#messages.length > 0) {
       throw new RaftNodeError(
         "inboxFull",
-        `the inbox holds ${this.#messages.length} messages of ${this.#bytes} bytes; send again later`,
+        `the inbox holds ${this.#messages.length} messages of ${this.#bytes} bytes; retry later`,
       );
     }
     for (const message of messages) this.#messages.push(message);

@@ -41,7 +41,7 @@ export class NodeInbox implements PeerInbox {
 
   step(messages: readonly Message[]): void {
     const { open, inbox } = this.options;
-    if (!open()) throw nodeStopped("it takes no messages");
+    if (!open()) throw nodeStopped("it does not accept messages");
     try {
       inbox.offer(messages);
     } catch (error) {

@@ -74,7 +74,7 @@ export class ConfChanges {
     own.call.reject(
       new RaftNodeError(
         "membershipRefused",
-        "another change is pending, or this one does not fit a joint configuration; retry when it is done",
+        "another change is pending, or this one does not fit a joint configuration; retry when it has completed",
       ),
     );
   }

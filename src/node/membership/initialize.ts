@@ -83,7 +83,7 @@ export async function initialize(
   const record = bootstrapRecord(members);
   const wanted = fromRecord(record);
   if (!isVoter(wanted, id)) {
-    throw invalid(`this node, ${id}, is not among the voters: ask one of them, or name it`);
+    throw invalid(`this node, ${id}, is not among the voters: call one of them, or add it to the list`);
   }
   const { membership } = context.peers;
   if (membership.voters.length > 0) return requireSame(membership, wanted);
@@ -156,6 +156,6 @@ function requireSame(membership: Membership, wanted: Membership): Membership {
     );
   if (isSame) return membership;
   throw refused(
-    `this node belongs to a group already, of the nodes ${ids.join(", ")}: change its membership instead`,
+    `this node already belongs to a group with the nodes ${ids.join(", ")}: change its membership instead`,
   );
 }

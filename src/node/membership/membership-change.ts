@@ -55,7 +55,7 @@ const MAX_ID = 2n ** 64n - 1n;
 export function readNodeId(given: NodeId | number): NodeId {
   const id = Number.isSafeInteger(given) ? BigInt(given) : given;
   if (typeof id === "bigint" && id > 0n && id <= MAX_ID) return id;
-  throw invalid(`${String(given)} is not a node id: ids are whole numbers in [1, ${MAX_ID}]`);
+  throw invalid(`${String(given)} is not a node id: ids are integers in [1, ${MAX_ID}]`);
 }
 
 /** The leader's state against which a change is checked. */
@@ -75,11 +75,11 @@ export interface MembershipFacts {
 /** @throws RaftNodeError `invalidArgument` for a malformed change, `membershipRefused` for one that is not allowed now. */
 export function checkMembershipChange(change: MembershipChange, facts: MembershipFacts): void {
   if (change.length === 0) throw invalid("a membership change needs at least one step");
-  if (change.length > MAX_STEPS) throw invalid(`a membership change may have ${MAX_STEPS} steps`);
+  if (change.length > MAX_STEPS) throw invalid(`a membership change may have at most ${MAX_STEPS} steps`);
   if (new Set(change.map(({ id }) => id)).size < change.length) {
     throw invalid("a node may appear only once in a membership change");
   }
-  if (isJoint(facts.membership)) throw refused("another change is pending: joint consensus is under way");
+  if (isJoint(facts.membership)) throw refused("another change is pending: joint consensus is in progress");
   for (const step of change) checkStep(step, change, facts);
   checkQuorum(change, facts);
 }
@@ -89,11 +89,11 @@ function checkStep(step: MembershipStep, change: MembershipChange, facts: Member
   switch (step.type) {
     case "addVoter":
     case "addLearner":
-      if (isMember(membership, step.id)) throw refused(`node ${step.id} is a member already`);
+      if (isMember(membership, step.id)) throw refused(`node ${step.id} is already a member`);
       checkAddress(step.id, step.address, change, facts);
       return;
     case "promote":
-      if (isVoter(membership, step.id)) throw refused(`node ${step.id} is a voter already`);
+      if (isVoter(membership, step.id)) throw refused(`node ${step.id} is already a voter`);
       if (!isLearner(membership, step.id))
         throw refused(`node ${step.id} is not a learner: add it as one first`);
       if (step.address !== undefined) checkAddress(step.id, step.address, change, facts);
@@ -101,7 +101,7 @@ function checkStep(step: MembershipStep, change: MembershipChange, facts: Member
       return;
     case "demote":
       if (!isMember(membership, step.id)) throw refused(`node ${step.id} is not a member`);
-      if (isLearner(membership, step.id)) throw refused(`node ${step.id} is a learner already`);
+      if (isLearner(membership, step.id)) throw refused(`node ${step.id} is already a learner`);
       if (step.address !== undefined) checkAddress(step.id, step.address, change, facts);
       return;
     case "remove":
@@ -178,8 +178,8 @@ function checkQuorum(change: MembershipChange, facts: MembershipFacts): void {
   const needed = Math.floor(voters.size / 2) + 1;
   if (active.length < needed) {
     throw refused(
-      `of the ${voters.size} voters after the change only ${active.length} answer now, and ${needed} are needed; ` +
-        "bring the others up first, add new ones as learners, or force it",
+      `only ${active.length} of the ${voters.size} voters after the change respond, and ${needed} are needed; start ` +
+        "the others first, add new ones as learners, or force it",
     );
   }
 }

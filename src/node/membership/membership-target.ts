@@ -24,7 +24,7 @@ export function stepsTo(
   membership: Membership,
   force: boolean,
 ): MembershipChange {
-  if (isJoint(membership)) throw refused("another change is pending: joint consensus is under way");
+  if (isJoint(membership)) throw refused("another change is pending: joint consensus is in progress");
   const ids = new Set(target.map(({ id }) => id));
   if (ids.size < target.length) throw invalid("a node may appear only once among the members");
   if (target.every(({ learner }) => learner === true)) throw invalid("a group needs at least one voter");
@@ -33,8 +33,8 @@ export function stepsTo(
     const step = stepOf(member, membership);
     if (step?.type === "addVoter" && !force) {
       throw refused(
-        `node ${step.id} would be a voter at once, and has nothing of the log yet: ` +
-          "add it as a learner first and make it a voter when it has caught up, or force it",
+        `node ${step.id} would become a voter with an empty log: add it as a learner first and promote it when it ` +
+          "has caught up, or force it",
       );
     }
     if (step !== undefined) steps.push(step);

@@ -131,7 +131,7 @@ export class Calls {
   open<T>(kind: CallKind, options: CallOptions | undefined, hooks: CallHooks): Call<T> {
     const deadlineMs = options?.deadlineMs ?? this.defaultDeadlineMs;
     if (!(deadlineMs > 0)) {
-      throw new RaftNodeError("invalidArgument", `deadlineMs must be greater than 0, is ${deadlineMs}`);
+      throw new RaftNodeError("invalidArgument", `deadlineMs must be greater than 0, got ${deadlineMs}`);
     }
     const { ending } = options ?? {};
     if (ending !== undefined ? ending.hasEnded : options?.signal?.aborted === true) {

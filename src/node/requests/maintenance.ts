@@ -45,7 +45,7 @@ export function takeSnapshot(
       "this node waits to be added to a cluster and has no data yet: use another node",
     );
   }
-  return waitFor(context, options, () => context.snapshotting.take(), "the snapshot is made all the same");
+  return waitFor(context, options, () => context.snapshotting.take(), "the snapshot is still being created");
 }
 
 export async function openSnapshot(

@@ -146,7 +146,8 @@ export class Proposals {
     if (!(deadlineMs > 0) || waitMs <= deadlineMs) return;
     throw new RaftNodeError(
       "inboxFull",
-      `the state machine needs about ${waitMs} ms for the ${this.count} proposals that wait, and this one has ${deadlineMs} ms; slow down and retry`,
+      `the state machine needs about ${waitMs} ms for the ${this.count} queued proposals, and this one has a ` +
+        `deadline of ${deadlineMs} ms; slow down and retry`,
     );
   }
 
@@ -159,13 +160,13 @@ export class Proposals {
     if (data.length === 0) {
       throw new RaftNodeError(
         "invalidArgument",
-        "a command must have at least one byte: empty entries are raft's own",
+        "a command must have at least one byte: empty entries are reserved for Raft",
       );
     }
     if (data.length > maxBytes) {
       throw new RaftNodeError(
         "tooLarge",
-        `a command may have ${maxBytes} bytes, this one has ${data.length}`,
+        `a command may have at most ${maxBytes} bytes, this one has ${data.length}`,
       );
     }
     if (!this.context.isLeader) throw notLeader(this.context.leaderId);

@@ -161,7 +161,7 @@ export class Reads {
       call.reject(
         new RaftNodeError(
           "noLeader",
-          "this node lost its leadership before a majority confirmed the read: it may be cut off; ask another node",
+          "this node lost its leadership before a majority confirmed the read: it may be partitioned; use another node",
         ),
       );
     }
@@ -267,7 +267,7 @@ export class Reads {
     }
     return new RaftNodeError(
       "noLeader",
-      `leader ${leader} did not confirm the read before the deadline; it may be cut off from a majority`,
+      `leader ${leader} did not confirm the read before the deadline; it may be partitioned from a majority`,
       { leaderHint: leader },
     );
   }

@@ -9,7 +9,7 @@ import { impairmentOf } from "../health/impairment.js";
 
 export function notLeader(leaderId: NodeId | undefined): RaftNodeError {
   const leader = leaderId === undefined ? "no leader is known" : `node ${leaderId} leads`;
-  return new RaftNodeError("notLeader", `this node does not lead; ${leader}`, { leaderHint: leaderId });
+  return new RaftNodeError("notLeader", `this node is not the leader; ${leader}`, { leaderHint: leaderId });
 }
 
 export function nodeStopped(what: string): RaftNodeError {
@@ -18,21 +18,21 @@ export function nodeStopped(what: string): RaftNodeError {
 
 /** The error for a call that arrived after the stop, or had not started. */
 export function alreadyStopped(why = ""): RaftNodeError {
-  const message = `the node stopped; ${why}nothing was done; go to another node`;
+  const message = `the node stopped; ${why}nothing was done; use another node`;
   return new RaftNodeError("nodeStopped", message, { mayBeApplied: false });
 }
 
-const REMOVED = "this node was removed from its group and takes no part any more";
+const REMOVED = "this node was removed from its group and no longer participates";
 
 export function notMember(): RaftNodeError {
-  return new RaftNodeError("notMember", `${REMOVED}; nothing was done; go to another node`);
+  return new RaftNodeError("notMember", `${REMOVED}; nothing was done; use another node`);
 }
 
 /** The error for a proposal that was appended before this node was removed. */
 export function removedMeanwhile(): RaftNodeError {
   return new RaftNodeError(
     "outcomeUnknown",
-    `${REMOVED}; what was proposed before may or may not be applied; go to another node`,
+    `${REMOVED}; earlier proposals may or may not be applied; use another node`,
   );
 }
 

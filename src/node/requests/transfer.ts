@@ -38,7 +38,7 @@ export class Transfers {
 
   /** Fails the transfer in progress, so that another one can start. */
   abandon(): void {
-    const why = "this node is about to stop, and transfers leadership to another that can take over now";
+    const why = "this node is about to stop, and transfers leadership to a voter that has caught up";
     for (const call of [...(this.#current?.waiting ?? [])])
       call.reject(new RaftNodeError("proposalDropped", why, { reason: "transferInProgress" }));
   }

@@ -124,7 +124,7 @@ async function advanceLog(parts: RecoveryParts): Promise<void> {
         "of the log: the log has lost entries, or the files of two nodes are mixed",
     );
   }
-  logger.info({ index, lastIndex: log.storage.lastIndex() }, "moving the log up to the restored snapshot");
+  logger.info({ index, lastIndex: log.storage.lastIndex() }, "advancing the log to the restored snapshot");
   if (index > stateMachine.appliedIndex) {
     await restoreFrom(snapshot, await openBody(snapshot, snapshots), stateMachine);
   }

@@ -104,7 +104,7 @@ export async function restoreFrom(
     );
   }
   if (membership === undefined) {
-    throw new InvariantViolation(`the snapshot at ${index} names no membership`);
+    throw new InvariantViolation(`the snapshot at ${index} has no membership`);
   }
   return fromRecord(membership);
 }

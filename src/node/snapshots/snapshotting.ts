@@ -240,7 +240,7 @@ export class Snapshotting {
       this.#notBeforeMs = nowMs + Math.max(pauseMs, RETRY_MS);
       this.context.logger.error(
         { error },
-        "a snapshot could not be created; it is tried again when a follower needs one",
+        "a snapshot could not be created; it is retried when a follower needs one",
       );
     });
   }

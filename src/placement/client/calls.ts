@@ -151,7 +151,7 @@ export class ClientCalls {
   /** @throws PlacementError if the deadline is invalid or the call is already cancelled */
   #deadlineOf(options: CallLimits | undefined): number {
     const deadlineMs = Math.min(options?.deadlineMs ?? this.#options.deadlineMs, MAX_DEADLINE_MS);
-    if (!(deadlineMs > 0)) throw invalidArgument(`deadlineMs must be greater than 0, is ${deadlineMs}`);
+    if (!(deadlineMs > 0)) throw invalidArgument(`deadlineMs must be greater than 0, got ${deadlineMs}`);
     if (options?.signal?.aborted !== true) return deadlineMs;
     const problem = "the caller cancelled the call before anything was sent";
     throw new PlacementError(problem, "aborted", "notApplied", undefined, options.signal.reason);

@@ -44,7 +44,7 @@ export class ClientChannel {
     const endpoints = parseEndpoints(options.endpoints);
     const { deadlineMs = 5_000 } = options;
     if (!(deadlineMs > 0)) {
-      throw new PlacementConfigInvalid(`deadlineMs must be greater than 0, is ${deadlineMs}`);
+      throw new PlacementConfigInvalid(`deadlineMs must be greater than 0, got ${deadlineMs}`);
     }
     this.#connections = options.dialer ?? newConnections(options);
     this.#dialer = groupDialer(this.#connections, options.group ?? 0n);

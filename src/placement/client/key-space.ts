@@ -48,7 +48,7 @@ export const WHOLE_STORE = new KeySpace("");
  */
 export function requireText(value: unknown, name: string): string {
   if (typeof value === "string") return value;
-  throw invalidArgument(`${name} must be text, is ${String(value)}`);
+  throw invalidArgument(`${name} must be a string, got ${String(value)}`);
 }
 
 const BOUNDS = ["key", "prefix", "start", "end"];
@@ -65,7 +65,7 @@ function requireOneForm(keys: KeySelection): void {
   const isMisspelt = given.length < 2 && names.some((name) => !BOUNDS.includes(name));
   if (isInterval ? !isMisspelt : given.length === 1) return;
   throw invalidArgument(
-    `keys are named by { key }, { prefix } or { start, end }, not by { ${names.join(", ")} }`,
+    `keys are selected by { key }, { prefix } or { start, end }, not by { ${names.join(", ")} }`,
   );
 }
 

@@ -178,7 +178,7 @@ export function deletionRequest(
   space = WHOLE_STORE,
 ): Omit<MessageInitShape<typeof DeleteRangeRequestSchema>, "$typeName"> {
   // The services treat 0 as no limit.
-  if (limit === 0) throw invalidArgument("limit must be 1 or higher, is 0: leave it out to delete all keys");
+  if (limit === 0) throw invalidArgument("limit must be 1 or higher, is 0: omit it to delete all keys");
   const condition = ifUnchangedSince === undefined ? {} : { ifUnchangedSince };
   return { range: space.range(keys), previousEntries, limit: limit ?? 0, ...condition };
 }
@@ -226,7 +226,7 @@ export function compareMessage(compare: TxnCompare, space: KeySpace): MessageIni
   const { key, relation = "equal" } = compare;
   if (!Object.hasOwn(RELATIONS, relation)) {
     throw invalidArgument(
-      `a relation is ${Object.keys(RELATIONS).join(", ")}, not ${JSON.stringify(relation)}`,
+      `a relation must be ${Object.keys(RELATIONS).join(", ")}, not ${JSON.stringify(relation)}`,
     );
   }
   return { key: space.toStored(key), relation: RELATIONS[relation], target: targetOf(compare) };
@@ -241,7 +241,7 @@ function targetOf(compare: TxnCompare): MessageInitShape<typeof CompareSchema>["
   if (given.length !== 1) {
     const names = given.length === 0 ? "nothing" : given.join(" and ");
     throw invalidArgument(
-      `a comparison is of one of ${TARGETS.join(", ")}, not of ${names}: write one for each`,
+      `a comparison must have exactly one of ${TARGETS.join(", ")}, not ${names}: write one comparison for each`,
     );
   }
   if (target === "version" && "version" in compare) return { case: "version", value: compare.version };
@@ -279,7 +279,9 @@ export function operationMessage(
     default: {
       // Untyped callers can reach this case.
       const kind: unknown = Reflect.get(step satisfies never, "kind");
-      throw invalidArgument(`a step is set, delete, deleteRange, get or range, not ${JSON.stringify(kind)}`);
+      throw invalidArgument(
+        `a step must be set, delete, deleteRange, get or range, not ${JSON.stringify(kind)}`,
+      );
     }
   }
 }

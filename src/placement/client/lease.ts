@@ -101,7 +101,7 @@ export class Lease implements AsyncDisposable {
 
   /** Stops renewing the lease. Its keys remain until it expires. */
   abandon(): void {
-    this.#lose("its holder does not renew it any more");
+    this.#lose("its holder stopped renewing it");
   }
 
   /** Revokes the lease. If that fails, the lease is left to expire. */

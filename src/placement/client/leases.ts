@@ -30,7 +30,7 @@ export class ClientLeases {
     );
     if (refused) {
       throw new PlacementError(
-        `lease ${id} exists already`,
+        `lease ${id} already exists`,
         "leaseExists",
         "notApplied",
         undefined,

@@ -30,7 +30,7 @@ export async function* downloadSnapshot(
 ): AsyncGenerator<SnapshotPart> {
   let silence: ConnectError | undefined;
   const abort = () => {
-    const problem = `nothing of the snapshot has come for ${IDLE_TIMEOUT_MS / 60_000} minutes`;
+    const problem = `no snapshot data was received for ${IDLE_TIMEOUT_MS / 60_000} minutes`;
     silence = new ConnectError(problem, Code.DeadlineExceeded);
     ending.abort();
   };
@@ -78,6 +78,6 @@ class SnapshotVerifier {
     if (this.#received !== sizeBytes) {
       throw new SnapshotStreamInvalid(`the node sent ${this.#received} bytes of ${sizeBytes}`);
     }
-    if (this.#crc !== checksum) throw new SnapshotStreamInvalid("the snapshot was damaged on its way");
+    if (this.#crc !== checksum) throw new SnapshotStreamInvalid("the snapshot was damaged in transit");
   }
 }

@@ -69,7 +69,7 @@ function isJsonValue(value: unknown): boolean {
 
 function invalidValue(why: string, cause: unknown): PlacementError {
   return invalidArgument(
-    `the value cannot be stored: ${why}; give a string, a Uint8Array, or a plain object or array`,
+    `the value cannot be stored: ${why}; pass a string, a Uint8Array, or a plain object or array`,
     cause,
   );
 }

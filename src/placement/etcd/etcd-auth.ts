@@ -81,7 +81,7 @@ export function etcdAuth(parts: EtcdParts): ServiceImpl<typeof Auth> {
 
   /** Returns the fields that replace the password in the log. */
   const hashed = async (password: string, context: HandlerContext) => {
-    if (password === "") throw new RaftNodeError("invalidArgument", "the password is empty: give one");
+    if (password === "") throw new RaftNodeError("invalidArgument", "the password is empty: specify one");
     return { password: "", hashedPassword: await passwords.hash(password, addressOf(context)) };
   };
 

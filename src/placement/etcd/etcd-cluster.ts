@@ -72,7 +72,7 @@ export function etcdCluster(parts: EtcdParts): ServiceImpl<typeof Cluster> {
     const [url = "", ...others] = urls;
     const address = url.slice(`${scheme}://`.length).replace(/\/$/, "");
     if (others.length > 0 || !url.startsWith(`${scheme}://`) || addressProblem(address) !== undefined) {
-      const how = `name the one address of the node, as in ${scheme}://10.0.0.4:7001`;
+      const how = `specify exactly one address for the node, as in ${scheme}://10.0.0.4:7001`;
       throw etcdError(`etcdserver: given member URLs are invalid: ${how}`, Code.InvalidArgument);
     }
     return address;

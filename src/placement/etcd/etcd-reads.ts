@@ -81,7 +81,7 @@ export function* readEarlierRanges(view: KvReadView, request: TxnRequest): Work<
     if (bytesLeft < 0 || isCut(query, range)) {
       throw new RaftNodeError(
         "tooLarge",
-        "a transaction that writes may read 3 MiB of earlier revisions: read them separately",
+        "a transaction that writes may read at most 3 MiB of earlier revisions: read them separately",
       );
     }
     responses.set(one, yield* etcdRangeResponse(range));
@@ -154,10 +154,7 @@ function isCut({ limit }: RangeQuery, { entries, more }: RangeResult): boolean {
 /** A client that gave a limit expects `more`, and continues after the last entry. Any other would miss the rest. */
 function requireUsable(query: RangeQuery, range: RangeResult): void {
   if (!isCut(query, range) || (Number.isFinite(query.limit) && range.entries.length > 0)) return;
-  throw new RaftNodeError(
-    "tooLarge",
-    "the response would have more than 64 MiB: read it in parts, with a limit",
-  );
+  throw new RaftNodeError("tooLarge", "the response would exceed 64 MiB: read it in parts, with a limit");
 }
 
 function requireAllUsable({ results }: TransactionResult): void {

@@ -121,7 +121,7 @@ export class EtcdStore {
           { ...call, essential },
           ETCD_TRANSACTIONS,
         );
-        if (etcdTxn === undefined) throw new Error("the store gave no answer to a transaction");
+        if (etcdTxn === undefined) throw new Error("the store returned no result for a transaction");
         if (earlier !== undefined) withEarlierRanges(request, etcdTxn, earlier.responses);
         return runInTurns(completed(etcdTxn, etcdHeader(this.parts, revision)), this.parts.clock);
       },
@@ -185,7 +185,7 @@ export class EtcdStore {
   async #putByTxn(request: PutRequest, context: HandlerContext): Promise<PutResponse> {
     const answer = await this.single({ case: "requestPut", value: request }, context);
     if (answer.case === "responsePut") return answer.value;
-    throw new Error("the store answered a put with another operation");
+    throw new Error("the store responded to a put with another operation");
   }
 
   async deleteRange(request: DeleteRangeRequest, context: HandlerContext): Promise<DeleteRangeResponse> {
@@ -208,7 +208,7 @@ export class EtcdStore {
       here: async (call) => {
         const { refused, revision } = await writer.compact(BigInt.asUintN(64, request.revision), call);
         if (refused && request.revision > revision) throw futureRevision();
-        if (refused) throw new ServiceError("compacted", `revision ${request.revision} is compacted already`);
+        if (refused) throw new ServiceError("compacted", `revision ${request.revision} is already compacted`);
         return create(CompactionResponseSchema, { header: etcdHeader(this.parts, revision) });
       },
       there: (transport, call) => callUnary(transport, KV.method.compact, request, call),

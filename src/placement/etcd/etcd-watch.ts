@@ -180,7 +180,7 @@ class WatchStream {
   #refusalOf({ watchId, startRevision }: WatchCreateRequest, { start, end }: KeySpan): string | undefined {
     if (startRevision < 0n) return COMPACTED;
     if (this.#watches.size >= MAX_WATCHES_PER_STREAM) {
-      return `${MAX_WATCHES_PER_STREAM} watches are open on this stream: begin another one`;
+      return `${MAX_WATCHES_PER_STREAM} watches are open on this stream: open another stream`;
     }
     if (end !== undefined && Buffer.compare(start, end) >= 0) return "mvcc: watcher range is empty";
     if (watchId === 0n || !this.#watches.has(watchId)) return undefined;

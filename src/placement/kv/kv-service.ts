@@ -256,7 +256,8 @@ class Watches {
     if (fromRevision <= machine.revision + 1n) return;
     throw new ServiceError(
       "compacted",
-      `revision ${fromRevision - 1n} is not of this store, which is at ${machine.revision} and may have been restored from a backup: read what is there now and go on from its revision`,
+      `revision ${fromRevision - 1n} does not belong to this store, which is at ${machine.revision} and may have ` +
+        "been restored from a backup: read the current state and continue from its revision",
     );
   }
 }
@@ -289,7 +290,7 @@ function txnError({ compare }: TxnRequest, error: unknown): unknown {
   if (compare.length === 0 || reasonOf(error) !== "answerLost") return error;
   return new ServiceError(
     "txnAnswerLost",
-    "this transaction was applied by an earlier attempt; whether its comparisons held is not kept",
+    "this transaction was applied by an earlier attempt; the result of its comparisons was not retained",
   );
 }
 
@@ -306,7 +307,7 @@ function checkValue(value: Uint8Array, maxValueBytes: number): void {
   const [size, limit] = [value.length, maxValueBytes].map((bytes) => bytes.toLocaleString("en"));
   throw new RaftNodeError(
     "tooLarge",
-    `value has ${size} bytes, the limit is ${limit}: store something smaller`,
+    `value has ${size} bytes, the limit is ${limit}: store a smaller value`,
   );
 }
 

@@ -198,7 +198,7 @@ function sessionError(problem: SessionProblem): ServiceError {
   if (problem === SessionProblem.ANSWER_LOST) {
     return new ServiceError(
       "answerLost",
-      "this write was applied by an earlier attempt; its answer is not kept",
+      "this write was applied by an earlier attempt; its response was not retained",
     );
   }
   return new ServiceError(

@@ -21,7 +21,7 @@ const UNKNOWN_USER_HASH = formatHash(randomBytes(SALT_BYTES), randomBytes(HASH_B
 export class Passwords {
   readonly #queue = new RoundRobin(
     MAX_WAITING,
-    () => new RaftNodeError("inboxFull", `${MAX_WAITING} passwords wait to be checked already; retry later`),
+    () => new RaftNodeError("inboxFull", `${MAX_WAITING} password checks are already queued; retry later`),
   );
   /**
    * Caches verified passwords, so that repeated logins are fast. The values are HMACs under a key that exists only in this

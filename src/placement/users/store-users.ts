@@ -84,7 +84,7 @@ function storeUser(
       ]),
       refusal: (method, request) => {
         if (isOwn(request) || usesOf(method, request)?.every(isOpen) === true) return undefined;
-        return `the roles of user ${name} do not open all that the call is about: ask for less, or have a role granted`;
+        return `the roles of user ${name} do not permit all keys of this call: request fewer keys, or have a role granted`;
       },
     },
   };

@@ -24,13 +24,13 @@ const WORDS: Readonly<Record<string, Words>> = {
   isolate: ({ node }) => `Node ${node} is cut off from all others.`,
   partition: (command) =>
     `The network breaks in two: ${nodes(command.nodes)} on one side, the others on the other.`,
-  heal: () => "The network is whole again.",
+  heal: () => "The network is healed.",
   compact: (command) =>
     `Node ${command.node} compacts its log up to entry ${command.value("up-to")}: its state has all of that.`,
   disk: (command) =>
     command.words.includes("slow")
-      ? `The disk of node ${command.node} does not answer. Until it does, the node promises nothing new.`
-      : `The disk of node ${command.node} answers again.`,
+      ? `The disk of node ${command.node} does not respond. Until it does, the node promises nothing new.`
+      : `The disk of node ${command.node} responds again.`,
   sync: (command) => {
     const what = command.value("up-to") === undefined ? "everything" : "a part of what it was given";
     return `The disk of node ${command.node} has written ${what}.`;
@@ -38,7 +38,7 @@ const WORDS: Readonly<Record<string, Words>> = {
   "process-ready": ({ node }) =>
     `Node ${node} stores what it must not forget, sends its messages, and applies what is committed.`,
   "store-ready": ({ node }) =>
-    `Node ${node} writes, and its disk has not answered yet: what depends on that is not sent.`,
+    `Node ${node} writes, and its disk has not confirmed yet: what depends on that is not sent.`,
   "forget-leader": ({ node }) => `Node ${node} is told that its leader is gone.`,
   unreachable: (command) => `Node ${command.node} could not reach node ${command.value("peer")}.`,
   "request-snapshot": ({ node }) => `Node ${node} is told to ask its leader for a snapshot.`,
@@ -50,14 +50,14 @@ const WORDS: Readonly<Record<string, Words>> = {
 
 /** Descriptions of commands that affect messages in a way that their arrival does not show. */
 const CHOSEN: Readonly<Record<string, readonly [one: string, several: string]>> = {
-  hold: ["A message is held up on its way.", "messages are held up on their way."],
-  release: ["A message goes on.", "messages go on."],
-  duplicate: ["A message is on its way twice.", "messages are on their way twice."],
+  hold: ["A message is delayed.", "messages are delayed."],
+  release: ["A message is released.", "messages are released."],
+  duplicate: ["A message is duplicated.", "messages are duplicated."],
 };
 
 /** @param count the number of messages that the command selected */
 export function explainChoice(command: string, count: number): string | undefined {
-  if (count === 0) return "There is no such message on its way.";
+  if (count === 0) return "There is no such message in flight.";
   const words = CHOSEN[command];
   return words && (count === 1 ? words[0] : `${count} ${words[1]}`);
 }

@@ -19,22 +19,22 @@ type Raft = RawNode["raft"];
 const DROPPED: Readonly<Record<DropReason, string>> = {
   noLeader: "it knows no leader",
   forwardingDisabled: "it does not lead, and does not forward proposals",
-  notMember: "the leader is no member any more",
-  transferInProgress: "a leadership transfer is under way",
-  uncommittedLimit: "too much waits to be committed",
-  readLimit: "too many reads wait already",
+  notMember: "the leader is no longer a member",
+  transferInProgress: "a leadership transfer is in progress",
+  uncommittedLimit: "too many entries are uncommitted",
+  readLimit: "too many reads are already waiting",
   malformedConfChange: "the change cannot be read",
-  localMessage: "such a message does not travel",
-  unknownPeer: "its sender is no member",
-  notPromotable: "it is no voter",
-  pendingConfChange: "a change of membership waits to be applied",
+  localMessage: "such a message is local to a node",
+  unknownPeer: "its sender is not a member",
+  notPromotable: "it is not a voter",
+  pendingConfChange: "a membership change is not applied yet",
   requestSnapshotDropped: "there is nobody to ask for one now",
 };
 
 const UNWANTED: Readonly<Record<Extract<TraceEvent, { type: "snapshotIgnored" }>["because"], string>> = {
   behindCommit: "{it has|they have} as much",
   alreadyInLog: "{it has|they have} as much",
-  notAMember: "{it is|they are} no member in it",
+  notAMember: "{it is|they are} not a member in it",
   notAFollower: "{it has|they have} no leader",
   malformedMembership: "its membership is invalid",
 };
@@ -119,7 +119,7 @@ export function explainDecision({ id, raft }: RawNode, event: TraceEvent, contex
       };
     case "secondLeader":
       return problem(
-        `{Node} hears from a second leader of term ${event.term}, node ${event.from}. That must never be.`,
+        `{Node} hears from a second leader of term ${event.term}, node ${event.from}. That must never happen.`,
       );
     case "quorumLost":
       return important("{Node} steps down: it has not heard from a majority for an election timeout.");
@@ -144,14 +144,16 @@ export function explainDecision({ id, raft }: RawNode, event: TraceEvent, contex
     }
     case "snapshotRestored":
       return important(
-        `{Node} {puts|put} the snapshot in the place of {its|their} log up to entry ${event.index}.`,
+        `{Node} {replaces|replace} {its|their} log up to entry ${event.index} with the snapshot.`,
       );
     case "snapshotIgnored":
       return plain(`{Node} {does|do} not take the snapshot: ${UNWANTED[event.because]}.`);
     case "transferStarted":
       return important(`{Node} transfers leadership to node ${event.to}, and takes no proposals meanwhile.`);
     case "transferAborted":
-      return problem(`{Node} gives up the transfer of leadership to node ${event.to}, and goes on leading.`);
+      return problem(
+        `{Node} cancels the transfer of leadership to node ${event.to}, and remains the leader.`,
+      );
   }
 }
 
@@ -167,7 +169,7 @@ function explainFollower(
   if (command === "forget-leader") return "{Node} follows nobody, and may vote for another at once.";
   if (cause === undefined) {
     return tracker.get(id) === undefined
-      ? "{Node} {is|are} no member any more, and {follows|follow} nobody."
+      ? "{Node} {is|are} no longer a member, and {follows|follow} nobody."
       : "{Node} {waits|wait} for another leader.";
   }
   // Any message may carry a later term, including a response to a candidate.

@@ -67,7 +67,8 @@ export function explainArrival(message: Message, receiver: RawNode | undefined):
   if (message.term !== 0n && message.term < term) {
     return isOfLeader(message)
       ? plain(
-          `{Node} {turns|turn} away what node ${from} sends as the leader of term ${message.term}: {it is|they are} in term ${term} already.`,
+          `{Node} {rejects|reject} what node ${from} sends as the leader of term ${message.term}: {it is|they are} ` +
+            `in term ${term} already.`,
         )
       : detail(`{Node} {gets|get} ${name} from node ${from}, which is of an earlier term.`);
   }
@@ -94,7 +95,7 @@ export function explainArrival(message: Message, receiver: RawNode | undefined):
           )
         : detail(`{Node} hears that node ${from} has everything up to entry ${message.index} on disk.`);
     case MessageType.MsgHeartbeat:
-      return detail(`{Node} {hears|hear} from {its|their} leader, node ${from}, and {goes|go} on waiting.`);
+      return detail(`{Node} {hears|hear} from {its|their} leader, node ${from}, and {keeps|keep} waiting.`);
     case MessageType.MsgHeartbeatResponse:
       return detail(`{Node} hears that node ${from} is there.`);
     default:
@@ -124,7 +125,7 @@ function isOfLeader({ msgType }: Message): boolean {
 const IGNORED: Readonly<Record<Exclude<IgnoreReason, "leaderLease">, string>> = {
   staleTerm: "it is of an earlier term",
   notForThisRole: "that is settled already",
-  unknownPeer: "it is no member",
+  unknownPeer: "it is not a member",
   otherPhase: "that is settled already",
   alreadyThere: "that one leads already, or is about to",
   malformed: "it cannot be understood",

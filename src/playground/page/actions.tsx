@@ -25,7 +25,7 @@ export function Actions({ playground }: { playground: Playground }) {
       {chosen ?? <GroupActions playground={playground} />}
       {playground.problem !== undefined && (
         <p class="problem" role="alert">
-          {`That cannot be: ${playground.problem}.`}
+          {`That is not possible: ${playground.problem}.`}
         </p>
       )}
     </section>
@@ -82,7 +82,7 @@ function GroupActions({ playground }: { playground: Playground }) {
         </button>
         {isBroken && (
           <button type="button" onClick={() => playground.do("heal")}>
-            Mend the network
+            Heal the network
           </button>
         )}
       </div>

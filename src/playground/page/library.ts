@@ -20,7 +20,7 @@ export function storyOf(name: string): Story | undefined {
 const TITLES: Readonly<Record<string, string>> = {
   "prevote-spares-the-leader": "Pre-vote spares the leader",
   "no-prevote-disturbs": "Without pre-vote",
-  "asynchronous-appends-aba": "A late answer of a disk",
+  "asynchronous-appends-aba": "A late response from a disk",
   "probe-and-replicate": "Where logs agree",
   "joint-auto-leave": "Two changes at once",
   "joint-explicit": "Two changes, step by step",

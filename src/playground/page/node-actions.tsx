@@ -39,7 +39,7 @@ function Working({ playground, node }: { playground: Playground; node: NodeView 
   return (
     <>
       {action("Cut its power", `crash ${id}`)}
-      {isCutOff ? action("Mend the network", "heal") : action("Cut it off", `isolate ${id}`)}
+      {isCutOff ? action("Heal the network", "heal") : action("Cut it off", `isolate ${id}`)}
       {role !== "leader" &&
         role !== "learner" &&
         role !== "outsider" &&

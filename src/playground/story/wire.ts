@@ -26,7 +26,7 @@ export class Wire {
   /** @throws if too many messages are in flight */
   send(messages: readonly Message[], sentAtTick: number): void {
     if (this.#flights.length + messages.length > MAX_FLIGHTS) {
-      throw new Error(`at most ${MAX_FLIGHTS} messages can be under way`);
+      throw new Error(`at most ${MAX_FLIGHTS} messages can be in flight`);
     }
     const flights = messages.map((message) => {
       this.#sent += 1;

@@ -152,7 +152,7 @@ function unsupportedProtocol(status: number): ConnectError {
 
 function readResponse(response: StreamResponse, protocol: Protocol): Uint8Array {
   const { status, body, isWhole } = response;
-  if (!isWhole) throw new TransportError("killed", "the response was cut off");
+  if (!isWhole) throw new TransportError("killed", "the response was truncated");
   if (protocol === "grpc" && status === 200) return readGrpcResponse(response);
   if (status === 200) return body;
   const fallback = new ConnectError(`the peer responded with HTTP ${status}`, codeFromHttpStatus(status));

@@ -289,7 +289,7 @@ export class Http2Session {
     if (state.kind !== "connecting" || state.session !== session) return;
     this.#enter(
       readyState(session, this.#options.clock, this.#options.limits, (ready) => {
-        const silence = `${this.authority} did not answer a PING within ${this.#options.limits.pingTimeoutMs} ms`;
+        const silence = `${this.authority} did not respond to a PING within ${this.#options.limits.pingTimeoutMs} ms`;
         this.#lost(ready.session, new TransportError("frozen", silence));
       }),
     );
@@ -313,11 +313,11 @@ export class Http2Session {
     if (state.kind === "connecting" && (cause === undefined || isOtherProtocol(cause))) {
       const question =
         this.#options.tls === undefined
-          ? "is it a --listen address, and does it want TLS"
+          ? "is it a --listen address, and does it require TLS"
           : "does it trust this certificate";
       return new TransportError(
         "refused",
-        `${this.authority} closed the connection before HTTP/2 was spoken: ${question}?`,
+        `${this.authority} closed the connection before the HTTP/2 handshake: ${question}?`,
       );
     }
     if (cause === undefined) {

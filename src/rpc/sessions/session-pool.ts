@@ -41,7 +41,7 @@ export class SessionPool {
       );
       if (stream !== undefined) return stream;
     }
-    const message = `${MAX_SESSIONS} connections to ${this.first.authority} are full of open streams: end some`;
+    const message = `${MAX_SESSIONS} connections to ${this.first.authority} are full of open streams: close some streams`;
     throw new TransportError("refused", message);
   }
 

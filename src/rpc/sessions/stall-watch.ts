@@ -22,7 +22,7 @@ export class StallWatch {
     outer?.addEventListener("abort", this.#onOuterAbort, { once: true });
     this.#cancelInterval = clock.every(Math.max(1, limitMs / 4), () => {
       if (clock.nowMs() - this.#movedAtMs < limitMs) return;
-      this.#controller.abort(new TransportError("frozen", `nothing moved for ${limitMs} ms`));
+      this.#controller.abort(new TransportError("frozen", `no data was transferred for ${limitMs} ms`));
     });
   }
 

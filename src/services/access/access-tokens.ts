@@ -73,7 +73,7 @@ export function parseTokens(text: string, file: string): TokenTable {
   // A file is also empty for a moment while it is being rewritten.
   if (!Array.isArray(tables) || tables.length === 0) {
     throw wrong(
-      "it has no [[token]], so every call would be refused (`placement-center token new` makes one)",
+      "it has no [[token]], so every call would be refused (`placement-center token new` creates one)",
     );
   }
   if (tables.length > MAX_TOKENS) throw wrong(`${tables.length} tokens, at most ${MAX_TOKENS} are allowed`);
@@ -113,7 +113,7 @@ function readEntry(table: unknown, number: number, wrong: (what: string) => Erro
   const which = typeof name === "string" ? JSON.stringify(name) : String(number);
   if (unknown !== undefined) {
     throw wrong(
-      `token ${which}: unknown key ${JSON.stringify(unknown)}; known are name, roles, sha256, prefixes, read_only`,
+      `token ${which}: unknown key ${JSON.stringify(unknown)}; valid keys are name, roles, sha256, prefixes, read_only`,
     );
   }
   if (typeof name !== "string" || !isTokenName(name)) {
@@ -128,7 +128,8 @@ function readEntry(table: unknown, number: number, wrong: (what: string) => Erro
   if (prefixes === undefined && readOnly === undefined) return { name, roles, sha256 };
   if (prefixes !== undefined && !isPrefixList(prefixes)) {
     throw wrong(
-      `token ${which}: prefixes must be a list of 1 to ${MAX_PREFIXES} texts, as in ["app/"]: the prefixes of the keys that it gives access to`,
+      `token ${which}: prefixes must be a list of 1 to ${MAX_PREFIXES} strings, as in ["app/"]: the prefixes of the ` +
+        "keys that it gives access to",
     );
   }
   if (readOnly !== undefined && typeof readOnly !== "boolean") {

@@ -185,7 +185,7 @@ export class AccessControl {
     this.#waitingBytes += bytes;
     try {
       if (this.#waitingBytes > MAX_WAITING_BYTES)
-        throw new Error(`calls that take ${MAX_WAITING_BYTES} bytes wait already`);
+        throw new Error(`${MAX_WAITING_BYTES} bytes of calls are already waiting`);
       await catchUp.done();
     } catch (cause) {
       const problem =
@@ -329,5 +329,5 @@ function limitsChanged(
   now: Pick<Identity, "limits">,
 ): ServiceError | undefined {
   if (before.limits?.text === now.limits?.text) return undefined;
-  return new ServiceError("shuttingDown", "the permissions of the token have changed: call again");
+  return new ServiceError("shuttingDown", "the permissions of the token have changed: retry the call");
 }

@@ -73,7 +73,7 @@ export class CallBudget {
     }
     const deadlineMs = this.remainingMs;
     if (deadlineMs <= 0)
-      throw new RaftNodeError("deadlineExceeded", `no answer within ${this.deadlineMs} ms`, NOT_BEGUN);
+      throw new RaftNodeError("deadlineExceeded", `no response within ${this.deadlineMs} ms`, NOT_BEGUN);
     return deadlineMs;
   }
 

@@ -441,7 +441,7 @@ function noLeaderInTime(budget: CallBudget, last: unknown): RaftNodeError {
   const why = messageOf(last);
   return new RaftNodeError(
     "noLeader",
-    `no leader took the call within ${Math.round(budget.deadlineMs)} ms: ${why}`,
+    `no leader accepted the call within ${Math.round(budget.deadlineMs)} ms: ${why}`,
     {
       cause: last,
     },

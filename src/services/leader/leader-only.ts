@@ -34,8 +34,8 @@ export function requireLeader({ isLeader, leaderId }: LedNode): void {
   throw new RaftNodeError(
     "notLeader",
     leaderId === undefined
-      ? "this node does not lead; no leader is known"
-      : `this node does not lead; node ${leaderId} does`,
+      ? "this node is not the leader; no leader is known"
+      : `this node is not the leader; node ${leaderId} is`,
     { leaderHint: leaderId },
   );
 }

@@ -30,6 +30,6 @@ export function asUnknownOutcome(last: unknown): unknown {
     return last;
   }
   const why = last instanceof ConnectError ? last.rawMessage : messageOf(last);
-  const problem = `an earlier attempt may have been applied, and repeating it failed: ${why}`;
+  const problem = `an earlier attempt may have been applied, and the retry failed: ${why}`;
   return new RaftNodeError("outcomeUnknown", problem, { cause: last });
 }

@@ -141,7 +141,7 @@ export function requireAddress(address: string): string {
 }
 
 function requireMembers(members: readonly Member[], moving: readonly MemberAddress[]): void {
-  if (members.length === 0) throw new RaftNodeError("invalidArgument", "members is empty: name all of them");
+  if (members.length === 0) throw new RaftNodeError("invalidArgument", "members is empty: list all members");
   if (members.some(({ id }) => id === 0n)) {
     throw new RaftNodeError("invalidArgument", "a member has no id: ids are 1 or higher");
   }

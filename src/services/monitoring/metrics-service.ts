@@ -81,7 +81,7 @@ export function metricsRoutes(options: MetricsRoutesOptions): (router: ConnectRo
 
   async function* watch(intervalMs: number, signal: AbortSignal): AsyncGenerator<MetricsResponse> {
     if (watches >= maxWatches) {
-      throw new RaftNodeError("inboxFull", `${watches} watches of metrics are open on this node`);
+      throw new RaftNodeError("inboxFull", `${watches} metrics watches are open on this node`);
     }
     watches += 1;
     try {
@@ -104,7 +104,8 @@ export function metricsRoutes(options: MetricsRoutesOptions): (router: ConnectRo
         calls.local("read", context, () => metricsNow(node.status(), withLoad)),
       cluster: (_, context) =>
         calls.own(context, async (call) => {
-          if (dialer === undefined) throw new ServiceError("unsupported", "this node asks no other nodes");
+          if (dialer === undefined)
+            throw new ServiceError("unsupported", "this node does not query other nodes");
           const status = node.status();
           return clusterReport({ status, metrics: metricsNow(status, true), dialer, context }, call);
         }),

@@ -126,7 +126,7 @@ export class Readiness implements ReadinessReports {
         ok: hasCaughtUp && lag <= BigInt(maxApplyLag),
         detail: hasCaughtUp
           ? `${lag} committed entries are not applied yet, limit ${maxApplyLag}`
-          : "since its start it has not caught up with its leader",
+          : "it has not caught up with its leader since it started",
       },
       { name: "space", ok: space !== "exhausted", detail: `log space: ${space}` },
     ];

@@ -25,8 +25,8 @@ export function environmentOptions(file: string) {
   if (NARROW.has(process.arch)) {
     throw new StorageFault("platform", {
       file,
-      problem: `this Node.js is a program of 32 bits (${process.arch}), which cannot map files of any size into its memory`,
-      remedy: "run the node with a Node.js of 64 bits; clients may have either",
+      problem: `this is a 32-bit Node.js (${process.arch}), which cannot map large files into memory`,
+      remedy: "run the node with a 64-bit Node.js; clients may use either",
     });
   }
   return { ...SHARED, path: file };

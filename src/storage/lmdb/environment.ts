@@ -197,7 +197,7 @@ export class LogEnvironment {
   async #commit(change: () => void): Promise<void> {
     const done = this.root.batch(change);
     try {
-      if (!(await done)) throw new Error("lmdb did not take the batch");
+      if (!(await done)) throw new Error("lmdb did not accept the batch");
     } catch (error) {
       // The cause is the rejection of `commitError`, which would end the process if it were not handled.
       if (error instanceof Error && "commitError" in error) {

@@ -94,7 +94,7 @@ export class LmdbFile {
     let filled = 0;
     while (filled < length) {
       const bytes = readSync(this.#descriptor, target, filled, length - filled, offset + filled);
-      if (bytes === 0) throw this.truncated(`page ${page} lies behind its end`);
+      if (bytes === 0) throw this.truncated(`page ${page} is beyond its end`);
       filled += bytes;
     }
   }
@@ -103,7 +103,7 @@ export class LmdbFile {
   pageTransaction(page: number): bigint {
     const header = Buffer.alloc(PAGE_HEADER_BYTES);
     const bytes = readSync(this.#descriptor, header, 0, PAGE_HEADER_BYTES, page * this.meta.pageBytes);
-    if (bytes < PAGE_HEADER_BYTES) throw this.truncated(`page ${page} lies behind its end`);
+    if (bytes < PAGE_HEADER_BYTES) throw this.truncated(`page ${page} is beyond its end`);
     return header.readBigUInt64LE(8);
   }
 
@@ -185,8 +185,7 @@ export class LmdbFile {
     return new StorageFault("notLmdb", {
       file: this.file,
       key: place,
-      problem:
-        "the page is not a meta page of LMDB: this is another kind of file, or its beginning is damaged",
+      problem: "the page is not an LMDB meta page: this is another kind of file, or its beginning is damaged",
       remedy: `check the path of the data folder; if it is right, ${REBUILD_REMEDY}`,
     });
   }

@@ -92,7 +92,7 @@ export class TreeWalk {
       this.#lastKey !== undefined &&
       this.#compare(this.#lastKey, separator) >= 0
     ) {
-      throw corrupt(this.#file.file, place, "its keys do not follow on those of the page before it");
+      throw corrupt(this.#file.file, place, "its keys do not follow those of the previous page");
     }
     if (page.readUInt16LE(18) === LEAF_FLAG) {
       if (depth !== 1) throw corrupt(this.#file.file, place, "a leaf where a branch should be");

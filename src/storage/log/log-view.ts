@@ -164,7 +164,7 @@ export class LogView implements CachingLog {
   #requireFollowing(first: Entry, entries: readonly Entry[]): void {
     if (first.index < this.firstIndex || first.index > this.#last + 1n) {
       throw new InvariantViolation(
-        `append at ${first.index} does not follow on the log [${this.firstIndex}, ${this.#last}]`,
+        `append at ${first.index} is not contiguous with the log [${this.firstIndex}, ${this.#last}]`,
       );
     }
     let index = first.index;
@@ -172,7 +172,7 @@ export class LogView implements CachingLog {
     for (const entry of entries) {
       if (entry.index !== index || entry.term < term) {
         throw new InvariantViolation(
-          `entry (index ${entry.index}, term ${entry.term}) cannot follow on (index ${index - 1n}, term ${term})`,
+          `entry (index ${entry.index}, term ${entry.term}) cannot follow (index ${index - 1n}, term ${term})`,
         );
       }
       index += 1n;

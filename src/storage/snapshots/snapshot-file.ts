@@ -81,7 +81,7 @@ export function damaged(code: "incomplete" | "checksum", file: string, problem: 
   return new StorageFault(code, {
     file,
     problem,
-    remedy: "delete this file: a snapshot that is needed is made or received anew",
+    remedy: "delete this file: the node creates or receives a new snapshot when it needs one",
   });
 }
 

@@ -308,7 +308,8 @@ export class SnapshotFiles implements SnapshotStore {
     let queue: Promise<void> = Promise.resolve();
     const written = write((chunk) => {
       queue = queue.then(async () => {
-        if (!isBytes(chunk)) throw new TypeError("a snapshot is written in bytes, as in Buffer.from(text)");
+        if (!isBytes(chunk))
+          throw new TypeError("a snapshot must be written as bytes, as in Buffer.from(text)");
         if (sizeBytes + chunk.length > this.#maxBytes)
           throw this.#tooLarge(file, BigInt(sizeBytes + chunk.length));
         await writeUnlessFull(handle, file, chunk, sizeBytes);
@@ -369,8 +370,8 @@ export class SnapshotFiles implements SnapshotStore {
   #tooLarge(file: string, sizeBytes: bigint): StorageFault {
     return new StorageFault("tooLarge", {
       file,
-      problem: `the snapshot has ${sizeBytes} bytes or more, allowed are ${this.#maxBytes}`,
-      remedy: "raise the limit on snapshot bodies on every node, if there is room for it",
+      problem: `the snapshot has ${sizeBytes} bytes or more, and the limit is ${this.#maxBytes}`,
+      remedy: "raise the limit on snapshot bodies on every node, if the disks have enough free space",
     });
   }
 

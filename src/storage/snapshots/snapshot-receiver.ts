@@ -96,14 +96,14 @@ export class FileReceiver implements SnapshotReceiver {
       if (offset !== this.#received) {
         throw this.#fault(
           "incomplete",
-          `a chunk begins at byte ${offset}, but ${this.#received} bytes are there`,
+          `a chunk begins at byte ${offset}, but ${this.#received} bytes were received`,
           "resume from receivedBytes",
         );
       }
       if (offset + data.length > Number(this.#descriptor.sizeBytes)) {
         throw this.#fault(
           "tooLarge",
-          `more than the announced ${this.#descriptor.sizeBytes} bytes arrive`,
+          `more than the announced ${this.#descriptor.sizeBytes} bytes arrived`,
           "send the snapshot again from its beginning",
         );
       }
@@ -199,7 +199,7 @@ export function receivedAlready(
   return {
     receivedBytes: sizeBytes,
     async write(_offset, data) {
-      if (data.length > 0) throw new RangeError("the whole body has been received already");
+      if (data.length > 0) throw new RangeError("the whole body was already received");
     },
     finish: async () => end(true),
     suspend: async () => end(false),

@@ -133,7 +133,8 @@ export class LogInspector {
     const span = { from: entryKey(from), to: entryKey(to) };
     for (const item of readTreeLeniently(this.file, entries, span)) {
       if (item.kind === "damage") yield damage(item.place, item.problem);
-      else if (item.kind === "tree") yield damage(nameOf(item.key), "a tree stands where an entry should");
+      else if (item.kind === "tree")
+        yield damage(nameOf(item.key), "a tree was found where an entry was expected");
       else {
         const index = entryKeyIndex(item.key);
         if (index === undefined) yield damage(nameOf(item.key), "the key is not that of an entry");
@@ -224,7 +225,7 @@ export function findLogFile(path: string): string {
   throw new StorageFault("notLmdb", {
     file: path,
     problem: `there is no log here: no ${candidates.join(" and no ")}`,
-    remedy: "name the data folder of a node, the one that was given with --data",
+    remedy: "specify the data folder of a node (its --data)",
   });
 }
 

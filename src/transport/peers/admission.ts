@@ -34,7 +34,7 @@ export function checkConnection(connection: Connection, rules: ConnectionRules):
     throw new ConnectError(
       connection === connectionKey.defaultValue
         ? "the peer's connection is unknown: pass `contextValues: raftContextValues` to the server's Connect adapter"
-        : "peers on other machines must use TLS: give every node certificates, or allow peers in the clear on a network that you trust",
+        : "peers on other machines must use TLS: give every node certificates, or allow unencrypted peers on a network that you trust",
       Code.PermissionDenied,
     );
   }
@@ -42,7 +42,8 @@ export function checkConnection(connection: Connection, rules: ConnectionRules):
   if (connection.certificateNames.some((name) => allowedPeerNames.includes(name))) return;
   const presented = connection.certificateNames.map((name) => JSON.stringify(name)).join(", ");
   throw new ConnectError(
-    `the certificate of a peer must hold one of the allowed names; ${presented === "" ? "none was presented" : `this one holds ${presented}`}`,
+    "the certificate of a peer must contain one of the allowed names; " +
+      `${presented === "" ? "none was presented" : `this one holds ${presented}`}`,
     Code.PermissionDenied,
   );
 }

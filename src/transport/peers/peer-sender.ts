@@ -182,7 +182,7 @@ export class PeerSender {
           failures.record(
             new TransportError(
               "busy",
-              `${this.#appends.queuedBytes} bytes of appends wait already (maxQueuedAppendBytes)`,
+              `${this.#appends.queuedBytes} bytes of appends are already queued (maxQueuedAppendBytes)`,
             ),
           );
         }

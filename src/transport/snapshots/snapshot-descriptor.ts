@@ -27,7 +27,10 @@ export function bodyOf(message: Message, maxSnapshotBytes: number): SnapshotDesc
   try {
     descriptor = fromBinary(SnapshotDescriptorSchema, data);
   } catch (error) {
-    throw new EnvelopeError("malformed", `Snapshot.data is no SnapshotDescriptor: ${describeError(error)}`);
+    throw new EnvelopeError(
+      "malformed",
+      `Snapshot.data is not a SnapshotDescriptor: ${describeError(error)}`,
+    );
   }
   if (descriptor.sizeBytes === 0n) return undefined;
   if (!SNAPSHOT_ID.test(descriptor.snapshotId)) {

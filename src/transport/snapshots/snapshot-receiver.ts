@@ -140,7 +140,7 @@ export class IncomingSnapshots {
     if ([...this.#active].filter((each) => each.isSmall === ofItsSize).length >= maxSnapshotReceives) {
       throw new TransportError(
         "busy",
-        `${maxSnapshotReceives} snapshots are being received already: retry later`,
+        `${maxSnapshotReceives} snapshots are already being received: retry later`,
       );
     }
     let leave: () => void = () => {};
@@ -212,7 +212,7 @@ export class IncomingSnapshots {
       if (part.value.offset !== BigInt(offset)) {
         throw new EnvelopeError(
           "malformed",
-          `a chunk at ${part.value.offset} arrived where ${offset} is due`,
+          `a chunk at ${part.value.offset} arrived where ${offset} was expected`,
         );
       }
       if (offset + data.length > size) {

@@ -203,7 +203,8 @@ export class SnapshotSender {
     if (size > maxMessageBytes - ROOM_FOR_METADATA_BYTES) {
       throw new TransportError(
         "tooLarge",
-        `node ${target.to} serves no InstallSnapshot, and a snapshot of ${size} bytes does not fit into a message (maxMessageBytes ${maxMessageBytes}): it cannot catch up by itself`,
+        `node ${target.to} does not serve InstallSnapshot, and a snapshot of ${size} bytes does not fit into a ` +
+          `message (maxMessageBytes ${maxMessageBytes}): it cannot catch up by itself`,
       );
     }
     const data = new Uint8Array(size);

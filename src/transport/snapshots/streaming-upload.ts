@@ -109,7 +109,7 @@ const NOT_SERVED: ReadonlySet<number> = new Set([404, 405, 415, 501]);
 function notServed(answer: string): ConnectError {
   const question = "is its address that of a raft-node --listen?";
   return new ConnectError(
-    `the peer does not serve this call (it answered ${answer}): ${question}`,
+    `the peer does not serve this call (it responded ${answer}): ${question}`,
     Code.Unimplemented,
   );
 }
@@ -117,7 +117,7 @@ function notServed(answer: string): ConnectError {
 function errorOfResponse(status: number, body: Uint8Array): unknown {
   const fallback = NOT_SERVED.has(status)
     ? notServed(`HTTP ${status}`)
-    : new ConnectError(`the peer answered HTTP ${status}`, Code.Unknown);
+    : new ConnectError(`the peer responded with HTTP ${status}`, Code.Unknown);
   try {
     return errorFromJsonBytes(body, undefined, fallback);
   } catch (error) {

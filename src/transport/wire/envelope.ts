@@ -169,7 +169,7 @@ function checkType(message: Message): void {
     case MessageType.MsgCheckQuorum:
       throw new EnvelopeError(
         "localType",
-        `${typeName(message)} is local to a node and never travels (an empty message decodes to MsgHup)`,
+        `${typeName(message)} is local to a node and is never sent (an empty message decodes to MsgHup)`,
       );
     default:
   }
@@ -191,7 +191,7 @@ function checkSenderAndReceiver(message: Message, expect: MessageExpectation): v
     );
   }
   if (message.from === 0n) {
-    throw new EnvelopeError("wrongSender", `${typeName(message)} is without a sender (from = 0)`);
+    throw new EnvelopeError("wrongSender", `${typeName(message)} has no sender (from = 0)`);
   }
   if (isForwardable(message.msgType)) return;
   if (message.from === expect.self) {
@@ -231,13 +231,16 @@ function checkEntries(message: Message): void {
       checkAppendedEntries(message);
       return;
     case MessageType.MsgPropose:
-      if (count === 0) throw new EnvelopeError("malformed", "MsgPropose proposes nothing");
+      if (count === 0) throw new EnvelopeError("malformed", "MsgPropose has no entries");
       return;
     case MessageType.MsgReadIndex:
     case MessageType.MsgReadIndexResp:
       // The one entry holds the context of the read.
       if (count !== 1) {
-        throw new EnvelopeError("malformed", `${typeName(message)} has ${count} entries where one is due`);
+        throw new EnvelopeError(
+          "malformed",
+          `${typeName(message)} has ${count} entries where one is expected`,
+        );
       }
       return;
     default:
@@ -252,7 +255,7 @@ function checkAppendedEntries(message: Message): void {
     if (entry.index !== expected) {
       throw new EnvelopeError(
         "malformed",
-        `MsgAppend after index ${message.index} has entry ${entry.index} where ${expected} is due`,
+        `MsgAppend after index ${message.index} has entry ${entry.index} where ${expected} is expected`,
       );
     }
     if (entry.term === 0n || entry.term < term || entry.term > message.term) {

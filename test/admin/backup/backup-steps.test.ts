@@ -479,7 +479,7 @@ describe("a node that is restored", () => {
         (error: Error) => error.message,
       );
     };
-    expect(await refusalOf({ id: 3n })).toMatch(/names 1, 2 but not this node, 3/);
+    expect(await refusalOf({ id: 3n })).toMatch(/lists 1, 2 but not this node, 3/);
     expect(await refusalOf({ clusterId: "old" })).toMatch(/--reuse-cluster-id/);
     expect(await refusalOf({}, data, join(folder, "none"))).toMatch(/cannot be read/);
     expect(await refusalOf({ restoredBefore: -1 })).toMatch(/restoredBefore must be/);

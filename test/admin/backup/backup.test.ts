@@ -203,7 +203,7 @@ test.each([{ index: INDEX + 1n }, { index: INDEX - 1n }, { sizeBytes: 100n }, { 
   "a description that does not fit the body is noticed: %o",
   async (described) => {
     const { file } = await newBackup(described);
-    await expect(verifyBackup(file)).rejects.toThrow(/this one is damaged/);
+    await expect(verifyBackup(file)).rejects.toThrow(/this backup is damaged/);
   },
 );
 
@@ -338,7 +338,7 @@ test("snapshot save asks the node that was named, replaces a file only when it i
     runInProcess("snapshot", "save", target, "--from", "h:2", "-e", "h:1", ...options);
   expect((await save()).status).toBe(0);
   expect(readFileSync(target)).toEqual(readFileSync(file));
-  expect(await save()).toMatchObject({ status: 1, notes: expect.stringMatching(/exists already/) });
+  expect(await save()).toMatchObject({ status: 1, notes: expect.stringMatching(/already exists/) });
   const again = await save("--overwrite", "--json");
   expect(JSON.parse(again.lines[0] ?? "")).toMatchObject({ endpoint: "h:2", clusterId: "old", keys: "5" });
   expect(asked.map(({ endpoint, method }) => `${endpoint} ${method}`)).toEqual(

@@ -49,11 +49,11 @@ test("other ports are kept, and named when they no longer fit", () => {
   expect(openClusterFile(join(parent, "data"), DEFAULT_PORTS)).toEqual(made);
   expect(openClusterFile(join(parent, "data"), { port: 9101, httpPort: undefined })).toEqual(made);
   expect(() => openClusterFile(join(parent, "data"), { port: 7001, httpPort: undefined })).toThrow(
-    /made for 127\.0\.0\.1:9101.*leave out --port/,
+    /created for 127\.0\.0\.1:9101.*omit --port/,
   );
   for (const port of [9101, undefined]) {
     expect(openClusterFile(join(parent, "data"), { port, httpPort: 9201 })).toEqual(made);
-    expect(() => openClusterFile(join(parent, "data"), { port, httpPort: 9202 })).toThrow(/was made for/);
+    expect(() => openClusterFile(join(parent, "data"), { port, httpPort: 9202 })).toThrow(/was created for/);
   }
 });
 
@@ -62,7 +62,7 @@ test("ports that overlap are refused before anything is written", () => {
   expect(() => openClusterFile(folder, { port: 8000, httpPort: undefined })).toThrow(
     expect.objectContaining({
       exitStatus: 2,
-      message: expect.stringContaining("8001 would be needed twice"),
+      message: expect.stringContaining("8001 would be used twice"),
     }),
   );
   expect(existsSync(folder)).toBe(false);

@@ -114,7 +114,7 @@ describe("in a pipe", () => {
   test.each<[string, NodeView, NodeView]>([
     ["the role", follower(3), leader(3)],
     ["the term", leader(3), leader(3, 3n)],
-    ["why it does not answer", { kind: "silent", id: 3 }, killed],
+    ["why it does not respond", { kind: "silent", id: 3 }, killed],
   ])("it is enough that %s of one node changes", (_, before, after) => {
     const screen = new TestScreen(false);
     const display = new ClusterDisplay(screen);

@@ -38,7 +38,7 @@ test("every example reaches the cluster at its own ports", () => {
   const lines = exampleCommands(findCluster("no/such/folder", { port: 17_001, httpPort: 9_201 }));
   const at = "--endpoints 127.0.0.1:17001,127.0.0.1:17002,127.0.0.1:17003";
   expect(lines.filter((line) => /placement-center|http/.test(line))).toEqual([
-    "Look at it in a browser: http://127.0.0.1:9201/",
+    "Open the console in a browser: http://127.0.0.1:9201/",
     ...["put greeting hello", "get greeting", "status", "leader transfer"].map(
       (command) => `  placement-center ${command} ${at}`,
     ),

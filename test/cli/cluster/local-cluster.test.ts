@@ -109,5 +109,5 @@ test("each that dies is told, and it fails when none is left", async () => {
     if (event === "ready") for (const node of nodes) node.end("SIGSEGV");
   });
   expect([status, died]).toEqual([ExitStatus.failed, 3]);
-  expect(notes).toContain("all nodes have ended");
+  expect(notes).toContain("all nodes have exited");
 });

@@ -70,7 +70,7 @@ test("a node is shown as it answers, also when it was started again by hand; if 
   for (const address of ["h:1", "h:2"]) answering.delete(address);
   expect(await inTime(soon(cluster.allExited()).then(() => cluster.nodeViews()))).toEqual([
     { kind: "silent", id: 1 },
-    { kind: "stopped", id: 2, how: "ended with exit status 7" },
+    { kind: "stopped", id: 2, how: "exited with status 7" },
     running(3),
   ]);
 });
@@ -91,9 +91,7 @@ test("one that ends unasked, however cleanly, is told with its log, and the othe
   const close = vi.spyOn(ConnectDialer.prototype, "close");
   const { signal } = new AbortController();
   expect(await cluster.stop(signal)).toEqual([]);
-  expect(died.mock.calls).toEqual([
-    [NODES[1], "ended with exit status 0", join(folder, "logs", "node-2.jsonl")],
-  ]);
+  expect(died.mock.calls).toEqual([[NODES[1], "exited with status 0", join(folder, "logs", "node-2.jsonl")]]);
   expect(close).toHaveBeenCalled();
   expect(getEventListeners(signal, "abort")).toEqual([]);
 });

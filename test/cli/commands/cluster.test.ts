@@ -96,14 +96,14 @@ test("a person is told what to try, how to bring a node back, and where the data
     `placement center: cluster ${first?.after("--cluster-id")}, data in ${folder}`,
     expect.stringMatching(/^node 1 follower .* \| node 3 follower/),
     expect.stringMatching(/^node 1 leader /),
-    `Look at it in a browser: http://127.0.0.1:${httpPort}/`,
+    `Open the console in a browser: http://127.0.0.1:${httpPort}/`,
     "Try it from another terminal:",
     "Ctrl-C stops the cluster and keeps its data.",
     expect.stringMatching(/^node 2 .*SIGSEGV.* unexpectedly\.$/),
     expect.stringMatching(/^ {2}its log: .*node-2\.jsonl$/),
     expect.stringContaining(` --data ${join(folder, "node-2")} `),
     "stopping all nodes ...",
-    `All nodes have stopped. The data is in ${folder}: start again to go on.`,
+    `All nodes have stopped. The data is in ${folder}: start again to continue.`,
   ]);
 });
 

@@ -9,7 +9,7 @@ import { inTime } from "../../support/simulated-time.js";
 import { SharedStore, type Troubles } from "../demo/shared-store.js";
 import { runInProcess } from "../recorded-output.js";
 
-const CONTENT = "\nNothing that was acknowledged was lost.";
+const CONTENT = "\nNo acknowledged write was lost.";
 
 /** @param happened is told of each start and each change of members */
 async function demo(troubles: Troubles, happened = () => {}) {

@@ -206,7 +206,7 @@ test("--wait-ms does not end a command that runs: a first signal asks it to end,
   expect(await lock("--wait-ms", "500")).toEqual({
     status: 128 + 9,
     lines: [],
-    notes: expect.stringMatching(/^jobs: locked .*\nwork cannot be signalled to end: EPERM/),
+    notes: expect.stringMatching(/^jobs: locked .*\nwork cannot be terminated: EPERM/),
   });
   expect(sent).toEqual(["SIGTERM after 1 s", "SIGKILL after 2 s"]);
 });

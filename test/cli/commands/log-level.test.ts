@@ -33,7 +33,7 @@ test("the level is shown without being changed, and changed until it is taken ba
 });
 
 test.each([
-  ["no node runs", "", /^error: no node runs in /],
+  ["no node runs", "", /^error: no node is running in /],
   ["there is no folder", "missing", /^error: .*missing cannot be read: ENOENT/],
 ])("where %s, nothing is shown or written", async (_, name, message) => {
   const folder = temporaryFolder(onTestFinished);

@@ -27,7 +27,7 @@ const run = (line: string) => inTime(runInProcess(...line.split(" "), "-e", "h:1
 test("leader balance has each figure of a node in its column, and behind them what went wrong", async () => {
   const processes = [
     { id: 7n, address: "h:1", metrics: { id: 7n }, groups: { running: 2 } },
-    { id: 8n, address: "h:2", problem: "it did not answer" },
+    { id: 8n, address: "h:2", problem: "it did not respond" },
   ];
   callInMemory(() =>
     createRouterTransport(({ service }) =>
@@ -44,7 +44,7 @@ test("leader balance has each figure of a node in its column, and behind them wh
     lines: [
       "endpoint  id  transferred  not ready",
       "h:1        7           21          3",
-      "h:2        8            0          0  it did not answer",
+      "h:2        8            0          0  it did not respond",
     ],
   });
 });
@@ -58,7 +58,7 @@ test("doctor shows whom it asks, then only what it waits for, and says that in t
   expect(await run("doctor --deadline-ms 20")).toMatchObject({ status: ExitStatus.failed, notes: "" });
   expect(shown()).toEqual(["asking h:1", ""]);
   const { status, notes } = await run("doctor --deadline-ms 200 --wait-ms 3600000");
-  expect([status, notes]).toEqual([1, expect.stringMatching(/^after 3600000 ms still waiting .*: h:1: /)]);
+  expect([status, notes]).toEqual([1, expect.stringMatching(/^timed out after 3600000 ms: h:1: /)]);
   const [first, ...later] = shown().slice(2);
   expect([first, ...new Set(later)]).toEqual(["asking h:1", expect.stringMatching(/^waiting: h:1: /), ""]);
 });

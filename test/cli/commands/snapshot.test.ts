@@ -75,7 +75,7 @@ test("each step from saving to restoring tells what the backup holds, and shows 
     lines: [
       `${node}: node 7 of cluster new, 2 keys as of revision 3`,
       expect.stringMatching(/^next: restore the other members/),
-      expect.stringContaining("give --restored-before 1 then"),
+      expect.stringContaining("pass --restored-before 1,"),
     ],
   });
   const { lines } = await told("restore", saved, "--data", `${node}-2`, ...NODE, "--json");
@@ -89,7 +89,7 @@ test("status shows all eight digits of a checksum, and says so where a file name
   const { file: other } = await newBackup({ clusterId: "", checksum: 0xabc }, body);
   const { lines } = await runInProcess("snapshot", "status", other);
   expect([lines[0], lines[3]]).toEqual([
-    expect.stringMatching(/^cluster +not said/),
+    expect.stringMatching(/^cluster +unknown/),
     expect.stringMatching(/CRC-32 00000abc$/),
   ]);
 });

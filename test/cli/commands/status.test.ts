@@ -99,7 +99,7 @@ test("a signal ends a watch at once and without a word, of nodes that answer and
   const ran = await status("-e h:1,gone:1 --watch");
   expect([ran.status, ...ran.lines.toSorted()]).toEqual([
     ExitStatus.ok,
-    expect.stringMatching(/^gone:1 +no answer/),
+    expect.stringMatching(/^gone:1 +no response/),
     expect.stringMatching(/^h:1 +node 1/),
   ]);
   expect(performance.now()).toBeLessThan(900);

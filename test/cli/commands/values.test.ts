@@ -65,7 +65,7 @@ test("standard input with more than a node takes is not cut off at the limit", a
   replace(process, "stdin", Readable.from([Buffer.alloc(MAX_VALUE_BYTES), Buffer.alloc(1)]));
   expect(await put("-")).toMatchObject({
     status: ExitStatus.failed,
-    notes: expect.stringContaining("standard input has more than 8,388,608 bytes"),
+    notes: expect.stringContaining("standard input exceeds the maximum value size of 8,388,608 bytes"),
   });
   expect(stored).toBeUndefined();
 });

@@ -12,7 +12,7 @@ afterEach(() => {
 const CONFLICT = /cannot be used with option/;
 const ONE_SELECTION = /give either a prefix, or --from and --to/;
 const ONE_WATCHED = /give either --key, or a prefix/;
-const NO_KEY = /is invalid.*put a variable in quotes/;
+const NO_KEY = /is invalid.*put variables in quotes/;
 const NO_ADDRESS = /is invalid.*127\.0\.0\.1:7001/;
 const NO_ID = /A node id/;
 
@@ -24,13 +24,13 @@ const MISTAKES: Readonly<Record<string, RegExp>> = {
   "put k": /either as an argument or with --file/,
   "put k two words": /too many arguments/,
   "put k v --if-absent --if-mod-revision 7": CONFLICT,
-  delete: /say what to delete/,
-  "delete --prefix": /say which prefix/,
-  "delete --prefix --in-parts": /say which prefix/,
+  delete: /specify what to delete/,
+  "delete --prefix": /specify the prefix,/,
+  "delete --prefix --in-parts": /specify the prefix,/,
   "delete k --from a": ONE_SELECTION,
   "delete --prefix k --to b": ONE_SELECTION,
-  "delete --from b --to ''": /--to is empty: leave it out/,
-  "delete --from '' --to b": /--from is empty: leave it out/,
+  "delete --from b --to ''": /--to is empty: omit it/,
+  "delete --from '' --to b": /--from is empty: omit it/,
   "delete --from --to b": NO_KEY,
   "delete --prefix k --if-mod-revision 7": CONFLICT,
   "delete --from a --if-mod-revision 7": CONFLICT,

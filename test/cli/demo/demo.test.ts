@@ -62,9 +62,9 @@ test("each step is taken when the one before has come about", async () => {
     "node 2 leads",
     "writing 16 records, 4 at a time",
     expect.stringMatching(/^(8|9|10|11) acknowledged; killing the leader, node 2, with SIGKILL$/),
-    expect.stringMatching(/^writing goes on \d+ ms after the kill$/),
+    expect.stringMatching(/^writes resumed \d+ ms after the kill$/),
     "16 of 16 records acknowledged",
-    "starting node 2 again with what it had on disk",
+    "restarting node 2 with its data on disk",
     "> node 2 starts",
     "node 2 has caught up",
     "starting node 4 and adding it as a learner",
@@ -145,7 +145,7 @@ describe("it fails", () => {
         nodes[2]?.end(1);
       }),
     });
-    expect(outcome).toMatchObject(failure("node 3 ended by itself"));
+    expect(outcome).toMatchObject(failure("node 3 exited unexpectedly"));
     const heading = (id: number) => `--- end of the log of node ${id}`;
     expect(story.slice(story.indexOf(heading(1))).filter((line) => line !== "")).toEqual([
       ...[heading(1), heading(2), heading(3), ...lines.slice(1), heading(4)],
@@ -163,7 +163,11 @@ describe("it fails", () => {
       },
     });
     expect(outcome).toMatchObject(
-      failure(expect.stringMatching(/^waited 30 s in vain for promoting it; the last answer was: .*not now/)),
+      failure(
+        expect.stringMatching(
+          /^timed out after 30 s waiting for promoting it; the last response was: .*not now/,
+        ),
+      ),
     );
     expect(attempts).toBeCloseTo(30, -1);
   });

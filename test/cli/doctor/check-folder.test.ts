@@ -107,7 +107,7 @@ const FOLDERS: Readonly<
       removeSnapshots(data);
     },
     [
-      `problem state: there is none, and it cannot be made anew: the log begins after ${INDEX}, and there is no snapshot of what was before`,
+      `problem state: it is missing and cannot be rebuilt: the log begins after ${INDEX}, and no snapshot covers the earlier entries`,
     ],
   ],
   "without any state, which may be that of another program": [
@@ -116,7 +116,7 @@ const FOLDERS: Readonly<
       removeSnapshots(data);
     },
     [
-      `warning state: there is none, and it cannot be made anew: the log begins after ${INDEX}, and there is no snapshot of what was before`,
+      `warning state: it is missing and cannot be rebuilt: the log begins after ${INDEX}, and no snapshot covers the earlier entries`,
     ],
   ],
   "of another program, which keeps its state itself": [
@@ -132,7 +132,7 @@ const FOLDERS: Readonly<
       await replaceState(data, 4n);
       removeSnapshots(data);
     },
-    [`problem state: the state ends at 4, but the log begins after ${INDEX} and no snapshot lies between`],
+    [`problem state: the state ends at 4, but the log begins after ${INDEX} and no snapshot covers the gap`],
   ],
   "whose state is behind the log, and so is its only snapshot": [
     async (data) => {
@@ -140,7 +140,7 @@ const FOLDERS: Readonly<
       removeSnapshots(data);
       await addSnapshot(data, INDEX - 1n, "older.snap");
     },
-    [`problem state: the state ends at 4, but the log begins after ${INDEX} and no snapshot lies between`],
+    [`problem state: the state ends at 4, but the log begins after ${INDEX} and no snapshot covers the gap`],
   ],
   "whose state is further than where the log begins, and is all that is left of that": [
     async (data) => {
@@ -157,7 +157,7 @@ const FOLDERS: Readonly<
       rmSync(join(data, "kv", "state.mdb"));
       damage(join(data, "snapshots", ...readdirSync(join(data, "snapshots"))), "key-1");
     },
-    [expect.stringMatching(/^problem snapshot: /), expect.stringMatching(/^problem state: there is none/)],
+    [expect.stringMatching(/^problem snapshot: /), expect.stringMatching(/^problem state: it is missing/)],
   ],
   "whose state is gone, which the newest of several snapshots has": [
     async (data) => {
@@ -322,19 +322,19 @@ test("a log that cannot be opened hides nothing else, and what is wrong is told 
       severity: "problem",
       check: "log",
       subject: data,
-      advice: expect.stringMatching(/^name the data folder/),
+      advice: expect.stringMatching(/^specify the data folder/),
     },
     {
       severity: "problem",
       check: "snapshot",
       says: `${snapshot}: the body's checksum does not match`,
-      advice: "delete this file: a snapshot that is needed is made or received anew",
+      advice: "delete this file: the node creates or receives a new snapshot when it needs one",
     },
     { severity: "ok", check: "state", says: expect.stringMatching(/^5 keys/) },
   ]);
   if (process.platform === "linux") expect(openFiles(data)).toEqual([]);
   rmSync(join(data, "kv"), { recursive: true });
-  expect((await allSaidOf(data)).at(-1)).toBe("ok state: there is none yet: it is made from the log");
+  expect((await allSaidOf(data)).at(-1)).toBe("ok state: there is none yet: it will be built from the log");
 });
 
 describe("a node whose log has all entries from the first", () => {
@@ -398,7 +398,7 @@ test.each([
     expect((await allSaidOf(data)).slice(2)).toEqual([
       `ok checksums: log: ${log}; all pages and checksums are correct`,
       expect.stringMatching(members),
-      "ok recovery: the membership was rewritten by hand: see recovery-1.json",
+      "ok recovery: the membership was rewritten manually: see recovery-1.json",
     ]);
   },
 );

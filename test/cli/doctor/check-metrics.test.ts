@@ -50,7 +50,11 @@ describe("of what a node counts", () => {
       ["problem space it refuses writes, because its disk or its log quota is full"],
     ],
     ["running, with room", "raftnode_server_running 1\nraftnode_server_out_of_space 0\n", []],
-    ["failed", "raftnode_server_running 0\n", ["problem node it has failed and does not recover by itself"]],
+    [
+      "failed",
+      "raftnode_server_running 0\n",
+      ["problem node it has failed and will not recover automatically"],
+    ],
   ])("%s", (_, text, expected) => {
     expect(
       findingsInMetrics("h:1", text).map(({ severity, check, says }) => `${severity} ${check} ${says}`),

@@ -129,7 +129,7 @@ test("nodes that all refuse have answered, and each refusal is told once; if one
   });
   expect(noAnswer([refused, { endpoint: "h:2", why: "it is away" }], TWO_NODES)).toMatchObject({
     exitStatus: 4,
-    message: "no node answered: is one running at h:1, h:2?\nwho are you?\nit is away",
+    message: "no node responded: is one running at h:1, h:2?\nwho are you?\nit is away",
   });
 });
 
@@ -146,7 +146,7 @@ test("doctor names the certificate of whoever asks when it is of no more use", a
   const { status, lines } = await runInProcess("doctor", "-e", "h:1", ...files);
   expect([status, lines]).toEqual([
     1,
-    expect.arrayContaining([expect.stringMatching(/^problem +certificate +this client: .* has expired/)]),
+    expect.arrayContaining([expect.stringMatching(/^problem +certificate +this client: .* expired/)]),
   ]);
 });
 
@@ -182,7 +182,7 @@ test("a page is read as a whole, or not at all", async () => {
     text: "me",
   });
   await expect(getPage(address, "/", { ...options, maxBytes: 5 })).rejects.toThrow(
-    "the answer exceeds 5 bytes",
+    "the response exceeds 5 bytes",
   );
   expect(await getPage(address, "/parts", options)).toEqual({ status: 200, text: "ééé" });
   await expect(getPage(address, "/parts", { ...options, maxBytes: 5 })).rejects.toThrow("exceeds");
@@ -240,7 +240,7 @@ test("checks counters by what was added between two scrapes, and reports why a p
     ]);
   }
   expect(await findingsIn([404, "no"])).toEqual([
-    expect.stringMatching(/^problem: it answers with status 404/),
+    expect.stringMatching(/^problem: it responds with status 404/),
   ]);
 });
 

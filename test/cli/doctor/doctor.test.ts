@@ -95,8 +95,8 @@ describe("of a cluster", () => {
       "one of three is away",
       [answer(1n), answer(2n), silent(3n)],
       [
-        /^problem reachable node 3: no answer: connect/,
-        /^warning quorum .*2 of 3 voters answer, 2 are needed: the next failure/,
+        /^problem reachable node 3: no response: connect/,
+        /^warning quorum .*2 of 3 voters respond, 2 are needed: the next failure/,
       ],
     ],
     [
@@ -112,7 +112,7 @@ describe("of a cluster", () => {
     [
       "a member is known that was not asked",
       [answer(1n, five), answer(2n, five), answer(3n, five), answer(4n, five)],
-      [/^problem reachable node 5: no answer at h:5/],
+      [/^problem reachable node 5: no response at h:5/],
     ],
     [
       "the leader refuses writes for want of space",
@@ -130,7 +130,7 @@ describe("of a cluster", () => {
     [
       "two processes speak to a member as one node",
       [answer(1n, { duplicateNodes: [3n] }), answer(2n), answer(3n)],
-      [/^problem identity node 3: two processes run as this node: node 1 receives messages of both$/],
+      [/^problem identity node 3: two processes run as this node: node 1 receives messages from both$/],
     ],
     [
       "all nodes came back at new addresses",
@@ -153,12 +153,12 @@ describe("of a cluster", () => {
     [
       "a node follows another leader",
       [answer(1n), answer(2n), answer(3n, { leaderId: 2n, term: 4n })],
-      [/^passing leader node 3: it takes node 2 for the leader of term 4/],
+      [/^passing leader node 3: it considers node 2 the leader of term 4/],
     ],
     [
       "the leader is out of reach from here",
       [answer(2n, { leaderId: 1n }), answer(3n), silent(1n)],
-      [/reachable node 1/, /quorum/, /^passing leader cluster: node 1 is said to lead/],
+      [/reachable node 1/, /quorum/, /^passing leader cluster: node 1 is reported as the leader/],
     ],
     [
       "a node lags",
@@ -196,14 +196,14 @@ describe("of a cluster", () => {
       [/^problem peer node 3: the leader has not heard/],
     ],
     [
-      "one is catching up by a snapshot",
+      "one is catching up from a snapshot",
       [answer(1n, { peers: [{ ...peer, state: "Snapshot", pendingSnapshot: 77n }] }), answer(2n), answer(3n)],
       [/^passing peer node 3: .*snapshot at index 77/],
     ],
     [
       "writes pile up",
       [answer(1n, { pendingProposals: 5_000n }), answer(2n), answer(3n)],
-      [/^warning load node 1: 5000 writes wait/],
+      [/^warning load node 1: 5000 writes are waiting/],
     ],
     [
       "versions differ",
@@ -228,12 +228,12 @@ describe("of a cluster", () => {
     [
       "a node runs that is no member",
       [...HEALTHY, answer(9n)],
-      [/^warning members node 9: it runs at h:9 but is no member/],
+      [/^warning members node 9: it runs at h:9 but is not a member/],
     ],
     [
       "no member is known",
       [answer(1n, { membership: { members: [] }, role: Role.FOLLOWER, leaderId: 0n })],
-      [/no member/, /^problem quorum .*belong to no cluster/, /leader/],
+      [/not a member/, /^problem quorum .*belong to no cluster/, /leader/],
     ],
     [
       "there is only one voter",
@@ -285,7 +285,7 @@ describe("what is advised depends on what is possible:", () => {
 
   test("to bring voters back, or to add some where none is away", () => {
     expect(adviceOf("quorum", [answer(1n), answer(2n), silent(3n)])).toEqual([
-      "bring the others back, or replace them",
+      "restart the other voters, or replace them",
     ]);
     expect(adviceOf("quorum", [answer(1n, { membership: { members: members([1n]) } })])).toEqual([
       "add members: three voters survive one failure",
@@ -462,7 +462,7 @@ describe("of a data folder", () => {
     // They would say nothing of a folder.
     for (const option of ["--group=7", `--metrics=${httpAddress}`]) {
       const { status, notes } = await runInProcess("doctor", empty, option);
-      expect([status, notes]).toEqual([2, expect.stringContaining("leave them out, or the folder")]);
+      expect([status, notes]).toEqual([2, expect.stringContaining("omit them, or omit the folder")]);
     }
   });
 });

@@ -10,10 +10,10 @@ import { runInProcess } from "../recorded-output.js";
 
 describe("with --wait-ms", () => {
   const found = {
-    fine: ok("quorum", "cluster", "3 of 3 voters answer"),
+    fine: ok("quorum", "cluster", "3 of 3 voters respond"),
     lasting: warning("version", "cluster", "node 3 is older", "upgrade it"),
     passing: passing("peer", "node 3", "it gets a snapshot", "wait"),
-    problem: problem("reachable", "node 3", "no answer", "start it"),
+    problem: problem("reachable", "node 3", "no response", "start it"),
   };
   type Kind = keyof typeof found;
 
@@ -80,6 +80,6 @@ describe("with --wait-ms", () => {
     const nobody = `127.0.0.1:${closedPort}`;
     const { status, lines, notes } = await runInProcess("doctor", "-e", nobody, "--wait-ms", "1");
     expect([status, lines.at(-1)]).toEqual([1, "not healthy: 1 problem, 0 warnings"]);
-    expect(notes).toMatch(/^after 1 ms still waiting for this to end: 127.0.0.1:\d+: .*ECONNREFUSED/);
+    expect(notes).toMatch(/^timed out after 1 ms: 127.0.0.1:\d+: .*ECONNREFUSED/);
   });
 });

@@ -14,9 +14,9 @@ const FAILED: NodeAnswer = { endpoint: "h:3", id: 3n, state: "failed", problem: 
 
 test("each has its row with what is known of it, and the reasons stand below", () => {
   expect(nodeTable([ALONE, AWAY, FAILED])).toEqual([
-    "endpoint  id  role       term  leader  first  last  commit  applied  snapshot  version",
-    "h:1        1  follower      7    none      0     0       0        0         0  1.0.0",
-    "h:2           no answer",
+    "endpoint  id  role         term  leader  first  last  commit  applied  snapshot  version",
+    "h:1        1  follower        7    none      0     0       0        0         0  1.0.0",
+    "h:2           no response",
     "h:3        3  failed",
     "",
     "h:2 is away",

@@ -92,7 +92,7 @@ test("each process is there once, as whoever knows most has told it, and endpoin
   const alone = { processes: () => ({ id: 4n, processes: [{ ...processOf(4n), groups: {} }] }) };
   const some: MessageInitShape<typeof ProcessReportSchema>[] = [
     processOf(1n),
-    { id: 2n, address: "h:2", problem: "it did not answer" },
+    { id: 2n, address: "h:2", problem: "it did not respond" },
   ];
   const asked = hosts({ "h:4": alone, "h:1": { processes: () => ({ id: 1n, processes: some }) }, "h:3": {} });
   const { said } = await jsonOf("status", "-e", "h:4,h:1,h:2,h:3,h:9");
@@ -119,7 +119,7 @@ test("of endpoints of two clusters, neither hides the other, though their nodes 
     const { status, lines } = await runInProcess("doctor", "-e", order.join());
     expect([status, lines.at(0)]).toEqual([
       1,
-      expect.stringMatching(/^problem +identity .* several clusters: .*1 belongs to/),
+      expect.stringMatching(/^problem +identity .* different clusters: .*1 belongs to/),
     ]);
   }
 });
@@ -323,12 +323,12 @@ describe("what is put together of several processes", () => {
 test("a group is only said to be missing on nodes that have answered", async () => {
   const processes: MessageInitShape<typeof ProcessReportSchema>[] = [
     processOf(1n),
-    { id: 2n, address: "h:2", problem: "it did not answer" },
+    { id: 2n, address: "h:2", problem: "it did not respond" },
   ];
   hosts({ "h:1": { processes: () => ({ id: 1n, processes }), groups: () => ({}) } });
   expect(await runInProcess("status", "-e", "h:1,h:9", "--group", "7")).toMatchObject({
     status: 1,
-    notes: "error: there is no group 7 on the nodes 1; no answer from h:9, h:2",
+    notes: "error: there is no group 7 on the nodes 1; no response from h:9, h:2",
   });
 });
 
@@ -393,7 +393,7 @@ test("of one group, only members that run it are asked, and of each other one it
     { id: 7n, processId: 3n, state: GroupState.FAILED, problem: "torn" },
     { id: 7n, processId: 5n, state: GroupState.REMOVED },
   ];
-  const processes = [...ALL, { id: 4n, address: "h:4", problem: "it did not answer" }, processOf(5n)];
+  const processes = [...ALL, { id: 4n, address: "h:4", problem: "it did not respond" }, processOf(5n)];
   const asked = hosts({
     "h:1": { processes: () => ({ id: 1n, processes }), groups: () => ({ groups: reports }) },
   });
@@ -402,7 +402,7 @@ test("of one group, only members that run it are asked, and of each other one it
     expect.objectContaining({ endpoint: "h:1", term: "4" }),
     { endpoint: "h:2", id: "2", problem: expect.stringContaining("ECONNREFUSED") },
     { endpoint: "h:3", id: "3", state: "failed", problem: "node 3 failed: torn" },
-    { endpoint: "h:4", id: "4", problem: "it did not answer" },
+    { endpoint: "h:4", id: "4", problem: "it did not respond" },
     { endpoint: "h:5", id: "5", state: "removed", problem: "node 5 removed" },
   ]);
   expect(asked.filter(({ method }) => method === "Metrics")).toMatchObject([
@@ -438,7 +438,7 @@ test("who finds nobody that knows a group is told which one it was", async () =>
   hosts({});
   expect(await jsonOf("status", "-e", "h:1", "--group", "7", "--deadline-ms", "300")).toMatchObject({
     status: 4,
-    notes: expect.stringContaining("no node answered for group 7"),
+    notes: expect.stringContaining("no node responded for group 7"),
   });
 });
 
@@ -472,7 +472,7 @@ test("leader balance asks every process, and says where it could not be done", a
 });
 
 test("leader balance does not wait once more for a process that has not answered", async () => {
-  const processes = [processOf(1n), { id: 2n, address: "h:2", problem: "it did not answer" }];
+  const processes = [processOf(1n), { id: 2n, address: "h:2", problem: "it did not respond" }];
   const host: Host = {
     processes: () => ({ id: 1n, processes }),
     balanceLeaders: () => ({ moved: 2, waiting: 3 }),
@@ -482,7 +482,7 @@ test("leader balance does not wait once more for a process that has not answered
     status: 1,
     said: [
       { endpoint: "h:1", id: "1", moved: 2, waiting: 3, problem: "" },
-      { endpoint: "h:2", id: "2", moved: 0, waiting: 0, problem: "it did not answer" },
+      { endpoint: "h:2", id: "2", moved: 0, waiting: 0, problem: "it did not respond" },
     ],
   });
   expect(asked.filter(({ method }) => method === "BalanceLeaders")).toMatchObject([{ endpoint: "h:1" }]);

@@ -111,7 +111,7 @@ describe("of many groups, doctor says", () => {
       "that a node is away, and what that means for its groups",
       { silent: [3n], member: () => ({ leaderId: 1n }), groups: 1 },
       [
-        "problem reachable node 3: no answer: connect ECONNREFUSED; 1 group lacks a voter",
+        "problem reachable node 3: no response: connect ECONNREFUSED; 1 group lacks a voter",
         "warning quorum group 1: 2 of 3 voters run, 2 are needed: the next failure stops all writes",
       ],
     ],
@@ -151,7 +151,7 @@ describe("of many groups, doctor says", () => {
             ? { leaderId: 1n, term: id }
             : { leaderId: id % 2n === 0n ? 3n : 2n, term: 4n },
       },
-      ["passing leader groups 1, 2: node 1 takes node 1 for the leader"],
+      ["passing leader groups 1, 2: node 1 considers node 1 the leader"],
     ],
     [
       "who the members are as the newest leader knows them, or who follows it",
@@ -161,7 +161,7 @@ describe("of many groups, doctor says", () => {
           id > 1n ? {} : node === 1n ? { leaderId: 1n, term: 3n } : { term: 4n, voters: [2n, 3n] },
       },
       [
-        "problem reachable node 2: no answer: connect ECONNREFUSED; 30 groups lack a voter",
+        "problem reachable node 2: no response: connect ECONNREFUSED; 30 groups lack a voter",
         "problem quorum group 1: 1 of 2 voters run, 2 are needed",
         "warning quorum groups 2, 3, 4 and 26 more: 2 of 3 voters run, 2 are needed: the next failure stops all writes",
       ],
@@ -197,8 +197,8 @@ describe("of many groups, doctor says", () => {
         },
       },
       [
-        "passing leader group 4: node 1 takes node 1 for the leader",
-        "passing peer groups 1, 2, 4: node 3 is catching up by a snapshot",
+        "passing leader group 4: node 1 considers node 1 the leader",
+        "passing peer groups 1, 2, 4: node 3 is catching up from a snapshot",
       ],
     ],
     [
@@ -323,7 +323,9 @@ test("to voters that are away it is advised to come back, and others to be added
   const adviceOf = (given: Facts) =>
     checkGroups(facts(given)).flatMap(({ check, advice = "" }) => (check === "quorum" ? [advice] : []));
   const member = () => ({ leaderId: 1n });
-  expect(adviceOf({ groups: 1, silent: [3n], member })).toEqual(["bring the others back, or replace them"]);
+  expect(adviceOf({ groups: 1, silent: [3n], member })).toEqual([
+    "restart the other voters, or replace them",
+  ]);
   const alone = () => ({ leaderId: 1n, voters: [1n, 2n] });
   expect(adviceOf({ groups: 1, member: alone })).toEqual(["add members: three voters survive one failure"]);
 });
@@ -332,7 +334,7 @@ test("an endpoint where nobody is lacks in no group, and is the caller's mistake
   const { processes, groups } = facts({});
   const nobody = create(ProcessReportSchema, { address: "h:9", problem: "connect ECONNREFUSED" });
   expect(complaints({ processes: [nobody, ...processes], groups })).toEqual([
-    "warning reachable h:9: no answer, and no group has a member there",
+    "warning reachable h:9: no response, and no group has a member there",
   ]);
 });
 
@@ -344,7 +346,7 @@ test("endpoints of two clusters are told as such, and nothing else, also where t
   });
   expect(complaints({ processes: [...processes, ...others], groups })).toEqual([
     expect.stringMatching(
-      /^problem identity cluster: .* several clusters: h:1 belongs to broker, .*, other:3 belongs to other$/,
+      /^problem identity cluster: .* different clusters: h:1 belongs to broker, .*, other:3 belongs to other$/,
     ),
   ]);
 });
@@ -359,7 +361,7 @@ test("two processes that run as one node are told, whoever has noticed it", () =
   });
   const heard = create(ProcessReportSchema, { id: 1n, address: "h:1", metrics });
   expect(complaints({ processes: [heard, ...processes.slice(1)], groups })).toEqual([
-    "problem identity node 2: two processes run as this node: node 1 receives messages of both",
+    "problem identity node 2: two processes run as this node: node 1 receives messages from both",
   ]);
 });
 
@@ -372,7 +374,7 @@ describe("of many groups, status shows", () => {
   test("each node, and that all is well", () => {
     const lines = hostTable(unhealthy(facts({ silent: [3n] })));
     expect(lines[1]?.split(/ {2,}/).slice(0, 4)).toEqual(["h:1", "1", "30", "10"]);
-    expect(lines[3]).toMatch(/^h:3 +3 +no answer$/);
+    expect(lines[3]).toMatch(/^h:3 +3 +no response$/);
     expect(lines).toContain("connect ECONNREFUSED");
     expect(lines.at(-1)).toBe("20 groups have a leader, and none is unhealthy");
   });
@@ -445,7 +447,7 @@ describe("of many groups, status shows", () => {
     });
     const nobody = create(ProcessReportSchema, { address: "h:9", problem: "it is away" });
     const given = unhealthy({ processes: [nobody, ...processes], groups });
-    expect(hostTable(given)[1]).toMatch(/^h:9 +no answer$/);
+    expect(hostTable(given)[1]).toMatch(/^h:9 +no response$/);
     expect(hostTable(given)).toContainEqual(
       expect.stringMatching(/^1 group has a leader, and 1 is unhealthy/),
     );

@@ -53,7 +53,7 @@ test.each<Cut>(["request", "answer"])(
       const error = toCommandError(await deleteInParts(store, { prefix: "k" }).catch((thrown) => thrown));
       const before = PARTS.slice(0, part).reduce((sum, keys) => sum + keys, 0);
       const certain = before === 0 ? ExitStatus.unavailable : ExitStatus.failed;
-      const said = `${before} keys were deleted before`;
+      const said = `${before} keys were already deleted`;
       expect(error).toMatchObject({
         exitStatus: at === "answer" ? ExitStatus.outcomeUnknown : certain,
         message: before === 0 ? expect.not.stringContaining("deleted") : expect.stringContaining(said),

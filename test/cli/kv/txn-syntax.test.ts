@@ -70,7 +70,7 @@ describe("wherever it stands,", () => {
     const word = String.raw`"C:\dir"`;
     const refusal = expect.objectContaining({
       code: "commander.invalidArgument",
-      message: expect.stringContaining(`${word} is not a quoted text`),
+      message: expect.stringContaining(`${word} is not a valid quoted string`),
     });
     for (const step of [`get ${word}`, `put k ${word}`]) expect(() => parseStep(step), step).toThrow(refusal);
     expect(() => parseCompare(`${word} exists`)).toThrow(refusal);

@@ -62,7 +62,7 @@ describe("the head of a log", () => {
     expect(formatHeader(inspector)).toEqual([
       `file        ${file}, ${fileBytes} bytes, not in use`,
       "identity    node 2 of cluster c, format version 1",
-      "boundary    index 30, term 6: what came before is in the state",
+      "boundary    index 30, term 6: earlier entries are in the state",
       "last index  40",
       "hard state  term 7, vote 3, commit 35",
       "snapshot    index 20, term 5: the log was replaced by it",
@@ -103,7 +103,7 @@ describe("the head of a log", () => {
       "boundary    unknown (damaged)",
       "last index  unknown (damaged)",
       "hard state  unknown (damaged)",
-      "snapshot    the log was never replaced by one",
+      "snapshot    the log was never replaced by a snapshot",
       "members     unknown (damaged)",
       "DAMAGED     page 9: it is torn",
       "",
@@ -180,7 +180,7 @@ describe("a report", () => {
     const report = { ...REPORT, pages: real && { ...real, usedPages: 11, freePages: 12, pageBytes: 13 } };
     expect(reportToText(inspector, report, "stats")).toEqual([
       ...formatHeader(inspector),
-      "entries     10: 6 committed, 4 after the commit index on disk; 3 leftovers wait to be deleted",
+      "entries     10: 6 committed, 4 after the commit index on disk; 3 obsolete records await deletion",
       "types       7 commands, 2 empty, 1 membership changes",
       "bytes       506 in records: smallest 20, average 51, largest 90",
       "pages       11 used, 12 free, 13 bytes each",

@@ -162,7 +162,7 @@ describe("log verify and log stats", () => {
     expect(verified).toMatchObject({ status: 0, lines: [expect.stringMatching(/^valid: 4 entries/)] });
     const stats = (await runInProcess("log", "stats", folder)).lines.join("\n");
     expect(stats).toMatch(/^types +2 commands, 1 empty, 1 membership changes$/m);
-    expect(stats).toMatch(/^entries +4: 3 committed, 1 after the commit index on disk; 0 leftovers/m);
+    expect(stats).toMatch(/^entries +4: 3 committed, 1 after the commit index on disk; 0 obsolete/m);
     expect(stats).toMatch(/^term +2: entries 5 to 5$/m);
     const asJson = await runInProcess("log", "stats", folder, "--json");
     expect(JSON.parse(asJson.lines[0] ?? "")).toMatchObject({
@@ -180,7 +180,7 @@ describe("log verify and log stats", () => {
     const { status, notes } = await runInProcess("log", "verify", folder);
     expect([status, notes]).toEqual([1, expect.stringMatching(/no log here.*--data/)]);
     expect((await runInProcess("log", "dump")).status).toBe(2);
-    expect((await runInProcess("log", "dump", folder, "--from", "x")).notes).toMatch(/--from.*whole number/);
+    expect((await runInProcess("log", "dump", folder, "--from", "x")).notes).toMatch(/--from.*integer/);
   });
 });
 
@@ -301,8 +301,8 @@ describe("what an entry asks for", () => {
     [{ case: "deleteRange", value: {} }, 'delete all with prefix ""'],
     [{ case: "allowFormat", value: 3 }, "allow commands of format 3"],
     [{ case: "compact", value: 7n }, "compact up to revision 7"],
-    [{ case: "txn", value: steps }, "txn 1 comparisons, 2 or else 3 operations"],
-    [{ case: "etcdTxn", value: steps }, "etcd txn 1 comparisons, 2 or else 3 operations"],
+    [{ case: "txn", value: steps }, "txn 1 comparisons, 2 success and 3 failure operations"],
+    [{ case: "etcdTxn", value: steps }, "etcd txn 1 comparisons, 2 success and 3 failure operations"],
     [{ case: "grantLease", value: { ttlMs: 5n } }, "grant lease for 5 ms"],
     [{ case: "grantLease", value: { ttlMs: 5n, leaseId: 7n } }, "grant lease 7 for 5 ms"],
     [{ case: "revokeLease", value: { leaseId: 7n } }, "revoke lease 7"],
@@ -311,7 +311,7 @@ describe("what an entry asks for", () => {
       { case: "auth", value: { change: { case: "userDelete", value: { name: "ann" } } } },
       "users: userDelete",
     ],
-    [{ case: "auth", value: {} }, "users: nothing that is known here"],
+    [{ case: "auth", value: {} }, "users: unknown command"],
   ])("of the store, in words: %o", (command, said) => {
     const data = toBinary(KvCommandSchema, create(KvCommandSchema, { command }));
     expect(summarizePayload(newNormalEntry(1n, 1n, data))).toBe(said);

@@ -96,7 +96,7 @@ test("one that may not be told to end, as under sudo, is waited for", async () =
   kill.mockRestore();
   writeFileSync(join(command.folder, "go"), "");
   expect(await command.ended).toBe(9);
-  expect(command.notes).toEqual(["sh cannot be signalled to end: kill EPERM"]);
+  expect(command.notes).toEqual(["sh cannot be terminated: kill EPERM"]);
 });
 
 describe.each([true, false])("with a session of its own: %s,", (ownSession) => {

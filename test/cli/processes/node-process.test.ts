@@ -36,7 +36,7 @@ test("a long log is put aside at each start, in place of the one before, and a s
   const start = async () => {
     const node = NodeProcess.start({ name: "node 1", args: [], logFile });
     await expect(node.listening).rejects.toThrow(
-      `node 1 ended with exit status 1 while starting; its log is ${logFile}`,
+      `node 1 exited with status 1 while starting; its log is ${logFile}`,
     );
     expect(node).toMatchObject({ isRunning: false, diedUnexpectedly: true, exit: { code: 1, signal: null } });
     expect(await node.stop(1)).toBe(true);

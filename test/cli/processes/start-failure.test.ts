@@ -63,8 +63,8 @@ test("a node that was removed says so, and how its machine comes back", () => {
   expect(described).toMatchObject({
     exitStatus: ExitStatus.failed,
     message:
-      "node 3 was removed from its group by the membership change at index 17 and must not start again: the group goes " +
-      "on without it. To bring this machine back, add it to the group as a new node, with an id that was never used " +
+      "node 3 was removed from its group by the membership change at index 17 and must not start again: the group continues " +
+      "without it. To bring this machine back, add it to the group as a new node, with an id that was never used " +
       "and an empty data folder",
   });
 });
@@ -72,14 +72,14 @@ test("a node that was removed says so, and how its machine comes back", () => {
 test("a node that has lost its data says how it is replaced", () => {
   const described = describeFatalFailure(new DataLossDetected(2n, "its folder is another"));
   expect(described.message).toMatch(
-    /^the node has failed for good: node 2 has lost data .*its folder is another/,
+    /^the node has failed permanently: node 2 has lost data .*its folder is another/,
   );
   expect(described.message).toMatch(/placement-center member replace 2 --with NEW-ID=HOST:PORT$/);
   expect(described).toMatchObject({ exitStatus: ExitStatus.failed, reason: "memoryLost" });
   expect(describeFatalFailure(new Error("no disk"))).toMatchObject({
     exitStatus: ExitStatus.failed,
     reason: "fatal",
-    message: "the node has failed for good: no disk",
+    message: "the node has failed permanently: no disk",
   });
 });
 

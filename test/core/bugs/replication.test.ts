@@ -115,7 +115,7 @@ describe("the next entry for a peer", () => {
 
 describe("entries that do not follow on each other are ignored, all of them, for", () => {
   test.each([
-    { what: "a gap behind the entry before", indexes: [4n, 5n], terms: [1n, 1n] },
+    { what: "a gap after the entry before", indexes: [4n, 5n], terms: [1n, 1n] },
     { what: "a gap between two entries", indexes: [3n, 5n], terms: [1n, 1n] },
     { what: "an entry that stands before", indexes: [1n, 2n], terms: [1n, 1n] },
     { what: "a term that falls", indexes: [3n, 4n], terms: [2n, 1n] },

@@ -155,7 +155,7 @@ describe("on the wire", () => {
     expect(unreadable.message).toBe("the entry's data is not a membership change");
     expect(unreadable.cause).toBeInstanceOf(Error);
     const another = refusalOf(() => decodeConfChange(EntryType.EntryNormal, new Uint8Array()));
-    expect(another.message).toBe("an entry of type EntryNormal changes no membership");
+    expect(another.message).toBe("an entry of type EntryNormal is not a membership change");
   });
 
   test("a change that cannot be written down is refused before it is proposed", () => {

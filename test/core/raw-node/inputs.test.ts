@@ -57,7 +57,7 @@ describe("step", () => {
 
   test.each([
     { what: "without a term", fields: { from: 2n, term: 0n } },
-    { what: "without a sender", fields: { from: 0n, term: 9n } },
+    { what: "has no sender", fields: { from: 0n, term: 9n } },
     { what: "in the name of the node itself", fields: { from: 1n, term: 9n } },
   ])("ignores what comes $what, whatever the type and the role: it cannot come from a peer", ({ fields }) => {
     const requests = ["MsgPropose", "MsgReadIndex", "MsgTransferLeader"];

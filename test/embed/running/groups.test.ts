@@ -122,7 +122,7 @@ describe("operators of many groups", () => {
     expect(one.lines.map((line) => JSON.parse(line).id)).toEqual(["1", "2"]);
     expect((await runInProcess("status", ...here, "--group", "2")).lines.join("\n")).toMatch(/ failed\n/);
     const watch = await runInProcess("status", ...here, "--watch");
-    expect(watch).toMatchObject({ status: 2, notes: expect.stringContaining("name the one to watch") });
+    expect(watch).toMatchObject({ status: 2, notes: expect.stringContaining("select one to watch") });
     const none = await runInProcess("status", ...here, "--group", "3");
     expect(none).toMatchObject({ status: 1, notes: "error: there is no group 3 on the nodes 1, 2" });
   });
@@ -145,7 +145,9 @@ describe("operators of many groups", () => {
     expect(await members("1")).toEqual(["1", "2"]);
     expect(await members("2")).toEqual(["1"]);
     expect((await run("member", "list", "--group", "3")).notes).toContain("group 3 is not open here");
-    expect((await run("leader", "transfer")).notes).toContain("there is no group 0 here: name a group");
+    expect((await run("leader", "transfer")).notes).toContain(
+      "there is no group 0 on this node: select a group",
+    );
     const { status, lines } = await run("leader", "balance", "--json");
     expect([status, lines.map((line) => JSON.parse(line).id)]).toEqual([0, ["1", "2"]]);
   });
@@ -314,13 +316,10 @@ describe("a group", () => {
   });
 
   const mistakes: readonly (readonly [change: Readonly<Record<string, unknown>>, message: string])[] = [
-    [{ id: "7" }, 'id must be a whole number, as in 1 or 1n, is "7"'],
+    [{ id: "7" }, 'id must be an integer, as in 1 or 1n, got "7"'],
     [{ id: -1 }, "id must be 0 or higher, is -1"],
-    [{ members: [{ id: 2, address: "127.0.0.1:1" }] }, "members names 2 but not this node, 1"],
-    [
-      { members: undefined, state: Buffer.from("state") },
-      "group 7 has a state to begin with, but no members",
-    ],
+    [{ members: [{ id: 2, address: "127.0.0.1:1" }] }, "members lists 2 but not this node, 1"],
+    [{ members: undefined, state: Buffer.from("state") }, "group 7 has an initial state, but no members"],
   ];
   test.each(mistakes)("cannot be created with %o", async (change, message) => {
     const hosts = await startHosts(1);

@@ -27,7 +27,7 @@ test("records are found on every process, by partition and offset, also after a 
   expect(await ask(2, "/topics/orders/1")).toEqual(["first", "second"]);
   expect(await ask(0, "/topics/orders/1?from=1")).toEqual(["second"]);
   expect(await ask(1, "/topics/orders/4")).toBe("there is no such partition\n");
-  expect(await ask(1, "/topics/bills?partitions=0", "")).toContain("must be a whole number from 1 to 100");
+  expect(await ask(1, "/topics/bills?partitions=0", "")).toContain("must be an integer from 1 to 100");
   expect(await ask(1, "/topics/bills/0")).toBe("there is no topic bills\n");
   await Promise.all(services.map((service) => service.close()));
 

@@ -39,7 +39,7 @@ test.skipIf(process.platform !== "linux")("file descriptors that run out are tol
   // Node.js opens and closes some of its own.
   expect(after.open).toBeLessThan(50);
   expect(told).toEqual([
-    expect.stringMatching(/^error: file descriptors run out/),
+    expect.stringMatching(/^error: file descriptors are running out/),
     "info: there are enough file descriptors again",
   ]);
 });

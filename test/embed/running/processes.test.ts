@@ -188,8 +188,8 @@ test("a process, or a group, that cannot be so is not begun", async () => {
   expect(host.groups()).toEqual([]);
   await host.close();
   for (const [change, message] of [
-    [{ group: SHARD }, "group must be a function that says what a group is made of"],
-    [{ electionTimeoutMs: 0 }, "electionTimeoutMs must be greater than 0, is 0"],
+    [{ group: SHARD }, "group must be a function that returns the options of a group"],
+    [{ electionTimeoutMs: 0 }, "electionTimeoutMs must be greater than 0, got 0"],
   ] as const) {
     const options = Object.assign({ dataDir: temporaryFolder(), group: () => SHARD }, change);
     const common = { id: at.id, clusterId: "broker", listen: at.address };

@@ -94,7 +94,7 @@ test("with tokens, a node shows its own for the commands that it sends on", asyn
 });
 
 test.each([
-  [Code.Unimplemented, "noLeader", /it runs an older version, which takes no commands from other nodes/],
+  [Code.Unimplemented, "noLeader", /it runs an older version, which does not accept forwarded commands/],
   [Code.PermissionDenied, "noLeader", /the leader refused the command: its own words/],
   [Code.Internal, "outcomeUnknown", /lost/],
 ] as const)("a command that a leader answers with code %i ends as %s", async (code, expected, message) => {
@@ -288,7 +288,7 @@ describe("a state in memory", () => {
   test("is given to one node, once", async () => {
     const state = new Tally();
     await (await start(temporaryFolder(), state)).close();
-    await expect(start(temporaryFolder(), state)).rejects.toThrow("make a new one for every start");
+    await expect(start(temporaryFolder(), state)).rejects.toThrow("create a new one for every start");
   });
 
   test("must answer at once", async () => {

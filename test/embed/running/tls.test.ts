@@ -75,7 +75,7 @@ async function ask(port: number, tls: Partial<Identity>): Promise<string> {
     return (await client.members()).clusterId;
   } catch (error) {
     // A busy machine is no refusal.
-    return String(error).includes("no answer") ? ask(port, tls) : `refused: ${String(error)}`;
+    return String(error).includes("no response") ? ask(port, tls) : `refused: ${String(error)}`;
   } finally {
     await client.close();
   }
@@ -302,7 +302,7 @@ describe("certificates that are replaced", () => {
     expect(await certificates.reload()).toBe(false);
     expect(certificates.current).toEqual({ ...first, ca });
     expect(logger.lines.filter(({ level }) => level === "error").map(({ fields }) => fields)).toEqual([
-      { error: expect.stringMatching(/node\.crt is valid only from Feb +1 .*2030/) },
+      { error: expect.stringMatching(/node\.crt is not valid before Feb +1 .*2030/) },
     ]);
     dateMs = Date.UTC(2030, 1, 2);
     expect(await certificates.reload()).toBe(true);
@@ -356,7 +356,7 @@ describe("certificates that are replaced", () => {
     warnings.check({ certificateMs: nowMs + 10 * dayMs, authorityMs: nowMs - dayMs });
     expect(logger.lines.map(({ level, message }) => `${level}: ${message}`)).toEqual([
       expect.stringMatching(/^warn: the certificate of this node expires soon/),
-      expect.stringMatching(/^error: a CA certificate has expired.*take it out/),
+      expect.stringMatching(/^error: a CA certificate has expired.*remove it/),
     ]);
   });
 
@@ -403,8 +403,8 @@ describe("what stands in the way is a sentence", () => {
     const { cert, key, ca } = authority.issue("client");
     const clientWith = (tls: Partial<Identity>) => () =>
       new PlacementClient({ endpoints: ["127.0.0.1:7001"], tls });
-    expect(clientWith({ cert, ca })).toThrow("a client's certificate needs its key");
-    expect(clientWith({ key, ca })).toThrow("a client's key needs its certificate");
+    expect(clientWith({ cert, ca })).toThrow("a client's certificate requires a key");
+    expect(clientWith({ key, ca })).toThrow("a client's key requires a certificate");
     const other = authority.issue("client");
     expect(clientWith({ cert, key: other.key, ca })).toThrow("are not a certificate and its private key");
   });

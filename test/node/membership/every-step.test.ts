@@ -32,10 +32,10 @@ const FACTS: MembershipFacts = {
 
 /** For each kind of node, why the step is refused; undefined: it is not. */
 const STEPS: Readonly<Record<MembershipStep["type"], Partial<Record<keyof typeof NODES, string>>>> = {
-  addVoter: { voter: "is a member already", learner: "is a member already" },
-  addLearner: { voter: "is a member already", learner: "is a member already" },
-  promote: { voter: "is a voter already", stranger: "is not a learner" },
-  demote: { learner: "is a learner already", stranger: "is not a member" },
+  addVoter: { voter: "is already a member", learner: "is already a member" },
+  addLearner: { voter: "is already a member", learner: "is already a member" },
+  promote: { voter: "is already a voter", stranger: "is not a learner" },
+  demote: { learner: "is already a learner", stranger: "is not a member" },
   remove: { stranger: "is not a member" },
   updateAddress: { stranger: "is not a member" },
 };
@@ -110,7 +110,11 @@ test.each<[string, readonly TargetMember[], RegExp]>([
     [{ id: 1n }, { id: 4n, learner: true }],
     /^invalidArgument: node 4 is new/,
   ],
-  ["a new voter", [{ id: 1n }, { id: 4n, address: "free:1" }], /^membershipRefused: node 4 would be a voter/],
+  [
+    "a new voter",
+    [{ id: 1n }, { id: 4n, address: "free:1" }],
+    /^membershipRefused: node 4 would become a voter/,
+  ],
 ])("a wanted membership with %s is refused", async (_, target, refusal) => {
   expect(refusalOf(() => stepsTo(target, MEMBERSHIP, false))).toMatch(refusal);
   const group = await Group.led([1n]);

@@ -253,7 +253,7 @@ test("a change has 64 steps at the most", () => {
       facts,
     );
   expect(check(64)).not.toThrow();
-  expect(check(65)).toThrow("a membership change may have 64 steps");
+  expect(check(65)).toThrow("a membership change may have at most 64 steps");
 });
 
 test("whatever a group is changed to, each member knows it, and whoever is gone is told and turned away", async () => {

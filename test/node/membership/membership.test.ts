@@ -284,9 +284,9 @@ test("changes that make no sense are refused before they reach the log", async (
   const { node } = leader;
   const lastIndex = node.status().lastIndex;
   const cases: readonly (readonly [string, () => Promise<unknown>])[] = [
-    ["is a member already", () => node.addLearner(2n, "elsewhere:1")],
-    ["is a member already", () => node.addLearner(2, "elsewhere:1")],
-    ["is a member already", () => node.addLearner(2n, addressOf(2n))],
+    ["is already a member", () => node.addLearner(2n, "elsewhere:1")],
+    ["is already a member", () => node.addLearner(2, "elsewhere:1")],
+    ["is already a member", () => node.addLearner(2n, addressOf(2n))],
     ["belongs to node 2", () => node.addLearner(4n, addressOf(2n))],
     ["needs an address", () => node.addLearner(4n, "")],
     ["is not a node id", () => node.addLearner(0n, "a:1")],
@@ -336,7 +336,7 @@ test("adding and promoting a node again, as after an answer that was lost, chang
   const added = await done(group, node.addLearner(4n, addressOf(4n)));
   expect(await done(group, node.addLearner(4n, addressOf(4n)))).toEqual(added);
   expect((await refusalOf(group, node.addLearner(4n, "elsewhere:1"))).message).toContain(
-    "is a member already",
+    "is already a member",
   );
   const promoted = await done(group, node.promote(4n, { force: true }));
   const { lastIndex } = node.status();
@@ -381,7 +381,7 @@ test("a removal that leaves too few answering voters needs force", async () => {
   group.network.isolate(down.id);
   await group.clock.advance(2 * ELECTION_MS);
   const error = await refusalOf(group, leader.node.removeNode(up.id));
-  expect(error.message).toContain("only 1 answer");
+  expect(error.message).toContain("only 1 of the 2 voters");
   expect((await done(group, leader.node.removeNode(down.id))).voters).toHaveLength(2);
   await group.stop();
 });
@@ -462,7 +462,7 @@ test("while a joint configuration is to be left by hand, other changes are refus
   const error = await refusalOf(group, leader.node.addLearner(5n, addressOf(5n)));
   expect([error.code, error.message]).toEqual([
     "membershipRefused",
-    "another change is pending: joint consensus is under way",
+    "another change is pending: joint consensus is in progress",
   ]);
   expect((await propose({})).votersOutgoing).toEqual([]);
   expect((await done(group, leader.node.addLearner(5n, addressOf(5n)))).learners).toEqual([4n, 5n]);
@@ -495,7 +495,7 @@ test("a removed node that still runs refuses calls and says why, until it is add
     const error = await errorOf(call);
     expect([error.code, error.message]).toEqual([
       "notMember",
-      "this node was removed from its group and takes no part any more; nothing was done; go to another node",
+      "this node was removed from its group and no longer participates; nothing was done; use another node",
     ]);
   }
   await done(group, leader.node.addLearner(gone.id, addressOf(gone.id)));
@@ -515,7 +515,7 @@ test("what waits on a node when it is removed ends at once, and its own removal 
   await group.settled(read, 3);
   expect([(await read).code, (await read).message]).toEqual([
     "notMember",
-    "this node was removed from its group and takes no part any more; nothing was done; go to another node",
+    "this node was removed from its group and no longer participates; nothing was done; use another node",
   ]);
 
   group.network.filter = ({ to }) => to !== leader.id;
@@ -528,8 +528,8 @@ test("what waits on a node when it is removed ends at once, and its own removal 
   expect((await removal).voters).not.toContain(leader.id);
   expect([(await command).code, (await command).message]).toEqual([
     "outcomeUnknown",
-    "this node was removed from its group and takes no part any more; " +
-      "what was proposed before may or may not be applied; go to another node",
+    "this node was removed from its group and no longer participates; " +
+      "earlier proposals may or may not be applied; use another node",
   ]);
   await group.stop();
 });

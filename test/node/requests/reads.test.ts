@@ -198,7 +198,7 @@ test("a leader that is cut off serves no read, and ends those that wait as soon 
   for (const error of await Promise.all(stale)) {
     expect([error.code, error.message]).toEqual([
       "noLeader",
-      "this node lost its leadership before a majority confirmed the read: it may be cut off; ask another node",
+      "this node lost its leadership before a majority confirmed the read: it may be partitioned; use another node",
     ]);
   }
   expect(leader.machine.commands).toEqual([]);

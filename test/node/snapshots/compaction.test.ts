@@ -227,7 +227,7 @@ test("a wish that is none is refused by name", async () => {
   const error = await errorOf(Group.of([1n], { compaction }));
   expect([error.code, error.message]).toEqual([
     "invalidArgument",
-    'compaction.snapshots must be "onDemand" or "always", is "sometimes"',
+    'compaction.snapshots must be "onDemand" or "always", got "sometimes"',
   ]);
 });
 

@@ -134,7 +134,7 @@ function follower(dialer: FaultyNetwork) {
       set: (request, context) =>
         calls.write(context, {
           repeatable: request.writeId !== undefined,
-          here: () => Promise.reject(new Error("this node does not lead")),
+          here: () => Promise.reject(new Error("this node is not the leader")),
           there: (transport, options) => createClient(KvService, transport).set(request, options),
         }),
     }),

@@ -159,7 +159,7 @@ test("is told that a lease of its choice exists, and renews none", async () => {
   expect(error).toMatchObject({
     reason: "leaseExists",
     outcome: "notApplied",
-    message: "lease 3 exists already",
+    message: "lease 3 already exists",
   });
   expect(vi.getTimerCount()).toBe(0);
 });

@@ -62,8 +62,8 @@ test.each([
   ['{ "key": "a", "prefix": "a" }', "not by { key, prefix }"],
   ['{ "key": "a", "start": "a" }', "not by { key, start }"],
   ['{ "strat": "a", "end": "b" }', "not by { strat, end }"],
-  ['{ "start": "a", "end": null }', "end must be text, is null"],
-  ['{ "key": 1 }', "key must be text, is 1"],
+  ['{ "start": "a", "end": null }', "end must be a string, got null"],
+  ['{ "key": 1 }', "key must be a string, got 1"],
 ])("%s selects no keys", (keys, problem) => {
   expect(() => new KeySpace("n/").range(JSON.parse(keys))).toThrow(problem);
 });

@@ -44,7 +44,7 @@ async function fillFirstPage(client: PlacementClient): Promise<void> {
 test("a lock without a name is nobody's, and takes no lease", async () => {
   const { client } = await start();
   const { name }: { readonly name: string } = JSON.parse("{}");
-  const refusal = { reason: "invalidArgument", message: "name must be text, is undefined" };
+  const refusal = { reason: "invalidArgument", message: "name must be a string, got undefined" };
   await expect(inTime(client.lock(name))).rejects.toMatchObject(refusal);
   await expect(inTime(client.observe(name).next())).rejects.toMatchObject(refusal);
   expect(await inTime(client.leases())).toEqual([]);

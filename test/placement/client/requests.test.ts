@@ -380,7 +380,7 @@ test("a transaction has every comparison, and every step of both lists, in its n
 });
 
 test.each([
-  ['{ "key": "k" }', "not of nothing"],
+  ['{ "key": "k" }', "not nothing"],
   ['{ "key": "k", "exists": true, "relation": "toString" }', 'not "toString"'],
 ])("the comparison %s is refused, and nothing is sent", async (comparison, problem) => {
   const { client, sent } = scriptedClient(succeed);

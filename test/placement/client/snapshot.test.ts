@@ -35,7 +35,7 @@ const STREAMS: Readonly<Record<string, readonly [parts: readonly Part[], problem
   "cut off": [[info(), chunk(0, 3)], "the node sent 3 bytes of 10"],
   "longer than it was announced": [[info({ sizeBytes: 9n }), chunk(0, 10)], "the node sent 10 bytes of 9"],
   "with a part that is neither": [[info(), {}, chunk(0, 10)], OUT_OF_ORDER],
-  "of other bytes": [[info(), chunk(0, 5), chunk(0, 5, 5)], "the snapshot was damaged on its way"],
+  "of other bytes": [[info(), chunk(0, 5), chunk(0, 5, 5)], "the snapshot was damaged in transit"],
   "of which nothing comes": [[], "the node sent no snapshot"],
 };
 
@@ -92,7 +92,7 @@ test("a node that is silent for ten minutes is given up, and a caller may take a
   await vi.advanceTimersByTimeAsync(1_000);
   expect(await next).toMatchObject({
     reason: "deadlineExceeded",
-    message: "node:1: nothing of the snapshot has come for 10 minutes",
+    message: "node:1: no snapshot data was received for 10 minutes",
     outcome: "notApplied",
     endpoint: "node:1",
   });

@@ -107,7 +107,7 @@ test("a range of more than 64 MiB is cut if it has a limit, and refused if it ha
   });
   onTestFinished(() => scan.mockRestore());
   const keys = { key: bytes("k"), rangeEnd: bytes("l") };
-  const refusal = "more than 64 MiB: read it in parts, with a limit";
+  const refusal = "exceed 64 MiB: read it in parts, with a limit";
   await expect(kv.range(keys)).rejects.toThrow(refusal);
   await expect(kv.txn({ success: [{ request: { case: "requestRange", value: keys } }] })).rejects.toThrow(
     refusal,

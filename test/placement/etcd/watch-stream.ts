@@ -33,7 +33,7 @@ export class Stream {
 
   async next(): Promise<WatchResponse> {
     const step = await soon(this.#responses.next());
-    if (step?.done !== false) throw new Error(step === undefined ? "no answer" : "the stream has ended");
+    if (step?.done !== false) throw new Error(step === undefined ? "no response" : "the stream has ended");
     return step.value;
   }
 

@@ -140,7 +140,7 @@ async function all(answer: Answer): Promise<Buffer[]> {
 
 function splitHead(bytes: Buffer): { status: number; rest: Buffer } {
   const end = bytes.indexOf("\r\n\r\n");
-  if (end < 0) throw new ConnectError(`no answer: ${bytes.toString()}`, Code.Unavailable);
+  if (end < 0) throw new ConnectError(`no response: ${bytes.toString()}`, Code.Unavailable);
   return { status: Number(/^HTTP\/1\.1 (\d+)/.exec(bytes.toString())?.[1]), rest: bytes.subarray(end + 4) };
 }
 

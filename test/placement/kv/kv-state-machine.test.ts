@@ -473,7 +473,7 @@ describe("damaged files", () => {
       await file.write(Buffer.from("N"), 0, 1, at);
     }
     await file.close();
-    await expect(KvStateMachine.open({ dir })).rejects.toThrow(/key "a": the record is not what was written/);
+    await expect(KvStateMachine.open({ dir })).rejects.toThrow(/key "a": the record is corrupt/);
   });
 });
 

@@ -36,7 +36,7 @@ test.each([
   ["rejected", Code.Internal],
   ["killed", Code.Unavailable],
 ] as const)("the failure %s has its code, and is the cause of the error", async (failure, code) => {
-  const cause = new TransportError(failure, "no answer");
+  const cause = new TransportError(failure, "no response");
   await expect(callByExchange({ call: () => Promise.reject(cause) }, get, REQUEST)).rejects.toMatchObject({
     code,
     cause,

@@ -123,7 +123,7 @@ describe.each(["grpc", "connect"] as const)("a call by %s", (protocol) => {
     const { outcome } = await send();
     peer.stream.rstCode = 8;
     peer.stream.answer(protocol === "grpc" ? GRPC : CONNECT, FRAMED, OK);
-    expect(await outcome).toMatchObject({ failure: "killed", message: "the response was cut off" });
+    expect(await outcome).toMatchObject({ failure: "killed", message: "the response was truncated" });
   });
 });
 

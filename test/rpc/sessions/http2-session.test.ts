@@ -91,7 +91,7 @@ function sessionTo(port: number, limits: Partial<Http2SessionLimits> = {}, rando
 async function call(session: Http2Session, deadlineMs = 1_000): Promise<void> {
   const stream = await session.request("POST", "/any", {});
   await new Promise<void>((resolve, reject) => {
-    const timer = setTimeout(() => reject(new TransportError("deadline", "no answer")), deadlineMs);
+    const timer = setTimeout(() => reject(new TransportError("deadline", "no response")), deadlineMs);
     let answered = false;
     stream.on("error", reject);
     stream.on("response", () => {
@@ -232,7 +232,7 @@ describe("a session", () => {
     cleanups.push(() => other.close());
     const session = sessionTo(other.port);
     expect(await failureOf(call(session))).toBe("refused");
-    await expect(call(session)).rejects.toThrow(/before HTTP\/2 was spoken: is it a --listen address/);
+    await expect(call(session)).rejects.toThrow(/before the HTTP\/2 handshake: is it a --listen address/);
   });
 
   it("notices by PING that a peer froze, and reaches it again when it thaws", async () => {

@@ -23,7 +23,7 @@ test("what moves now and then may take for ever, and what stands still may not",
   await clock.advance(300);
   expect(watch.signal.aborted).toBe(false);
   await clock.advance(200);
-  expect(await waiting).toBe("nothing moved for 400 ms");
+  expect(await waiting).toBe("no data was transferred for 400 ms");
   watch.stop();
   expect(clock.timerCount).toBe(0);
 });

@@ -131,7 +131,7 @@ describe.each([
     return { node, calls, change };
   }
   const refusal = {
-    rawMessage: "permissions were changed during the call: call again",
+    rawMessage: "permissions were changed during the call: retry the call",
     code: Code.Unavailable,
   };
   const written = operation(() => "written");
@@ -312,7 +312,7 @@ describe("a write", () => {
     expect(error).toBeInstanceOf(ConnectError);
     expect(error).toMatchObject({
       code: Code.Unavailable,
-      rawMessage: expect.stringMatching(/^no leader took the call within \d+ ms: no leader is known$/),
+      rawMessage: expect.stringMatching(/^no leader accepted the call within \d+ ms: no leader is known$/),
     });
     expect(errorDetail(error)?.reason).toBe("noLeader");
   });

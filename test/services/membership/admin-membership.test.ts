@@ -125,7 +125,7 @@ describe("an unsafe change is refused unless it is forced", () => {
     const admin = createClient(RaftAdminService, transportTo(leader));
     const lagging = await refusalOf(admin.changeMembership({ members: [...members, spare] }));
     expect(lagging.reason).toBe("membershipRefused");
-    expect(lagging.message).toContain("node 4 would be a voter at once");
+    expect(lagging.message).toContain("node 4 would become a voter with");
 
     const gone = nodes.find((embedded) => embedded !== leader);
     const left = nodes.find((embedded) => embedded !== leader && embedded !== gone);
@@ -138,11 +138,11 @@ describe("an unsafe change is refused unless it is forced", () => {
       { type: "addVoter", id: 6n, address: "127.0.0.1:6" },
     ] as const;
     const refusal = () => leader.node.changeMembership(withTwoNewVoters).then(String, String);
-    await expect.poll(refusal).toContain("only 1 answer now");
+    await expect.poll(refusal).toContain("only 1 respond");
     // Without the other follower, the one that is gone would be needed.
     const members2 = [{ id: leader.node.id }, { id: gone.node.id }];
     const lost = await refusalOf(admin.changeMembership({ members: members2 }));
-    expect(lost.message).toContain("of the 2 voters after the change only 1 answer now, and 2 are needed");
+    expect(lost.message).toContain("of the 2 voters after the change respond1 respond, and 2 are needed");
     const forced = await admin.changeMembership({
       members: [{ id: leader.node.id }, { id: left.node.id }],
       force: true,
@@ -169,7 +169,7 @@ describe("an unsafe change is refused unless it is forced", () => {
     ]);
     expect(refusals.map(({ reason }) => reason)).toEqual(Array(8).fill("invalidArgument"));
     expect(refusals.map(({ message }) => message)).toEqual([
-      "members is empty: name all of them",
+      "members is empty: list all members",
       "a node may appear only once among the members",
       "a member has no id: ids are 1 or higher",
       "node 2 is new and needs an address, host:port",

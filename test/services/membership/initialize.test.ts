@@ -110,7 +110,7 @@ test("a node that is already a member refuses, as does any node for an invalid r
   expect((await member.initialize({ members: [one] })).membership).toMatchObject({ members: [one] });
   expect(await refusalOf(member.initialize({ members: [one, two] }))).toEqual({
     reason: "membershipRefused",
-    message: "this node belongs to a group already, of the nodes 1: change its membership instead",
+    message: "this node already belongs to a group with the nodes 1: change its membership instead",
   });
   const admin = createClient(RaftAdminService, transportTo(three));
   const refusals = await Promise.all(
@@ -126,9 +126,9 @@ test("a node that is already a member refuses, as does any node for an invalid r
   );
   expect(refusals.map(({ reason }) => reason)).toEqual(Array(7).fill("invalidArgument"));
   expect(refusals.map(({ message }) => message)).toEqual([
-    "this node, 3, is not among the voters: ask one of them, or name it",
-    "this node, 3, is not among the voters: ask one of them, or name it",
-    "this node, 3, is not among the voters: ask one of them, or name it",
+    "this node, 3, is not among the voters: call one of them, or add it to the list",
+    "this node, 3, is not among the voters: call one of them, or add it to the list",
+    "this node, 3, is not among the voters: call one of them, or add it to the list",
     "node 3 is named twice",
     `nodes 3 and 1 have the same address ${three.address}`,
     'address "nowhere" has no port: write host:port, as in 127.0.0.1:7001',

@@ -163,7 +163,7 @@ test("a node is not ready before its state has had, since its start, what was ac
   });
   const readyz = async () => (await fetch(`http://127.0.0.1:${httpAddress?.port}/readyz?verbose`)).text();
   await expect.poll(readyz).toContain("[+] leader: node 1 leads\n");
-  expect(await readyz()).toContain("[-] applied: since its start it has not caught up with its leader\n");
+  expect(await readyz()).toContain("[-] applied: it has not caught up with its leader since it started\n");
   words.unblock();
   await expect.poll(readyz).toMatch(/\nready\n$/);
 });

@@ -23,7 +23,7 @@ test("concurrent probes share one check, and checks stop once the node has caugh
   expect(await failed()).toEqual(["leader", "applied"]);
   expect(looks).toHaveLength(0);
   change = {};
-  for (const outcome of [new Error("no answer"), undefined]) {
+  for (const outcome of [new Error("no response"), undefined]) {
     const asked = Promise.all([failed(), failed()]);
     expect(looks).toHaveLength(1);
     looks.pop()?.(outcome);

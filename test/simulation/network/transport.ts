@@ -160,7 +160,7 @@ export class Wiring {
     const identityHeader = from.identityHeader();
     return new Promise((resolve, reject) => {
       const cancelDeadline = clock.after(deadlineMs, () => {
-        reject(new TransportError("deadline", `no answer within ${deadlineMs} ms`));
+        reject(new TransportError("deadline", `no response within ${deadlineMs} ms`));
       });
       const end = (run: () => void): void => {
         this.network.scheduler.soon(from.process, () => {

@@ -148,12 +148,12 @@ describe("the reader that believes nothing", () => {
     ],
     [
       "page 8",
-      "its keys do not follow on those of the page before it",
+      "its keys do not follow those of the previous page",
       (file) => file.branch(5, child("", 7), child("b", 8)),
     ],
     [
       "page 6",
-      "its keys do not follow on those of the page before it",
+      "its keys do not follow those of the previous page",
       (file) => file.branch(4, child("", 5), child("cc", 6)),
     ],
 
@@ -253,8 +253,8 @@ describe("the reader that believes nothing", () => {
 
   test.each([
     { bytes: PAGE_BYTES + 100, problem: "it ends before its two meta pages" },
-    { bytes: 3 * PAGE_BYTES + 20, problem: "page 3 lies behind its end" },
-    { bytes: 12 * PAGE_BYTES - 1, problem: "page 10 lies behind its end" },
+    { bytes: 3 * PAGE_BYTES + 20, problem: "page 3 is beyond its end" },
+    { bytes: 12 * PAGE_BYTES - 1, problem: "page 10 is beyond its end" },
   ])("refuses a file that is cut off after $bytes bytes", async ({ bytes, problem }) => {
     const path = await saved((file) => Object.assign(file, { bytes: file.bytes.subarray(0, bytes) }));
     await expect(verifyLmdbFile(path, ignore, new Map([["letters", ignore]]))).rejects.toMatchObject({

@@ -52,6 +52,6 @@ test.each(["arm", "ia32"])("a Node.js of 32 bits gets a sentence: %s", async (na
   Object.defineProperty(process, "arch", { value: narrow });
   await expect(openLog(await temporaryFolder())).rejects.toMatchObject({
     code: "platform",
-    message: expect.stringContaining("run the node with a Node.js of 64 bits"),
+    message: expect.stringContaining("run the node with a 64-bit Node.js"),
   });
 });

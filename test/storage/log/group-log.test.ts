@@ -159,7 +159,7 @@ describe("that is opened again", () => {
     await log.close();
     await expect(openGroup(logs, 7n)).rejects.toMatchObject({
       code: "locked",
-      problem: "group 7 is open already",
+      problem: "group 7 is already open",
     });
   });
 

@@ -204,7 +204,7 @@ test.each<[string, readonly Edit[], readonly string[], readonly string[]]>([
     [
       "/raft/first_index: the first index is 4, but the log is compacted up to 4",
       "/raft/last_index: the last index is 3, but the log is compacted up to 4",
-      "/raft/hard_state: the commit index 6 lies outside of the log [5, 3]",
+      "/raft/hard_state: the commit index 6 is outside the log [5, 3]",
     ],
   ],
   ["no first entry", [entry(5n)], ["0: gap at /raft/entry/5"], [`/raft/entry/5: ${LOST}`]],
@@ -436,7 +436,7 @@ describe("a tool", () => {
     expect(await shown()).toEqual([
       "page 3: a node is of no known kind (flags 4)",
       "page 2: it is marked as page 7",
-      '"a": a tree stands where an entry should',
+      '"a": a tree was found where an entry was expected',
     ]);
   });
 
@@ -444,7 +444,7 @@ describe("a tool", () => {
     const path = join(await temporaryFolder(), "raft.mdb");
     writeFileSync(path, new DrawnFile().bytes.subarray(0, 3 * PAGE_BYTES));
     expect(await problemsOf(path)).toContain(
-      "the file: the file is too short (1536 bytes): page 3 lies behind its end",
+      "the file: the file is too short (1536 bytes): page 3 is beyond its end",
     );
     await expect(inspect(path, 7n)).rejects.toMatchObject({ code: "corrupt", key: "group 7" });
   });

@@ -212,7 +212,7 @@ it.each([
       const check = expect(() =>
         checkConnection(connection, { allowedPeerNames: allowed, requireTlsOffLoopback }),
       );
-      (isLetIn ? check.not : check).toThrow("must hold one of the allowed names");
+      (isLetIn ? check.not : check).toThrow("must contain one of the allowed names");
     }
   },
 );

@@ -160,7 +160,7 @@ const OUTCOMES: readonly Outcome[] = [
   },
   {
     peer: "takes too long",
-    answers: [new TransportError("deadline", "no answer")],
+    answers: [new TransportError("deadline", "no response")],
     lost: [0n, 7n],
     failure: "deadline",
     contact: "deadline",

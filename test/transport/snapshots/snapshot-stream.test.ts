@@ -206,7 +206,7 @@ describe("a snapshot", () => {
       await one.inbox.until((inbox) => inbox.snapshotReports.length > 0);
     });
     expect(one.inbox.snapshotReports).toEqual([{ id: 2n, delivered: false }]);
-    expect(one.transport.metrics().peers[0]?.lastError).toMatch(/nothing moved for 400 ms/);
+    expect(one.transport.metrics().peers[0]?.lastError).toMatch(/no data was transferred for 400 ms/);
     release();
     while (two.snapshots.partial.get("s-1") === undefined)
       await new Promise((resolve) => setTimeout(resolve, 1));

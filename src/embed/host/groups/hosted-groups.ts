@@ -159,7 +159,7 @@ export class HostedGroups<M extends StateMachine> {
     if (this.#places.size >= MAX_GROUPS) {
       logger.warn(
         { groups: MAX_GROUPS },
-        "rejected a new group from a peer: this process has as many groups as it may have",
+        "rejected a new group from a peer: this process has reached its maximum number of groups",
       );
     } else if (logs.space !== "ok") {
       logger.warn({ space: logs.space }, "rejected a new group from a peer: the disk is full");

@@ -79,7 +79,7 @@ export function hostMetricsPage(
     }
     text.gauge("groups_led", "Groups that this process leads.", led);
     text.gauge("groups_without_leader", "Running groups without a known leader.", withoutLeader);
-    text.gauge("groups_asleep", "Groups that sleep because nothing happens in them.", asleep);
+    text.gauge("groups_asleep", "Idle groups that are asleep.", asleep);
     text.gauge("groups_impaired", "Running groups whose replica in this process cannot serve.", impaired);
     access.writeMetrics(text);
   };

@@ -63,7 +63,7 @@ export class OpenFiles {
     if (isFull) {
       this.logger.error(
         counts,
-        "file descriptors run out, and then connections are dropped: raise the limit (ulimit -n, LimitNOFILE)",
+        "file descriptors are running out, and connections will be dropped: raise the limit (ulimit -n, LimitNOFILE)",
       );
     } else this.logger.info(counts, "there are enough file descriptors again");
   }

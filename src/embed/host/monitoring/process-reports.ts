@@ -57,7 +57,7 @@ export function reportsOfOthers(host: HostProcess, context: HandlerContext): Pro
     if ("problem" in asked) return create(ProcessReportSchema, { id, address, ...asked });
     const [report] = asked.answer.processes;
     if (report?.id !== id) {
-      const problem = `process ${report?.id} answers at ${address}`;
+      const problem = `process ${report?.id} responds at ${address}`;
       return create(ProcessReportSchema, { id, address, problem });
     }
     return Object.assign(report, {

@@ -139,7 +139,7 @@ export class KvFileCompaction {
     if (free >= needed) return;
     throw new RaftNodeError(
       "noSpace",
-      `to write ${store().path} anew without its free pages takes ${needed} bytes, and the disk has ${free}; delete more, or free space on the disk`,
+      `compacting ${store().path} needs ${needed} bytes, and the disk has ${free} free; delete more keys, or free space on the disk`,
     );
   }
 

@@ -59,7 +59,7 @@ export function decodeRecord(file: string, key: Uint8Array, stored: Uint8Array):
     throw new StorageFault("checksum", {
       file,
       key: JSON.stringify(Buffer.from(key).toString("utf8")),
-      problem: "the record is not what was written",
+      problem: "the record is corrupt",
       remedy: REBUILD_REMEDY,
     });
   }

@@ -167,7 +167,7 @@ export async function* readSnapshot(body: AsyncIterable<Uint8Array>): AsyncGener
   let nextChange: LogPosition | undefined;
   let trailer = false;
   for await (const { kind, payload } of frames(body)) {
-    if (trailer) throw new KvSnapshotInvalid("the snapshot goes on behind its trailer");
+    if (trailer) throw new KvSnapshotInvalid("the snapshot has data after its trailer");
     if ((kind === HEADER) !== (state === undefined)) {
       throw new KvSnapshotInvalid("the snapshot must have one header, at its beginning");
     }
@@ -311,7 +311,7 @@ function readRecord(payload: Buffer): PinnedRow {
   const keyBytes = payload.length < KEY_LENGTH_BYTES ? 0 : payload.readUInt16BE(0);
   const key = payload.subarray(KEY_LENGTH_BYTES, KEY_LENGTH_BYTES + keyBytes);
   if (key.length === 0 || key.length !== keyBytes || keyBytes > MAX_STORED_KEY_BYTES) {
-    throw new KvSnapshotInvalid("the snapshot holds a record without a proper key");
+    throw new KvSnapshotInvalid("the snapshot holds a record without a valid key");
   }
   const encoded = payload.subarray(KEY_LENGTH_BYTES + keyBytes);
   decodeRecord("the snapshot", key, encoded);
@@ -320,7 +320,7 @@ function readRecord(payload: Buffer): PinnedRow {
 
 function readMetadata(kind: MetadataKind, payload: Buffer): MetadataRecord {
   const parts = splitId(kind, payload);
-  if (parts === undefined) throw new KvSnapshotInvalid(`the snapshot holds a ${kind} without a proper id`);
+  if (parts === undefined) throw new KvSnapshotInvalid(`the snapshot holds a ${kind} without a valid id`);
   const [id, encoded] = parts;
   const record = { kind, id, encoded };
   decodeRecord("the snapshot", metadataKey(record), encoded);

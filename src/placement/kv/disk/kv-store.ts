@@ -235,7 +235,8 @@ export class KvStore implements TableFile {
       ? []
       : readTreeLeniently(file, tree, { from: Buffer.from(after ?? []) })) {
       if (item.kind === "damage") throw damaged(this.path, "corrupt", `${item.place}: ${item.problem}`);
-      if (item.kind === "tree") throw damaged(this.path, "corrupt", "a database stands among its records");
+      if (item.kind === "tree")
+        throw damaged(this.path, "corrupt", "it contains a nested database among its records");
       const { key, value: encoded } = item;
       if (after !== undefined && key.compare(after) <= 0) continue;
       page.push({ table, key, encoded });

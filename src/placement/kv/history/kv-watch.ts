@@ -127,7 +127,8 @@ function requireKeepingUp(history: KvHistory, next: bigint, begunAt: bigint): vo
   if (next > begunAt && next > history.floor && history.isNearlyCompacted(next) && next <= history.head) {
     throw new ServiceError(
       "watcherTooSlow",
-      `this watch takes its events more slowly than they come: it has had all up to revision ${next - 1n}, the newest is ${history.head}; go on from ${next}`,
+      `this watch consumes events too slowly: it has received everything up to revision ${next - 1n}, and the newest ` +
+        `is ${history.head}; resume from ${next}`,
     );
   }
   history.requireNotCompacted(next);

@@ -37,7 +37,7 @@ export function decodePageToken(bytes: Uint8Array): PageToken {
   const key = token.subarray(headBytes(format));
   const isSound = key.length > 0 && key.length <= MAX_KEY_BYTES;
   if (!isSound || (format !== WITHOUT_STORE_ID && format !== WITH_STORE_ID)) {
-    throw new RaftNodeError("invalidArgument", "page_token is not one that a page of a range came with");
+    throw new RaftNodeError("invalidArgument", "page_token is invalid: use the token from the previous page");
   }
   const position = { revision: token.readBigUInt64BE(1), after: keyText(key) };
   return format === WITH_STORE_ID ? { ...position, storeId: token.readBigUInt64BE(9) } : position;

@@ -97,7 +97,10 @@ export function* txnResponseProblem(store: ComparedStore, txn: TxnRequest): Work
   }
   // A single value is always returned, as by Get, even if the value limit was raised.
   if (bytes <= MAX_RESPONSE_BYTES || reads === 1) return undefined;
-  return `the answer would have ${bytes.toLocaleString("en")} bytes, at most ${MAX_RESPONSE_BYTES.toLocaleString("en")} are allowed: read less in one transaction`;
+  return (
+    `the response would have ${bytes.toLocaleString("en")} bytes, at most ${MAX_RESPONSE_BYTES.toLocaleString("en")} ` +
+    "are allowed: read less in one transaction"
+  );
 }
 
 /**
@@ -131,7 +134,7 @@ export function limitTxnResponse(txn: TxnResponse): TxnResponse {
     bytes += totalBytes(kept);
   }
   if (bytes <= MAX_RESPONSE_BYTES || entries === 1) return txn;
-  const problem = "what it read is more than an answer holds: read it in parts";
+  const problem = "its reads exceed the maximum response size: read them in parts";
   if (txn.succeeded) throw new ServiceError("answerLost", `this transaction was applied; ${problem}`);
   throw new ServiceError("txnAnswerLost", `the comparisons of this transaction did not hold; ${problem}`);
 }

@@ -90,5 +90,5 @@ function requireIdentity({ clusterId, nodeId }: LogFolder): void {
     throw new RangeError(`clusterId must have 1 to ${MAX_CLUSTER_ID_BYTES} bytes of UTF-8, has ${bytes}`);
   }
   if (nodeId <= 0n || nodeId > MAX_NODE_ID)
-    throw new RangeError(`nodeId must be 1 to 2^64 - 1, is ${nodeId}`);
+    throw new RangeError(`nodeId must be 1 to 2^64 - 1, got ${nodeId}`);
 }

@@ -32,7 +32,7 @@ export function contradictions({
   }
   if (hardState !== undefined && (hardState.commit < boundary.index || hardState.commit > lastIndex)) {
     const log = `[${boundary.index + 1n}, ${lastIndex}]`;
-    const problem = `the commit index ${hardState.commit} lies outside of the log ${log}`;
+    const problem = `the commit index ${hardState.commit} is outside the log ${log}`;
     found.push({ key: RECORD_KEYS.hardState, problem });
   }
   return found;

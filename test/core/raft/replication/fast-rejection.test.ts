@@ -139,7 +139,7 @@ describe("a late refusal", () => {
     // The same probe arrives twice, the second answer is held back.
     follower.step(probe);
     const [refusal] = follower.takeMessages();
-    if (refusal === undefined) throw new Error("the follower does not answer");
+    if (refusal === undefined) throw new Error("the follower does not respond");
     leader.step(refusal);
     for (const message of leader.takeMessages()) follower.step(message);
     for (const message of follower.takeMessages()) leader.step(message);

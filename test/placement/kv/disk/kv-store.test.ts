@@ -88,7 +88,7 @@ test("what changes on the disk while the file is open is not taken for what was 
 
 test("a record that is too short for a checksum is damaged", () => {
   expect(() => decodeRecord("file", Buffer.from("a"), Buffer.of(0, 0, 0))).toThrow(
-    'file, key "a": the record is not what was written',
+    'file, key "a": the record is corrupt',
   );
 });
 

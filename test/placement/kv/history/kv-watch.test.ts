@@ -65,7 +65,7 @@ test.each(HUNDRED)(
     expect(await nextOf(watch)).toEqual([1n, 1]);
     for (let number = 0; number < 90; number += 1) append(history, "k");
     await expect(watch.next()).rejects.toThrow(
-      /it has had all up to revision 1, the newest is 91; go on from 2/,
+      /it has received everything up to revision 1, and the newest is 91; resume from 2/,
     );
 
     const late = watchOf(history, { fromRevision: 2n });
@@ -84,10 +84,10 @@ test("a watch tells nothing more once the node may not", async () => {
   expect(await nextOf(watch)).toEqual([0n, 0]);
   append(history, "k");
   expect(await nextOf(watch)).toEqual([1n, 1]);
-  problem = new Error("no member any more");
+  problem = new Error("no longer a member");
   append(history, "k");
-  await expect(watch.next()).rejects.toThrow("no member any more");
-  await expect(watchOf(history, { requireServing }).next()).rejects.toThrow("no member any more");
+  await expect(watch.next()).rejects.toThrow("no longer a member");
+  await expect(watchOf(history, { requireServing }).next()).rejects.toThrow("no longer a member");
 });
 
 test("nor does it say, when it is ended, how far it has come", async () => {
@@ -100,8 +100,8 @@ test("nor does it say, when it is ended, how far it has come", async () => {
   const last = watch.next();
   await clock.settle();
   append(history, "other");
-  controller.abort(new Error("no member any more"));
-  await expect(last).rejects.toThrow("no member any more");
+  controller.abort(new Error("no longer a member"));
+  await expect(last).rejects.toThrow("no longer a member");
 });
 
 test("a watch that waits hears at once of what a snapshot has brought, and of no earlier value unasked", async () => {

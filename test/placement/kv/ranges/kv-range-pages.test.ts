@@ -99,5 +99,5 @@ test.each([
   ["of another format", "02000000000000010261"],
   ["with too long a key", `010000000000000102${"61".repeat(16_385)}`],
 ])("a token %s is refused", (_, hex) => {
-  expect(() => decodePageToken(Buffer.from(hex, "hex"))).toThrow("page_token is not one");
+  expect(() => decodePageToken(Buffer.from(hex, "hex"))).toThrow("page_token is invalid: use");
 });

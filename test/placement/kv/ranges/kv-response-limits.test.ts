@@ -159,7 +159,7 @@ test("a transaction that is let in has an answer that fits; one that is not woul
       } else if (operations.every((each) => each.operation.case !== "deleteRange")) {
         // With one, a value may have been counted that was deleted before it was read.
         expect(() => limitTxnResponse(answer)).toThrow(
-          isMet ? /was applied; what it read is more/ : /did not hold; what it read is more/,
+          isMet ? /was applied; its reads exceed/ : /did not hold; its reads exceed/,
         );
       }
     }),
