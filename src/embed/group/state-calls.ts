@@ -3,7 +3,7 @@
 
 import { create } from "@bufbuild/protobuf";
 import { Code, ConnectError, type HandlerContext } from "@connectrpc/connect";
-import { withJson } from "../../core/json-view.js";
+import { withShallowJson } from "../../core/json-view.js";
 import type { LogIndex } from "../../core/types.js";
 import {
   PlacementCenterService,
@@ -42,6 +42,8 @@ export interface WriteResult {
   /** The command's log index. */
   readonly index: LogIndex;
 }
+
+type Applied = Pick<WriteResponse, "result" | "index">;
 
 const LEVELS = {
   linearizable: ReadConsistency.LINEARIZABLE,
@@ -87,11 +89,11 @@ export class StateCalls<M extends StateMachine> {
 
   /** @throws RaftNodeError */
   async write(command: Uint8Array | string, options: GroupWriteOptions = {}): Promise<WriteResult> {
-    const request = create(WriteRequestSchema, { command: Buffer.from(command) });
+    const bytes = Buffer.from(command);
     const { result, index } = await this.#call("write", options, (context) =>
-      this.take(request, context, options.alwaysForward),
+      this.#onLeader(bytes, context, options.alwaysForward),
     );
-    return withJson({ result: Buffer.from(result.buffer, result.byteOffset, result.length), index });
+    return withShallowJson({ result: Buffer.from(result.buffer, result.byteOffset, result.length), index });
   }
 
   /** @throws RaftNodeError, or any error that `reader` throws */
@@ -117,14 +119,19 @@ export class StateCalls<M extends StateMachine> {
   }
 
   /** Runs a command on the leader. A forwarded command is never forwarded again. */
-  take(request: WriteRequest, context: HandlerContext, alwaysForward = false): Promise<WriteResponse> {
+  async take(request: WriteRequest, context: HandlerContext): Promise<WriteResponse> {
+    return create(WriteResponseSchema, await this.#onLeader(request.command, context));
+  }
+
+  #onLeader(command: Uint8Array, context: HandlerContext, alwaysForward = false): Promise<Applied> {
     const { node, calls } = this.options;
-    const operation: LeaderOperation<WriteResponse> = {
+    const operation: LeaderOperation<Applied> = {
       withoutSignal: true,
       alwaysForward,
-      here: async (call) => create(WriteResponseSchema, await node.propose(request.command, call)),
+      here: (call) => node.propose(command, call),
       there: async (transport, call) => {
         try {
+          const request = create(WriteRequestSchema, { command });
           const options = forPeers(call, node);
           return await callUnary(transport, PlacementCenterService.method.sendRaftCommand, request, options);
         } catch (error) {
