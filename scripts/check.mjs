@@ -16,6 +16,8 @@ const scratch = mkdtempSync(join(tmpdir(), "raft-node-check-"));
 /** What a browser may have to load for the core, minified and gzipped, without the protobuf runtime. */
 const coreLimitBytes = 40_000;
 const MAX_FAILURES_SHOWN = 10;
+/** Each folder with a buf.gen.yaml, and where that writes its code. */
+const GENERATED = { ".": "src/gen", "examples/placement-center": "gen" };
 
 /** Steps that run tests, and the npm scripts that do so. */
 const TEST_SCRIPTS = {
@@ -101,15 +103,19 @@ function runTests(title) {
 
 function generatedCodeIsUpToDate() {
   const fresh = join(scratch, "generated");
-  if (!runTool("@bufbuild/buf/bin/buf", ["generate", "--output", fresh])) return false;
-  const committed = readTree(join(root, "src", "gen"));
-  const expected = readTree(join(fresh, "src", "gen"));
-  const differing = [...new Set([...committed.keys(), ...expected.keys()])].filter(
-    (name) => committed.get(name) !== expected.get(name),
-  );
-  for (const name of differing) console.error(`src/gen/${name} is not what proto/ generates`);
-  if (differing.length > 0) console.error("Run `npm run generate` and commit the result.");
-  return differing.length === 0;
+  const stale = [];
+  for (const [project, folder] of Object.entries(GENERATED)) {
+    const args = ["generate", "--output", join(fresh, project)];
+    if (!runTool("@bufbuild/buf/bin/buf", args, join(root, project))) return false;
+    const committed = readTree(join(root, project, folder));
+    const expected = readTree(join(fresh, project, folder));
+    for (const name of new Set([...committed.keys(), ...expected.keys()])) {
+      if (committed.get(name) !== expected.get(name)) stale.push(join(project, folder, name));
+    }
+  }
+  for (const path of stale) console.error(`${path} is not what its .proto file generates`);
+  if (stale.length > 0) console.error("Run `npm run generate` and commit the result.");
+  return stale.length === 0;
 }
 
 /**
@@ -155,10 +161,10 @@ function readTree(dir) {
   );
 }
 
-function runTool(script, args) {
+function runTool(script, args, cwd = root) {
   const localTools = join(root, "node_modules", ".bin");
   const { status } = spawnSync(process.execPath, [join(root, "node_modules", script), ...args], {
-    cwd: root,
+    cwd,
     stdio: "inherit",
     env: { ...process.env, PATH: `${localTools}${delimiter}${process.env.PATH ?? ""}` },
   });
