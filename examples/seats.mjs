@@ -23,17 +23,13 @@ const machine = defineMachine({
 });
 
 const { ID, MEMBERS = "", PORT, DATA = "data" } = process.env;
-const id = Number(ID);
-const members = parsePeers(MEMBERS, "MEMBERS");
-const [, listen = ""] = [...members].find(([member]) => Number(member) === id) ?? [];
 const app = Fastify({ logger: true });
 
 const replica = await embedRaftNode({
-  id,
+  id: Number(ID),
   clusterId: "seats",
   dataDir: DATA,
-  listen,
-  members,
+  members: parsePeers(MEMBERS, "MEMBERS"),
   machine,
   logger: app.log,
 });

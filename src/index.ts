@@ -17,6 +17,7 @@ export * from "./client.js";
 export * from "./core/index.js";
 export type { AccessOptions, StoreRules } from "./embed/access.js";
 export type { CertificateExpiry } from "./embed/certificate-expiry.js";
+export { commandOptions } from "./embed/command-options.js";
 export type { EmbedMachineOptions, EmbedOptions, HttpGateway } from "./embed/embed-options.js";
 export { type EmbeddedReplica, embedRaftNode } from "./embed/embed-raft-node.js";
 export type {
@@ -57,6 +58,7 @@ export type { AdapterOptions, MountOptions } from "./embed/mount/adapter-options
 export { raftContextValues, type ServerRequest } from "./embed/mount/context-values.js";
 export type { AddressOption, IdOption, MembersOption } from "./embed/node-options.js";
 export { ConnectDialer, type ConnectDialerOptions, type DialledRpcView } from "./embed/peer-dialer.js";
+export { runUntilSignal } from "./embed/run-until-signal.js";
 export type { TlsOptions } from "./embed/tls.js";
 export {
   type MembershipContext,

@@ -2,9 +2,9 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import type { HeartbeatTracker } from "raft-node";
 import { simulate, testCluster } from "raft-node/testing";
-import { expireSilentBrokers } from "./liveness.js";
-import { allPlacements, machine, type State } from "./machine.js";
+import { allPlacements, expireSilentBrokers, machine, type State } from "./machine.js";
 
 const TIMEOUT_MS = 3_000;
 
@@ -29,10 +29,10 @@ test("a topic's partitions are spread over the brokers, and survive the loss of 
 });
 
 test("a dead broker's partitions move exactly once, even if the leader is cut off meanwhile", async () => {
-  const recordHeartbeat = new Map<bigint, (epoch: bigint) => void>();
+  const heartbeats = new Map<bigint, HeartbeatTracker>();
   const cluster = await testCluster({
     machine,
-    onOpen: (node) => recordHeartbeat.set(node.id, expireSilentBrokers(node, TIMEOUT_MS)),
+    onOpen: (node) => heartbeats.set(node.id, expireSilentBrokers(node, TIMEOUT_MS)),
   });
   const { id, commands, changes, raft } = await cluster.leader();
   const alive = await commands.registerBroker({ id: 1, address: "one:9092" });
@@ -44,7 +44,7 @@ test("a dead broker's partitions move exactly once, even if the leader is cut of
   for (let second = 0; second < 10; second += 1) {
     if (second === 2) cluster.partition([id]);
     if (second === 8) cluster.heal();
-    recordHeartbeat.get((await cluster.leader()).id)?.(alive.epoch);
+    heartbeats.get((await cluster.leader()).id)?.record(alive.epoch);
     await cluster.tick(10);
   }
 

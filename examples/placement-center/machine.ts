@@ -1,6 +1,6 @@
 // The replicated state: the live brokers, and the broker that holds each partition.
 
-import { defineMachine } from "raft-node";
+import { defineMachine, type HeartbeatTracker, type Replica, trackHeartbeats } from "raft-node";
 import {
   BrokerSessionSchema,
   CreateTopicRequestSchema,
@@ -38,7 +38,7 @@ export const machine = defineMachine({
         if (id === NO_BROKER || address === "")
           return reject("invalidArgument", "a broker needs an id and an address");
         state.brokers.set(id, { id, address, epoch: index, registeredAt: now });
-        return { epoch: index, placements: place(state) };
+        return { id, epoch: index, placements: place(state) };
       },
     },
     // The epoch makes a late or repeated expiry harmless, even if it comes from a former leader.
@@ -71,6 +71,16 @@ export const machine = defineMachine({
     brokers: (state) => [...state.brokers.values()],
   },
 });
+
+/** Heartbeats stay in the leader's memory. Only an expiry is written to the log. */
+export function expireSilentBrokers(replica: Replica<typeof machine>, timeoutMs: number): HeartbeatTracker {
+  return trackHeartbeats(replica, {
+    timeoutMs,
+    sessions: () => replica.queries.brokers(),
+    key: (broker) => broker.epoch,
+    expire: ({ id, epoch }, options) => replica.commands.expireBroker({ id, epoch }, options),
+  });
+}
 
 export function allPlacements(state: State): Placement[] {
   return [...state.topics.values()].flat();

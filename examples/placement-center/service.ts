@@ -1,28 +1,20 @@
 // The Connect service. Commands and queries work on every node, so only heartbeats have to be forwarded to the leader.
 
 import { Code, ConnectError, type ConnectRouter } from "@connectrpc/connect";
-import { forwardToLeader, type MachineGroup } from "raft-node";
+import { commandOptions, forwardToLeader, type MachineGroup } from "raft-node";
 import { PlacementService } from "./gen/placement_pb.js";
-import { expireSilentBrokers } from "./liveness.js";
-import { allPlacements, type machine } from "./machine.js";
+import { allPlacements, expireSilentBrokers, type machine } from "./machine.js";
 
 export function placementRoutes(
   replica: MachineGroup<typeof machine>,
   brokerTimeoutMs: number,
 ): (router: ConnectRouter) => void {
   const { commands, queries } = replica;
-  const recordHeartbeat = expireSilentBrokers(replica, brokerTimeoutMs);
+  const heartbeats = expireSilentBrokers(replica, brokerTimeoutMs);
   return (router) =>
     router.service(PlacementService, {
-      async registerBroker(broker, { signal }) {
-        const { epoch } = await commands.registerBroker(broker, { signal });
-        return { id: broker.id, epoch };
-      },
-      createTopic: (topic, { signal, requestHeader }) =>
-        commands.createTopic(topic, {
-          signal,
-          idempotencyKey: requestHeader.get("idempotency-key") ?? undefined,
-        }),
+      registerBroker: (broker, context) => commands.registerBroker(broker, commandOptions(context)),
+      createTopic: (topic, context) => commands.createTopic(topic, commandOptions(context)),
       async *watch({ after }, { signal }) {
         if (after === undefined) {
           const all = await replica.read(({ state, appliedIndex }) => ({
@@ -41,7 +33,7 @@ export function placementRoutes(
           const broker = await queries.broker(id, { signal });
           if (broker?.epoch !== epoch)
             throw new ConnectError("the session has expired: register again", Code.NotFound);
-          recordHeartbeat(epoch);
+          heartbeats.record(epoch);
           return {};
         },
       }),

@@ -16,9 +16,14 @@ import type { MembersOption } from "./node-options.js";
  * machine's folder in `dataDir`.
  */
 export interface EmbedOptions<M extends StateMachine>
-  extends HostOptions,
+  extends Omit<HostOptions, "listen">,
     GroupOptions<M>,
     SoleGroupOptions<M> {
+  /**
+   * The HTTP/2 address for peers and clients. Default: this node's address in `members`. With `false`, the node does not listen:
+   * pass its `adapterOptions()` to your own server.
+   */
+  readonly listen?: HostOptions["listen"] | undefined;
   /**
    * The members of a new cluster, including this node. The list must be the same on every member, and is only used while the data
    * folder is blank. If it is empty or absent, the node waits to be added to a running cluster.

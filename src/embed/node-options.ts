@@ -162,14 +162,12 @@ export interface GivenGroupOptions {
   readonly compaction?: Partial<CompactionOptions> | undefined;
 }
 
-export interface GivenNodeOptions extends GivenHostOptions, GivenGroupOptions {
+export interface GivenNodeOptions extends Omit<GivenHostOptions, "listen">, GivenGroupOptions {
+  readonly listen?: GivenHostOptions["listen"] | undefined;
   readonly members?: MembersOption | undefined;
 }
 
-export type CheckedOptions<O extends GivenHostOptions> = Omit<
-  O,
-  "id" | "listen" | "http" | "clients" | "probes"
-> & {
+export type CheckedOptions<O> = Omit<O, "id" | "listen" | "http" | "clients" | "probes"> & {
   readonly id: NodeId;
   readonly listen: HostAndPort | undefined;
   readonly http: HostAndPort | undefined;
@@ -185,10 +183,15 @@ export type CheckedNodeOptions<O extends GivenNodeOptions> = Omit<CheckedOptions
 
 /** Has no side effects. @throws RaftNodeError `invalidArgument` naming the option */
 export function checkNodeOptions<O extends GivenNodeOptions>(options: O): CheckedNodeOptions<O> {
-  const checked = checkHostOptions(options);
-  checkGroupOptions(options);
   const members = readMembers(options.members, invalid);
-  if (needsMembers(options)) checkMembers(checked.id, members, invalid);
+  const id = readId(options.id, "id", invalid);
+  const { listen = members.get(id) } = options;
+  if (listen === undefined) {
+    throw invalid(`listen is required, as in 127.0.0.1:7001, because members does not contain node ${id}`);
+  }
+  const checked: CheckedOptions<O> = checkHostOptions<O & GivenHostOptions>({ ...options, listen });
+  checkGroupOptions(options);
+  if (needsMembers(options)) checkMembers(id, members, invalid);
   return { ...checked, members: memberList(members) };
 }
 

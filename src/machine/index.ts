@@ -16,6 +16,12 @@ export type { InputSchema } from "./input.js";
 export type { Machine } from "./machine.js";
 export type { Change, ChangesOptions } from "./replica/change-feed.js";
 export type { CommandOptions } from "./replica/command-sender.js";
+export {
+  type HeartbeatOptions,
+  type HeartbeatTracker,
+  type SessionKey,
+  trackHeartbeats,
+} from "./replica/heartbeats.js";
 export { type CommandFunction, createReplica, type Replica } from "./replica/replica.js";
 export type { ReplicaPort } from "./replica/replica-port.js";
 export type { LeaderContext, LeaderTask } from "./replica/while-leader.js";

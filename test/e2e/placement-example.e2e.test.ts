@@ -117,4 +117,8 @@ test("a dead broker's partitions move exactly once although the leader is killed
   await one.heartbeat(survivor);
   const payments = await eventually(() => createTopic(two, "payments"));
   expect((await resumed.next()).value.placements).toEqual(payments.placements);
+
+  const survivors = nodes.filter((node) => node !== leader).map(({ child }) => child);
+  for (const child of survivors) child.signal("SIGTERM");
+  for (const child of survivors) expect(await child.finished).toMatchObject({ status: 0 });
 });

@@ -8,6 +8,7 @@ import {
   checkGroupOptions,
   checkHostOptions,
   checkMembers,
+  checkNodeOptions,
   invalid,
   readGroupId,
   readId,
@@ -82,6 +83,13 @@ test.each(MISTAKES.map(([kind, change, message]) => ({ kind, change, message }))
   const { kind, change, message } = mistake;
   expect(() => CHECKS[kind](change)).toThrow(message);
   expect(() => CHECKS[kind]({})).not.toThrow();
+});
+
+test("listen defaults to the node's address in members", () => {
+  const options = { ...HOST, ...GROUP, listen: undefined, members: members(2) };
+  expect(checkNodeOptions({ ...options, id: 2 }).listen).toEqual({ host: "10.0.0.2", port: 7001 });
+  expect(checkNodeOptions({ ...options, listen: false }).listen).toBeUndefined();
+  expect(() => checkNodeOptions({ ...options, id: 3 })).toThrow("members does not contain node 3");
 });
 
 test("ids may be as high as they are in messages, and only those of groups begin with 0", () => {

@@ -1,6 +1,11 @@
 import { expect, test, vi } from "vitest";
 import { z } from "zod";
-import { defineMachine, type LeaderContext } from "../../src/machine/index.js";
+import {
+  defineMachine,
+  type HeartbeatTracker,
+  type LeaderContext,
+  trackHeartbeats,
+} from "../../src/machine/index.js";
 import { SILENT } from "../../src/node/options.js";
 import { testCluster } from "../../src/testing.js";
 
@@ -75,4 +80,30 @@ test("a whileLeader task does not start again before its previous run has ended"
   finish[0]?.();
   await cluster.tick(2);
   expect(finish.length).toBe(2);
+});
+
+test("a silent session expires after a full timeout of the current leader, even if another expiry fails", async () => {
+  const sessions = new Set(["failing", "silent", "alive"]);
+  const trackers = new Map<bigint, HeartbeatTracker>();
+  const expire = (name: string): void => {
+    if (name === "failing") throw new Error("cannot expire");
+    sessions.delete(name);
+  };
+  const options = { timeoutMs: 3_000, sessions: () => sessions, key: String, expire };
+  await using cluster = await testCluster({
+    machine,
+    onOpen: (node) => trackers.set(node.id, trackHeartbeats(node, options)),
+  });
+  const leadFor = async (id: bigint, ticks: number): Promise<string[]> => {
+    await cluster.run((await cluster.leader()).raft.transferLeadership(id));
+    for (let tick = 0; tick < ticks; tick += 1) {
+      trackers.get(id)?.record("alive");
+      await cluster.tick(1);
+    }
+    return [...sessions];
+  };
+
+  for (const id of [1n, 2n, 1n]) expect(await leadFor(id, 29)).toContain("silent");
+  expect(await leadFor(1n, 5)).toEqual(["failing", "alive"]);
+  expect(() => trackHeartbeats(cluster.node(1), { ...options, timeoutMs: Number.NaN })).toThrow("timeoutMs");
 });

@@ -6,6 +6,7 @@ import {
   defineDurableMachine,
   defineMachine,
   embedRaftNode,
+  runUntilSignal,
   startRaftHost,
   table,
 } from "../../../src/index.js";
@@ -178,4 +179,13 @@ test("machine must be a defined machine, and excludes stateMachine", async () =>
     "machine must be the result of defineMachine",
   );
   await expect(start({ machine, stateMachine: () => {} })).rejects.toThrow("pass only one of them");
+});
+
+test("runUntilSignal throws the error that stops the node", async () => {
+  await using replica = await embedRaftNode({ ...hostOptions(), members: SELF, machine });
+  const handlers = process.listenerCount("SIGTERM");
+  const running = runUntilSignal(replica);
+  replica.node.fail(new Error("the disk failed"));
+  await expect(running).rejects.toThrow("the disk failed");
+  expect(process.listenerCount("SIGTERM")).toBe(handlers);
 });
