@@ -6,7 +6,9 @@ import {
   Lease,
   type LeaseKeepAliveResponse,
   LeaseKeepAliveResponseSchema,
+  type LeaseLeasesResponse,
   LeaseLeasesResponseSchema,
+  LeaseStatusSchema,
   LeaseTimeToLiveResponseSchema,
 } from "../../gen/etcd/rpc_pb.js";
 import {
@@ -15,13 +17,15 @@ import {
   RevokeLeaseRequestSchema,
 } from "../../gen/service_pb.js";
 import { errorDetail } from "../../services/connect-errors.js";
-import { callUnary } from "../../services/unary.js";
 import { durationMs, longMs, shortMs } from "../../util/long-duration.js";
 import { mapPipelined } from "../../util/map-pipelined.js";
 import { untilAborted } from "../../util/until-aborted.js";
+import { forwardInSlices, preEncoded } from "../kv/commands/sliced-protobuf.js";
 import { keyBytes } from "../kv/kv-key.js";
+import { mapInSlices, runInTurns, type Work } from "../kv/kv-work.js";
 import { leaseCalls } from "../kv/leases/kv-lease-calls.js";
 import { MAX_LEASE_TTL_MS, MIN_LEASE_TTL_MS } from "../kv/leases/kv-lease-limits.js";
+import { sortInSlices } from "../kv/ranges/sliced-sort.js";
 import { streamWithEtcdErrors, withEtcdErrors } from "./etcd-errors.js";
 import { type EtcdParts, etcdHeader } from "./etcd-parts.js";
 
@@ -29,7 +33,7 @@ import { type EtcdParts, etcdHeader } from "./etcd-parts.js";
 const MAX_RENEWALS_PER_STREAM = 128;
 
 export function etcdLease(parts: EtcdParts): ServiceImpl<typeof Lease> {
-  const { calls, writer, machine, reauthorize } = parts;
+  const { calls, writer, machine, reauthorize, clock } = parts;
   const native = leaseCalls(parts);
 
   /** A TTL of 0 means that there is no such lease. */
@@ -95,30 +99,37 @@ export function etcdLease(parts: EtcdParts): ServiceImpl<typeof Lease> {
             }
             // Keys may have been attached while the request waited.
             if (request.keys) reauthorize(context, request);
-            return create(LeaseTimeToLiveResponseSchema, {
+            const response = create(LeaseTimeToLiveResponseSchema, {
               header,
               ID: request.ID,
               TTL: wholeSeconds(found.remainingMs),
               grantedTTL: wholeSeconds(found.lease.ttlMs),
-              keys: request.keys ? [...found.lease.keys].sort().map((key) => keyBytes(key)) : [],
             });
+            if (request.keys)
+              response.keys = await runInTurns(mapInSlices(found.lease.keys, keyBytes), clock);
+            return runInTurns(
+              preEncoded(LeaseTimeToLiveResponseSchema, response, response.keys.length),
+              clock,
+            );
           },
-          there: (transport, call) => callUnary(transport, Lease.method.leaseTimeToLive, request, call),
+          there: (transport, call) =>
+            forwardInSlices(transport, Lease.method.leaseTimeToLive, request, call, clock),
         }),
       ),
     // The ids are replicated state, so any node can list them. The oldest lease comes first.
     leaseLeases: (_, context) =>
-      withEtcdErrors(() =>
-        calls.read(context, {}, () =>
-          create(LeaseLeasesResponseSchema, {
-            header: etcdHeader(parts, machine.revision),
-            leases: [...machine.leases]
-              .sort((a, b) => Number(a.grantedIndex - b.grantedIndex))
-              .map(({ id }) => ({ ID: BigInt.asIntN(64, id) })),
-          }),
-        ),
-      ),
+      withEtcdErrors(() => calls.read(context, {}, () => runInTurns(listLeases(parts), clock))),
   };
+}
+
+function* listLeases(parts: EtcdParts): Work<LeaseLeasesResponse> {
+  const { leases, revision } = parts.machine;
+  const response = create(LeaseLeasesResponseSchema, { header: etcdHeader(parts, revision) });
+  const sorted = yield* sortInSlices([...leases], (a, b) => Number(a.grantedIndex - b.grantedIndex));
+  response.leases = yield* mapInSlices(sorted, ({ id }) =>
+    create(LeaseStatusSchema, { ID: BigInt.asIntN(64, id) }),
+  );
+  return yield* preEncoded(LeaseLeasesResponseSchema, response, sorted.length);
 }
 
 function wholeSeconds(ms: number): bigint {

@@ -9,6 +9,7 @@ import {
   CompactionResponseSchema,
   type DeleteRangeRequest,
   type DeleteRangeResponse,
+  DeleteRangeResponseSchema,
   KV,
   type PutRequest,
   type PutResponse,
@@ -39,7 +40,7 @@ import {
 } from "../kv/commands/kv-command.js";
 import { etcdNestingProblem, etcdRangeProblem, etcdTxnProblem } from "../kv/commands/kv-etcd-check.js";
 import { etcdKeyValue, isPlainGet } from "../kv/commands/kv-etcd-range.js";
-import { entriesOfTxn, preEncoded } from "../kv/commands/sliced-protobuf.js";
+import { entriesOfTxn, forwardInSlices, preEncoded } from "../kv/commands/sliced-protobuf.js";
 import { keyText } from "../kv/kv-key.js";
 import { keyLengthProblem } from "../kv/kv-limits.js";
 import type { KvReadView } from "../kv/kv-state.js";
@@ -125,7 +126,7 @@ export class EtcdStore {
         if (earlier !== undefined) withEarlierRanges(request, etcdTxn, earlier.responses);
         return runInTurns(completed(etcdTxn, etcdHeader(this.parts, revision)), this.parts.clock);
       },
-      there: (transport, call) => callUnary(transport, KV.method.txn, request, call),
+      there: (transport, call) => forwardInSlices(transport, KV.method.txn, request, call, this.parts.clock),
     });
   }
 
@@ -190,8 +191,10 @@ export class EtcdStore {
 
   async deleteRange(request: DeleteRangeRequest, context: HandlerContext): Promise<DeleteRangeResponse> {
     const response = await this.single({ case: "requestDeleteRange", value: request }, context);
-    if (response.case === "responseDeleteRange") return response.value;
-    throw new Error("the store responded to a deletion with another operation");
+    if (response.case !== "responseDeleteRange")
+      throw new Error("the store responded to a deletion with another operation");
+    const { value } = response;
+    return runInTurns(preEncoded(DeleteRangeResponseSchema, value, value.prevKvs.length), this.parts.clock);
   }
 
   /** Runs one operation as a transaction. */

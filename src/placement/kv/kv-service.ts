@@ -30,7 +30,7 @@ import {
   RANGE_DELETIONS,
 } from "./commands/kv-command.js";
 import { txnProblem } from "./commands/kv-service-txn.js";
-import { entriesOfOwnTxn, preEncoded } from "./commands/sliced-protobuf.js";
+import { entriesOfOwnTxn, forwardInSlices, preEncoded } from "./commands/sliced-protobuf.js";
 import { detectIsolation, watchChanges } from "./history/kv-watch.js";
 import { withSharedEncoding } from "./history/watch-events.js";
 import { keyRangeProblem, keySpan } from "./kv-key-range.js";
@@ -134,9 +134,14 @@ export function kvRoutes(options: KvRoutesOptions): (router: ConnectRouter) => v
             const command = encodeDeleteRange(request);
             const result = await propose(command, { ...call, essential: true }, RANGE_DELETIONS);
             const { deleted, revision, refused, entries, more } = result;
-            return create(DeleteRangeResponseSchema, { deleted, revision, refused, entries, more });
+            const response = {
+              ...create(DeleteRangeResponseSchema, { deleted, revision, refused, more }),
+              entries,
+            };
+            return runInTurns(preEncoded(DeleteRangeResponseSchema, response, entries.length), clock);
           },
-          there: (transport, call) => callUnary(transport, KvService.method.deleteRange, request, call),
+          there: (transport, call) =>
+            forwardInSlices(transport, KvService.method.deleteRange, request, call, clock),
         });
       },
       txn: async (request, context) => {
@@ -164,7 +169,7 @@ export function kvRoutes(options: KvRoutesOptions): (router: ConnectRouter) => v
             const response = limitTxnResponse(txn ?? create(TxnResponseSchema));
             return runInTurns(preEncoded(TxnResponseSchema, response, entriesOfOwnTxn(response)), clock);
           },
-          there: (transport, call) => callUnary(transport, KvService.method.txn, request, call),
+          there: (transport, call) => forwardInSlices(transport, KvService.method.txn, request, call, clock),
         });
       },
       get: async (request, context) => {
@@ -194,7 +199,7 @@ export function kvRoutes(options: KvRoutesOptions): (router: ConnectRouter) => v
         );
       },
       watch: (request, context) => watches.watch(request, context),
-      ...leaseCalls({ calls, writer, machine }),
+      ...leaseCalls({ calls, writer, machine, clock }),
     });
 }
 

@@ -25,7 +25,8 @@ export class CallResponse {
     this.#compression = { algorithm, minBytes };
   }
 
-  frameOf(message: Uint8Array): Frame | Promise<Frame> {
+  frameOf(message: Uint8Array | Promise<Uint8Array>): Frame | Promise<Frame> {
+    if (message instanceof Promise) return message.then((encoded) => this.frameOf(encoded));
     const compression = this.#compression;
     if (compression === undefined || message.length < compression.minBytes)
       return { flags: 0, body: message };

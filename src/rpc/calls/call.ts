@@ -108,7 +108,8 @@ export class Call {
       const pending = this.admit(request.length);
       if (pending !== undefined) await this.holding(request.length, pending);
       const output = await this.handle(this.decode(request));
-      const response = this.context.isAbandoned ? NO_BYTES : this.encode(output, this.settings.maxBytes);
+      const encoded = this.context.isAbandoned ? NO_BYTES : this.encode(output, this.settings.maxBytes);
+      const response = encoded instanceof Promise ? await encoded : encoded;
       this.context.finish();
       return response;
     } catch (thrown) {
@@ -142,12 +143,13 @@ export class Call {
   }
 
   /** @param defaultMaxBytes applies unless the route has a limit of its own @throws ConnectError */
-  encode(output: Output, defaultMaxBytes: number): Uint8Array {
+  encode(output: Output, defaultMaxBytes: number): Uint8Array | Promise<Uint8Array> {
     const { spec, options } = this.route;
     const bytes = this.codec.encode(spec.method.output, output, options);
     const maxBytes = options.writeMaxBytes ?? defaultMaxBytes;
-    if (bytes.length > maxBytes) throw tooLarge("writeMaxBytes", maxBytes, bytes.length);
-    return bytes;
+    return bytes instanceof Promise
+      ? bytes.then((late) => writable(late, maxBytes))
+      : writable(bytes, maxBytes);
   }
 
   /** Returns the error that the caller gets for something that was thrown. Logs it if it is unexpected. */
@@ -184,6 +186,11 @@ export class Call {
   #pin(bytes: number): void {
     if (!this.memory.pin(bytes)) throw outOfMemory();
   }
+}
+
+function writable(bytes: Uint8Array, maxBytes: number): Uint8Array {
+  if (bytes.length > maxBytes) throw tooLarge("writeMaxBytes", maxBytes, bytes.length);
+  return bytes;
 }
 
 export function outOfMemory(): ConnectError {

@@ -9,14 +9,15 @@ import {
   type Message,
   type MessageInitShape,
   toBinary,
-  toJsonString,
 } from "@bufbuild/protobuf";
+import { reflect } from "@bufbuild/protobuf/reflect";
 import { Code, ConnectError } from "@connectrpc/connect";
 import type { UniversalHandlerOptions } from "@connectrpc/connect/protocol";
 import { messageOf } from "../../util/thrown.js";
 import { decodedBinaryBytes } from "./decoded-size.js";
 import { decodedJsonBytes, withExactNumbers } from "./json-text.js";
 import { ownEncoding } from "./shared-encoding.js";
+import { encodeJson } from "./sliced-json.js";
 
 type CodecOptions = Pick<UniversalHandlerOptions, "binaryOptions" | "jsonOptions">;
 
@@ -27,7 +28,12 @@ export interface Codec {
   decodedBytes(schema: DescMessage, bytes: Uint8Array, maxBytes: number): number;
   /** @throws ConnectError `InvalidArgument` */
   decode(schema: DescMessage, bytes: Uint8Array, options: CodecOptions): Message;
-  encode(schema: DescMessage, message: MessageInitShape<DescMessage>, options: CodecOptions): Uint8Array;
+  /** Returns a promise if the message is too large for one turn of the event loop. */
+  encode(
+    schema: DescMessage,
+    message: MessageInitShape<DescMessage>,
+    options: CodecOptions,
+  ): Uint8Array | Promise<Uint8Array>;
 }
 
 export const BINARY: Codec = {
@@ -61,7 +67,7 @@ export function jsonCodec(defaults: Partial<JsonWriteOptions>): Codec {
       }
     },
     encode: (schema, message, { jsonOptions }) =>
-      Buffer.from(toJsonString(schema, create(schema, message), { ...jsonOptions, ...defaults })),
+      encodeJson(reflect(schema, create(schema, message)), { ...jsonOptions, ...defaults }),
   };
 }
 

@@ -5,6 +5,8 @@ import {
   create,
   type DescField,
   type DescMessage,
+  type DescMethodUnary,
+  fromBinary,
   isMessage,
   type MessageShape,
   mergeFromBinary,
@@ -12,12 +14,17 @@ import {
 } from "@bufbuild/protobuf";
 import { isReflectMessage, type ReflectMessage, reflect } from "@bufbuild/protobuf/reflect";
 import { BinaryReader, BinaryWriter, WireType } from "@bufbuild/protobuf/wire";
+import { EmptySchema } from "@bufbuild/protobuf/wkt";
+import type { Transport } from "@connectrpc/connect";
 import type { KeyValue } from "../../../gen/etcd/kv_pb.js";
 import { RangeResponseSchema, type TxnResponse } from "../../../gen/etcd/rpc_pb.js";
 import type { KvResult } from "../../../gen/records_pb.js";
 import type { TxnResponse as OwnTxnResponse } from "../../../gen/service_pb.js";
+import type { Clock } from "../../../node/ports.js";
 import { withEncoder } from "../../../rpc/protocols/shared-encoding.js";
-import type { Work } from "../kv-work.js";
+import type { ForwardOptions } from "../../../services/leader/forwarding.js";
+import { callUnary } from "../../../services/unary.js";
+import { runInTurns, type Work } from "../kv-work.js";
 import { encodeRangeEntries } from "./kv-wire.js";
 
 /** A message with fewer entries costs less when it is encoded at once. */
@@ -30,7 +37,18 @@ export function* encodeInSlices<D extends DescMessage>(
   schema: D,
   message: MessageShape<D>,
 ): Work<Uint8Array> {
-  return Buffer.concat(yield* encodeMessage(reflect(schema, message)));
+  return yield* concatInSlices(yield* encodeMessage(reflect(schema, message)));
+}
+
+function* concatInSlices(pieces: readonly Uint8Array[]): Work<Uint8Array> {
+  const joined = Buffer.allocUnsafe(pieces.reduce((sum, { length }) => sum + length, 0));
+  let end = 0;
+  for (const piece of pieces) {
+    joined.set(piece, end);
+    end += piece.length;
+    yield;
+  }
+  return joined;
 }
 
 /** Encodes a large response in slices, so that the server does not encode it in one step. It must not be changed afterwards. */
@@ -40,8 +58,23 @@ export function* preEncoded<D extends DescMessage>(
   entries: number,
 ): Work<MessageShape<D>> {
   if (entries < MANY_ENTRIES) return response;
-  const pieces = yield* encodeMessage(reflect(schema, response));
-  return withEncoder(response, () => Buffer.concat(pieces));
+  const encoded = yield* encodeInSlices(schema, response);
+  return withEncoder(response, () => encoded);
+}
+
+/** Like `callUnary`, for a forwarded call whose response may be large. That is decoded in slices, and not encoded again. */
+export async function forwardInSlices<I extends DescMessage, O extends DescMessage>(
+  transport: Transport,
+  method: DescMethodUnary<I, O>,
+  request: MessageShape<I>,
+  call: ForwardOptions,
+  clock: Pick<Clock, "nowMs" | "soon">,
+): Promise<MessageShape<O>> {
+  // The empty message keeps all fields undecoded, as unknown ones.
+  const undecoded = await callUnary(transport, { ...method, output: EmptySchema }, request, call);
+  const encoded = toBinary(EmptySchema, undecoded);
+  if (encoded.length <= SLICE_BYTES) return fromBinary(method.output, encoded);
+  return withEncoder(await runInTurns(decodeInSlices(method.output, encoded), clock), () => encoded);
 }
 
 /** Produces the same message as `fromBinary`, for bytes that `toBinary` has written. */
@@ -108,8 +141,7 @@ function* encodeMessage(message: ReflectMessage): Work<Uint8Array[]> {
   for (const field of message.sortedFields) {
     if (!message.isSet(field)) continue;
     if (field.fieldKind === "message") parts.push(asField(field, yield* encodeMessage(message.get(field))));
-    else if (field.fieldKind === "list" && field.listKind === "message")
-      parts.push(yield* encodeList(message, field));
+    else if (field.fieldKind === "list" && !field.packed) parts.push(yield* encodeList(message, field));
     else parts.push([encodeField(message, field)]);
   }
   return parts.flat();
@@ -121,7 +153,7 @@ function* encodeList(
 ): Work<Uint8Array[]> {
   if (isMessage(message.message, RangeResponseSchema)) return yield* encodeEntries(message.message.kvs);
   const parts: Uint8Array[][] = [];
-  const isFlat = field.message?.fields.every((each) => each.message === undefined) === true;
+  const isFlat = field.message?.fields.every((each) => each.message === undefined) ?? true;
   let slice = reflect(message.desc);
   for (const item of message.get(field)) {
     if (isFlat) slice.get(field).add(item);

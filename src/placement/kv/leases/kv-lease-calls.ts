@@ -22,10 +22,13 @@ import {
   RevokeLeaseResponseSchema,
 } from "../../../gen/service_pb.js";
 import { RaftNodeError } from "../../../node/errors.js";
+import type { Clock } from "../../../node/ports.js";
 import type { LeaderCalls } from "../../../services/leader/leader-calls.js";
 import { callUnary } from "../../../services/unary.js";
 import { durationMs, longMs, shortMs } from "../../../util/long-duration.js";
 import { encodeGrantLease, encodeRevokeLease } from "../commands/kv-command.js";
+import { forwardInSlices, preEncoded } from "../commands/sliced-protobuf.js";
+import { mapInSlices, runInTurns } from "../kv-work.js";
 import type { KvWriter } from "../kv-writer.js";
 import { formatForTtl, ttlProblem } from "./kv-lease-limits.js";
 import type { LeaseView } from "./kv-lessor.js";
@@ -33,6 +36,7 @@ import type { LeaseView } from "./kv-lessor.js";
 export interface LeaseCallsOptions {
   readonly calls: LeaderCalls;
   readonly writer: KvWriter;
+  readonly clock: Clock;
   readonly machine: { get(key: string): Pick<KvRecord, "createRevision"> | undefined };
 }
 
@@ -45,7 +49,7 @@ export interface LeaseCalls {
 
 const MAX_SHOWN_KEYS = 100;
 
-export function leaseCalls({ calls, writer, machine }: LeaseCallsOptions): LeaseCalls {
+export function leaseCalls({ calls, writer, machine, clock }: LeaseCallsOptions): LeaseCalls {
   const { method } = KvService;
   return {
     grantLease: async (request, context) => {
@@ -94,10 +98,12 @@ export function leaseCalls({ calls, writer, machine }: LeaseCallsOptions): Lease
           const limit = request.limit || Number.POSITIVE_INFINITY;
           const found = await writer.lessor.list(call, { afterId: request.afterLeaseId, limit: limit + 1 });
           const keyCount = Math.min(request.keysPerLease, MAX_SHOWN_KEYS);
-          const leases = found.slice(0, limit).map((view) => leaseInfo(view, keyCount, machine));
-          return create(LeasesResponseSchema, { leases, more: found.length > limit });
+          const infos = mapInSlices(found.slice(0, limit), (view) => leaseInfo(view, keyCount, machine));
+          const response = create(LeasesResponseSchema, { more: found.length > limit });
+          response.leases = await runInTurns(infos, clock);
+          return runInTurns(preEncoded(LeasesResponseSchema, response, response.leases.length), clock);
         },
-        there: (transport, call) => callUnary(transport, method.leases, request, call),
+        there: (transport, call) => forwardInSlices(transport, method.leases, request, call, clock),
       }),
   };
 }

@@ -11,6 +11,7 @@ import type { CallOptions } from "../../../node/requests/calls.js";
 import type { ProposeOptions } from "../../../node/requests/proposals.js";
 import { ServiceError } from "../../../services/connect-errors.js";
 import { type LedNode, requireLeader } from "../../../services/leader/leader-only.js";
+import { mapInSlices, runInTurns } from "../kv-work.js";
 import { CHECKPOINTED_LEASES } from "./kv-lease-limits.js";
 import type { KvLease, LeaseChange, LeaseReader } from "./kv-leases.js";
 import { LeaseClock } from "./lease-clock.js";
@@ -115,11 +116,12 @@ export class Lessor {
   /** Returns leases in the order of their ids. @throws the same errors as `keep` */
   async list(call?: CallOptions, page?: LeasePage): Promise<readonly LeaseView[]> {
     const { deadlines } = await this.#confirm(call);
-    const { leases } = this.#options.machine;
-    return [...leases.ids(page?.afterId).subarray(0, page?.limit)].flatMap((id) => {
-      const lease = leases.get(id);
-      return lease === undefined ? [] : [{ lease, remainingMs: deadlines.stateOf(lease).remainingMs }];
+    const { machine, clock } = this.#options;
+    const views = mapInSlices(machine.leases.ids(page?.afterId).subarray(0, page?.limit), (id) => {
+      const lease = machine.leases.get(id);
+      return lease && { lease, remainingMs: deadlines.stateOf(lease).remainingMs };
     });
+    return (await runInTurns(views, clock)).filter((view) => view !== undefined);
   }
 
   /** Returns undefined if there is no such lease. @throws the same errors as `keep` */

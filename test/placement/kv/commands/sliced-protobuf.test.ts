@@ -1,9 +1,16 @@
 import { create, toBinary } from "@bufbuild/protobuf";
-import { expect, test } from "vitest";
-import { TxnResponseSchema } from "../../../../src/gen/etcd/rpc_pb.js";
+import { createClient } from "@connectrpc/connect";
+import { expect, onTestFinished, test } from "vitest";
+import { KV, Lease, TxnResponseSchema } from "../../../../src/gen/etcd/rpc_pb.js";
 import { KvResultSchema } from "../../../../src/gen/records_pb.js";
+import {
+  encodeAllowFormat,
+  NEWEST_COMMAND_FORMAT,
+} from "../../../../src/placement/kv/commands/kv-command.js";
 import { decodeInSlices, encodeInSlices } from "../../../../src/placement/kv/commands/sliced-protobuf.js";
 import { finish } from "../../../../src/placement/kv/kv-work.js";
+import { followerOf } from "../../etcd/follower.js";
+import { startMemoryNode } from "../../memory-node.js";
 
 test("a large result is encoded and decoded in slices exactly as at once", () => {
   const kvs = Array.from({ length: 1_100 }, (_, at) => ({
@@ -36,4 +43,18 @@ test("a large result is encoded and decoded in slices exactly as at once", () =>
   ).toBe(0);
   expect([...encodeInSlices(KvResultSchema, result)].length).toBeGreaterThan(8);
   expect([...decodeInSlices(KvResultSchema, encoded)].length).toBeGreaterThan(4);
+});
+
+test("large responses reach the client whole through a follower", async () => {
+  const { parts, transport } = await startMemoryNode(onTestFinished);
+  await parts.node.propose(encodeAllowFormat(NEWEST_COMMAND_FORMAT));
+  const follower = followerOf(transport, parts);
+  const [kv, leases] = [createClient(KV, follower), createClient(Lease, follower)];
+  const { ID } = await leases.leaseGrant({ TTL: 600n });
+  const keys = Array.from({ length: 300 }, (_, at) => String(1_000 + at).padEnd(300, "-"));
+  await Promise.all(keys.map((key) => kv.put({ key: Buffer.from(key), lease: ID })));
+  const text = (bytes: Uint8Array): string => Buffer.from(bytes).toString();
+  expect((await leases.leaseTimeToLive({ ID, keys: true })).keys.map(text)).toEqual(keys);
+  const { prevKvs } = await kv.deleteRange({ key: Buffer.of(0), rangeEnd: Buffer.of(0), prevKv: true });
+  expect(prevKvs.map(({ key }) => text(key))).toEqual(keys);
 });
