@@ -234,7 +234,7 @@ test("a read that waits for the first revision of a store is authorized by the p
   const cluster = await TestCluster.start(onTestFinished, 1);
   await cluster.leader();
   const { auth, kv } = clientsOf(cluster.address(1n));
-  await auth.userAdd({ name: "root", options: { noPassword: true } });
+  await auth.userAdd({ name: "root", password: "secret" });
   await auth.userGrantRole({ user: "root", role: "root" });
   const { propose } = KvWriter.prototype;
   const first = vi.spyOn(KvWriter.prototype, "propose").mockImplementationOnce(async function (
@@ -271,7 +271,7 @@ test("who is deleted while passwords are hashed changes none any more, and every
   const isRight = vi.spyOn(Passwords.prototype, "isRight").mockResolvedValue(true);
   onTestFinished(() => isRight.mockRestore());
   for (const name of ["root", "mallory"]) {
-    await auth.userAdd({ name, options: { noPassword: true } });
+    await auth.userAdd({ name, password: "secret" });
     await auth.userGrantRole({ user: name, role: "root" });
   }
   await auth.authEnable({});
@@ -308,7 +308,7 @@ test("a write that a change of users overtakes is applied, unless the change aff
   const isRight = vi.spyOn(Passwords.prototype, "isRight").mockResolvedValue(true);
   onTestFinished(() => isRight.mockRestore());
   for (const name of ["root", "ann", "bob"]) {
-    await auth.userAdd({ name, options: { noPassword: true } });
+    await auth.userAdd({ name, password: "secret" });
     await auth.userGrantRole({ user: name, role: "root" });
   }
   await auth.authEnable({});
@@ -397,7 +397,7 @@ test("logins that come together share one key, and wrong passwords make none, so
   const { transport, parts } = await startMemoryNode(onTestFinished);
   const { machine, writer } = parts;
   const auth = createClient(Auth, transport);
-  await auth.userAdd({ name: "root", options: { noPassword: true } });
+  await auth.userAdd({ name: "root", password: "secret" });
   await auth.userGrantRole({ user: "root", role: "root" });
   await auth.authEnable({});
   const isRight = vi

@@ -62,7 +62,7 @@ test("requests with made-up logins take up little while a node finds out whose t
   await cluster.leader();
   const newConnection = () => createGrpcTransport({ baseUrl: `http://${cluster.address(1n)}` });
   const auth = createClient(Auth, newConnection());
-  await auth.userAdd({ name: "root", options: { noPassword: true } });
+  await auth.userAdd({ name: "root", password: "secret" });
   await auth.userGrantRole({ user: "root", role: "root" });
   await auth.authEnable({});
   let catchUp = (): void => {};
@@ -110,7 +110,7 @@ async function startWithTwoPorts() {
     createClient(Auth, createRouterTransport(routes)),
     createClient(Auth, createRouterTransport(routes)),
   ] as const;
-  await ports[0].userAdd({ name: "root", options: { noPassword: true } });
+  await ports[0].userAdd({ name: "root", password: "secret" });
   await ports[0].userGrantRole({ user: "root", role: "root" });
   await ports[0].authEnable({});
   let letIn = (): void => {};

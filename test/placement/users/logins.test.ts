@@ -31,7 +31,7 @@ test("users and roles may be as many as leave room for logins, and go when other
   const auth = createClient(Auth, transport);
   const isRight = vi.spyOn(Passwords.prototype, "isRight").mockResolvedValue(true);
   onTestFinished(() => isRight.mockRestore());
-  await auth.userAdd({ name: "root", options: { noPassword: true } });
+  await auth.userAdd({ name: "root", password: "secret" });
   await auth.userGrantRole({ user: "root", role: "root" });
   await auth.roleAdd({ name: "r" });
   const grant = (from: string) => auth.roleGrantPermission({ name: "r", perm: { key: Buffer.from(from) } });
