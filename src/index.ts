@@ -5,6 +5,25 @@
 export { BackupError, type BackupErrorReason } from "./admin/backup/backup-error.js";
 export type { BackupProgress } from "./admin/backup/state-format.js";
 export {
+  type HostOperationOptions,
+  type HostOperationResult,
+  runHostOperation,
+} from "./admin/hosts/executor.js";
+export {
+  type GroupChange,
+  type GroupProblem,
+  type HostOperation,
+  HostOperationError,
+  type HostOperationPlan,
+} from "./admin/hosts/operation.js";
+export {
+  type PlannedGroup,
+  type PlannedProcess,
+  type PlanOptions,
+  planReplicas,
+  type ReplicaMove,
+} from "./admin/hosts/planner.js";
+export {
   type GroupRecovery,
   type RecoverOptions,
   type RecoveryPlan,
@@ -46,6 +65,8 @@ export type {
   GroupView,
   MachineHost,
   MachineHostOptions,
+  PlacedGroup,
+  PlaceGroupOptions,
   RaftHost,
   RaftHostOptions,
   SplitGroupOptions,

@@ -22,7 +22,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
   services: ["node", "core", "gen", "util", "machine"],
   machine: ["storage", "node", "core", "gen", "util"],
   embed: ["machine", "storage", "transport", "rpc", "services", "node", "core", "gen", "util"],
-  admin: ["embed", "storage", "services", "node", "core", "gen", "util"],
+  admin: ["diagnosis", "embed", "storage", "services", "node", "core", "gen", "util"],
   backup: ["placement", "admin", "embed", "services", "node", "core"],
   placement: [
     "admin",
@@ -94,7 +94,7 @@ const PORTS = new Set(["src/node/ports.ts", "src/node/errors.ts"]);
 /** Packages that only some parts may name. A package that is not listed is free for all above the core. */
 const PACKAGE_HOMES: Readonly<Record<string, readonly string[]>> = {
   "@bufbuild/protobuf": Object.keys(LAYERS),
-  "@connectrpc/connect": ["transport", "rpc", "services", "embed", "placement", "cli"],
+  "@connectrpc/connect": ["transport", "rpc", "services", "embed", "admin", "placement", "cli"],
   "@connectrpc/connect-node": ["transport", "rpc", "services", "embed", "placement", "cli"],
   lmdb: ["storage", "machine", "placement"],
   "p-queue": ["transport", "rpc", "placement"],

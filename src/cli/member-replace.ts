@@ -1,11 +1,16 @@
-// Replaces a member without losing a voter in between: adds the new node as a learner, promotes it, and then removes the old one.
-// Each step starts from the current members, so repeating an interrupted replacement completes it.
+// Runs a member replacement with the command's client.
 
 import { setTimeout as sleep } from "node:timers/promises";
+import {
+  type MemberAdmin,
+  ReplaceError,
+  type Replacement,
+  type ReplaceObserver,
+  replaceMember as replace,
+} from "../admin/replace-member.js";
 import { type MetricsResponse, Role } from "../gen/service_pb.js";
 import type { ClusterMembers, PlacementClient } from "../placement/client/client.js";
 import { PlacementError } from "../placement/client/error.js";
-import { isSameAddress } from "../util/same-address.js";
 import { partlyDone, REFUSALS } from "./client-session.js";
 import { CommandError, ExitStatus } from "./exit-status.js";
 
@@ -14,23 +19,6 @@ export type MembershipClient = Pick<
   PlacementClient,
   "metrics" | "addLearner" | "changeMembership" | "promote" | "transfer" | "remove"
 >;
-
-export interface Replacement {
-  readonly oldId: bigint;
-  readonly newId: bigint;
-  readonly address: string;
-  /** How long the new node may take to catch up. */
-  readonly waitMs: number;
-  /** True if the old node may host other groups and keep running. */
-  readonly isOneOfManyGroups?: boolean;
-}
-
-export interface ReplaceObserver {
-  /** Reports a completed step, as a sentence without a full stop. */
-  done(step: string): void;
-  /** Reports the reason for a wait. */
-  waiting(for_: string): void;
-}
 
 const POLL_INTERVAL_MS = 250;
 /** The attempts to find a leader span more time than an election takes. */
@@ -55,79 +43,33 @@ export async function replaceMember(
   };
   const waiting = (what: string) => observer.waiting(what);
   try {
-    return await takeSteps(client, endpoints, replacement, { done, waiting });
+    return await replace(memberAdmin(client, endpoints), replacement, { done, waiting });
   } catch (error) {
+    if (error instanceof ReplaceError) {
+      const { reason, message } = error;
+      throw reason === "sameNode"
+        ? new CommandError(ExitStatus.usage, message)
+        : new CommandError(ExitStatus.failed, message, reason);
+    }
     throw isBegun ? partlyDone(error, "completed steps are kept: repeat this command to continue") : error;
   }
 }
 
-async function takeSteps(
-  client: MembershipClient,
-  endpoints: readonly string[],
-  replacement: Replacement,
-  observer: ReplaceObserver,
-): Promise<ClusterMembers> {
-  const { oldId, newId, address } = replacement;
-  requireOtherNode(replacement);
-  let members = await membersAtLeader(client, endpoints);
-  const isMember = (id: bigint): boolean => members.members.some((member) => member.id === id);
-  const replacing = members.members.find(({ id }) => id === newId);
-  if (replacing === undefined) {
-    const old = members.members.find(({ id }) => id === oldId);
-    if (old === undefined) {
-      throw new CommandError(ExitStatus.failed, `node ${oldId} is not a member: there is nothing to replace`);
-    }
-    if (isSameAddress(old.address, address)) {
-      // Two members cannot share an address, and the old node cannot be running, so remove it in the same change.
-      const others = members.members.filter(({ id }) => id !== oldId);
-      members = await client.changeMembership([...others, { id: newId, address, learner: true }]);
-      observer.done(`node ${newId} is a learner at ${address}, where node ${oldId} was, which is removed`);
-    } else {
-      members = await client.addLearner(newId, address);
-      observer.done(`node ${newId} is added as a learner at ${address}`);
-    }
-  } else if (!isSameAddress(replacing.address, address)) {
-    throw new CommandError(
-      ExitStatus.failed,
-      `node ${newId} is already a member, at ${replacing.address}: choose an id that was never used in this cluster`,
-    );
-  }
-  if (replacing === undefined || replacing.learner) {
-    members = await promoteWhenReady(client, replacement, observer);
-    observer.done(`node ${newId} has caught up and is a voter`);
-  }
-  if (isMember(oldId)) {
-    if ((await metricsOfLeader(client, endpoints)).id === oldId) {
-      await client.transfer(newId);
-      observer.done(`leadership was transferred from node ${oldId} to node ${newId}`);
-    }
-    members = await client.remove(oldId);
-    observer.done(
-      replacement.isOneOfManyGroups === true
-        ? `node ${oldId} is removed from this group: its program can delete the data with removeGroup`
-        : `node ${oldId} is removed: stop it, and never start it again`,
-    );
-  }
-  return members;
-}
-
-/** Rejects replacing a node with itself. It would count as an already promoted new node, and then be removed as the old one. */
-export function requireOtherNode({ oldId, newId }: Replacement): void {
-  if (newId !== oldId) return;
-  throw new CommandError(
-    ExitStatus.usage,
-    `node ${oldId} cannot be replaced by itself: choose an id that was never used in this cluster`,
-  );
-}
-
-/** Reads the membership from the leader. Another node may lack the latest change, and a joining node knows no members. */
-async function membersAtLeader(
-  client: MembershipClient,
-  endpoints: readonly string[],
-): Promise<ClusterMembers> {
-  const { membership } = await metricsOfLeader(client, endpoints);
-  const { members = [], index = 0n, joint = false } = membership ?? {};
-  return { members, index, joint };
+function memberAdmin(client: MembershipClient, endpoints: readonly string[]): MemberAdmin {
+  return {
+    leader: async () => {
+      const { id, membership } = await metricsOfLeader(client, endpoints);
+      const { members = [], index = 0n, joint = false } = membership ?? {};
+      return { id, membership: { members, index, joint } };
+    },
+    addLearner: (id, address) => client.addLearner(id, address),
+    changeMembership: (members) => client.changeMembership(members),
+    promote: (id) => client.promote(id),
+    transfer: (id) => client.transfer(id),
+    remove: (id) => client.remove(id),
+    refusalOf: (error) =>
+      error instanceof PlacementError && error.reason === "membershipRefused" ? error.message : undefined,
+  };
 }
 
 /** @throws PlacementError if no leader is found; thrown without retries if every node denies access */
@@ -173,32 +115,4 @@ function leaderAddresses(answers: readonly MetricsResponse[]): string[] {
     (membership?.members ?? []).filter(({ id }) => id === leaderId).map(({ address }) => address),
   );
   return [...new Set(addresses)];
-}
-
-/**
- * Retries the promotion until `waitMs` has passed. The leader rejects it while the learner lags, so trying is the most reliable
- * check.
- */
-export async function promoteWhenReady(
-  client: MembershipClient,
-  { newId, waitMs }: Pick<Replacement, "newId" | "waitMs">,
-  observer: ReplaceObserver,
-): Promise<ClusterMembers> {
-  const untilMs = performance.now() + waitMs;
-  for (;;) {
-    try {
-      return await client.promote(newId);
-    } catch (error) {
-      if (!(error instanceof PlacementError) || error.reason !== "membershipRefused") throw error;
-      observer.waiting(error.message);
-      if (performance.now() >= untilMs) {
-        throw new CommandError(
-          ExitStatus.failed,
-          `node ${newId} did not catch up within ${waitMs} ms (${error.message}); it stays a learner, and nothing was removed: repeat this command to continue`,
-          "learnerLags",
-        );
-      }
-      await sleep(POLL_INTERVAL_MS);
-    }
-  }
 }

@@ -120,5 +120,6 @@ async function checkNodes(options: ClientOptions): Promise<Finding[]> {
     return checkCluster(nodes);
   }
   const { checkGroups } = await import("../../diagnosis/check-groups.js");
-  return checkGroups(host);
+  const { checkPlacement } = await import("../../diagnosis/check-placement.js");
+  return [...checkGroups(host), ...checkPlacement(host)];
 }

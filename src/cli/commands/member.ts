@@ -1,7 +1,9 @@
 // `placement-center member`: lists and changes the members of the cluster.
 
 import { Command, Option } from "commander";
-import type { HostFacts } from "../../diagnosis/check-groups.js";
+import { DEFAULT_PARALLEL, DEFAULT_WAIT_MS, MAX_PARALLEL } from "../../admin/hosts/executor.js";
+import type { HostOperation } from "../../admin/hosts/operation.js";
+import type { HostSurvey } from "../../diagnosis/check-placement.js";
 import type { ClusterMember, ClusterMembers, PlacementClient } from "../../placement/client/client.js";
 import {
   addClientOptions,
@@ -15,18 +17,18 @@ import {
 } from "../arguments.js";
 import { withClient } from "../client-session.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
-import { changeEachGroup, type EachGroupOptions, type GroupPlan } from "../groups/each-group.js";
-import { planMove, planRebuild, planReplacement } from "../groups/process-plans.js";
+import { deleteRemoved, type OperationOptions, operate } from "../groups/host-operation.js";
 import { queryHost, queryOneGroup } from "../groups/query-host.js";
+import { processList } from "../groups/show-host.js";
 import { replaceMember } from "../member-replace.js";
 import { formatTable, type Output, toJsonLine } from "../output.js";
 import { progressOn } from "../progress.js";
 
-interface ForceOptions extends ClientOptions {
+interface ForceOptions extends OperationOptions {
   readonly force?: boolean;
 }
 
-interface ReplaceOptions extends EachGroupOptions {
+interface ReplaceOptions extends OperationOptions {
   readonly with: readonly [bigint, string];
   readonly waitMs: number;
 }
@@ -35,24 +37,26 @@ interface SetOptions extends ForceOptions {
   readonly learners?: readonly (readonly [bigint, string])[];
 }
 
-const DEFAULT_WAIT_MS = 600_000;
 const MAX_WAIT_MS = 86_400_000;
-const DEFAULT_PARALLEL = 8;
-const MAX_PARALLEL = 64;
+const MAX_REPLICAS = 100;
 
 /** Runs a call that reads or changes the membership, and prints the result. */
 type Show = (
   options: ClientOptions,
   ask: (client: PlacementClient) => Promise<ClusterMembers>,
-) => Promise<void>;
+) => Promise<ClusterMembers>;
 
 export function memberCommand(output: Output): Command {
   const show: Show = async (options, ask) => {
     const membership = await withClient(options, ask);
     for (const line of options.json ? [toJson(membership)] : toTable(membership)) output.line(line);
+    return membership;
   };
-  const command = new Command("member").summary("list, add, promote, remove, replace and set members");
-  addCommandsForOne(command, show);
+  const command = new Command("member").summary(
+    "list, add, promote, drain, remove, replace and rebalance members",
+  );
+  addCommandsForOne(command, show, output);
+  addRemove(command, show, output);
   addUpdate(command, show, output);
   addCommandsForAll(command, show);
   addReplace(command, show, output);
@@ -62,55 +66,78 @@ export function memberCommand(output: Output): Command {
       child.addOption(groupOption("the group whose members to use, on nodes with several groups")),
     );
   }
+  addPlacement(command, output);
   return command;
 }
 
-function addCommandsForOne(command: Command, show: Show): void {
+function addCommandsForOne(command: Command, show: Show, output: Output): void {
   command
     .command("list")
     .description("Show the members known to the first node that responds.")
-    .action((options: ClientOptions) => show(options, (client) => client.members()));
+    .action(async (options: ClientOptions) => {
+      const host = await hostsOf(options);
+      if (host === undefined || hasGroup0(host)) await show(options, (client) => client.members());
+      else for (const line of processList(host, options.json === true)) output.line(line);
+    });
   command
     .command("add")
-    .description("Add a node that receives the log but does not vote yet. Start it with --join first.")
+    .description(
+      "Add a node that receives the log but does not vote yet. Start it with --join first. With many groups and no --group, it only becomes known: `member rebalance` then gives it replicas.",
+    )
     .argument("<id>", "an id that was never used in this cluster", parseNodeId)
     .argument("<host:port>", "the address at which other nodes reach it (its --advertise)", parseHostPort)
     .option("--force", "add it even if no node responds at that address")
+    .addOption(dryRunOption())
     .action(async (id: bigint, address: string, options: ForceOptions) => {
       const { force = false } = options;
+      const host = await hostsOf(options);
+      if (host !== undefined && !hasGroup0(host))
+        return operate({ type: "add", id, address }, options, output);
+      refuseDryRun(options);
       await show(options, (client) => client.addLearner(id, address, { force }));
     });
-  command
-    .command("promote")
-    .description("Promote a learner that has caught up to voter.")
+  addOperationOptions(command.command("promote"))
+    .description("Promote a learner that has caught up to voter, in all its groups unless --group names one.")
     .argument("<id>", "the id of the learner", parseNodeId)
     .option("--force", "promote it even if it lags")
     .action(async (id: bigint, options: ForceOptions) => {
       const { force = false } = options;
+      const host = force ? undefined : await hostsOf(options);
+      if (host !== undefined && !hasGroup0(host)) return operate({ type: "promote", id }, options, output);
+      refuseDryRun(options);
       await show(options, (client) => client.promote(id, { force }));
     });
-  command
-    .command("remove")
-    .description("Remove a node. It can never rejoin with the same id, except in one of many groups.")
+}
+
+function addRemove(command: Command, show: Show, output: Output): void {
+  addOperationOptions(command.command("remove"))
+    .description(
+      "Remove a node, running or lost. It can never rejoin a single group with the same id. With many groups and no --group, its replicas move to the other nodes first.",
+    )
+    .addOption(waitOption())
+    .option("--shrink", "with many groups: drop the replicas that no other node can take")
     .argument("<id>", "the id of the node", parseNodeId)
     .option("--force", "remove it even if the remaining reachable voters are not a majority")
-    .action(async (id: bigint, options: ForceOptions) => {
-      const { force = false } = options;
-      await show(options, (client) => client.remove(id, { force }));
+    .action(async (id: bigint, options: ForceOptions & { readonly shrink?: boolean }) => {
+      const { force = false, shrink, group = 0n } = options;
+      if (!force && (await operateOnHosts({ type: "remove", id, shrink }, options, output))) return;
+      refuseDryRun(options);
+      const { index } = await show(options, (client) => client.remove(id, { force }));
+      if (group !== 0n) output.note(await deleteRemoved(options, group, id, index));
     });
 }
 
 function addUpdate(command: Command, show: Show, output: Output): void {
-  addEachGroupOptions(command.command("update"))
+  addOperationOptions(command.command("update"))
     .description(
       "Change the address of a member, in all its groups unless --group names one. Move the node first with its data, and start it there.",
     )
     .argument("<id>", "the id of the node", parseNodeId)
     .argument("<host:port>", "the address at which other nodes reach it (its --advertise)", parseHostPort)
     .option("--force", "change it even if no node responds at that address")
-    .action(async (id: bigint, address: string, options: ForceOptions & EachGroupOptions) => {
+    .action(async (id: bigint, address: string, options: ForceOptions) => {
       const { force = false } = options;
-      if (await changeAllGroups(options, (host) => planMove(host, id, address, force), output)) return;
+      if (await operateOnHosts({ type: "update", id, address, force }, options, output)) return;
       await show(options, (client) => client.updateAddress(id, address, { force }));
     });
 }
@@ -154,7 +181,7 @@ function addCommandsForAll(command: Command, show: Show): void {
 }
 
 function addReplace(command: Command, show: Show, output: Output): void {
-  addEachGroupOptions(command.command("replace"))
+  addOperationOptions(command.command("replace"))
     .description(
       "Replace a member by a new node: adds the new one as a learner, promotes it, then removes the old one, in all its groups unless --group names one. If this is interrupted, repeat it. Start the new node with --join first.",
     )
@@ -168,70 +195,93 @@ function addReplace(command: Command, show: Show, output: Output): void {
     .action(async (oldId: bigint, options: ReplaceOptions) => {
       const progress = progressOn();
       const [newId, address] = options.with;
-      const replacement = { oldId, newId, address, waitMs: options.waitMs };
-      if (await changeAllGroups(options, (host) => planReplacement(host, replacement), output)) return;
-      await show(options, (client) =>
-        replaceMember(
-          client,
-          options.endpoints,
-          { ...replacement, isOneOfManyGroups: options.group !== undefined },
-          {
-            done: (step) => {
-              progress.clear();
-              output.note(step);
-            },
-            waiting: (what) => progress.show(`waiting: ${what}`),
-          },
-        ),
+      if (await operateOnHosts({ type: "replace", id: oldId, newId, address }, options, output)) return;
+      const { endpoints, waitMs, group } = options;
+      const done = (step: string): void => {
+        progress.clear();
+        output.note(step);
+      };
+      const waiting = (what: string): void => progress.show(`waiting: ${what}`);
+      const { index } = await show(options, (client) =>
+        replaceMember(client, endpoints, { oldId, newId, address, waitMs }, { done, waiting }),
       ).finally(() => progress.clear());
+      if (group === undefined) output.note(`stop node ${oldId}, and never start it again`);
+      else if (group !== 0n) output.note(await deleteRemoved(options, group, oldId, index));
     });
 }
 
 function addRebuild(command: Command, output: Output): void {
-  addEachGroupOptions(command.command("rebuild"))
+  addOperationOptions(command.command("rebuild"))
     .description(
       "Rebuild the damaged replicas of a node with many groups in place: removes it from each of these groups, and adds it again. With --group, also a replica that was deleted.",
     )
     .argument("<id>", "the node; it must be running", parseNodeId)
     .addOption(waitOption())
-    .action(async (id: bigint, options: EachGroupOptions & Pick<ReplaceOptions, "waitMs">) => {
-      const { group, waitMs, endpoints } = options;
-      const host = await (group === undefined ? queryHost(options, "all") : queryOneGroup(options, group));
-      if (host === undefined || group === 0n) {
-        const problem = `${endpoints.join(", ")}: no node with many groups responds, or the group is 0; use \`member replace\` for those`;
-        throw new CommandError(ExitStatus.failed, problem);
-      }
-      await changeEachGroup(
-        options,
-        host,
-        (facts) => planRebuild(facts, id, waitMs, group !== undefined),
-        output,
-      );
+    .action(async (id: bigint, options: OperationOptions) => {
+      const { group } = options;
+      if (group !== undefined) await queryOneGroup(options, group);
+      await operate({ type: "rebuild", id, group }, options, output);
     });
 }
 
-/**
- * Applies a plan to all groups. Returns false, without changing anything, if the nodes have a single group or --group selects
- * one.
- */
-async function changeAllGroups(
-  options: EachGroupOptions,
-  planFor: (host: HostFacts) => GroupPlan,
-  output: Output,
-): Promise<boolean> {
-  const host = options.group === undefined ? await queryHost(options, "all") : undefined;
-  if (host !== undefined) await changeEachGroup(options, host, planFor, output);
-  else if (options.dryRun === true)
-    throw new CommandError(
-      ExitStatus.usage,
-      "--dry-run is for all groups of nodes that have many, and no such node responds; nothing was changed",
+function addPlacement(command: Command, output: Output): void {
+  const drain = addOperationOptions(command.command("drain"))
+    .description(
+      "Move all replicas off a node with many groups, and delete its data. It stays known, and receives no replicas until `member add` names it again.",
+    )
+    .argument("<id>", "the node to empty", parseNodeId)
+    .action((id: bigint, options: OperationOptions) => operate({ type: "drain", id }, options, output));
+  const rebalance = addOperationOptions(command.command("rebalance"))
+    .description(
+      "Even out the replicas of many groups over the nodes, separate voters that share a zone, and delete the data of removed replicas.",
+    )
+    .option("--replicas <count>", "also add voters to groups that have fewer than this", (text: string) =>
+      parseCount(text, 1, MAX_REPLICAS),
+    )
+    .action((options: OperationOptions & { readonly replicas?: number }) =>
+      operate({ type: "rebalance", replicas: options.replicas }, options, output),
     );
-  return host !== undefined;
+  for (const child of [drain, rebalance]) addClientOptions(child.addOption(waitOption()));
 }
 
-function addEachGroupOptions(command: Command): Command {
+/** Returns the processes, and group 0 if they have it. Returns undefined if they have a single group, or --group selects one. */
+async function hostsOf(options: ClientOptions): Promise<HostSurvey | undefined> {
+  if (options.group !== undefined || (await queryHost(options, "unhealthy")) === undefined) return undefined;
+  return queryHost(options, { id: 0n });
+}
+
+/** The commands that add and list members apply to group 0 where there is one. */
+function hasGroup0({ groups }: HostSurvey): boolean {
+  return groups.length > 0;
+}
+
+/** Returns false, without changing anything, if the nodes have a single group or --group selects one. */
+async function operateOnHosts(
+  operation: HostOperation<bigint>,
+  options: OperationOptions,
+  output: Output,
+): Promise<boolean> {
+  const isHost = (await hostsOf(options)) !== undefined;
+  if (isHost) await operate(operation, options, output);
+  else refuseDryRun(options);
+  return isHost;
+}
+
+function refuseDryRun({ dryRun }: OperationOptions): void {
+  if (dryRun !== true) return;
+  throw new CommandError(
+    ExitStatus.usage,
+    "--dry-run is for all groups of nodes that have many, and no such node responds; nothing was changed",
+  );
+}
+
+function dryRunOption(): Option {
+  return new Option("--dry-run", "with many groups: print the plan, and change nothing");
+}
+
+function addOperationOptions(command: Command): Command {
   return command
-    .option("--dry-run", "with many groups: print the plan, and change nothing")
+    .addOption(dryRunOption())
     .addOption(
       new Option("--parallel <groups>", "with many groups: the number of groups to change concurrently")
         .default(DEFAULT_PARALLEL)

@@ -1,13 +1,14 @@
 // Asks each multi-group process to transfer the leadership of groups that other processes should lead.
 
 import { createClient } from "@connectrpc/connect";
+import { problemOf } from "../../admin/hosts/survey.js";
 import { RaftHostService } from "../../gen/service_pb.js";
 import type { ClientOptions } from "../arguments.js";
 import { withDialer } from "../client-session.js";
 import { noAnswer } from "../doctor/no-answer.js";
 import { queryNodes } from "../doctor/query-nodes.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
-import { problemOf, queryHost } from "./query-host.js";
+import { queryHost } from "./query-host.js";
 
 export interface BalancedNode {
   readonly endpoint: string;

@@ -1,19 +1,9 @@
-// Queries multi-group processes for their groups. Single-group nodes do not implement these calls.
+// Queries multi-group processes with the command's options.
 
-import { create } from "@bufbuild/protobuf";
-import { type Client, createClient } from "@connectrpc/connect";
+import { HostOperationError } from "../../admin/hosts/operation.js";
+import { type GroupSelection, surveyHosts } from "../../admin/hosts/survey.js";
 import type { GroupId } from "../../core/types.js";
-import type { HostFacts } from "../../diagnosis/check-groups.js";
-import { groupBy } from "../../diagnosis/group-by.js";
-import {
-  type GroupReport,
-  type ProcessesResponse,
-  type ProcessReport,
-  ProcessReportSchema,
-  RaftHostService,
-} from "../../gen/service_pb.js";
-import { failureOf } from "../../placement/client/error.js";
-import { isSameAddress } from "../../util/same-address.js";
+import type { HostSurvey } from "../../diagnosis/check-placement.js";
 import type { ClientOptions } from "../arguments.js";
 import { withDialer } from "../client-session.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
@@ -21,61 +11,30 @@ import { CommandError, ExitStatus } from "../exit-status.js";
 /** The queried process waits less than two seconds for its peers. */
 const QUERY_DEADLINE_MS = 3_000;
 
-interface HostAnswer {
-  readonly endpoint: string;
-  readonly client: Client<typeof RaftHostService>;
-  readonly answer: ProcessesResponse;
-}
-
-interface Listing {
-  readonly groups: readonly GroupReport[];
-  /** The processes that did not list their groups. */
-  readonly silent: ReadonlySet<bigint>;
-}
-
-/** Selects the groups to report. */
-export type GroupSelection = "all" | "unhealthy" | { readonly id: GroupId };
-
 /**
  * Returns the processes and their groups. Returns undefined if the endpoints have only group 0, or do not respond.
  * @throws CommandError if a process becomes unreachable during the query
  */
-export function queryHost(options: ClientOptions, selection: GroupSelection): Promise<HostFacts | undefined> {
+export async function queryHost(
+  options: ClientOptions,
+  selection: GroupSelection,
+): Promise<HostSurvey | undefined> {
   const timeoutMs = Math.min(options.deadlineMs, QUERY_DEADLINE_MS);
-  return withDialer(options, async (dialer) => {
-    const silent: ProcessReport[] = [];
-    const ask = async (endpoint: string): Promise<HostAnswer[]> => {
-      const client = createClient(RaftHostService, dialer.dial(endpoint));
-      try {
-        return [{ endpoint, client, answer: await client.processes({}, { timeoutMs }) }];
-      } catch (error) {
-        silent.push(create(ProcessReportSchema, { address: endpoint, problem: problemOf(error, endpoint) }));
-        return [];
-      }
-    };
-    const answers = (await Promise.all([...new Set(options.endpoints)].map(ask))).flat();
-    // Prefer the endpoint that reached the most processes. A process without groups knows no peers.
-    const [best] = answers.toSorted((a, b) => answered(b) - answered(a));
-    if (best === undefined) return undefined;
-    if (typeof selection === "string" && !(await hasSeveralGroups(best, timeoutMs))) return undefined;
-    const others = answers.filter((other) => other !== best && clusterOf(other) === clusterOf(best));
-    const list = (host: HostAnswer) => groupsOf(host, selection, timeoutMs);
-    const { groups, silent: late, discovered } = await groupsOfAll([best, ...others], list, ask);
-    // Nodes of different clusters may have the same ids.
-    const known = [...groupBy([...answers, ...discovered], clusterOf)].flatMap(([clusterId, some]) => {
-      const reports = together(some);
-      return clusterId === clusterOf(best) ? reports.map((report) => withoutLate(report, late)) : reports;
-    });
-    const unreachable = silent.filter(({ address }) => known.every((report) => report.address !== address));
-    return { processes: [...unreachable, ...known], groups };
-  });
+  try {
+    return await withDialer(options, (dialer) =>
+      surveyHosts(dialer, options.endpoints, selection, timeoutMs),
+    );
+  } catch (error) {
+    if (!(error instanceof HostOperationError)) throw error;
+    throw new CommandError(ExitStatus.unavailable, error.message, error.reason);
+  }
 }
 
 /**
  * Runs `queryHost` for one group, which must exist.
  * @throws CommandError if no node has the group
  */
-export async function queryOneGroup(options: ClientOptions, id: GroupId): Promise<HostFacts | undefined> {
+export async function queryOneGroup(options: ClientOptions, id: GroupId): Promise<HostSurvey | undefined> {
   const host = await queryHost(options, { id });
   if (host === undefined || host.groups.length > 0) return host;
   const nodes = host.processes.flatMap(({ metrics, id: nodeId }) => (metrics === undefined ? [] : nodeId));
@@ -83,121 +42,4 @@ export async function queryOneGroup(options: ClientOptions, id: GroupId): Promis
   const unknown = silent.length === 0 ? "" : `; no response from ${silent.join(", ")}`;
   const problem = `there is no group ${id} on the nodes ${nodes.join(", ")}${unknown}`;
   throw new CommandError(ExitStatus.failed, problem);
-}
-
-function clusterOf({ answer: { id, processes } }: HostAnswer): string | undefined {
-  return processes.find((report) => report.id === id)?.metrics?.clusterId;
-}
-
-function answered({ answer }: HostAnswer): number {
-  return answer.processes.filter(({ metrics }) => metrics !== undefined).length;
-}
-
-async function hasSeveralGroups({ client, endpoint, answer }: HostAnswer, timeoutMs: number) {
-  if (!answer.processes.some(hasGroups)) return true;
-  const request = { fromId: 1n, limit: 1, allProcesses: true };
-  return (await orFail(endpoint, client.groups(request, { timeoutMs }))).groups.length > 0;
-}
-
-function hasGroups({ groups }: ProcessReport): boolean {
-  return groups !== undefined && groups.running + groups.opening + groups.failed + groups.removed > 0;
-}
-
-/**
- * Lists the groups of all processes. A process reports only on peers that share a group with it. The rest are discovered through
- * the other endpoints, and through processes whose groups have unknown members.
- * @param endpoints endpoints of one cluster; the first is always queried
- */
-async function groupsOfAll(
-  endpoints: readonly HostAnswer[],
-  list: (host: HostAnswer) => Promise<Listing>,
-  ask: (address: string) => Promise<HostAnswer[]>,
-): Promise<Listing & { readonly discovered: readonly HostAnswer[] }> {
-  // The loop appends to this array while iterating over it.
-  const hosts = [...endpoints];
-  const listed = new Set<bigint>();
-  const pages: (readonly GroupReport[])[] = [];
-  const silent = new Set<bigint>();
-  for (const host of hosts) {
-    const unlisted = host.answer.processes.filter(({ id }) => !listed.has(id));
-    if (host !== hosts[0] && !unlisted.some(hasGroups)) continue;
-    const listing = await list(host);
-    const reports = listing.groups.filter(({ processId }) => !listed.has(processId));
-    pages.push(reports);
-    for (const id of listing.silent) if (!listed.has(id)) silent.add(id);
-    for (const { id } of unlisted) listed.add(id);
-    const known = new Set(hosts.flatMap(({ answer }) => answer.processes.map(({ id }) => id)));
-    const knowingMore = new Set(
-      reports
-        .filter(({ voters, learners }) => [...voters, ...learners].some((id) => !known.has(id)))
-        .map(({ processId }) => processId),
-    );
-    const next = unlisted.filter(({ id }) => knowingMore.has(id));
-    hosts.push(...(await Promise.all(next.map(({ address }) => ask(address)))).flat());
-  }
-  const groups = pages.flat().sort((a, b) => Number(a.id - b.id) || Number(a.processId - b.processId));
-  return { groups, silent, discovered: hosts.slice(endpoints.length) };
-}
-
-async function groupsOf(
-  { client, endpoint }: HostAnswer,
-  selection: GroupSelection,
-  timeoutMs: number,
-): Promise<Listing> {
-  const all: GroupReport[] = [];
-  const silent = new Set<bigint>();
-  const only = typeof selection === "object" ? selection.id : undefined;
-  const unhealthy = selection === "unhealthy";
-  // Older nodes know this field only by its former name, `unwell`.
-  const common = { unhealthy, unwell: unhealthy, limit: only === undefined ? 0 : 1, allProcesses: true };
-  let fromId = only ?? 0n;
-  do {
-    const request = { ...common, fromId };
-    const page = await orFail(endpoint, client.groups(request, { timeoutMs }));
-    all.push(...page.groups);
-    for (const id of page.silentProcesses) silent.add(id);
-    fromId = page.nextId;
-  } while (fromId !== 0n && only === undefined);
-  return { groups: only === undefined ? all : all.filter(({ id }) => id === only), silent };
-}
-
-/** Marks a process that did not list its groups in time, so that it does not appear to have none. */
-function withoutLate(report: ProcessReport, late: ReadonlySet<bigint>): ProcessReport {
-  if (report.metrics === undefined || !late.has(report.id)) return report;
-  const { id, address } = report;
-  return create(ProcessReportSchema, { id, address, problem: "it did not list its groups in time" });
-}
-
-/**
- * Merges the reports into one per process. If a process responds at an endpoint while its peers dial another address, its report
- * gets that endpoint as its address and the peers' error as its `problem`.
- */
-function together(hosts: readonly HostAnswer[]): readonly ProcessReport[] {
-  const known = new Map<bigint, ProcessReport>();
-  for (const { answer } of hosts) {
-    for (const report of answer.processes) {
-      if (report.id !== answer.id && known.get(report.id)?.metrics === undefined)
-        known.set(report.id, report);
-    }
-  }
-  for (const { endpoint, answer } of hosts) {
-    const own = answer.processes.find(({ id }) => id === answer.id);
-    const byPeers = known.get(answer.id);
-    if (own === undefined || byPeers?.metrics !== undefined) continue;
-    const hasMoved = byPeers !== undefined && !isSameAddress(byPeers.address, endpoint);
-    known.set(own.id, hasMoved ? { ...own, address: endpoint, problem: byPeers.problem } : own);
-  }
-  return [...known.values()].sort((a, b) => Number(a.id - b.id));
-}
-
-async function orFail<T>(endpoint: string, answer: Promise<T>): Promise<T> {
-  try {
-    return await answer;
-  } catch (error) {
-    throw new CommandError(ExitStatus.unavailable, problemOf(error, endpoint), "unreachable");
-  }
-}
-
-export function problemOf(error: unknown, endpoint: string): string {
-  return failureOf(error, endpoint, false, () => false).message;
 }

@@ -1,8 +1,9 @@
 // Formats multi-group processes and their unhealthy groups for `status`.
 
 import { causeOf, type HostFacts, someOf } from "../../diagnosis/check-groups.js";
+import type { HostSurvey } from "../../diagnosis/check-placement.js";
 import { groupBy } from "../../diagnosis/group-by.js";
-import { type GroupReport, GroupState, type ProcessReport } from "../../gen/service_pb.js";
+import { type GroupReport, GroupState, type ProcessReport, ProcessState } from "../../gen/service_pb.js";
 import { formatTable, toJsonLine } from "../output.js";
 
 /** The maximum number of entries shown. Groups with the same problems count as one entry. */
@@ -90,4 +91,29 @@ export function hostJson({ processes, groups }: HostFacts): string[] {
       toJsonLine({ group, id: processId, state: stateName(state), problem, leaderId }),
     ),
   ];
+}
+
+/** Lists the processes for `member list`, as a table or as one JSON line. */
+export function processList({ processes, directory }: HostSurvey, json: boolean): string[] {
+  const members = processes.flatMap(({ id, address, metrics, groups, zone }) => {
+    const entry = directory?.entries.find((each) => each.id === id);
+    if (id === 0n || entry?.state === ProcessState.REMOVED) return [];
+    const state = entry?.state === ProcessState.DRAINING ? "draining" : "active";
+    return {
+      id,
+      address,
+      zone: metrics === undefined ? (entry?.zone ?? "") : zone,
+      state,
+      replicas: groups?.running,
+    };
+  });
+  if (json) return [toJsonLine({ members })];
+  const rows = members.map(({ id, address, zone, state, replicas }) => [
+    `${id}`,
+    address,
+    zone,
+    state,
+    `${replicas ?? "no response"}`,
+  ]);
+  return formatTable(["id", "address", "zone", "state", "replicas"], rows, new Set(["id", "replicas"]));
 }

@@ -4,34 +4,62 @@ import { create } from "@bufbuild/protobuf";
 import {
   AccessService,
   BalanceLeadersResponseSchema,
+  type CreateReplicaRequest,
+  type DeleteReplicaRequest,
   GroupsResponseSchema,
+  type ProbeGroupRequest,
   ProcessesResponseSchema,
   RaftAdminService,
   RaftHostService,
   RaftMetricsService,
+  type Recipient,
+  type UpdateDirectoryRequest,
 } from "../../gen/service_pb.js";
 import type { Routes } from "../../rpc/calls/routing.js";
 import { callerView } from "../../services/access/access-service.js";
 import { changeLogLevel } from "../../services/admin-service.js";
 import { ServiceError, toConnectError } from "../../services/connect-errors.js";
 import { queryPeer } from "../../services/query-peer.js";
+import { invalid } from "../node-options.js";
+import type { Directory } from "./directory/directory.js";
 import { mergePages, pageOfGroups, pageSize } from "./groups/group-list.js";
 import type { BalanceResult } from "./groups/leader-balance.js";
+import type { ReplicaRequests } from "./groups/replica-requests.js";
 import type { HostProcess } from "./host-process.js";
 import { ownReport, processMetrics, queryPeers, reportsOfOthers } from "./monitoring/process-reports.js";
 import type { GroupView } from "./raft-host.js";
 
 export interface ManagedHost {
   groups(): readonly GroupView[];
-  /** Returns this process's address in its groups' memberships, or undefined if it is not a member of any. */
-  memberAddress(): string | undefined;
+  readonly directory: Directory;
+  readonly replicas: ReplicaRequests;
   balanceLeaders(): Promise<BalanceResult>;
 }
 
 const NO_LEADER = { leaderId: undefined, leaderAddress: undefined };
 
+async function answered<T>(answer: () => T | Promise<T>): Promise<T> {
+  try {
+    return await answer();
+  } catch (error) {
+    throw toConnectError(error, "write", NO_LEADER);
+  }
+}
+
 export function hostServiceRoutes(host: HostProcess, managed: ManagedHost): Routes {
-  const { id } = host.options;
+  const { id, clusterId } = host.options;
+  const { directory, replicas } = managed;
+  /** Another process, even one of another cluster, may have taken over the address that the caller knows. */
+  const addressed =
+    <Request extends { readonly recipient?: Recipient | undefined }, Response>(
+      handle: (request: Request) => Promise<Response>,
+    ) =>
+    (request: Request): Promise<Response> =>
+      answered(() => {
+        if (request.recipient?.processId === id && request.recipient.clusterId === clusterId)
+          return handle(request);
+        throw invalid(`the request is for another process: this is process ${id} of cluster ${clusterId}`);
+      });
   return (router) =>
     router.service(RaftHostService, {
       groups: async ({ allProcesses, fromId, limit, ...request }, context) => {
@@ -41,7 +69,7 @@ export function hostServiceRoutes(host: HostProcess, managed: ManagedHost): Rout
         const maxGroups = pageSize({ limit });
         // Nodes of earlier versions know only the former name.
         const query = { fromId, unhealthy, unwell: unhealthy, limit: maxGroups };
-        const others = await queryPeers(host, context, async (client, options, process) => ({
+        const others = await queryPeers(host, directory, context, async (client, options, process) => ({
           id: process.id,
           asked: await queryPeer(process.address, options, () => client.groups(query, options)),
         }));
@@ -52,11 +80,17 @@ export function hostServiceRoutes(host: HostProcess, managed: ManagedHost): Rout
       },
       balanceLeaders: async () => create(BalanceLeadersResponseSchema, await managed.balanceLeaders()),
       processes: async ({ onlyAsked }, context) => {
-        const others = onlyAsked ? [] : await reportsOfOthers(host, context);
-        const processes = [ownReport(host, managed.groups(), managed.memberAddress()), ...others];
+        const others = onlyAsked ? [] : await reportsOfOthers(host, directory, context);
+        const processes = [ownReport(host, managed.groups(), directory), ...others];
         processes.sort((a, b) => (a.id < b.id ? -1 : 1));
-        return create(ProcessesResponseSchema, { id, processes });
+        return create(ProcessesResponseSchema, { id, processes, directory: directory.current });
       },
+      updateDirectory: addressed(async (request: UpdateDirectoryRequest) => ({
+        directory: await directory.update(request.directory ?? {}),
+      })),
+      probeGroup: addressed((request: ProbeGroupRequest) => replicas.probe(request)),
+      createReplica: addressed((request: CreateReplicaRequest) => replicas.create(request).then(() => ({}))),
+      deleteReplica: addressed((request: DeleteReplicaRequest) => replicas.delete(request).then(() => ({}))),
     });
 }
 
@@ -65,13 +99,6 @@ export function hostServiceRoutes(host: HostProcess, managed: ManagedHost): Rout
  * and the log level and access control apply to all groups.
  */
 export function routesWithoutGroup(host: HostProcess): Routes {
-  const answered = async <T>(answer: () => T | Promise<T>): Promise<T> => {
-    try {
-      return await answer();
-    } catch (error) {
-      throw toConnectError(error, "write", NO_LEADER);
-    }
-  };
   const refuse = (): never => {
     const problem = "there is no group 0 on this node: select a group with --group or the header raft-group";
     throw toConnectError(new ServiceError("unknownGroup", problem), "write", NO_LEADER);

@@ -36,6 +36,13 @@ export interface RaftHostOptions<M extends StateMachine> extends HostOptions {
    * leader transfers. Default true.
    */
   readonly balanceLeaders?: boolean | undefined;
+  /** A label for the failure domain of this process, such as a rack. Placement keeps a group's voters in different zones. */
+  readonly zone?: string | undefined;
+  /**
+   * The initial processes of the cluster, on which `createGroup` may place replicas. Processes that share a group, or were added
+   * with `member add`, are known without it. A process that was removed stays removed.
+   */
+  readonly peers?: MembersOption | undefined;
   /** The web console on the `http` listener: `on`, `read-only` or `off`. Its files contain no data. Default `on`. */
   readonly console?: ConsoleMode | undefined;
 }
@@ -70,6 +77,25 @@ export interface CreateGroupOptions {
    * all members. A member that is given none receives it from the leader. Default: a blank state.
    */
   readonly state?: SnapshotBody | undefined;
+  readonly replicas?: undefined;
+}
+
+/** The options of `RaftHost.createGroup` for a group whose members are chosen automatically. */
+export interface PlaceGroupOptions {
+  /** The group's id: 1 or higher, and unique in the cluster. Never reuse the id of a removed group. */
+  readonly id: IdOption;
+  /** The number of voters, usually 3. Every call for one group must give the same number. */
+  readonly replicas: number;
+  /** How long to keep trying while too few processes respond. Default 10,000. */
+  readonly deadlineMs?: number | undefined;
+}
+
+/** A group that was created with a number of replicas. */
+export interface PlacedGroup<Group> {
+  /** The processes that have its replicas. */
+  readonly members: readonly { readonly id: NodeId; readonly address: string }[];
+  /** The replica in this process. Undefined if the group was placed on other processes. */
+  readonly replica: Group | undefined;
 }
 
 /** The options of `RaftHost.splitGroup`. */
@@ -123,6 +149,13 @@ export interface GroupView {
 export interface RaftHost<M extends StateMachine, Group = RaftGroup<M>> extends RunningProcess {
   readonly id: NodeId;
   readonly clusterId: string;
+  /**
+   * Creates a group on `replicas` of the known processes, in different zones where possible. One call on any process is enough,
+   * and it resolves when a majority of the replicas is durable. If the group exists, the call returns its current members.
+   * @throws RaftNodeError `invalidArgument` if too few processes are known or the group was removed, `deadlineExceeded` if too
+   *   few processes respond
+   */
+  createGroup(options: PlaceGroupOptions): Promise<PlacedGroup<Group>>;
   /**
    * Creates a group or joins one. Call it on every member, in any order. Repeating the call, even after a crash, returns the same
    * group. If it fails, nothing is left open.

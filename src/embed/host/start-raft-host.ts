@@ -8,6 +8,7 @@ import { readInvitation } from "../../node/membership/readmission.js";
 import type { StateMachine } from "../../node/ports.js";
 import type { Routes } from "../../rpc/calls/routing.js";
 import { isSameAddress } from "../../util/same-address.js";
+import type { RaftGroup } from "../embedded-node.js";
 import type { GroupSettings } from "../group/group-options.js";
 import type { GroupBootstrap } from "../group/group-startup.js";
 import { resolveMachine, withGroupMachine } from "../group/machine-group.js";
@@ -21,14 +22,19 @@ import {
   memberList,
   readGroupId,
   readMembers,
+  requireDialable,
   shown,
 } from "../node-options.js";
 import { advertisedAddress } from "./addresses.js";
+import { Directory } from "./directory/directory.js";
+import { MAX_ZONE_LENGTH } from "./directory/entries.js";
 import { type HostedGroup, HostedGroups } from "./groups/hosted-groups.js";
 import { LeaderBalance } from "./groups/leader-balance.js";
+import { placeGroup } from "./groups/place-group.js";
+import { ReplicaRequests } from "./groups/replica-requests.js";
 import { splitGroup } from "./groups/split.js";
 import { type HostProcess, prepareProcess, reloads } from "./host-process.js";
-import { hostServiceRoutes, routesWithoutGroup } from "./host-services.js";
+import { hostServiceRoutes, type ManagedHost, routesWithoutGroup } from "./host-services.js";
 import { openListeners } from "./listeners.js";
 import { hostMetrics, hostMetricsPage } from "./monitoring/host-metrics.js";
 import { HostReadiness, hostStatus } from "./monitoring/host-pages.js";
@@ -38,6 +44,8 @@ import type {
   GroupView,
   MachineHost,
   MachineHostOptions,
+  PlacedGroup,
+  PlaceGroupOptions,
   RaftHost,
   RaftHostOptions,
 } from "./raft-host.js";
@@ -70,18 +78,30 @@ export async function startRaftHost<M extends StateMachine>(
     const groups = new HostedGroups(host, settingsOf);
     const views = () => groups.list().map(viewOf);
     const balance = balanceOf(host, groups);
-    const listeners = await serveGroups(host, groups, balance, options.console);
+    const directory = await Directory.open(host, {
+      zone: options.zone ?? "",
+      seeds: readMembers(options.peers, invalid),
+      memberAddress: () => memberAddress(host, groups),
+    });
+    const replicas = new ReplicaRequests(host, groups, directory);
+    const managed = { groups: views, directory, replicas, balanceLeaders: () => balance.run() };
+    const listeners = await serveGroups(host, groups, managed, options.console);
     const close = () => groups.close();
+    function createGroup(group: CreateGroupOptions): Promise<RaftGroup<M>>;
+    function createGroup(group: PlaceGroupOptions): Promise<PlacedGroup<RaftGroup<M>>>;
+    async function createGroup(
+      group: CreateGroupOptions | PlaceGroupOptions,
+    ): Promise<RaftGroup<M> | PlacedGroup<RaftGroup<M>>> {
+      if (group.replicas !== undefined) return placeGroup({ host, groups, directory, replicas }, group);
+      const { id, begin } = bootstrapOf(host.options.id, group, (known) => groups.find(known) !== undefined);
+      return (await groups.open(id, begin)).group;
+    }
     const raftHost: RaftHost<M> = {
       ...listeners,
       ...reloads(host),
       id: host.options.id,
       clusterId: host.options.clusterId,
-      createGroup: async (group) => {
-        const isHere = (known: GroupId) => groups.find(known) !== undefined;
-        const { id, begin } = bootstrapOf(host.options.id, group, isHere);
-        return (await groups.open(id, begin)).group;
-      },
+      createGroup,
       splitGroup: ({ parent, id, state }) => {
         if (state === undefined)
           throw invalid("state is missing: pass the part of the parent's state that moves");
@@ -111,7 +131,16 @@ function checkOwnOptions<M extends StateMachine>({
   group,
   electionTimeoutMs = 1,
   console = "on",
-}: Pick<RaftHostOptions<M>, "group" | "electionTimeoutMs" | "console">): void {
+  zone = "",
+  peers,
+}: Pick<RaftHostOptions<M>, "group" | "electionTimeoutMs" | "console" | "zone" | "peers">): void {
+  if (typeof zone !== "string" || zone.length > MAX_ZONE_LENGTH) {
+    throw invalid(
+      `zone must be a label of at most ${MAX_ZONE_LENGTH} characters, as in "rack-1", is ${shown(zone)}`,
+    );
+  }
+  for (const [id, address] of readMembers(peers, (problem) => invalid(`peers: ${problem}`)))
+    requireDialable(address, `peers: address of node ${id}`, invalid);
   if (typeof group !== "function") {
     throw invalid(
       "group must be a function that returns the options of a group, as in () => ({ stateMachine: (dir) => new " +
@@ -142,28 +171,29 @@ function balanceOf<M extends StateMachine>(host: HostProcess, groups: HostedGrou
   return balance;
 }
 
+/** Returns this process's address in its groups' memberships, or undefined if it is not a member of any. */
+function memberAddress<M extends StateMachine>(
+  { options }: HostProcess,
+  groups: HostedGroups<M>,
+): string | undefined {
+  const named = groups
+    .list()
+    .flatMap(({ open }) => open?.started.node.membership.addresses.get(options.id) || []);
+  // After a move, some groups still name the old address.
+  const own = advertisedAddress(options);
+  return named.find((address) => isSameAddress(address, own)) ?? named[0];
+}
+
 /** Opens the listeners, which makes the process reachable. */
 function serveGroups<M extends StateMachine>(
   host: HostProcess,
   groups: HostedGroups<M>,
-  balance: LeaderBalance,
+  managed: ManagedHost,
   console: ConsoleMode = "on",
 ) {
-  const views = () => groups.list().map(viewOf);
+  const views = managed.groups;
   const readiness = new HostReadiness(host, groups);
-  const memberAddress = (): string | undefined => {
-    const named = groups
-      .list()
-      .flatMap(({ open }) => open?.started.node.membership.addresses.get(host.options.id) || []);
-    // After a move, some groups still name the old address.
-    const own = advertisedAddress(host.options);
-    return named.find((address) => isSameAddress(address, own)) ?? named[0];
-  };
-  const hostRoutes = hostServiceRoutes(host, {
-    groups: views,
-    memberAddress,
-    balanceLeaders: () => balance.run(),
-  });
+  const hostRoutes = hostServiceRoutes(host, managed);
   const toPeers = peerRoutes(host, (id, _, message) => groups.join(id, readInvitation(message)));
   const withoutGroup = routesWithoutGroup(host);
   const routesOf = (id: GroupId, from: "routes" | "clientRoutes"): Routes | undefined =>

@@ -58,7 +58,7 @@ describe.each(Object.keys(ASKING))("what %s completes", (shell) => {
     [["rec"], ["recover"]],
     [
       ["member", "re"],
-      ["rebuild", "remove", "replace"],
+      ["rebalance", "rebuild", "remove", "replace"],
     ],
     [["log", "d"], ["dump"]],
     [["get", "key", "--ser"], ["--serializable"]],

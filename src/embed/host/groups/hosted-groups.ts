@@ -86,9 +86,9 @@ export class HostedGroups<M extends StateMachine> {
   }
 
   async #openOnce(id: GroupId, begin: GroupBootstrap): Promise<OpenGroup<M>> {
-    this.#requireOpen();
+    this.requireOpen();
     await this.#removing.get(id);
-    this.#requireOpen();
+    this.requireOpen();
     const known = this.#places.get(id);
     if (known !== undefined && known.state !== "failed") {
       const open = await known.opening;
@@ -238,7 +238,7 @@ export class HostedGroups<M extends StateMachine> {
   }
 
   async #remove(id: GroupId): Promise<void> {
-    this.#requireOpen();
+    this.requireOpen();
     if (id === 0n) {
       throw new RaftNodeError(
         "invalidArgument",
@@ -286,7 +286,8 @@ export class HostedGroups<M extends StateMachine> {
     await Promise.all(open.map((group) => group?.close()));
   }
 
-  #requireOpen(): void {
+  /** @throws if the process is shutting down or has failed */
+  requireOpen(): void {
     if (this.#isClosing) throw new RaftNodeError("nodeStopped", "this process is shutting down");
     if (this.#fatal !== undefined) throw this.#fatal;
   }

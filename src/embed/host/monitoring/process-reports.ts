@@ -2,7 +2,7 @@
 
 import { create } from "@bufbuild/protobuf";
 import { type Client, createClient, type HandlerContext } from "@connectrpc/connect";
-import { type NodeId, sortedIds } from "../../../core/types.js";
+import type { NodeId } from "../../../core/types.js";
 import {
   type MetricsResponse,
   MetricsResponseSchema,
@@ -12,7 +12,7 @@ import {
 } from "../../../gen/service_pb.js";
 import { clockAheadMs, type QueryOptions, queryOptions, queryPeer } from "../../../services/query-peer.js";
 import { usageOf } from "../../node-usage.js";
-import { advertisedAddress } from "../addresses.js";
+import type { Directory } from "../directory/directory.js";
 import type { HostProcess } from "../host-process.js";
 import type { GroupView } from "../raft-host.js";
 import { countGroups } from "./host-metrics.js";
@@ -34,24 +34,27 @@ export function processMetrics(host: HostProcess): MetricsResponse {
   });
 }
 
-/** @param memberAddress this process's address in its groups' memberships */
 export function ownReport(
   host: HostProcess,
   groups: readonly GroupView[],
-  memberAddress: string | undefined,
+  directory: Directory,
 ): ProcessReport {
   return create(ProcessReportSchema, {
     id: host.options.id,
-    // The command line dials this address. One derived from `listen` may be a name that only this machine can resolve.
-    address: host.options.advertise ?? memberAddress ?? advertisedAddress(host.options),
+    address: directory.ownAddress,
+    zone: directory.zone,
     metrics: processMetrics(host),
     groups: countGroups(groups),
   });
 }
 
-/** Returns a report for every other process that is a member of a group open here. Never throws. */
-export function reportsOfOthers(host: HostProcess, context: HandlerContext): Promise<ProcessReport[]> {
-  return queryPeers(host, context, async (client, options, { id, address }) => {
+/** Returns a report for every other known process, and merges their directories into this one. Never throws. */
+export function reportsOfOthers(
+  host: HostProcess,
+  directory: Directory,
+  context: HandlerContext,
+): Promise<ProcessReport[]> {
+  return queryPeers(host, directory, context, async (client, options, { id, address }) => {
     const queriedAtMs = Date.now();
     const asked = await queryPeer(address, options, () => client.processes({ onlyAsked: true }, options));
     if ("problem" in asked) return create(ProcessReportSchema, { id, address, ...asked });
@@ -60,6 +63,7 @@ export function reportsOfOthers(host: HostProcess, context: HandlerContext): Pro
       const problem = `process ${report?.id} responds at ${address}`;
       return create(ProcessReportSchema, { id, address, problem });
     }
+    if (report.metrics?.clusterId === host.options.clusterId) directory.learn(asked.answer.directory);
     return Object.assign(report, {
       address,
       clockAheadMs: clockAheadMs(report.metrics?.nowMs ?? 0n, queriedAtMs),
@@ -69,7 +73,8 @@ export function reportsOfOthers(host: HostProcess, context: HandlerContext): Pro
 
 /** Calls all other processes concurrently on behalf of a caller. */
 export function queryPeers<T>(
-  { options, network, dialer }: HostProcess,
+  { dialer }: HostProcess,
+  directory: Directory,
   context: HandlerContext,
   ask: (
     client: Client<typeof RaftHostService>,
@@ -78,12 +83,9 @@ export function queryPeers<T>(
   ) => Promise<T>,
 ): Promise<T[]> {
   const call = queryOptions(context, context.timeoutMs(), context.signal);
-  const { members } = network.transport;
-  const others = sortedIds(members.keys()).filter((id) => id !== options.id);
   return Promise.all(
-    others.map((id) => {
-      const address = members.get(id) ?? "";
-      return ask(createClient(RaftHostService, dialer.dial(address)), call, { id, address });
-    }),
+    directory
+      .peers()
+      .map((peer) => ask(createClient(RaftHostService, dialer.dial(peer.address)), call, peer)),
   );
 }

@@ -1,0 +1,93 @@
+// Condenses a survey into what planning needs: the processes that belong to the cluster, and each group as its leader sees it.
+
+import type { GroupId, NodeId } from "../../core/types.js";
+import type { HostSurvey } from "../../diagnosis/check-placement.js";
+import { groupBy } from "../../diagnosis/group-by.js";
+import { firstEntry } from "../../embed/host/directory/directory.js";
+import {
+  type DirectoryEntry,
+  type GroupReport,
+  GroupState,
+  type Member,
+  type OperationRecord,
+} from "../../gen/service_pb.js";
+
+export interface ClusterProcess {
+  readonly entry: DirectoryEntry;
+  /** Where the process responds, or is expected to. */
+  readonly address: string;
+  readonly isUp: boolean;
+  readonly isFull: boolean;
+}
+
+export interface ClusterGroup {
+  readonly id: GroupId;
+  /** Undefined if the group has no leader, or the leader is too old to report its members. */
+  readonly members: readonly Member[] | undefined;
+  /** The reports of all replicas, the leader's first. */
+  readonly reports: readonly GroupReport[];
+}
+
+export interface ClusterState {
+  readonly clusterId: string;
+  readonly processes: ReadonlyMap<NodeId, ClusterProcess>;
+  readonly groups: readonly ClusterGroup[];
+  readonly lastOperation: OperationRecord | undefined;
+}
+
+export function clusterStateOf({ processes: reports, groups, directory }: HostSurvey): ClusterState {
+  const entries = new Map(directory?.entries.map((entry) => [entry.id, entry]));
+  const members = new Set(
+    groups.filter(isRunning).flatMap(({ voters, learners }) => [...voters, ...learners]),
+  );
+  // An endpoint that was never added does not belong to the cluster, unless there is no cluster yet.
+  const isBlank = entries.size === 0 && members.size === 0;
+  const processes = new Map<NodeId, ClusterProcess>();
+  for (const [id, entry] of entries)
+    processes.set(id, { entry, address: entry.address, isUp: false, isFull: false });
+  for (const { id, address, zone, metrics } of reports) {
+    const isUp = metrics !== undefined;
+    if (!entries.has(id) && !members.has(id) && !(isBlank && isUp)) continue;
+    const entry = entries.get(id) ?? firstEntry(id, address);
+    processes.set(id, {
+      entry: isUp ? { ...entry, zone } : entry,
+      address,
+      isUp,
+      isFull: metrics?.outOfSpace === true,
+    });
+  }
+  return {
+    clusterId: reports.find(({ metrics }) => metrics !== undefined)?.metrics?.clusterId ?? "",
+    processes,
+    groups: [...groupBy(groups, ({ id }) => id)].map(([id, some]) => groupOf(id, some)),
+    lastOperation: directory?.operation,
+  };
+}
+
+function groupOf(id: GroupId, reports: readonly GroupReport[]): ClusterGroup {
+  const [leader] = reports
+    .filter((report) => isRunning(report) && report.leaderId === report.processId)
+    .sort((a, b) => Number(b.term - a.term));
+  if (leader === undefined || leader.members.length === 0) return { id, members: undefined, reports };
+  return { id, members: leader.members, reports: [leader, ...reports.filter((report) => report !== leader)] };
+}
+
+export function isRunning({ state }: GroupReport): boolean {
+  return state === GroupState.RUNNING;
+}
+
+/**
+ * Returns the processes that still hold the data of a replica that was removed from the group. A replica that began with other
+ * members or another state is not included: it may hold the only copy of its data.
+ */
+export function leftoversOf({ id, members, reports: [leader, ...others] }: ClusterGroup): NodeId[] {
+  if (members === undefined || id === 0n) return [];
+  return others
+    .filter(({ processId }) => members.every((member) => member.id !== processId))
+    .filter(({ state, damaged, voters, bootstrapId }) => {
+      if (state === GroupState.FAILED) return damaged;
+      if (voters.length === 0) return state === GroupState.REMOVED;
+      return bootstrapId === leader?.bootstrapId;
+    })
+    .map(({ processId }) => processId);
+}

@@ -1,0 +1,271 @@
+// Runs an operation on whole processes: surveys the cluster, plans, and changes a few groups at a time. The progress and the moves
+// in flight are published to the processes, where the console shows them and the next operation finds them.
+
+import { randomInt } from "node:crypto";
+import { setTimeout as sleep } from "node:timers/promises";
+import { create } from "@bufbuild/protobuf";
+import { ConnectError } from "@connectrpc/connect";
+import type { GroupId } from "../../core/types.js";
+import { groupBy } from "../../diagnosis/group-by.js";
+import { requireDialable, shown } from "../../embed/node-options.js";
+import { ConnectDialer } from "../../embed/peer-dialer.js";
+import { type ClientTls, clientTls } from "../../embed/tls.js";
+import { OperationRecordSchema, ProcessState } from "../../gen/service_pb.js";
+import { bearer } from "../../services/access/access-tokens.js";
+import type { ClusterState } from "./cluster-state.js";
+import { runTask } from "./group-task.js";
+import {
+  commandOf,
+  type GroupProblem,
+  type HostOperation,
+  HostOperationError,
+  type HostOperationPlan,
+} from "./operation.js";
+import { type GroupTask, planOperation, type TaskPlan } from "./operation-plan.js";
+import type { ReplicaMove } from "./planner.js";
+import { type Connection, invalid, prepare, readOperation, withEntry } from "./prepare.js";
+import { ProcessCalls } from "./process-calls.js";
+
+/** The options of `runHostOperation`. */
+export interface HostOperationOptions {
+  /** The addresses of processes of the cluster. One that responds is enough. */
+  readonly endpoints: readonly string[];
+  readonly tls?: ClientTls | undefined;
+  /** A token with the role `admin`, if the processes use tokens. */
+  readonly token?: string | undefined;
+  /** Only plans, and changes nothing. Default false. */
+  readonly dryRun?: boolean | undefined;
+  /** How many groups are changed at a time, which also limits the snapshots in flight. At most 256. Default 8. */
+  readonly parallel?: number | undefined;
+  /** How long a new replica may take to catch up. Default 600,000. */
+  readonly waitMs?: number | undefined;
+  /** The deadline of each call. Default 10,000. */
+  readonly deadlineMs?: number | undefined;
+  /** Receives the plan before anything changes, and a further one if groups have appeared meanwhile. */
+  readonly onPlan?: ((plan: HostOperationPlan) => void) | undefined;
+  /** Is called after each group. */
+  readonly onProgress?:
+    | ((progress: { readonly changed: number; readonly total: number }) => void)
+    | undefined;
+  /** Interrupts the operation, which then rejects with the signal's reason. */
+  readonly signal?: AbortSignal | undefined;
+}
+
+/** The outcome of `runHostOperation`. */
+export interface HostOperationResult {
+  /** The number of groups that were changed. */
+  readonly changed: number;
+  /** The number of groups that still need a change. The operation is complete if this is 0. */
+  readonly remaining: number;
+  readonly problems: readonly GroupProblem[];
+}
+
+export const DEFAULT_PARALLEL = 8;
+export const MAX_PARALLEL = 256;
+export const DEFAULT_WAIT_MS = 600_000;
+const DEFAULT_DEADLINE_MS = 10_000;
+const PUBLISH_INTERVAL_MS = 2_000;
+/** The moves of this many groups are recorded with one write. */
+const RECORD_AHEAD = 128;
+/** This many failures suggest a common cause, so the remaining groups are not tried. */
+const MAX_CONSECUTIVE_FAILURES = 16;
+const MAX_FAILURES = 256;
+/** Later rounds change the groups that were created, or elected a leader, during the round before. */
+const MAX_ROUNDS = 4;
+const ELECTION_WAIT_MS = 1_500;
+
+/**
+ * Adds, drains, removes or replaces a process of a cluster with many groups, or rebalances its replicas. A new replica catches up
+ * before the old one is removed and deleted. Running an interrupted operation again resumes it. Groups that cannot be changed are
+ * listed in the result.
+ * @throws HostOperationError
+ */
+export async function runHostOperation(
+  operation: HostOperation,
+  options: HostOperationOptions,
+): Promise<HostOperationResult> {
+  const checked = readOperation(operation);
+  const {
+    endpoints,
+    token,
+    parallel = DEFAULT_PARALLEL,
+    waitMs = 0,
+    deadlineMs = DEFAULT_DEADLINE_MS,
+  } = options;
+  if (!Array.isArray(endpoints) || endpoints.length === 0)
+    throw invalid("endpoints must list at least one host:port");
+  for (const endpoint of endpoints) requireDialable(endpoint, "an endpoint", invalid);
+  if (!Number.isInteger(parallel) || parallel < 1 || parallel > MAX_PARALLEL)
+    throw invalid(`parallel must be a whole number from 1 to ${MAX_PARALLEL}, is ${shown(parallel)}`);
+  if (!(waitMs >= 0 && deadlineMs > 0))
+    throw invalid("waitMs must be 0 or more, and deadlineMs greater than 0");
+  const tls = options.tls && clientTls(options.tls);
+  const dialer = new ConnectDialer({
+    tls: tls && (() => tls),
+    authorization: () => (token === undefined ? undefined : bearer(token)),
+    maxSessions: Number.POSITIVE_INFINITY,
+  });
+  try {
+    const connection = { dialer, endpoints, deadlineMs };
+    return await new Run(checked, options, connection, await prepare(checked, connection, undefined)).run();
+  } finally {
+    await dialer.close();
+  }
+}
+
+class Run {
+  readonly #processes: ProcessCalls;
+  readonly #stop = new AbortController();
+  /** Higher than that of any earlier run. The random part separates two that start together. */
+  readonly #run: bigint;
+  #sequence = 0n;
+  #total = 0;
+  #changed = 0;
+  readonly #failures: GroupProblem[] = [];
+  /** The moves that may have begun and have not finished. */
+  #open = new Map<GroupId, readonly ReplicaMove[]>();
+
+  constructor(
+    private readonly operation: HostOperation<bigint>,
+    private readonly options: HostOperationOptions,
+    private readonly connection: Connection,
+    state: ClusterState,
+  ) {
+    this.#processes = new ProcessCalls(connection.dialer, connection.deadlineMs, state);
+    const previous = Number((state.lastOperation?.run ?? 0n) >> 16n);
+    this.#run = (BigInt(Math.max(Date.now(), previous + 1)) << 16n) | BigInt(randomInt(1 << 16));
+  }
+
+  async run(): Promise<HostOperationResult> {
+    const { operation, options } = this;
+    let plan = planOperation(operation, this.#processes.state);
+    options.onPlan?.(plan);
+    options.signal?.throwIfAborted();
+    this.#adopt(plan);
+    if (options.dryRun === true) return this.#result(plan);
+    if (operation.type === "add") {
+      await this.#processes.publish(undefined);
+      return this.#result(plan);
+    }
+    await this.#publish(false);
+    const heartbeat = setInterval(() => this.#publish(false).catch(() => {}), PUBLISH_INTERVAL_MS);
+    try {
+      for (let round = 1; round <= MAX_ROUNDS && plan.changes.length + plan.problems.length > 0; round += 1) {
+        await (plan.changes.length > 0 ? this.#runTasks(plan.changes) : sleep(ELECTION_WAIT_MS));
+        if (this.#failures.length > 0) break;
+        plan = await this.#planAgain();
+      }
+      if (this.#changed === this.#total) this.#forgetProcess();
+    } catch (error) {
+      // Keep the record incomplete, so that `doctor` reports the operation.
+      this.#total = Math.max(this.#total, this.#changed + 1);
+      clearInterval(heartbeat);
+      await this.#publish(true).catch(() => {});
+      throw error;
+    }
+    clearInterval(heartbeat);
+    await this.#publish(true);
+    return this.#result(plan);
+  }
+
+  async #planAgain(): Promise<TaskPlan> {
+    // The given endpoints may be the very processes that were emptied.
+    const known = [...this.#processes.state.processes.values()].filter(({ isUp }) => isUp);
+    const endpoints = known
+      .filter(({ entry }) => entry.state === ProcessState.ACTIVE)
+      .map(({ address }) => address);
+    const connection = {
+      ...this.connection,
+      endpoints: [...this.connection.endpoints, ...endpoints.slice(0, 1)],
+    };
+    await this.#publish(false);
+    this.#processes.state = await prepare(this.operation, connection, this.#run);
+    const plan = planOperation(this.operation, this.#processes.state);
+    if (plan.changes.length > 0) this.options.onPlan?.(plan);
+    this.#adopt(plan);
+    return plan;
+  }
+
+  #adopt({ changes, problems, unfinished }: TaskPlan): void {
+    this.#total = this.#changed + changes.length + problems.length;
+    this.#open = new Map(groupBy(unfinished, ({ group }) => group));
+  }
+
+  #result({ problems }: TaskPlan): HostOperationResult {
+    return {
+      changed: this.#changed,
+      remaining: this.#total - this.#changed,
+      problems: [...problems, ...this.#failures],
+    };
+  }
+
+  #forgetProcess(): void {
+    const { operation } = this;
+    const { state } = this.#processes;
+    const process =
+      operation.type === "remove" || operation.type === "replace"
+        ? state.processes.get(operation.id)
+        : undefined;
+    if (process !== undefined)
+      this.#processes.state = withEntry(state, process, { state: ProcessState.REMOVED });
+  }
+
+  async #runTasks(tasks: readonly GroupTask[]): Promise<void> {
+    const { parallel = DEFAULT_PARALLEL, waitMs = DEFAULT_WAIT_MS, onProgress } = this.options;
+    const signal = AbortSignal.any([
+      this.#stop.signal,
+      ...(this.options.signal ? [this.options.signal] : []),
+    ]);
+    const context = { ...this.connection, processes: this.#processes, waitMs, signal };
+    const waiting = tasks.entries();
+    let recorded = Promise.resolve();
+    let consecutiveFailures = 0;
+    const work = async (): Promise<void> => {
+      for (const [at, task] of waiting) {
+        if (at % RECORD_AHEAD === 0) recorded = this.#record(tasks.slice(at, at + RECORD_AHEAD));
+        try {
+          await recorded;
+          await runTask(task, context);
+          this.#open.delete(task.group);
+          this.#changed += 1;
+          consecutiveFailures = 0;
+        } catch (error) {
+          this.#failures.push({ group: task.group, problem: ConnectError.from(error).rawMessage });
+          consecutiveFailures += 1;
+        }
+        if (signal.aborted) return;
+        onProgress?.({ changed: this.#changed, total: this.#total });
+        if (consecutiveFailures >= MAX_CONSECUTIVE_FAILURES || this.#failures.length >= MAX_FAILURES) return;
+      }
+    };
+    await Promise.all(
+      Array.from({ length: parallel }, () => work().catch((error: unknown) => this.#stop.abort(error))),
+    );
+    signal.throwIfAborted();
+  }
+
+  /** A move is recorded before it begins. Otherwise its learner could not be told from one that the operator has added. */
+  #record(tasks: readonly GroupTask[]): Promise<void> {
+    for (const { group, moves } of tasks) this.#open.set(group, moves);
+    return this.#publish(false);
+  }
+
+  async #publish(ended: boolean): Promise<void> {
+    this.#sequence += 1n;
+    const record = create(OperationRecordSchema, {
+      run: this.#run,
+      sequence: this.#sequence,
+      command: commandOf(this.operation),
+      total: this.#total,
+      changed: this.#changed,
+      ended,
+      moves: [...this.#open.values()]
+        .flat()
+        .map(({ group, from, to, learner }) => ({ group, from, to, learner })),
+    });
+    await this.#processes.publish(record).catch((error: unknown) => {
+      if (error instanceof HostOperationError && error.reason === "superseded") this.#stop.abort(error);
+      throw error;
+    });
+  }
+}

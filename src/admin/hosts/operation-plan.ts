@@ -1,0 +1,251 @@
+// Turns an operation and the state of the cluster into a change for each group. Moves that an earlier operation left unfinished
+// come first, so any operation leaves the groups with the members that were intended.
+
+import type { GroupId, NodeId } from "../../core/types.js";
+import { someOf } from "../../diagnosis/check-groups.js";
+import { groupBy } from "../../diagnosis/group-by.js";
+import { GroupState, type Member, ProcessState } from "../../gen/service_pb.js";
+import { isSameAddress } from "../../util/same-address.js";
+import { type ClusterGroup, type ClusterState, isRunning, leftoversOf } from "./cluster-state.js";
+import {
+  type GroupChange,
+  type GroupProblem,
+  type HostOperation,
+  HostOperationError,
+  type HostOperationPlan,
+} from "./operation.js";
+import { type PlannedProcess, planReplicas, type ReplicaMove } from "./planner.js";
+
+export interface GroupTask extends GroupChange {
+  /** The processes that run a replica, the leader first. */
+  readonly replicas: readonly NodeId[];
+  /** The processes whose data of the group is deleted before the moves. */
+  readonly leftovers: readonly NodeId[];
+  /** An address to change before the moves. */
+  readonly update: Extract<Operation, { type: "update" }> | undefined;
+}
+
+export interface TaskPlan extends HostOperationPlan {
+  readonly changes: readonly GroupTask[];
+  /** The moves of earlier operations that have not finished, including those of groups without a leader. */
+  readonly unfinished: readonly ReplicaMove[];
+}
+
+type Operation = HostOperation<bigint>;
+
+/** A group as it will be once its unfinished moves are done. */
+interface Layout extends ClusterGroup {
+  readonly members: readonly Member[];
+  readonly voters: readonly NodeId[];
+  readonly learners: readonly NodeId[];
+  readonly resumed: readonly ReplicaMove[];
+}
+
+type Step = ReplicaMove | GroupProblem;
+
+/**
+ * @param state has the directory entries that the operation sets
+ * @throws HostOperationError `refused` if the operation cannot succeed with these processes
+ */
+export function planOperation(operation: Operation, state: ClusterState): TaskPlan {
+  const recorded = groupBy(state.lastOperation?.moves ?? [], ({ group }) => group);
+  const groups = operation.type === "add" ? [] : state.groups;
+  const layouts = groups.flatMap((group) => layoutOf(group, recorded.get(group.id) ?? [], state) ?? []);
+  const leaderless = groups.filter(({ members }) => members === undefined);
+  const steps = groupBy(stepsOf(operation, layouts, state), ({ group }) => group);
+  const problems = leaderless
+    .filter((group) => isAffected(operation, group))
+    .map(
+      ({ id }): GroupProblem => ({
+        group: id,
+        problem: "there is no leader, or it runs an older version",
+      }),
+    );
+  const changes = layouts.flatMap((layout) => {
+    const own = steps.get(layout.id) ?? [];
+    problems.push(...own.filter((step) => "problem" in step));
+    return taskOf(operation, layout, [...layout.resumed, ...own.filter((step) => "from" in step)]) ?? [];
+  });
+  return {
+    changes,
+    problems,
+    processes: countReplicas(state, changes),
+    unfinished: [
+      ...layouts.flatMap(({ resumed }) => resumed),
+      ...leaderless.flatMap(({ id }) => recorded.get(id) ?? []),
+    ],
+  };
+}
+
+function canReceive({ processes }: ClusterState, id: NodeId): boolean {
+  const process = processes.get(id);
+  return process?.entry.state === ProcessState.ACTIVE && process.isUp && !process.isFull;
+}
+
+function layoutOf(
+  group: ClusterGroup,
+  recorded: readonly ReplicaMove[],
+  state: ClusterState,
+): Layout | undefined {
+  const { members } = group;
+  if (members === undefined) return undefined;
+  const isLearner = new Map(members.map(({ id, learner }) => [id, learner]));
+  const resumed: ReplicaMove[] = [];
+  for (const { from, to, learner } of recorded) {
+    const hasBegun = to !== 0n && (isLearner.has(to) || from === 0n);
+    const isDone = isLearner.has(to) && !isLearner.has(from) && (learner || isLearner.get(to) === false);
+    if (!hasBegun || isDone) continue;
+    const isLeaving = state.processes.get(to)?.entry.state !== ProcessState.ACTIVE;
+    if (isLearner.has(from) && !canReceive(state, to)) {
+      resumed.push({ group: group.id, from: to, to: 0n, learner: isLearner.get(to) === true });
+      isLearner.delete(to);
+    } else if (!isLeaving || isLearner.has(to)) {
+      // A learner that was meant to vote counts as a voter, so that a voter replaces it if its process is leaving.
+      if (!isLeaving) resumed.push({ group: group.id, from, to, learner });
+      isLearner.delete(from);
+      isLearner.set(to, learner);
+    }
+  }
+  const idsWith = (learner: boolean): NodeId[] =>
+    [...isLearner.keys()].filter((id) => isLearner.get(id) === learner);
+  return { ...group, members, resumed, voters: idsWith(false), learners: idsWith(true) };
+}
+
+function isAffected(operation: Operation, { id, reports }: ClusterGroup): boolean {
+  const live = reports.filter(({ state }) => state !== GroupState.REMOVED);
+  if (operation.type === "rebalance") return live.length > 0;
+  if (operation.type === "rebuild" && operation.group !== undefined) return id === operation.group;
+  return live.some(({ processId, voters, learners }) =>
+    [processId, ...voters, ...learners].includes(operation.id),
+  );
+}
+
+function stepsOf(operation: Operation, layouts: readonly Layout[], state: ClusterState): readonly Step[] {
+  switch (operation.type) {
+    case "rebalance":
+    case "drain":
+    case "remove":
+      return placementSteps(operation, layouts, state);
+    case "replace":
+      return layouts.flatMap((layout) => replacementOf(layout, operation.id, operation.newId));
+    case "promote":
+      return layouts
+        .filter(({ learners }) => learners.includes(operation.id))
+        .map(({ id }) => ({ group: id, from: 0n, to: operation.id, learner: false }));
+    case "rebuild":
+      return layouts.flatMap((layout) => rebuildOf(layout, operation.id, operation.group));
+    default:
+      return [];
+  }
+}
+
+function placementSteps(
+  operation: Extract<Operation, { type: "rebalance" | "drain" | "remove" }>,
+  layouts: readonly Layout[],
+  state: ClusterState,
+): readonly ReplicaMove[] {
+  const rebalance = operation.type === "rebalance";
+  const processes = [...state.processes].flatMap(([id, { entry, isUp }]): PlannedProcess[] => {
+    const isLeaving = rebalance ? entry.state === ProcessState.DRAINING : id === operation.id;
+    if (rebalance && !isUp && entry.state === ProcessState.ACTIVE)
+      throw refused(`node ${id} does not respond: start it, or use \`member remove ${id}\` if it is lost`);
+    const placed = isLeaving ? "leaving" : canReceive(state, id) ? "active" : "frozen";
+    return [{ id, zone: entry.zone, state: placed }];
+  });
+  // The data of group 0 cannot be deleted, so it could never return to a process.
+  const groups = layouts.map(({ id, voters, learners }) => ({ id, voters, learners, pinned: id === 0n }));
+  const moves = planReplicas(processes, groups, { rebalance, replicas: rebalance ? operation.replicas : 0 });
+  const isRemoval = operation.type === "remove";
+  const dropped = moves.filter(
+    ({ group, to }) => to === 0n && !(isRemoval && (group === 0n || operation.shrink)),
+  );
+  if (dropped[0] !== undefined) {
+    const { from } = dropped[0];
+    throw refused(
+      `no other running node can take the replicas of node ${from} in groups ${someOf(dropped.map(({ group }) => group))}: add a node first, or leave these groups with fewer members by \`member remove ${from} --shrink\``,
+    );
+  }
+  // Removing a member shrinks group 0, as it does in a cluster of a single group.
+  return moves.map((move) => (isRemoval && move.group === 0n ? { ...move, to: 0n } : move));
+}
+
+function replacementOf({ id: group, voters, learners }: Layout, from: NodeId, to: NodeId): Step[] {
+  const learner = learners.includes(from);
+  if (!learner && !voters.includes(from)) return [];
+  if (!voters.includes(to)) return [{ group, from, to, learner }];
+  if (learner) return [{ group, from, to: 0n, learner }];
+  return [
+    { group, problem: `node ${to} is already a voter: \`member remove ${from}\` chooses another node` },
+  ];
+}
+
+function rebuildOf(
+  { id: group, voters, learners, reports, resumed }: Layout,
+  id: NodeId,
+  named: GroupId | undefined,
+): Step[] {
+  const learner = learners.includes(id);
+  if ((named ?? group) !== group || !(learner || voters.includes(id)) || resumed.some(({ to }) => to === id))
+    return [];
+  const replica = reports.find(({ processId }) => processId === id);
+  if (replica?.state === GroupState.FAILED && !replica.damaged) {
+    const problem =
+      "the replica has failed, but is not damaged: fix the cause, or have the program call removeGroup first";
+    return [{ group, problem }];
+  }
+  // Unless the operator names the group, a missing replica may just not be open yet.
+  const isGone = replica === undefined ? named !== undefined : replica.state === GroupState.REMOVED;
+  if (!isGone && replica?.damaged !== true) return [];
+  if (group === 0n) return [{ group, problem: "group 0 cannot be rebuilt in place: use `member replace`" }];
+  return [
+    { group, from: id, to: 0n, learner },
+    { group, from: 0n, to: id, learner },
+  ];
+}
+
+function taskOf(operation: Operation, layout: Layout, moves: readonly ReplicaMove[]): GroupTask | undefined {
+  const leftovers = leftoversOf(layout).filter(
+    (id) => operation.type === "rebalance" || id === operation.id || moves.some(({ to }) => to === id),
+  );
+  const old = operation.type === "update" ? layout.members.find(({ id }) => id === operation.id) : undefined;
+  const update =
+    operation.type === "update" && old && !isSameAddress(old.address, operation.address)
+      ? operation
+      : undefined;
+  const actions = [
+    ...(update ? [`change the address of node ${update.id} from ${old?.address} to ${update.address}`] : []),
+    ...leftovers.map((id) => `delete the data of the removed replica on node ${id}`),
+    ...moves.map(actionOf),
+  ];
+  if (actions.length === 0) return undefined;
+  const replicas = layout.reports.filter(isRunning).map(({ processId }) => processId);
+  return { group: layout.id, action: actions.join(", then "), moves, replicas, leftovers, update };
+}
+
+function actionOf({ from, to, learner }: ReplicaMove): string {
+  const role = learner ? "learner" : "voter";
+  if (from === 0n) return `make node ${to} a ${role}`;
+  return to === 0n ? `remove ${role} ${from}` : `replace ${role} ${from} with node ${to}`;
+}
+
+function countReplicas(
+  { processes, groups }: ClusterState,
+  changes: readonly GroupChange[],
+): TaskPlan["processes"] {
+  const counts = new Map([...processes.keys()].map((id) => [id, { id, before: 0, after: 0 }]));
+  const movesOf = new Map(changes.map(({ group, moves }) => [group, moves]));
+  for (const { id: group, members = [] } of groups) {
+    const before = members.map(({ id }) => id);
+    const after = new Set(before);
+    for (const { from, to } of movesOf.get(group) ?? []) after.add(to).delete(from);
+    for (const count of before.flatMap((id) => counts.get(id) ?? [])) count.before += 1;
+    for (const count of [...after].flatMap((id) => counts.get(id) ?? [])) count.after += 1;
+  }
+  return [...counts.values()]
+    .filter(({ id, before }) => before > 0 || processes.get(id)?.entry.state !== ProcessState.REMOVED)
+    .sort((a, b) => Number(a.id - b.id));
+}
+
+export function refused(message: string): HostOperationError {
+  return new HostOperationError("refused", message);
+}

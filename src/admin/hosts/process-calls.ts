@@ -1,0 +1,90 @@
+// The calls of an operation to whole processes. Publishing the directory regularly also shows which processes have stopped.
+
+import { type Client, Code, ConnectError, createClient } from "@connectrpc/connect";
+import type { GroupId, NodeId } from "../../core/types.js";
+import { type OperationRecord, RaftHostService } from "../../gen/service_pb.js";
+import type { PeerDialer } from "../../services/leader/forwarding.js";
+import type { ClusterProcess, ClusterState } from "./cluster-state.js";
+import { HostOperationError } from "./operation.js";
+import { refused } from "./operation-plan.js";
+import { problemOf } from "./survey.js";
+
+/** A process that misses this many publications in a row counts as down. */
+const MAX_MISSED = 5;
+
+export class ProcessCalls {
+  readonly #missed = new Map<NodeId, number>();
+
+  constructor(
+    private readonly dialer: PeerDialer,
+    private readonly timeoutMs: number,
+    public state: ClusterState,
+  ) {}
+
+  addressOf(id: NodeId): string {
+    return this.state.processes.get(id)?.address ?? "";
+  }
+
+  requireUp(id: NodeId): void {
+    if (!this.#isUp(id)) throw refused(`node ${id} does not respond`);
+  }
+
+  /** Skips a process that is down. A later operation finds the data and deletes it. */
+  async deleteReplica(id: NodeId, group: GroupId, membershipIndex: bigint): Promise<void> {
+    if (!this.#isUp(id)) return;
+    const request = { recipient: this.#recipient(id), group, membershipIndex };
+    await this.#client(id).deleteReplica(request, { timeoutMs: this.timeoutMs }).catch(ignoreOlderVersion);
+  }
+
+  /**
+   * Sends the directory to all processes that respond. The others get it from their peers later.
+   * @throws HostOperationError if no process has stored it, or a later operation has begun
+   */
+  async publish(operation: OperationRecord | undefined): Promise<void> {
+    const known = [...this.state.processes.values()];
+    const directory = { entries: known.map(({ entry }) => entry), ...(operation && { operation }) };
+    const problems: string[] = [];
+    const send = async ({
+      entry: { id },
+      address,
+    }: ClusterProcess): Promise<(OperationRecord | undefined)[]> => {
+      try {
+        const response = await this.#client(id)
+          .updateDirectory({ recipient: this.#recipient(id), directory }, { timeoutMs: this.timeoutMs })
+          .catch(ignoreOlderVersion);
+        this.#missed.delete(id);
+        return [response?.directory?.operation];
+      } catch (error) {
+        problems.push(problemOf(error, address));
+        this.#missed.set(id, (this.#missed.get(id) ?? 0) + 1);
+        return [];
+      }
+    };
+    const stored = (await Promise.all(known.filter(({ isUp }) => isUp).map(send))).flat();
+    if (stored.length === 0) throw refused(`no node has accepted the operation: ${problems.join("; ")}`);
+    const later = operation && stored.find((record) => record !== undefined && record.run > operation.run);
+    if (later !== undefined)
+      throw new HostOperationError(
+        "superseded",
+        `\`${later.command}\` was started meanwhile, and has taken over`,
+      );
+  }
+
+  #isUp(id: NodeId): boolean {
+    return this.state.processes.get(id)?.isUp === true && (this.#missed.get(id) ?? 0) < MAX_MISSED;
+  }
+
+  #recipient(processId: NodeId): { readonly clusterId: string; readonly processId: NodeId } {
+    return { clusterId: this.state.clusterId, processId };
+  }
+
+  #client(id: NodeId): Client<typeof RaftHostService> {
+    return createClient(RaftHostService, this.dialer.dial(this.addressOf(id)));
+  }
+}
+
+/** An older version keeps no directory, and leaves deleting replicas to its program. */
+function ignoreOlderVersion(error: unknown): undefined {
+  if (ConnectError.from(error).code === Code.Unimplemented) return undefined;
+  throw error;
+}

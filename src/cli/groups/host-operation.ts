@@ -1,0 +1,175 @@
+// Runs an operation on whole processes, and prints its plan, progress and result.
+
+import { createClient } from "@connectrpc/connect";
+import { type HostOperationResult, runHostOperation } from "../../admin/hosts/executor.js";
+import {
+  type HostOperation,
+  HostOperationError,
+  type HostOperationPlan,
+} from "../../admin/hosts/operation.js";
+import { problemOf } from "../../admin/hosts/survey.js";
+import type { GroupId, NodeId } from "../../core/types.js";
+import { someOf } from "../../diagnosis/check-groups.js";
+import { countOf } from "../../diagnosis/finding.js";
+import { groupBy } from "../../diagnosis/group-by.js";
+import { RaftHostService } from "../../gen/service_pb.js";
+import type { ClientOptions } from "../arguments.js";
+import { readClientTls, readToken } from "../client-files.js";
+import { withDialer } from "../client-session.js";
+import { CommandError, ExitStatus } from "../exit-status.js";
+import { formatTable, type Output, toJsonLine } from "../output.js";
+import { listenForStop } from "../processes/stop-signals.js";
+import { progressOn } from "../progress.js";
+import { queryHost } from "./query-host.js";
+
+export interface OperationOptions extends ClientOptions {
+  readonly dryRun?: boolean;
+  readonly parallel?: number;
+  readonly waitMs?: number;
+}
+
+const MAX_PLAN_LINES = 20;
+
+const EXIT_STATUS: Readonly<Record<HostOperationError["reason"], ExitStatus>> = {
+  invalidArgument: ExitStatus.usage,
+  unreachable: ExitStatus.unavailable,
+  refused: ExitStatus.failed,
+  superseded: ExitStatus.failed,
+};
+
+/** @throws CommandError unless every group was changed */
+export async function operate(
+  operation: HostOperation<bigint>,
+  options: OperationOptions,
+  output: Output,
+): Promise<void> {
+  const { json = false, dryRun = false } = options;
+  const { changed, remaining, problems } = await run(operation, options, output);
+  for (const [problem, groups] of groupBy(problems, (each) => each.problem))
+    output.note(`${named(groups)}: ${problem}`);
+  const isDone = problems.length === 0 && (dryRun || remaining === 0);
+  const summary = [
+    `${countOf(changed, "group")} changed`,
+    ...(isDone && !dryRun ? nextStep(operation, changed) : []),
+  ];
+  output.line(json ? toJsonLine({ changed, remaining }) : summary.join("; "));
+  if (isDone) return;
+  throw new CommandError(
+    ExitStatus.failed,
+    `${countOf(remaining, "group")} not changed: fix the cause, and repeat this command to continue`,
+  );
+}
+
+async function run(
+  operation: HostOperation<bigint>,
+  options: OperationOptions,
+  output: Output,
+): Promise<HostOperationResult> {
+  const { endpoints, deadlineMs, dryRun, parallel, waitMs, json = false } = options;
+  const access = { tls: readClientTls(options), token: readToken(options) };
+  const progress = progressOn();
+  const stop = listenForStop();
+  // A second signal ends the process at once.
+  stop.first.addEventListener("abort", () => stop.release());
+  let hasBegun = false;
+  try {
+    return await runHostOperation(operation, {
+      ...access,
+      endpoints,
+      deadlineMs,
+      dryRun,
+      parallel,
+      waitMs,
+      signal: stop.first,
+      onPlan: (plan) => {
+        hasBegun = true;
+        progress.clear();
+        for (const line of json ? planAsJson(plan) : planAsText(plan)) output.line(line);
+      },
+      onProgress: ({ changed, total }) => progress.show(`${changed} of ${total} groups changed`),
+    });
+  } catch (error) {
+    if (stop.first.aborted)
+      throw new CommandError(ExitStatus.failed, "interrupted: repeat this command to continue", "aborted");
+    if (!(error instanceof HostOperationError)) throw error;
+    throw new CommandError(
+      hasBegun ? ExitStatus.failed : EXIT_STATUS[error.reason],
+      error.message,
+      error.reason,
+    );
+  } finally {
+    stop.release();
+    progress.clear();
+  }
+}
+
+function planAsJson({ changes }: HostOperationPlan): string[] {
+  return [...groupBy(changes, ({ action }) => action)].map(([action, same]) =>
+    toJsonLine({ action, groups: same.map(({ group }) => group) }),
+  );
+}
+
+function planAsText({ changes, processes }: HostOperationPlan): string[] {
+  const lines = [...groupBy(changes, ({ action }) => action)].map(
+    ([action, same]) => `${named(same)}: ${action}`,
+  );
+  const more = lines.length - MAX_PLAN_LINES;
+  const rows = processes.map(({ id, before, after }) => [id, before, after].map(String));
+  const columns = ["node", "replicas now", "afterwards"];
+  return [
+    ...lines.slice(0, MAX_PLAN_LINES),
+    ...(more > 0 ? [`and ${more} more kinds of change; --json lists all`] : []),
+    ...(processes.some(({ before, after }) => before !== after)
+      ? formatTable(columns, rows, new Set(columns))
+      : []),
+  ];
+}
+
+function nextStep(operation: HostOperation<bigint>, changed: number): string[] {
+  const share = "`placement-center member rebalance` gives it its share of the replicas";
+  switch (operation.type) {
+    case "add":
+      return [`node ${operation.id} is added, and ${share}`];
+    case "promote":
+      return changed === 0 ? [`node ${operation.id} is not a learner in any group, and ${share}`] : [];
+    case "drain":
+      return [`node ${operation.id} has no replicas, and receives none until it is added again`];
+    case "remove":
+    case "replace":
+      return [`node ${operation.id} is removed from all groups: stop it, and delete its folder`];
+    default:
+      return [];
+  }
+}
+
+function named(groups: readonly { readonly group: GroupId }[]): string {
+  return `${groups.length === 1 ? "group" : "groups"} ${someOf(groups.map(({ group }) => group))}`;
+}
+
+/**
+ * Deletes the data of a member that was removed from one of many groups, and returns a note for the operator.
+ * @param membershipIndex the index of a membership without it
+ */
+export async function deleteRemoved(
+  options: ClientOptions,
+  group: GroupId,
+  id: NodeId,
+  membershipIndex: bigint,
+): Promise<string> {
+  const host = await queryHost(options, { id: group }).catch(() => undefined);
+  const { address = "", metrics } = host?.processes.find((process) => process.id === id) ?? {};
+  const kept = `node ${id} keeps its other groups`;
+  const later = "`placement-center member rebalance` deletes its data of this group later";
+  if (metrics === undefined) return `${kept}; it does not respond, so ${later}`;
+  const request = { recipient: { clusterId: metrics.clusterId, processId: id }, group, membershipIndex };
+  try {
+    await withDialer(options, (dialer) =>
+      createClient(RaftHostService, dialer.dial(address)).deleteReplica(request, {
+        timeoutMs: options.deadlineMs,
+      }),
+    );
+    return `${kept}, and its data of group ${group} is deleted`;
+  } catch (error) {
+    return `${kept}; ${problemOf(error, address)}; ${later}`;
+  }
+}

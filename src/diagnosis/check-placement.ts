@@ -1,0 +1,131 @@
+// Diagnoses where the replicas of many groups are: unfinished operations, learners that never arrive, and shared zones.
+
+import {
+  type GroupReport,
+  type OperationRecord,
+  type ProcessDirectory,
+  type ProcessReport,
+  ProcessState,
+} from "../gen/service_pb.js";
+import { type HostFacts, someOf } from "./check-groups.js";
+import { countOf, type Finding, passing, problem, warning } from "./finding.js";
+import { groupBy } from "./group-by.js";
+
+export interface HostSurvey extends HostFacts {
+  /** Undefined if the processes run an older version. */
+  readonly directory?: ProcessDirectory | undefined;
+}
+
+/** A running operation publishes its record every two seconds. */
+const SILENT_MS = 15_000n;
+
+export function isInProgress(
+  { ended, updatedMs }: OperationRecord,
+  processes: readonly ProcessReport[],
+): boolean {
+  return (
+    !ended && processes.some(({ metrics }) => metrics !== undefined && metrics.nowMs - updatedMs < SILENT_MS)
+  );
+}
+
+export function isComplete({ ended, changed, total }: OperationRecord): boolean {
+  return ended && changed >= total;
+}
+
+export function checkPlacement(survey: HostSurvey): Finding[] {
+  const led = survey.groups.filter(({ members }) => members.length > 0);
+  return [
+    ...checkOperation(survey),
+    ...checkDraining(survey),
+    ...checkLearners(survey, led),
+    ...checkZones(survey, led),
+  ];
+}
+
+function named(groups: readonly { readonly id: bigint }[]): string {
+  return `${groups.length === 1 ? "group" : "groups"} ${someOf(groups.map(({ id }) => id))}`;
+}
+
+function checkOperation({ directory, processes }: HostSurvey): Finding[] {
+  const operation = directory?.operation;
+  if (operation === undefined || isComplete(operation)) return [];
+  const { command, changed, total } = operation;
+  const progress = `${changed} of ${countOf(total, "group")}`;
+  return [
+    isInProgress(operation, processes)
+      ? passing(
+          "operation",
+          "cluster",
+          `\`${command}\` is in progress, and has changed ${progress}`,
+          "wait for it before you stop a node",
+        )
+      : warning(
+          "operation",
+          "cluster",
+          `\`${command}\` stopped after ${progress}`,
+          `resume it: placement-center ${command}`,
+        ),
+  ];
+}
+
+function checkDraining({ directory, groups }: HostSurvey): Finding[] {
+  const draining = directory?.entries.filter(({ state }) => state === ProcessState.DRAINING) ?? [];
+  return draining.map(({ id, address }) => {
+    const left = groups.filter(({ members }) => members.some((member) => member.id === id)).length;
+    return warning(
+      "operation",
+      `node ${id}`,
+      `it is ${left === 0 ? "drained" : `draining, and still a member of ${countOf(left, "group")}`}`,
+      `remove it: placement-center member remove ${id}; or use it again: placement-center member add ${id} ${address}`,
+    );
+  });
+}
+
+/** Finds learners that have opened their group but have received nothing, and to which the leader sends no snapshot. */
+function checkLearners({ groups, directory, processes }: HostSurvey, led: readonly GroupReport[]): Finding[] {
+  if (directory?.operation !== undefined && isInProgress(directory.operation, processes)) return [];
+  const empty = new Set(
+    groups
+      .filter(({ commit, problem: why }) => commit === 0n && why === "")
+      .map(({ id, processId }) => `${id} ${processId}`),
+  );
+  const waiting = led.flatMap(({ id, learners, snapshotReceivers }) =>
+    learners
+      .filter((learner) => empty.has(`${id} ${learner}`) && !snapshotReceivers.includes(learner))
+      .map((learner) => ({ id, learner })),
+  );
+  return [...groupBy(waiting, ({ learner }) => learner)].map(([id, some]) =>
+    problem(
+      "members",
+      named(some),
+      `node ${id} was added, but has received no data`,
+      `if it stays so, check the logs of the leader and of node ${id}, and that they can reach each other`,
+    ),
+  );
+}
+
+/** Finds groups whose voters use fewer zones than they could. A process without a zone counts as a zone of its own. */
+function checkZones({ processes, directory }: HostSurvey, led: readonly GroupReport[]): Finding[] {
+  const entries = directory?.entries ?? [];
+  const zones = new Map(entries.map(({ id, zone }) => [id, zone]));
+  for (const { id, zone, metrics } of processes) if (metrics !== undefined) zones.set(id, zone);
+  const zoneOf = (id: bigint): string | bigint => zones.get(id) || id;
+  const inactive = new Set(entries.filter(({ state }) => state !== ProcessState.ACTIVE).map(({ id }) => id));
+  const available = new Set([...zones.keys()].filter((id) => !inactive.has(id)).map(zoneOf)).size;
+  const crowded = led.flatMap(({ id, voters }) => {
+    const byZone = [...groupBy(voters, zoneOf)].sort(([, a], [, b]) => b.length - a.length);
+    const [zone, sharing = []] = byZone[0] ?? [];
+    const canImprove = byZone.length < available;
+    // With a single zone there is nothing to keep apart.
+    const isAtRisk = available > 1 && sharing.length * 2 >= voters.length;
+    return sharing.length > 1 && (canImprove || isAtRisk) ? { id, zone, canImprove } : [];
+  });
+  return [...groupBy(crowded, ({ zone, canImprove }) => `${canImprove} ${zone}`).values()].map((some) =>
+    warning(
+      "zones",
+      named(some),
+      `several voters are in zone ${some[0]?.zone}, and would fail together`,
+      `${some[0]?.canImprove === true ? "separate them" : "add a node in another zone, then"}: placement-center member rebalance`,
+    ),
+  );
+}

@@ -1,0 +1,154 @@
+// This process's copy of the process directory. Copies are exchanged during operations, status queries and the creation of
+// groups, so an idle cluster spends nothing on them. See docs/decisions/0028.
+
+import { join } from "node:path";
+import { create, equals, fromJsonString, toJsonString } from "@bufbuild/protobuf";
+import { type NodeId, sortedIds } from "../../../core/types.js";
+import {
+  type DirectoryEntry,
+  DirectoryEntrySchema,
+  type ProcessDirectory,
+  ProcessDirectorySchema,
+  ProcessState,
+} from "../../../gen/service_pb.js";
+import { DurableTextFile } from "../../files/durable-text-file.js";
+import { invalid, type MemberList, readId, requireDialable } from "../../node-options.js";
+import { advertisedAddress } from "../addresses.js";
+import { logFolder } from "../host-folder.js";
+import type { HostProcess } from "../host-process.js";
+import { MAX_ZONE_LENGTH, mergeEntries, newerOperation } from "./entries.js";
+
+export interface DirectoryOptions {
+  readonly zone: string;
+  /** The processes that the application has named. */
+  readonly seeds: ReadonlyMap<NodeId, string>;
+  /** Returns this process's address in its groups' memberships, if it has one. */
+  readonly memberAddress: () => string | undefined;
+}
+
+type DirectoryChange = Partial<Pick<ProcessDirectory, "entries" | "operation">>;
+
+const FILE = "processes";
+const MAX_ENTRIES = 10_000;
+
+export class Directory {
+  #current: ProcessDirectory;
+  #saved: ProcessDirectory;
+  #saving: Promise<void> = Promise.resolve();
+
+  private constructor(
+    private readonly host: HostProcess,
+    private readonly options: DirectoryOptions,
+    private readonly file: DurableTextFile,
+    saved: ProcessDirectory,
+  ) {
+    this.#current = saved;
+    this.#saved = saved;
+    this.#merge({ entries: [...options.seeds].map(([id, address]) => firstEntry(id, address)) });
+    host.cleanup.add(() => this.#saving);
+  }
+
+  static async open(host: HostProcess, options: DirectoryOptions): Promise<Directory> {
+    const path = join(logFolder(host.options.dataDir), FILE);
+    const file = new DurableTextFile(path, host.logger);
+    let saved = create(ProcessDirectorySchema);
+    try {
+      saved = fromJsonString(ProcessDirectorySchema, (await file.read()) ?? "{}", {
+        ignoreUnknownFields: true,
+      });
+    } catch (error) {
+      host.logger.warn(
+        { file: path, error },
+        "the process directory is unreadable; peers will supply it again",
+      );
+    }
+    return new Directory(host, options, file, saved);
+  }
+
+  get current(): ProcessDirectory {
+    return this.#current;
+  }
+
+  get zone(): string {
+    return this.options.zone;
+  }
+
+  /** The address that others dial. One derived from `listen` comes last, because it may be a name that only resolves here. */
+  get ownAddress(): string {
+    const { options } = this.host;
+    const listed = this.#current.entries.find(({ id }) => id === options.id)?.address;
+    return options.advertise ?? this.options.memberAddress() ?? listed ?? advertisedAddress(options);
+  }
+
+  /** Returns the other processes in this one's groups or directory, ordered by id. The groups' addresses take precedence. */
+  peers(): MemberList {
+    const listed = this.#current.entries.filter(({ state }) => state !== ProcessState.REMOVED);
+    const addresses = new Map(listed.map(({ id, address }) => [id, address]));
+    for (const [id, address] of this.host.network.transport.members) addresses.set(id, address);
+    addresses.delete(this.host.options.id);
+    return sortedIds(addresses.keys()).map((id) => ({ id, address: addresses.get(id) ?? "" }));
+  }
+
+  /**
+   * Merges a change, lists this process and the members of its groups, and resolves when the result is durable.
+   * @throws RaftNodeError `invalidArgument` for an invalid entry, or a file system error
+   */
+  async update(change: DirectoryChange): Promise<ProcessDirectory> {
+    const { options, network } = this.host;
+    this.#merge(change);
+    const listed = new Set(this.#current.entries.map(({ id }) => id));
+    const members = this.peers().filter(({ id }) => !listed.has(id) && network.identities.isMember(id));
+    const own = listed.has(options.id) ? [] : [firstEntry(options.id, this.ownAddress)];
+    this.#merge({ entries: [...own, ...members.map(({ id, address }) => firstEntry(id, address))] });
+    const result = this.#current;
+    await this.#save();
+    return result;
+  }
+
+  /** Merges a peer's copy in the background. A failure is only logged, because the next exchange repeats the merge. */
+  learn(copy: ProcessDirectory | undefined): void {
+    if (copy === undefined || copy.entries.length === 0) return;
+    this.update(copy).catch((error: unknown) =>
+      this.host.logger.warn({ error }, "the process directory of a peer could not be saved"),
+    );
+  }
+
+  #merge({ entries: given = [], operation }: DirectoryChange): void {
+    for (const entry of given) checkEntry(entry);
+    const { zone } = this;
+    // A process is the authority on its own zone.
+    const entries = mergeEntries([...this.#current.entries, ...given]).map((entry) =>
+      entry.id === this.host.options.id && entry.zone !== zone
+        ? { ...entry, zone, version: entry.version + 1n }
+        : entry,
+    );
+    if (entries.length > MAX_ENTRIES) throw invalid(`a cluster may have at most ${MAX_ENTRIES} processes`);
+    const stamped = operation && { ...operation, updatedMs: operation.updatedMs || BigInt(Date.now()) };
+    const merged = create(ProcessDirectorySchema, {
+      entries,
+      operation: newerOperation(this.#current.operation, stamped),
+    });
+    if (!equals(ProcessDirectorySchema, merged, this.#current)) this.#current = merged;
+  }
+
+  #save(): Promise<void> {
+    const saving = this.#saving.then(async () => {
+      const next = this.#current;
+      if (next === this.#saved) return;
+      await this.file.write(toJsonString(ProcessDirectorySchema, next));
+      this.#saved = next;
+    });
+    this.#saving = saving.catch(() => {});
+    return saving;
+  }
+}
+
+/** Creates an entry with version 0, which any other entry of the process replaces. */
+export function firstEntry(id: NodeId, address: string): DirectoryEntry {
+  return create(DirectoryEntrySchema, { id, address });
+}
+
+function checkEntry({ id, address, zone }: DirectoryEntry): void {
+  requireDialable(address, `the address of process ${readId(id, "the id of a process", invalid)}`, invalid);
+  if (zone.length > MAX_ZONE_LENGTH) throw invalid(`a zone may have at most ${MAX_ZONE_LENGTH} characters`);
+}

@@ -1,0 +1,135 @@
+// What an operation plans for a group, also after an earlier one was interrupted.
+
+import { create } from "@bufbuild/protobuf";
+import { expect, test } from "vitest";
+import { clusterStateOf } from "../../../src/admin/hosts/cluster-state.js";
+import type { HostOperation } from "../../../src/admin/hosts/operation.js";
+import { planOperation } from "../../../src/admin/hosts/operation-plan.js";
+import {
+  GroupReportSchema,
+  GroupState,
+  ProcessDirectorySchema,
+  ProcessReportSchema,
+  ProcessState,
+} from "../../../src/gen/service_pb.js";
+
+interface Situation {
+  readonly leaderId?: bigint;
+  /** What node 3 reports of the group. */
+  readonly third?: { state: GroupState; damaged?: boolean; voters?: bigint[]; bootstrapId?: bigint };
+  /** The source and the target of a move that an earlier operation has recorded. */
+  readonly recorded?: readonly [bigint, bigint];
+  readonly down?: bigint;
+  readonly nodes?: readonly bigint[];
+}
+
+/** Plans for one group that node 1 leads. @param members voters, then learners: `1,2,3|4` */
+function planned(operation: HostOperation<bigint>, members: string, situation: Situation = {}): string {
+  const { leaderId = 1n, third, recorded, down, nodes = [1n, 2n, 3n, 4n, 5n] } = situation;
+  const [voters = [], learners = []] = members
+    .split("|")
+    .map((ids) => ids.split(",").filter(Boolean).map(BigInt));
+  const first = create(GroupReportSchema, {
+    id: 7n,
+    processId: 1n,
+    state: GroupState.RUNNING,
+    leaderId,
+    voters,
+    learners,
+    members: [...voters, ...learners].map((id) => ({
+      id,
+      address: `h${id}:1`,
+      learner: learners.includes(id),
+    })),
+  });
+  const leaving = operation.type === "remove" || operation.type === "replace" ? operation.id : 0n;
+  const state = clusterStateOf({
+    processes: nodes.map((id) =>
+      create(ProcessReportSchema, { id, address: `h${id}:1`, ...(id !== down && { metrics: {} }) }),
+    ),
+    groups: [first, ...(third ? [create(GroupReportSchema, { id: 7n, processId: 3n, ...third })] : [])],
+    directory: create(ProcessDirectorySchema, {
+      entries: nodes.map((id) => ({
+        id,
+        state: id === leaving ? ProcessState.DRAINING : ProcessState.ACTIVE,
+      })),
+      operation: { moves: recorded ? [{ group: 7n, from: recorded[0], to: recorded[1] }] : [] },
+    }),
+  });
+  const { changes, problems } = planOperation(operation, state);
+  return [...changes.map(({ action }) => action), ...problems.map(({ problem }) => problem)].join();
+}
+
+test.each<[string, Situation, RegExp]>([
+  ["1,2,3|", {}, /^replace voter 3 with node 4$/],
+  ["1,2,3|4", {}, /^replace voter 3 with node 4$/],
+  ["1,2,3,4|", { recorded: [3n, 4n] }, /^replace voter 3 with node 4$/],
+  ["1,2|4", { recorded: [3n, 4n] }, /^replace voter 3 with node 4$/],
+  ["1,2,5|3", {}, /^replace learner 3/],
+  ["1,3,4|", {}, /^node 4 is already a voter/],
+  ["1,2,4|", { recorded: [3n, 4n] }, /^$/],
+  ["1,2,5|4", {}, /^$/],
+  ["1,2,3|", { leaderId: 0n }, /^there is no leader/],
+])("replacing node 3 with node 4 in a group of %s is planned (case %#)", (members, situation, expected) => {
+  expect(planned({ type: "replace", id: 3n, newId: 4n, address: "h4:1" }, members, situation)).toMatch(
+    expected,
+  );
+});
+
+const DAMAGED = { state: GroupState.FAILED, damaged: true };
+
+test.each<[string, string, Situation, RegExp]>([
+  ["a damaged voter", "1,2,3|", { third: DAMAGED }, /^remove voter 3, then make node 3 a voter$/],
+  ["a damaged learner", "1,2,5|3", { third: DAMAGED }, /make node 3 a learner$/],
+  ["a voter that it has already removed", "1,2|", { recorded: [0n, 3n] }, /^make node 3 a voter$/],
+  ["a voter that it has not promoted yet", "1,2|3", { recorded: [0n, 3n] }, /^make node 3 a voter$/],
+  [
+    "a damaged replica that another node has replaced",
+    "1,2,5|",
+    { third: DAMAGED },
+    /^delete the data [^,]+$/,
+  ],
+  [
+    "a replica that has failed for another reason",
+    "1,2,3|",
+    { third: { state: GroupState.FAILED } },
+    /not damaged/,
+  ],
+  ["a healthy replica", "1,2,3|", { third: { state: GroupState.RUNNING } }, /^$/],
+  ["a replica that may not be open yet", "1,2,3|", {}, /^$/],
+])("rebuilding node 3 handles %s", (_, members, situation, expected) => {
+  expect(planned({ type: "rebuild", id: 3n }, members, situation)).toMatch(expected);
+});
+
+const STALE = { state: GroupState.RUNNING, voters: [1n, 2n, 3n] };
+
+test.each<[string, string, Situation, string]>([
+  ["finishes a move that has begun", "1,2,3|4", { recorded: [3n, 4n] }, "replace voter 3 with node 4"],
+  ["drops a move that has not begun", "1,2,3|", { recorded: [3n, 4n] }, ""],
+  ["keeps a learner that the operator has added", "1,2,3|4", {}, ""],
+  [
+    "deletes a replica that missed its removal",
+    "1,2,4|",
+    { third: STALE },
+    "delete the data of the removed replica on node 3",
+  ],
+  ["keeps a replica that began differently", "1,2,4|", { third: { ...STALE, bootstrapId: 9n } }, ""],
+  ["keeps a replica that waits to be added", "1,2,4|", { third: { state: GroupState.RUNNING } }, ""],
+])("rebalancing %s", (_, members, situation, expected) => {
+  expect(planned({ type: "rebalance" }, members, situation)).toBe(expected);
+});
+
+test("removing the lost target of an interrupted move leaves the group with three voters", () => {
+  const remove = (members: string): string =>
+    planned({ type: "remove", id: 4n }, members, { recorded: [3n, 4n], down: 4n });
+  expect(remove("1,2,3|4")).toBe("remove learner 4");
+  expect(remove("1,2,3,4|")).toBe("remove voter 4");
+  expect(remove("1,2|4")).toBe("replace voter 4 with node 3");
+});
+
+test("a group loses a replica only with shrink, and rebalancing needs every active node", () => {
+  const three = { nodes: [1n, 2n, 3n] };
+  expect(() => planned({ type: "remove", id: 3n }, "1,2,3|", three)).toThrow("member remove 3 --shrink");
+  expect(planned({ type: "remove", id: 3n, shrink: true }, "1,2,3|", three)).toBe("remove voter 3");
+  expect(() => planned({ type: "rebalance" }, "1,2,3|", { down: 5n })).toThrow("node 5 does not respond");
+});
