@@ -3,14 +3,12 @@
 
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { create } from "@bufbuild/protobuf";
 import { Code, ConnectError, type ConnectRouter, type ServiceImpl } from "@connectrpc/connect";
 import { expect, test, vi } from "vitest";
 import { BackupFile } from "../../src/admin/backup/backup-file.js";
 import {
   AccessService,
   KvService,
-  MemberSchema,
   RaftAdminService,
   RaftMetricsService,
   Role,
@@ -121,8 +119,7 @@ test.each([
     const { replaceMember } = await import("../../src/console/operate/replace-member.js");
     const context = { signal: new AbortController().signal, report: () => {} };
     const replace = async (id = 4n, to: string = address) => {
-      const members = group.members.map((member) => create(MemberSchema, member));
-      await replaceMember(create(MemberSchema, voter(3n)), { id, address: to }, members, context);
+      await replaceMember(3n, { id, address: to }, context);
     };
     const begin = () => {
       Object.assign(group, { members: [1n, 2n, 3n].map(voter), leaderId, lag: 0, least: 3, cut: undefined });
@@ -152,14 +149,14 @@ test("who replaces a member is told why that takes a while", async () => {
   const { replaceMember } = await import("../../src/console/operate/replace-member.js");
   const reports: string[] = [];
   const context = { signal: new AbortController().signal, report: (step: string) => void reports.push(step) };
-  const members = group.members.map((member) => create(MemberSchema, member));
-  const done = replaceMember(create(MemberSchema, voter(3n)), { id: 4n, address: "h:4" }, members, context);
+  const done = replaceMember(3n, { id: 4n, address: "h:4" }, context);
   await page.wait(1_000);
   await done;
   expect(reports).toEqual([
-    "Node 4 is added, and is catching up …",
+    "Node 4 is added as a learner at h:4.",
     "Node 4 is added, and does not vote yet. It lags.",
-    "Node 4 votes. Removing node 3 …",
+    "Node 4 has caught up and is a voter.",
+    "Node 3 is removed.",
   ]);
 });
 

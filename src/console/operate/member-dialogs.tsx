@@ -116,16 +116,12 @@ export function AddDialog({ onDone, onClose }: Omit<MemberDialogProps, "member">
   );
 }
 
-export interface ReplaceDialogProps extends MemberDialogProps {
-  readonly members: readonly Member[];
-}
-
-export function ReplaceDialog({ member, members, onDone, onClose }: ReplaceDialogProps) {
+export function ReplaceDialog({ member, onDone, onClose }: MemberDialogProps) {
   const [id, setId] = useState("");
   const [address, setAddress] = useState("");
   const replace = async (doing: ActionContext) => {
-    await replaceMember(member, { id: BigInt(id), address }, members, doing);
-    onDone(`Node ${id} has replaced node ${member.id}: stop the old node, and never start it again.`);
+    await replaceMember(member.id, { id: BigInt(id), address }, doing);
+    onDone(`Node ${id} is in the place of node ${member.id}: stop that one, and never start it again.`);
   };
   return (
     <Dialog title={`Replace node ${member.id}`} action="Replace" onConfirm={replace} onClose={onClose}>

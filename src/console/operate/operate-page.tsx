@@ -99,9 +99,7 @@ export function OperatePage({ cluster: { answer, problem } }: { readonly cluster
       {question?.kind === "compact" && <CompactDialog {...common} />}
       {question?.kind === "promote" && <PromoteDialog member={question.member} {...common} />}
       {question?.kind === "remove" && <RemoveDialog member={question.member} {...common} />}
-      {question?.kind === "replace" && (
-        <ReplaceDialog member={question.member} members={members} {...common} />
-      )}
+      {question?.kind === "replace" && <ReplaceDialog member={question.member} {...common} />}
     </div>
   );
 }
