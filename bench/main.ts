@@ -7,6 +7,7 @@ import { groups } from "./groups.js";
 import { node } from "./node.js";
 import { placement } from "./placement.js";
 import { type Benchmark, jsonReport, type Lists, type Options, tableReport } from "./report.js";
+import { resize } from "./resize.js";
 import { storage } from "./storage.js";
 import { store } from "./store.js";
 import { transport } from "./transport.js";
@@ -26,6 +27,7 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
   storage,
   node,
   groups,
+  resize,
   failover,
   transport,
   placement,

@@ -1,0 +1,28 @@
+// A cluster of real processes is resized by commands while it takes writes.
+
+import { fileURLToPath } from "node:url";
+import { expect, test } from "vitest";
+import { runScenario } from "../../bench/resize/scenario.js";
+import { freePorts } from "../support/ports.js";
+import { temporaryFolder } from "./support.js";
+
+const GROUPS = 1_000;
+
+test("1,000 groups grow to five processes, survive the loss of one, and shrink to three without losing a write", async () => {
+  const { steps, acknowledged, lost } = await runScenario({
+    root: fileURLToPath(new URL("../..", import.meta.url)),
+    folder: temporaryFolder(),
+    addresses: (await freePorts(6)).map((port) => `127.0.0.1:${port}`),
+    groups: GROUPS,
+    parallel: 64,
+  });
+  expect(Object.fromEntries(steps.map(({ name, replicas }) => [name, replicas]))).toMatchObject({
+    add: { 1: 1_000, 2: 1_000, 3: 1_000, 4: 0, 5: 0 },
+    rebalance: { 1: 600, 2: 600, 3: 600, 4: 600, 5: 600 },
+    replace: { 1: 600, 3: 600, 4: 600, 5: 600, 6: 600 },
+    "remove-3": { 3: 0 },
+    "remove-4": { 1: 1_000, 4: 0, 5: 1_000, 6: 1_000 },
+  });
+  for (const { name, writesMs } of steps.slice(2)) expect(writesMs.length, name).toBeGreaterThan(0);
+  expect(lost, `of ${acknowledged} acknowledged writes`).toEqual([]);
+}, 600_000);
