@@ -1,10 +1,10 @@
 // Measures how long it takes to grow, repair and shrink a cluster of many groups, and what that does to writes.
 
-import { execFileSync } from "node:child_process";
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { freeAddresses } from "./node/cluster.js";
+import { projectRoot, requireBuild } from "./placement/nodes.js";
 import type { Benchmark } from "./report.js";
 import { runScenario, type StepResult } from "./resize/scenario.js";
 
@@ -16,8 +16,8 @@ export const resize: Benchmark = {
     parallel: { text: "how many groups are moved at a time", default: 64 },
   },
   async run(report, _note, { groups = 0, parallel = 0 }) {
-    const root = process.cwd();
-    execFileSync(process.execPath, [join(root, "scripts/ensure-built.mjs")], { stdio: ["ignore", 2, 2] });
+    requireBuild();
+    const root = projectRoot();
     const folder = await mkdtemp(join(tmpdir(), "raft-node-bench-"));
     const params = { groups, parallel };
     const onStep = ({ name, seconds, replicas, writesMs }: StepResult): void => {

@@ -34,6 +34,8 @@ export interface Replacement {
   readonly address: string;
   /** How long the new node may take to catch up. */
   readonly waitMs: number;
+  /** True if the old node may host other groups and keep running. */
+  readonly isOneOfManyGroups?: boolean;
 }
 
 export interface ReplaceObserver {
@@ -99,7 +101,9 @@ export async function replaceMember(
     observer.done(`leadership was transferred from node ${oldId} to node ${newId}`);
   }
   membership = await admin.remove(oldId);
-  observer.done(`node ${oldId} is removed`);
+  observer.done(
+    `node ${oldId} is removed${replacement.isOneOfManyGroups === true ? " from this group" : ": stop it, and never start it again"}`,
+  );
   return membership;
 }
 

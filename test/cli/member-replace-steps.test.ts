@@ -271,7 +271,7 @@ test("leadership is taken from an old one that has come to lead meanwhile", asyn
     "waiting: it lags",
     "node 4 has caught up and is a voter",
     "leadership was transferred from node 3 to node 4",
-    "node 3 is removed",
+    "node 3 is removed: stop it, and never start it again",
   ]);
 });
 

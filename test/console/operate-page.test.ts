@@ -156,7 +156,7 @@ test("who replaces a member is told why that takes a while", async () => {
     "Node 4 is added as a learner at h:4.",
     "Node 4 is added, and does not vote yet. It lags.",
     "Node 4 has caught up and is a voter.",
-    "Node 3 is removed.",
+    "Node 3 is removed: stop it, and never start it again.",
   ]);
 });
 

@@ -203,10 +203,14 @@ function addReplace(command: Command, show: Show, output: Output): void {
       };
       const waiting = (what: string): void => progress.show(`waiting: ${what}`);
       const { index } = await show(options, (client) =>
-        replaceMember(client, endpoints, { oldId, newId, address, waitMs }, { done, waiting }),
+        replaceMember(
+          client,
+          endpoints,
+          { oldId, newId, address, waitMs, isOneOfManyGroups: group !== undefined },
+          { done, waiting },
+        ),
       ).finally(() => progress.clear());
-      if (group === undefined) output.note(`stop node ${oldId}, and never start it again`);
-      else if (group !== 0n) output.note(await deleteRemoved(options, group, oldId, index));
+      if (group !== undefined && group !== 0n) output.note(await deleteRemoved(options, group, oldId, index));
     });
 }
 

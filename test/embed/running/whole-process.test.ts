@@ -46,11 +46,8 @@ test("a lost process is replaced in all its groups, and an interrupted replaceme
   const replace = ["member", "replace", "3", "--with", `4=${spare}`];
   expect((await run("doctor")).says).toContain("placement-center member replace 3 --with");
   await expect
-    .poll(() => run(...replace, "--dry-run"))
-    .toEqual({
-      status: 0,
-      says: "groups 1, 2, 3: replace voter 3 with node 4\n0 groups changed\n",
-    });
+    .poll(async () => (await run(...replace, "--dry-run")).says)
+    .toMatch(/^groups 1, 2, 3: replace voter 3 with node 4\n[\s\S]* 3 +3 +0\n +4 +0 +3\n0 groups changed\n$/);
   expect(fresh.host.groups()).toEqual([]);
 
   await repeat("member", "add", "4", spare, "--group", "1");

@@ -133,7 +133,17 @@ describe("what a role opens", () => {
         "PlacementCenterService/SendRaftConfChange",
       ],
     ],
-    ["peer", [...all(RaftMetricsService), ...all(PlacementCenterService), ...WAYS, ...PROCESSES]],
+    [
+      "peer",
+      [
+        "RaftHostService/CreateReplica",
+        "RaftHostService/ProbeGroup",
+        ...all(RaftMetricsService),
+        ...all(PlacementCenterService),
+        ...WAYS,
+        ...PROCESSES,
+      ],
+    ],
   ])("%s", (role, rpcs) => {
     const { access } = control();
     expect(opened(access, holder(role)).sort()).toEqual([...new Set(rpcs)].sort());
