@@ -3,8 +3,8 @@
 import { open } from "lmdb";
 import type { Entry, HardState } from "../../src/gen/eraftpb_pb.js";
 import { environmentOptions } from "../../src/storage/lmdb/environment-options.js";
-import { databaseName, readTreeLeniently } from "../../src/storage/lmdb/lenient-tree.js";
 import { LmdbFile, type TreeInfo } from "../../src/storage/lmdb/lmdb-file.js";
+import { databaseName, readTree } from "../../src/storage/lmdb/lmdb-tree.js";
 import {
   entryRecordBytes,
   groupChecksum,
@@ -23,7 +23,7 @@ export interface StoredRecord {
 export function recordsIn(path: string): readonly StoredRecord[] {
   const file = LmdbFile.open(path);
   const walk = (tree: TreeInfo, database: string): StoredRecord[] =>
-    [...readTreeLeniently(file, tree)].flatMap((item) => {
+    [...readTree(file, tree)].flatMap((item) => {
       if (item.kind === "damage") throw new Error(`${item.place}: ${item.problem}`);
       if (item.kind === "tree") return walk(item.info, `${databaseName(item.key)}: `);
       const key = Buffer.from(item.key);

@@ -10,8 +10,8 @@ import { crc32 } from "../../storage/checksum.js";
 import { commitBatch } from "../../storage/lmdb/commit-batch.js";
 import { environmentOptions } from "../../storage/lmdb/environment-options.js";
 import { fileUsage } from "../../storage/lmdb/file-usage.js";
-import { readTreeLeniently } from "../../storage/lmdb/lenient-tree.js";
 import { corrupt, LmdbFile } from "../../storage/lmdb/lmdb-file.js";
+import { readTree } from "../../storage/lmdb/lmdb-tree.js";
 import { verifyLmdbFile } from "../../storage/lmdb/lmdb-verify.js";
 import { freeSpaceIn } from "../../storage/space-guard.js";
 import { damagedRecord, inconsistentRecord, StorageFault } from "../../storage/storage-fault.js";
@@ -224,7 +224,7 @@ function missingAbout(path: string): StorageFault {
 
 /** Reads the file directly. Pages that are read through LMDB's memory map would stay in the memory of the process. */
 function* readPinned(file: LmdbFile, isPinned: () => boolean): Generator<StateRecord> {
-  const items = readTreeLeniently(file, file.meta.mainTree);
+  const items = readTree(file, file.meta.mainTree);
   while (isPinned()) {
     const { done, value: item } = items.next();
     if (done === true) return;

@@ -16,6 +16,14 @@ export const OVERFLOW_REFERENCE_BYTES = 24;
 /** Deeper than any tree of 2^64 pages. */
 export const MAX_TREE_DEPTH = 32;
 
+export function isLeaf(page: Buffer): boolean {
+  return page.readUInt16LE(18) === LEAF_FLAG;
+}
+
+export function nodeCount(page: Buffer): number {
+  return page.readUInt16LE(20) >> 1;
+}
+
 /** Returns the offset of node number `at` in a page. */
 export function nodeOffset(page: Buffer, at: number): number {
   return page.readUInt16LE(PAGE_HEADER_BYTES + 2 * at) + PAGE_HEADER_BYTES;
@@ -23,6 +31,19 @@ export function nodeOffset(page: Buffer, at: number): number {
 
 export function nodeKeyBytes(page: Buffer, node: number): number {
   return page.readUInt16LE(node + 6);
+}
+
+export function nodeKey(page: Buffer, node: number): Buffer {
+  const start = node + NODE_HEADER_BYTES;
+  return page.subarray(start, start + nodeKeyBytes(page, node));
+}
+
+/** Returns the size of a node within its page. */
+export function nodeBytes(page: Buffer, node: number): number {
+  const headBytes = NODE_HEADER_BYTES + nodeKeyBytes(page, node);
+  if (!isLeaf(page)) return headBytes;
+  const isBig = (nodeFlags(page, node) & BIG_DATA_FLAG) !== 0;
+  return headBytes + (isBig ? OVERFLOW_REFERENCE_BYTES : nodeValueBytes(page, node));
 }
 
 /** Returns the flags of a leaf node. */

@@ -1,261 +1,197 @@
-// Walks one B+tree of an LMDB file and checks everything that lmdb relies on when it walks it.
+// Reads the records of one B+tree directly from an LMDB file, and skips damaged parts.
 
-import { corrupt, type LmdbFile, readPlainTreeInfo, TREE_INFO_BYTES, type TreeInfo } from "./lmdb-file.js";
+import { StorageFault } from "../storage-fault.js";
+import { type LmdbFile, readPlainTreeInfo, TREE_INFO_BYTES, type TreeInfo } from "./lmdb-file.js";
 import {
   BIG_DATA_FLAG,
   BRANCH_FLAG,
   childPage,
-  LEAF_FLAG,
+  isLeaf,
   MAX_TREE_DEPTH,
   NODE_HEADER_BYTES,
+  nodeBytes,
+  nodeCount,
   nodeFlags,
+  nodeKey,
   nodeKeyBytes,
   nodeOffset,
   nodeValueBytes,
   OVERFLOW_FLAG,
-  OVERFLOW_REFERENCE_BYTES,
   overflowPageCount,
   PAGE_HEADER_BYTES,
   SUB_TREE_FLAG,
 } from "./lmdb-page.js";
-import type { PageSet } from "./page-set.js";
+import { PageSet } from "./page-set.js";
 
-/** The walk yields to the event loop after this many pages. */
-const PAGES_PER_TURN = 256;
+/** An item found in the tree; items come in key order. The buffers are views of pages that are never overwritten, except by an auditor. */
+export type TreeItem =
+  | { readonly kind: "value"; readonly key: Buffer; readonly value: Buffer }
+  | { readonly kind: "tree"; readonly key: Buffer; readonly info: TreeInfo }
+  /** A lost page or node. If `key` is set, only that key's value is lost. */
+  | {
+      readonly kind: "damage";
+      readonly place: string;
+      readonly problem: string;
+      readonly key?: Buffer | undefined;
+    };
 
-export interface TreeVisitor {
-  /** Called for each key and value, in order. Both are views that are valid only during the call. */
-  value(key: Buffer, value: Buffer): void;
-  /** Called for a key whose value describes another tree. */
-  tree(key: Buffer, info: TreeInfo): void;
+/** An inclusive key range. Subtrees outside it are not read, but items outside it may still be returned. */
+export interface KeySpan {
+  readonly from: Buffer;
+  /** Undefined to read to the end. */
+  readonly to?: Buffer | undefined;
 }
 
-/** The order in which a tree sorts its keys. */
-export type KeyOrder = "bytes" | "integer";
+/** Sees every page before its items are read, and may throw. */
+export interface TreeAuditor {
+  /** Collects the pages that were read. */
+  readonly used: PageSet;
+  /** Provides the memory for a page. It may be reused for the next page of the same level. The root is at level 0. */
+  buffer(level: number, bytes: number): Buffer;
+  /** @param separator the key in the parent, if any: it must be above all earlier keys, and not above any key of this page */
+  checkPage(page: Buffer, place: string, level: number, separator: Buffer | undefined): void;
+  /** @param transaction the one that wrote these pages, according to their leaf */
+  checkOverflow(pages: Buffer, place: string, transaction: bigint): void;
+}
 
-/** Walks and checks one tree. Tracks the visited pages to detect a page that is used twice. */
-export class TreeWalk {
-  readonly #file: LmdbFile;
-  readonly #used: PageSet;
-  readonly #order: KeyOrder;
-  readonly #visitor: TreeVisitor;
-  readonly #name: string;
-  readonly #buffers: Buffer[] = [];
-  #overflow = Buffer.alloc(0);
-  #lastKey: Buffer | undefined;
-  #branchPages = 0n;
-  #leafPages = 0n;
-  #overflowPages = 0n;
-  #entries = 0n;
-  /** Pages read since the last yield to the event loop. */
-  #pages = 0;
+interface Walk {
+  readonly file: LmdbFile;
+  readonly used: PageSet;
+  readonly auditor: TreeAuditor | undefined;
+  /** The pages from the root to the current one, each with its next node. */
+  readonly path: {
+    readonly page: Buffer;
+    readonly place: string;
+    readonly separator: Buffer | undefined;
+    next: number;
+  }[];
+}
 
-  constructor(file: LmdbFile, used: PageSet, name: string, order: KeyOrder, visitor: TreeVisitor) {
-    this.#file = file;
-    this.#used = used;
-    this.#name = name;
-    this.#order = order;
-    this.#visitor = visitor;
+/**
+ * Yields the items of a tree. Damage is reported as an item and never thrown.
+ * @throws file system errors, and those of the auditor
+ */
+export function* readTree(
+  file: LmdbFile,
+  { root }: TreeInfo,
+  span?: KeySpan,
+  auditor?: TreeAuditor,
+): Generator<TreeItem> {
+  const filePages = Math.floor(file.fileBytes / file.meta.pageBytes);
+  const used = auditor?.used ?? new PageSet(Math.min(file.meta.lastPage, filePages - 1));
+  const walk: Walk = { file, used, auditor, path: [] };
+  if (root !== undefined) yield* descend(walk, root, undefined);
+  for (let current = walk.path.at(-1); current !== undefined; current = walk.path.at(-1)) {
+    const { page, place, separator, next: at } = current;
+    current.next += 1;
+    if (at >= nodeCount(page)) {
+      walk.path.pop();
+      continue;
+    }
+    const key = keyAt(page, at);
+    if (key === undefined) yield damage(place, `node ${at} reaches beyond the page`);
+    else if (isLeaf(page)) yield readLeafNode(walk, page, nodeOffset(page, at), key, place);
+    else if (isWanted(span, at === 0 ? undefined : key, keyAt(page, at + 1)))
+      yield* descend(walk, childPage(page, nodeOffset(page, at)), at === 0 ? separator : key);
   }
+}
 
-  /** @throws StorageFault `corrupt` or `truncated`, or any error that the visitor throws */
-  async run(info: TreeInfo): Promise<void> {
-    if (info.root === undefined) {
-      if (info.depth !== 0 || info.entries !== 0n) throw this.#corrupt("it has no root, but is not empty");
-      return;
-    }
-    if (info.depth < 1 || info.depth > MAX_TREE_DEPTH)
-      throw this.#corrupt(`it cannot be ${info.depth} pages deep`);
-    await this.#walk(info.root, info.depth, undefined);
-    const counted: [string, bigint, bigint][] = [
-      ["branch pages", this.#branchPages, info.branchPages],
-      ["leaf pages", this.#leafPages, info.leafPages],
-      ["overflow pages", this.#overflowPages, info.overflowPages],
-      ["entries", this.#entries, info.entries],
-    ];
-    for (const [what, found, announced] of counted) {
-      if (found !== announced) throw this.#corrupt(`it has ${found} ${what}, not ${announced}`);
-    }
+/** Finds a database by name. Returns undefined if it does not exist or the path to it is damaged. */
+export function findDatabase(file: LmdbFile, name: string): TreeInfo | undefined {
+  for (const item of readTree(file, file.meta.mainTree)) {
+    if (item.kind === "tree" && databaseName(item.key) === name) return item.info;
   }
+  return undefined;
+}
 
-  /** `separator` is the key in the parent. No key in this page may be smaller, and all earlier keys must be. */
-  async #walk(number: number, depth: number, separator: Buffer | undefined): Promise<void> {
-    if (this.#pages >= PAGES_PER_TURN) {
-      this.#pages = 0;
-      await new Promise<void>((resolve) => setImmediate(resolve));
-    }
-    const page = this.#readPage(number, depth);
-    const place = `page ${number}`;
-    const count = this.#checkLayout(page, place);
-    if (
-      separator !== undefined &&
-      this.#lastKey !== undefined &&
-      this.#compare(this.#lastKey, separator) >= 0
-    ) {
-      throw corrupt(this.#file.file, place, "its keys do not follow those of the previous page");
-    }
-    if (page.readUInt16LE(18) === LEAF_FLAG) {
-      if (depth !== 1) throw corrupt(this.#file.file, place, "a leaf where a branch should be");
-      this.#leafPages += 1n;
-      this.#visitLeaf(page, count, separator, place);
-      return;
-    }
-    if (depth === 1) throw corrupt(this.#file.file, place, "a branch where a leaf should be");
-    if (count < 1) throw corrupt(this.#file.file, place, "a branch without children");
-    this.#branchPages += 1n;
-    for (let at = 0; at < count; at += 1) {
-      const node = nodeOffset(page, at);
-      const key = at === 0 ? separator : this.#nodeKey(page, node);
-      await this.#walk(childPage(page, node), depth - 1, key);
-    }
-  }
+/** Strips the zero byte that lmdb appends to database names. */
+export function databaseName(key: Buffer): string {
+  return key.toString("latin1").replace(/\0$/, "");
+}
 
-  #readPage(number: number, depth: number): Buffer {
-    const place = `page ${number}`;
-    this.#claim(number, 1, place);
-    // One buffer per level, because a branch is still needed after its children have been walked.
-    const page = this.#buffers[depth] ?? Buffer.allocUnsafeSlow(this.#file.meta.pageBytes);
-    this.#buffers[depth] = page;
-    this.#file.readPages(number, 1, page);
-    if (page.readBigUInt64LE(0) !== BigInt(number)) {
-      throw corrupt(this.#file.file, place, `it is marked as page ${page.readBigUInt64LE(0)}`);
-    }
-    if (page.readBigUInt64LE(8) > this.#file.meta.transaction) {
-      throw corrupt(this.#file.file, place, "it was written by a transaction that was never committed");
-    }
-    return page;
-  }
+/** Adds a page to the path, or returns its damage. */
+function descend(walk: Walk, number: number, separator: Buffer | undefined): readonly TreeItem[] {
+  const place = `page ${number}`;
+  const level = walk.path.length;
+  if (level >= MAX_TREE_DEPTH) return [damage(place, "the tree is deeper than any tree can be")];
+  const page = readPages(walk, number, 1);
+  if (typeof page === "string") return [damage(place, page)];
+  const [flags, count] = [page.readUInt16LE(18), nodeCount(page)];
+  if (!isLeaf(page) && flags !== BRANCH_FLAG)
+    return [damage(place, `it is of no known kind (flags ${flags})`)];
+  walk.auditor?.checkPage(page, place, level, separator);
+  if (PAGE_HEADER_BYTES + 2 * count > page.length) return [damage(place, `it cannot hold ${count} nodes`)];
+  walk.path.push({ page, place, separator, next: 0 });
+  return [];
+}
 
-  /** Checks the positions of a page's nodes, and returns their number. */
-  #checkLayout(page: Buffer, place: string): number {
-    const flags = page.readUInt16LE(18);
-    const lower = page.readUInt16LE(20);
-    const upper = page.readUInt16LE(22);
-    const space = page.length - PAGE_HEADER_BYTES;
-    if (flags !== LEAF_FLAG && flags !== BRANCH_FLAG) {
-      throw corrupt(this.#file.file, place, `it is of no known kind (flags ${flags})`);
-    }
-    if ((lower & 1) !== 0 || lower > upper || upper > space) {
-      throw corrupt(this.#file.file, place, `its free space cannot lie between ${lower} and ${upper}`);
-    }
-    const count = lower >> 1;
-    let nodeBytes = 0;
-    for (let at = 0; at < count; at += 1) {
-      const offset = nodeOffset(page, at) - PAGE_HEADER_BYTES;
-      if ((offset & 1) !== 0 || offset < upper || offset + NODE_HEADER_BYTES > space) {
-        throw corrupt(this.#file.file, place, `node ${at} cannot begin at ${offset}`);
-      }
-      const size = this.#nodeSize(page, offset + PAGE_HEADER_BYTES, flags);
-      if (offset + size > space) throw corrupt(this.#file.file, place, `node ${at} reaches beyond the page`);
-      nodeBytes += size + (size & 1);
-    }
-    if (nodeBytes !== space - upper) {
-      throw corrupt(this.#file.file, place, `its nodes take ${nodeBytes} bytes, not ${space - upper}`);
-    }
-    return count;
+/** Returns the pages, or a description of why they cannot be read. */
+function readPages({ file, used, auditor, path }: Walk, number: number, count: number): Buffer | string {
+  for (let page = number; page < number + count; page += 1) {
+    const problem = used.add(page);
+    if (problem !== undefined) return problem;
   }
+  const bytes = count * file.meta.pageBytes;
+  const pages = auditor?.buffer(path.length, bytes) ?? Buffer.allocUnsafe(bytes);
+  file.readPages(number, count, pages);
+  const marked = pages.readBigUInt64LE(0);
+  return marked === BigInt(number) ? pages : `it is marked as page ${marked}`;
+}
 
-  #nodeSize(page: Buffer, node: number, pageFlags: number): number {
-    const keyBytes = nodeKeyBytes(page, node);
-    if (pageFlags === BRANCH_FLAG) return NODE_HEADER_BYTES + keyBytes;
-    const isBig = (nodeFlags(page, node) & BIG_DATA_FLAG) !== 0;
-    return NODE_HEADER_BYTES + keyBytes + (isBig ? OVERFLOW_REFERENCE_BYTES : nodeValueBytes(page, node));
+function readLeafNode(walk: Walk, page: Buffer, node: number, key: Buffer, place: string): TreeItem {
+  const flags = nodeFlags(page, node);
+  const valueAt = node + NODE_HEADER_BYTES + key.length;
+  const valueBytes = nodeValueBytes(page, node);
+  if (node + nodeBytes(page, node) > page.length) return lostValue(key, "its value reaches beyond the page");
+  if (flags === 0) return { kind: "value", key, value: page.subarray(valueAt, valueAt + valueBytes) };
+  if (flags === BIG_DATA_FLAG) {
+    const value = readOverflow(walk, page, valueAt, valueBytes);
+    return typeof value === "string" ? lostValue(key, value) : { kind: "value", key, value };
   }
+  if (flags !== SUB_TREE_FLAG || valueBytes !== TREE_INFO_BYTES) {
+    return damage(place, `a node is of no known kind (flags ${flags})`);
+  }
+  try {
+    return { kind: "tree", key, info: readPlainTreeInfo(page, valueAt, walk.file.file, place) };
+  } catch (error) {
+    if (error instanceof StorageFault) return lostValue(key, error.problem);
+    throw error;
+  }
+}
 
-  #visitLeaf(page: Buffer, count: number, separator: Buffer | undefined, place: string): void {
-    let previous = this.#lastKey;
-    for (let at = 0; at < count; at += 1) {
-      const node = nodeOffset(page, at);
-      const key = this.#nodeKey(page, node);
-      if (this.#order === "integer" && key.length !== 8) {
-        throw corrupt(this.#file.file, place, `key ${at} has ${key.length} bytes, not 8`);
-      }
-      if (previous !== undefined && this.#compare(previous, key) >= 0) {
-        throw corrupt(this.#file.file, place, `key ${at} is not greater than the one before it`);
-      }
-      if (at === 0 && separator !== undefined && this.#compare(separator, key) > 0) {
-        throw corrupt(this.#file.file, place, "its first key is smaller than its parent says");
-      }
-      previous = key;
-      this.#visitNode(page, node, key, place);
-    }
-    this.#entries += BigInt(count);
-    if (previous !== undefined && count > 0) this.#lastKey = Buffer.from(previous);
+function readOverflow(walk: Walk, page: Buffer, at: number, valueBytes: number): Buffer | string {
+  const count = overflowPageCount(valueBytes, walk.file.meta.pageBytes);
+  const first = page.readBigUInt64LE(at);
+  if (page.readBigUInt64LE(at + 16) !== BigInt(count) || first > BigInt(Number.MAX_SAFE_INTEGER)) {
+    return `a value of ${valueBytes} bytes cannot take the pages it claims`;
   }
+  const pages = readPages(walk, Number(first), count);
+  if (typeof pages === "string") return `page ${first}: ${pages}`;
+  if (pages.readUInt16LE(18) !== OVERFLOW_FLAG) return `page ${first} does not begin a value`;
+  walk.auditor?.checkOverflow(pages, `page ${first}`, page.readBigUInt64LE(at + 8));
+  return pages.subarray(PAGE_HEADER_BYTES, PAGE_HEADER_BYTES + valueBytes);
+}
 
-  #visitNode(page: Buffer, node: number, key: Buffer, place: string): void {
-    const flags = nodeFlags(page, node);
-    const valueAt = node + NODE_HEADER_BYTES + key.length;
-    const valueBytes = nodeValueBytes(page, node);
-    switch (flags) {
-      case 0:
-        this.#visitor.value(key, page.subarray(valueAt, valueAt + valueBytes));
-        return;
-      case BIG_DATA_FLAG:
-        this.#visitor.value(key, this.#readOverflow(page, valueAt, valueBytes, place));
-        return;
-      case SUB_TREE_FLAG:
-        if (valueBytes !== TREE_INFO_BYTES)
-          throw corrupt(this.#file.file, place, "the description of a tree is truncated");
-        this.#visitor.tree(key, readPlainTreeInfo(page, valueAt, this.#file.file, place));
-        return;
-      default:
-        throw corrupt(this.#file.file, place, `a node is of no known kind (flags ${flags})`);
-    }
-  }
+/** Returns the key of node number `at`, or undefined if there is no such node within the page. */
+function keyAt(page: Buffer, at: number): Buffer | undefined {
+  const node = at < nodeCount(page) ? nodeOffset(page, at) : page.length;
+  const start = node + NODE_HEADER_BYTES;
+  return start <= page.length && start + nodeKeyBytes(page, node) <= page.length
+    ? nodeKey(page, node)
+    : undefined;
+}
 
-  #readOverflow(page: Buffer, at: number, valueBytes: number, parent: string): Buffer {
-    const { pageBytes } = this.#file.meta;
-    const count = overflowPageCount(valueBytes, pageBytes);
-    const first = page.readBigUInt64LE(at);
-    if (page.readBigUInt64LE(at + 16) !== BigInt(count)) {
-      throw corrupt(
-        this.#file.file,
-        parent,
-        `a value of ${valueBytes} bytes cannot take the pages it claims`,
-      );
-    }
-    const number = Number(first);
-    const place = `page ${first}`;
-    this.#claim(number, count, place);
-    if (this.#overflow.length < count * pageBytes) this.#overflow = Buffer.allocUnsafeSlow(count * pageBytes);
-    this.#file.readPages(number, count, this.#overflow);
-    const intact =
-      this.#overflow.readBigUInt64LE(0) === first &&
-      this.#overflow.readBigUInt64LE(8) === page.readBigUInt64LE(at + 8) &&
-      this.#overflow.readBigUInt64LE(8) <= this.#file.meta.transaction &&
-      this.#overflow.readUInt16LE(18) === OVERFLOW_FLAG &&
-      this.#overflow.readUInt32LE(20) === count;
-    if (!intact)
-      throw corrupt(
-        this.#file.file,
-        place,
-        "a leaf refers to it as the first page of a value, and it is not",
-      );
-    this.#overflowPages += BigInt(count);
-    return this.#overflow.subarray(PAGE_HEADER_BYTES, PAGE_HEADER_BYTES + valueBytes);
-  }
+/** Whether a child with the keys `[first, next)` overlaps `span`. An undefined bound is open. */
+function isWanted(span: KeySpan | undefined, first: Buffer | undefined, next: Buffer | undefined): boolean {
+  if (span === undefined) return true;
+  if (first !== undefined && span.to !== undefined && first.compare(span.to) > 0) return false;
+  return next === undefined || next.compare(span.from) > 0;
+}
 
-  #claim(page: number, count: number, place: string): void {
-    this.#pages += count;
-    for (let offset = 0; offset < count; offset += 1) {
-      const problem = this.#used.add(page + offset);
-      if (problem !== undefined) throw corrupt(this.#file.file, place, problem);
-    }
-  }
+function damage(place: string, problem: string): TreeItem {
+  return { kind: "damage", place, problem };
+}
 
-  #nodeKey(page: Buffer, node: number): Buffer {
-    const start = node + NODE_HEADER_BYTES;
-    return page.subarray(start, start + nodeKeyBytes(page, node));
-  }
-
-  #compare(left: Buffer, right: Buffer): number {
-    if (this.#order === "bytes") return left.compare(right);
-    const difference = left.readBigUInt64LE(0) - right.readBigUInt64LE(0);
-    return difference < 0n ? -1 : difference > 0n ? 1 : 0;
-  }
-
-  #corrupt(problem: string): Error {
-    return corrupt(this.#file.file, this.#name, problem);
-  }
+function lostValue(key: Buffer, problem: string): TreeItem {
+  return { kind: "damage", place: JSON.stringify(key.toString("latin1")), problem, key };
 }

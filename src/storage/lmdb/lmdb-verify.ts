@@ -2,8 +2,9 @@
 // damaged file causes an error and never a crash.
 
 import { corrupt, LmdbFile, META_PAGES, type TreeInfo } from "./lmdb-file.js";
-import { TreeWalk } from "./lmdb-tree.js";
+import { databaseName } from "./lmdb-tree.js";
 import { PageSet } from "./page-set.js";
+import { TreeAudit } from "./tree-audit.js";
 
 export interface LmdbFileReport {
   readonly fileBytes: number;
@@ -52,20 +53,17 @@ export async function verifyOpenFile(
   requireTransaction(file, meta.mainTree);
   const used = new PageSet(Math.min(meta.lastPage, filePages));
   const free = new FreePages(file);
-  await new TreeWalk(file, used, "the list of free pages", "integer", free).run(meta.freeTree);
+  await new TreeAudit(file, used, "the list of free pages", meta.freeTree, "integer").run(free);
 
   const trees = new Map<string, TreeInfo>();
-  await new TreeWalk(file, used, "the root database", "bytes", {
+  await new TreeAudit(file, used, "the root database", meta.mainTree).run({
     value: root,
     tree: (key, info) => trees.set(databaseName(key), info),
-  }).run(meta.mainTree);
+  });
   for (const [name, info] of trees) {
     const value = databases.get(name);
     if (value === undefined) throw corrupt(path, JSON.stringify(name), "there should be no such database");
-    await new TreeWalk(file, used, `the database ${name}`, "bytes", {
-      value,
-      tree: unexpectedTree(path),
-    }).run(info);
+    await new TreeAudit(file, used, `the database ${name}`, info).run({ value, tree: unexpectedTree(path) });
   }
   for (const name of databases.keys()) {
     if (trees.has(name) || optional.has(name)) continue;
@@ -81,12 +79,6 @@ export async function verifyOpenFile(
     freePages: free.count,
     transaction: meta.transaction,
   };
-}
-
-/** lmdb-js ends the names of databases with a zero byte. */
-function databaseName(key: Buffer): string {
-  const name = key.toString("latin1");
-  return name.endsWith("\0") ? name.slice(0, -1) : name;
 }
 
 function unexpectedTree(path: string): (key: Buffer) => never {

@@ -5,8 +5,8 @@
 import { entrySize } from "../../core/messages.js";
 import type { GroupId, LogIndex } from "../../core/types.js";
 import type { Entry } from "../../gen/eraftpb_pb.js";
-import { findDatabase, readTreeLeniently } from "../lmdb/lenient-tree.js";
 import { LmdbFile } from "../lmdb/lmdb-file.js";
+import { findDatabase, readTree } from "../lmdb/lmdb-tree.js";
 import { GROUPS_DATABASE, groupEntryKey, readGroupKey } from "./records/group-keys.js";
 import { ENTRIES_DATABASE, entryKey, entryKeyIndex } from "./records/keys.js";
 import { entryRecordProblem, groupChecksum, readEntryRecord } from "./records/record-codec.js";
@@ -67,7 +67,7 @@ export function readLongRun(file: string, source: RunSource, low: LogIndex, maxB
     const tree = findDatabase(lmdb, source.database);
     if (tree === undefined) return run;
     let bytes = 0;
-    for (const item of readTreeLeniently(lmdb, tree, source.span)) {
+    for (const item of readTree(lmdb, tree, source.span)) {
       if (item.kind !== "value" || item.key.compare(source.span.to) > 0) break;
       const index = source.indexOf(item.key);
       // The first page may hold earlier entries, and entries of other groups are interleaved.

@@ -4,8 +4,8 @@ import { fromBinary } from "@bufbuild/protobuf";
 import type { GroupId } from "../../core/types.js";
 import { SnapshotSchema } from "../../gen/eraftpb_pb.js";
 import { MembershipRecordSchema } from "../../gen/records_pb.js";
-import { readTreeLeniently } from "../lmdb/lenient-tree.js";
 import type { LmdbFile, TreeInfo } from "../lmdb/lmdb-file.js";
+import { readTree } from "../lmdb/lmdb-tree.js";
 import { EntryReplay } from "../log/loading/entry-replay.js";
 import {
   FIRST_ENTRY,
@@ -49,7 +49,7 @@ export function listGroups(file: LmdbFile, tree: TreeInfo | undefined): GroupLis
   const removed = new Set<GroupId>();
   let isComplete = true;
   const span = { from: FIRST_RECORD, to: FIRST_ENTRY };
-  for (const item of tree === undefined ? [] : readTreeLeniently(file, tree, span)) {
+  for (const item of tree === undefined ? [] : readTree(file, tree, span)) {
     const key = item.key && readGroupKey(item.key);
     if (key === undefined) isComplete = false;
     if (key?.kind !== "record") continue;
@@ -132,7 +132,7 @@ export class GroupInspection {
     readonly record: Buffer;
     readonly problem?: LogProblem;
   }> {
-    for (const item of readTreeLeniently(this.file, this.tree, { from: FIRST_ENTRY })) {
+    for (const item of readTree(this.file, this.tree, { from: FIRST_ENTRY })) {
       const key = item.key && readGroupKey(item.key);
       if (key?.kind === "record") continue;
       if (item.kind === "value" && key !== undefined) yield { key, record: item.value };
@@ -147,7 +147,7 @@ export class GroupInspection {
   #read<T>(key: GroupRecordKey, decode: (payload: Uint8Array) => T): T | undefined {
     const wanted = groupRecordKey(this.groupId, key);
     let record: Buffer | undefined;
-    for (const item of readTreeLeniently(this.file, this.tree, { from: wanted, to: wanted })) {
+    for (const item of readTree(this.file, this.tree, { from: wanted, to: wanted })) {
       if (item.kind === "value" && item.key.equals(wanted)) record = item.value;
     }
     return readSealed(this.groupId, key, record, decode, this.problems);

@@ -10,8 +10,8 @@ import { HardStateSchema, SnapshotSchema } from "../../gen/eraftpb_pb.js";
 import { MembershipRecordSchema } from "../../gen/records_pb.js";
 import { findHolder } from "../folder-lock.js";
 import { environmentOptions } from "../lmdb/environment-options.js";
-import { databaseName, readTreeLeniently } from "../lmdb/lenient-tree.js";
 import { corrupt, LmdbFile, type TreeInfo } from "../lmdb/lmdb-file.js";
+import { databaseName, readTree } from "../lmdb/lmdb-tree.js";
 import { GROUPS_DATABASE } from "../log/records/group-keys.js";
 import {
   ENTRIES_DATABASE,
@@ -131,7 +131,7 @@ export class LogInspector {
       return;
     }
     const span = { from: entryKey(from), to: entryKey(to) };
-    for (const item of readTreeLeniently(this.file, entries, span)) {
+    for (const item of readTree(this.file, entries, span)) {
       if (item.kind === "damage") yield damage(item.place, item.problem);
       else if (item.kind === "tree")
         yield damage(nameOf(item.key), "a tree was found where an entry was expected");
@@ -257,7 +257,7 @@ function readRecords(file: LmdbFile): GroupContents & { readonly groupTree: Tree
   const sealed = new Map<string, Buffer>();
   let entries: TreeInfo | undefined;
   let groupTree: TreeInfo | undefined;
-  for (const item of readTreeLeniently(file, file.meta.mainTree)) {
+  for (const item of readTree(file, file.meta.mainTree)) {
     if (item.kind === "damage") problems.push({ place: item.place, problem: item.problem });
     else if (item.kind === "value") sealed.set(item.key.toString("latin1"), Buffer.from(item.value));
     else if (databaseName(item.key) === ENTRIES_DATABASE) entries = item.info;

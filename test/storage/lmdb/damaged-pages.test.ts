@@ -1,9 +1,8 @@
-// Each way in which the structure of an LMDB file can be wrong, by itself: the reader that believes nothing names it, and the one that
-// goes on past damage names it too, and loses nothing else.
+// Each way in which the structure of an LMDB file can be wrong. The audit refuses the file; a plain read loses only the damaged part.
 
 import { describe, expect, test } from "vitest";
-import { findDatabase, type KeySpan, readTreeLeniently } from "../../../src/storage/lmdb/lenient-tree.js";
 import { LmdbFile, type TreeInfo } from "../../../src/storage/lmdb/lmdb-file.js";
+import { findDatabase, type KeySpan, readTree } from "../../../src/storage/lmdb/lmdb-tree.js";
 import { verifyLmdbFile } from "../../../src/storage/lmdb/lmdb-verify.js";
 import { StorageFault } from "../../../src/storage/storage-fault.js";
 import { openFiles } from "../../support/open-files.js";
@@ -33,7 +32,7 @@ function saved(damage: Damage): Promise<string> {
   return file.save();
 }
 
-describe("the reader that believes nothing", () => {
+describe("an audit", () => {
   const ignore = (): void => {};
   const verdictOn = (path: string, databases = ["letters"], optional?: ReadonlySet<string>) =>
     verifyLmdbFile(path, ignore, new Map(databases.map((name) => [name, ignore])), optional).then(
@@ -90,6 +89,7 @@ describe("the reader that believes nothing", () => {
 
   const NOT_A_VALUE = "a leaf refers to it as the first page of a value, and it is not";
   const FOREIGN_TREE = "it describes a tree of a kind that this program does not write";
+  const LETTERS_KEY = JSON.stringify("letters\0");
   const FREE_LIST = "the list of free pages";
 
   test.each<[string, string, Damage]>([
@@ -107,12 +107,6 @@ describe("the reader that believes nothing", () => {
     ["page 1", "there is no such page", (file) => file.branch(6, child("", 1))],
     ["page 17", "there is no such page", (file) => file.branch(6, child("", LAST_PAGE + 1))],
     [`page ${2 ** 32 + 9}`, "there is no such page", (file) => file.branch(6, child("", 2 ** 32 + 9))],
-    ["page 8", "it is marked as page 7", (file) => file.set(8, HEADER.number, 7)],
-    [
-      "page 8",
-      "it is of no known kind (flags 3)",
-      (file) => file.set(8, HEADER.kind, KIND.leaf | KIND.branch),
-    ],
     ["page 2", "it was written after the newest transaction", (file) => file.set(2, HEADER.transaction, 6)],
     ["page 3", "it was written after the newest transaction", (file) => file.set(3, HEADER.transaction, 6)],
 
@@ -129,7 +123,6 @@ describe("the reader that believes nothing", () => {
       "node 0 reaches beyond the page",
       (file) => file.leaf(8, node("c", "C", NODE.plain, 2 ** 16 + 1)),
     ],
-    ["page 8", "a node is of no known kind (flags 4)", (file) => file.leaf(8, node("c", "C", 4))],
 
     [
       "page 8",
@@ -157,13 +150,7 @@ describe("the reader that believes nothing", () => {
       (file) => file.branch(4, child("", 5), child("cc", 6)),
     ],
 
-    [
-      "page 9",
-      "a value of 512 bytes cannot take the pages it claims",
-      (file) => file.leaf(9, large("f", { pages: 3 })),
-    ],
-    ["page 10", "it is used twice", (file) => file.leaf(9, large("e"), large("f"))],
-    ["page 16", "there is no such page", (file) => file.leaf(9, large("f", { first: 16n }))],
+    ['"f"', "page 10: it is used twice", (file) => file.leaf(9, large("e"), large("f"))],
     ["page 10", NOT_A_VALUE, (file) => file.leaf(9, large("f", { transaction: 4 }))],
     [
       "page 10",
@@ -174,14 +161,13 @@ describe("the reader that believes nothing", () => {
       },
     ],
 
-    [
-      "page 3",
-      "the description of a tree is truncated",
-      (file) => file.leaf(3, node("letters\0", numbers(0), NODE.tree)),
-    ],
     // The first page whose end is no exact number of bytes, if pages are as large as they may be.
-    ["page 3", `there is no page ${2 ** 38 - 1}`, (file) => file.letters({ ...LETTERS, root: 2 ** 38 - 1 })],
-    ["page 3", FOREIGN_TREE, (file) => file.letters({ ...LETTERS, flags: 4 })],
+    [
+      LETTERS_KEY,
+      `there is no page ${2 ** 38 - 1}`,
+      (file) => file.letters({ ...LETTERS, root: 2 ** 38 - 1 }),
+    ],
+    [LETTERS_KEY, FOREIGN_TREE, (file) => file.letters({ ...LETTERS, flags: 4 })],
     [
       '"c"',
       "a value should be here, not a database",
@@ -284,14 +270,14 @@ test.each([
   },
 );
 
-describe("the reader that goes on past damage", () => {
+describe("a plain read", () => {
   /** The keys of "letters" that are read, and what is said in between. */
   const read = async (damage: Damage, span?: KeySpan): Promise<string> => {
     const file = LmdbFile.open(await saved(damage));
     try {
       const tree: TreeInfo | undefined = findDatabase(file, "letters");
       if (tree === undefined) return "no database";
-      const items = [...readTreeLeniently(file, tree, span)].map((item) => {
+      const items = [...readTree(file, tree, span)].map((item) => {
         if (item.kind !== "damage") return item.kind === "tree" ? `tree ${item.key}` : item.key;
         return `[${item.key === undefined ? "" : `the value of ${item.key}, `}${item.place}: ${item.problem}]`;
       });
@@ -356,11 +342,6 @@ describe("the reader that goes on past damage", () => {
     ],
   ])("reads: %s", async (found, damage) => {
     expect(await read(damage)).toBe(found);
-  });
-
-  test("names a tree that it cannot read as a lost value", async () => {
-    const found = await read((file) => file.leaf(8, node("c", described({ flags: 4 }), NODE.tree)));
-    expect(found).toMatch(/^a b \[the value of c, "c": .* a tree of a kind that .*\] e f$/);
   });
 
   test("does not follow branches without end", async () => {

@@ -4,9 +4,9 @@
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
-import { readTreeLeniently } from "../../../src/storage/lmdb/lenient-tree.js";
 import { LmdbFile, META_PAGES } from "../../../src/storage/lmdb/lmdb-file.js";
 import { BRANCH_FLAG, LEAF_FLAG, OVERFLOW_FLAG } from "../../../src/storage/lmdb/lmdb-page.js";
+import { readTree } from "../../../src/storage/lmdb/lmdb-tree.js";
 import { PageSet } from "../../../src/storage/lmdb/page-set.js";
 import { loadLogFile } from "../../../src/storage/log/loading/load-log.js";
 import { entryKey } from "../../../src/storage/log/records/keys.js";
@@ -49,7 +49,7 @@ async function opened(bytes: Buffer) {
   writeFileSync(path, bytes);
   const file = LmdbFile.open(path);
   const { transaction, lastPage, freeTree } = file.meta;
-  const records = [...readTreeLeniently(file, freeTree)].flatMap((item) =>
+  const records = [...readTree(file, freeTree)].flatMap((item) =>
     item.kind === "value" ? [Buffer.from(item.value)] : [],
   );
   file.close();

@@ -1,5 +1,4 @@
-// Records of every length around the ends of pages, and every span of keys: both readers of LMDB files, the one that believes nothing and
-// the one that goes on past damage, give what was written.
+// Records of every length around the ends of pages are read as they were written, for every span of keys.
 
 import { join } from "node:path";
 import fc from "fast-check";
@@ -7,9 +6,9 @@ import { open } from "lmdb";
 import { expect, test } from "vitest";
 import { newNormalEntry } from "../../../src/core/messages.js";
 import { environmentOptions } from "../../../src/storage/lmdb/environment-options.js";
-import { type KeySpan, readTreeLeniently } from "../../../src/storage/lmdb/lenient-tree.js";
 import { LmdbFile } from "../../../src/storage/lmdb/lmdb-file.js";
 import { PAGE_HEADER_BYTES } from "../../../src/storage/lmdb/lmdb-page.js";
+import { type KeySpan, readTree } from "../../../src/storage/lmdb/lmdb-tree.js";
 import { verifyLmdbFile } from "../../../src/storage/lmdb/lmdb-verify.js";
 import { ENTRY_HEADER_BYTES, HARD_STATE_BYTES } from "../../../src/storage/log/records/record-codec.js";
 import { LogInspector } from "../../../src/storage/tools/inspect-log.js";
@@ -73,7 +72,7 @@ test("every span of keys gives all that is stored in it, whatever the lengths", 
 
       const file = LmdbFile.open(path);
       const read = ({ from, to }: KeySpan): string[] =>
-        [...readTreeLeniently(file, file.meta.mainTree, { from, to })].flatMap((item) => {
+        [...readTree(file, file.meta.mainTree, { from, to })].flatMap((item) => {
           if (item.kind !== "value") return [JSON.stringify(item)];
           const isWithin = item.key.compare(from) >= 0 && (to === undefined || item.key.compare(to) <= 0);
           return isWithin ? [described(item.key, item.value)] : [];

@@ -9,8 +9,8 @@ import { newConfState, newHardState, newNormalEntry } from "../../../src/core/me
 import { EntryType, SnapshotMetadataSchema } from "../../../src/gen/eraftpb_pb.js";
 import type { MembershipRecord } from "../../../src/gen/records_pb.js";
 import { findHolder } from "../../../src/storage/folder-lock.js";
-import { findDatabase } from "../../../src/storage/lmdb/lenient-tree.js";
 import { LmdbFile } from "../../../src/storage/lmdb/lmdb-file.js";
+import { findDatabase } from "../../../src/storage/lmdb/lmdb-tree.js";
 import { GROUPS_DATABASE } from "../../../src/storage/log/records/group-keys.js";
 import { SnapshotFiles } from "../../../src/storage/snapshots/snapshot-files.js";
 import { LogInspector } from "../../../src/storage/tools/inspect-log.js";

@@ -6,8 +6,8 @@ import { type KvStoreState, KvStoreStateSchema } from "../../../gen/records_pb.j
 import { commitBatch } from "../../../storage/lmdb/commit-batch.js";
 import { environmentOptions } from "../../../storage/lmdb/environment-options.js";
 import { type FileUsage, fileUsage } from "../../../storage/lmdb/file-usage.js";
-import { findDatabase, readTreeLeniently } from "../../../storage/lmdb/lenient-tree.js";
 import { LmdbFile } from "../../../storage/lmdb/lmdb-file.js";
+import { findDatabase, readTree } from "../../../storage/lmdb/lmdb-tree.js";
 import { requireSpaceFor } from "../../../storage/storage-files.js";
 import {
   type Bounds,
@@ -231,9 +231,7 @@ export class KvStore implements TableFile {
     const tree = findDatabase(file, table);
     const page: PinnedRow[] = [];
     let bytes = 0;
-    for (const item of tree === undefined
-      ? []
-      : readTreeLeniently(file, tree, { from: Buffer.from(after ?? []) })) {
+    for (const item of tree === undefined ? [] : readTree(file, tree, { from: Buffer.from(after ?? []) })) {
       if (item.kind === "damage") throw damaged(this.path, "corrupt", `${item.place}: ${item.problem}`);
       if (item.kind === "tree")
         throw damaged(this.path, "corrupt", "it contains a nested database among its records");

@@ -22,8 +22,8 @@ import {
 import { KvStore } from "../../../../src/placement/kv/disk/kv-store.js";
 import { KvStateMachine } from "../../../../src/placement/kv/kv-state-machine.js";
 import { environmentOptions } from "../../../../src/storage/lmdb/environment-options.js";
-import { findDatabase, readTreeLeniently } from "../../../../src/storage/lmdb/lenient-tree.js";
 import { LmdbFile } from "../../../../src/storage/lmdb/lmdb-file.js";
+import { findDatabase, readTree } from "../../../../src/storage/lmdb/lmdb-tree.js";
 import { openFiles } from "../../../support/open-files.js";
 import { allowCommand, authCommand, temporaryFolder } from "../support.js";
 
@@ -110,7 +110,7 @@ function fileFormatOf(path: string): number | undefined {
   const file = LmdbFile.open(path);
   try {
     const about = findDatabase(file, "about");
-    for (const item of about === undefined ? [] : readTreeLeniently(file, about)) {
+    for (const item of about === undefined ? [] : readTree(file, about)) {
       if (item.kind !== "value" || item.key.toString() !== "state") continue;
       return fromBinary(KvStoreStateSchema, decodeRecord(path, item.key, item.value)).fileFormat;
     }
