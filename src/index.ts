@@ -34,6 +34,7 @@ export { RecoveryError, type RecoveryErrorReason } from "./admin/recovery/recove
 export * from "./backup.js";
 export * from "./client.js";
 export * from "./core/index.js";
+export * from "./deprecated.js";
 export type { AccessOptions, StoreRules } from "./embed/access.js";
 export type { CertificateExpiry } from "./embed/certificate-expiry.js";
 export { commandOptions } from "./embed/command-options.js";
@@ -105,7 +106,6 @@ export * from "./machine/index.js";
 export {
   BootstrapMismatch,
   DataLossDetected,
-  MemoryLost,
   NodeRemoved,
   RaftNodeError,
   type RaftNodeErrorCode,
@@ -196,11 +196,7 @@ export type { KeyUses } from "./services/access/key-limits.js";
 export type { HostAndPort } from "./services/address.js";
 export { type AdminRoutesOptions, adminRoutes, type LogLevelControl } from "./services/admin-service.js";
 export { type ClientRoutesOptions, clientRoutes } from "./services/client-service.js";
-export type {
-  CommandFormatMonitor,
-  /** @deprecated the old name of `CommandFormatMonitor` */
-  CommandFormatMonitor as FormatKeeper,
-} from "./services/command-formats.js";
+export type { CommandFormatMonitor } from "./services/command-formats.js";
 export {
   type CallPurpose,
   ERROR_TABLE,
@@ -237,14 +233,7 @@ export type { GroupLogStats } from "./storage/group-log.js";
 export type { GroupLogsStats } from "./storage/group-logs.js";
 export { LmdbStorage, type LmdbStorageOptions } from "./storage/lmdb-storage.js";
 export { SnapshotFiles, type SnapshotFilesOptions } from "./storage/snapshots/snapshot-files.js";
-export {
-  SnapshotSpace,
-  /** @deprecated the old name of `SnapshotSpace` */
-  SnapshotSpace as SnapshotRoom,
-  type SnapshotSpaceOptions,
-  /** @deprecated the old name of `SnapshotSpaceOptions` */
-  type SnapshotSpaceOptions as SnapshotRoomOptions,
-} from "./storage/snapshots/snapshot-space.js";
+export { SnapshotSpace, type SnapshotSpaceOptions } from "./storage/snapshots/snapshot-space.js";
 export type { SpaceLimits } from "./storage/space-guard.js";
 export { StorageFault, type StorageFaultCode } from "./storage/storage-fault.js";
 export {

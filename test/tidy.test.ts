@@ -70,7 +70,9 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
     "gen",
     "util",
   ],
+  deprecated: ["storage", "services", "node"],
   index: [
+    "deprecated",
     "backup",
     "admin",
     "client",

@@ -95,11 +95,6 @@ export class BootstrapMismatch extends Error {
   }
 }
 
-/** @deprecated the old name of `DataLossDetected` */
-export const MemoryLost = DataLossDetected;
-/** @deprecated the old name of `DataLossDetected` */
-export type MemoryLost = DataLossDetected;
-
 /** Optional details of a `RaftNodeError`. */
 export interface RaftNodeErrorDetail {
   /** The current leader, if known. Set for `notLeader`. */
