@@ -487,6 +487,11 @@ export class RaftNode implements AsyncDisposable {
     return this.#stopping;
   }
 
+  /** The same as `stop`. */
+  close(options?: StopOptions): Promise<void> {
+    return this.stop(options);
+  }
+
   [Symbol.asyncDispose](): Promise<void> {
     return this.stop();
   }

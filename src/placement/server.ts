@@ -39,6 +39,8 @@ export interface PlacementCenter extends AsyncDisposable {
   /** Reloads the tokens now, which also happens automatically every few seconds. Resolves with whether they changed. */
   reloadAccess(): Promise<boolean>;
   /** Transfers leadership, lets calls in flight finish, and closes the files. `await using` calls this method. */
+  close(): Promise<void>;
+  /** The same as `close`. */
   stop(): Promise<void>;
 }
 
@@ -115,6 +117,7 @@ export async function startPlacementCenter(config: PlacementConfig): Promise<Pla
     fatal: embedded.node.fatal,
     reloadTls: () => embedded.reloadTls(),
     reloadAccess: () => embedded.reloadAccess(),
+    close: () => embedded.close(),
     stop: () => embedded.close(),
     [Symbol.asyncDispose]: () => embedded.close(),
   };

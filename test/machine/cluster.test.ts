@@ -51,7 +51,7 @@ test("whileLeader starts after earlier entries are applied, and is aborted when 
   expect(runs[1]?.term).toBeGreaterThan(runs[0]?.term ?? 0n);
 });
 
-test("a whileLeader task that throws is logged and restarted, and stop waits for it", async () => {
+test("a whileLeader task that throws is logged and restarted, and close waits for it", async () => {
   const error = vi.fn();
   await using cluster = await testCluster({ size: 1, machine, logger: { ...SILENT, error } });
   const events: string[] = [];
@@ -60,7 +60,7 @@ test("a whileLeader task that throws is logged and restarted, and stop waits for
     await sleep(60_000).finally(() => events.push("end"));
   });
   await cluster.tick(10);
-  await task.stop();
+  await task.close();
 
   expect(events).toEqual(["start", "start", "start", "end"]);
   expect(error).toHaveBeenCalledTimes(2);

@@ -19,6 +19,8 @@ export interface LeaderContext {
 /** A task that `whileLeader` has registered. */
 export interface LeaderTask extends AsyncDisposable {
   /** Aborts the task and does not start it again. Resolves when the task has returned. */
+  close(): Promise<void>;
+  /** The same as `close`. */
   stop(): Promise<void>;
 }
 
@@ -56,12 +58,12 @@ export function whileLeader(port: Port, work: LeaderWork): LeaderTask {
   const unsubscribe = node.on("role", followLeadership);
   followLeadership();
 
-  const stop = (): Promise<void> => {
+  const close = (): Promise<void> => {
     unsubscribe();
     abort("the leader task was stopped");
     return running;
   };
-  return { stop, [Symbol.asyncDispose]: stop };
+  return { close, stop: close, [Symbol.asyncDispose]: close };
 }
 
 async function runInTerm(

@@ -104,6 +104,11 @@ export class Lease implements AsyncDisposable {
     this.#lose("its holder stopped renewing it");
   }
 
+  /** The same as `revoke`. */
+  close(): Promise<void> {
+    return this.revoke();
+  }
+
   /** Revokes the lease. If that fails, the lease is left to expire. */
   async [Symbol.asyncDispose](): Promise<void> {
     await this.revoke().catch(() => undefined);

@@ -86,6 +86,11 @@ export class Lock implements AsyncDisposable {
     await this.free();
   }
 
+  /** The same as `release`. */
+  close(): Promise<void> {
+    return this.release();
+  }
+
   /** Releases the lock, ignoring errors. */
   async [Symbol.asyncDispose](): Promise<void> {
     await this.release().catch(() => undefined);

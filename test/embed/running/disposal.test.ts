@@ -74,3 +74,20 @@ test("processes, their groups and their clients", async () => {
   await expect.poll(more).toEqual([]);
   if (process.platform === "linux") expect(openFiles(dataDir)).toEqual([]);
 });
+
+test("close ends a lease, a lock, a placement center and a node", async () => {
+  const members = [{ id: 1, address: "127.0.0.1:1" }];
+  const options = { id: 1, clusterId: "close", dataDir: temporaryFolder(), listen: "127.0.0.1:0", members };
+  await using center = await startPlacementCenter(options);
+  await using client = new PlacementClient({
+    endpoints: `127.0.0.1:${center.address.port}`,
+    deadlineMs: 60_000,
+  });
+  for (const held of [await client.grantLease({ ttlMs: 60_000 }), await client.lock("name")]) {
+    await held.close();
+    expect(held.signal.aborted).toBe(true);
+  }
+  await center.node.close();
+  await center.close();
+  expect(center.node.status().state).toBe("stopped");
+});
