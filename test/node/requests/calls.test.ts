@@ -91,7 +91,7 @@ type Asynchronous<K extends keyof RaftNode> = RaftNode[K] extends (...args: neve
 /** Takes `CallOptions`; the others do not wait, or end the node. */
 type CallName = Exclude<
   { [K in keyof RaftNode]: Asynchronous<K> }[keyof RaftNode],
-  "extendApply" | "handOver" | "requestSnapshot" | "stop" | typeof Symbol.asyncDispose
+  "extendApply" | "handOver" | "requestSnapshot" | "stop" | "close" | typeof Symbol.asyncDispose
 >;
 
 const change = (begin: Kind["begin"]): Kind => ({ at: "leader", obstacle: noNetwork, begin });
