@@ -3,7 +3,7 @@
 // thousands (`startRaftHost`), and the placement center, which is built on the first.
 
 export { BackupError, type BackupErrorReason } from "./admin/backup/backup-error.js";
-export type { BackupProgress } from "./admin/backup/state-format.js";
+export type { BackupProgress, OnProgress } from "./admin/backup/state-format.js";
 export {
   type HostOperationOptions,
   type HostOperationResult,
@@ -101,6 +101,8 @@ export {
   RaftMetricsService,
   ReadConsistency,
   Role,
+  type WriteRequest,
+  type WriteResponse,
 } from "./gen/service_pb.js";
 export * from "./machine/index.js";
 export {
@@ -128,6 +130,7 @@ export { type MemoryState, MemoryStateMachine } from "./node/memory-state-machin
 export type { CounterName, HistogramView, NodeMetricsView } from "./node/metrics.js";
 export type { NodeLimits, RaftNodeOptions, RaftOptions } from "./node/options.js";
 export type {
+  CallEnding,
   Cancel,
   Clock,
   Command,
@@ -169,17 +172,22 @@ export {
 } from "./placement/config.js";
 export type { EtcdSnapshotDetails } from "./placement/etcd-import/etcd-survey.js";
 export type { AutoCompaction } from "./placement/kv/history/kv-auto-compaction.js";
+export type { KvHistoryLimits } from "./placement/kv/history/kv-history.js";
 export { type KvRoutesOptions, kvRoutes } from "./placement/kv/kv-service.js";
 export { KvStateMachine, type KvStateMachineOptions } from "./placement/kv/kv-state-machine.js";
-export type { KvWriter } from "./placement/kv/kv-writer.js";
+export type { IdentifiedStore } from "./placement/kv/kv-store-id.js";
+export type { KvWriter, ProposingNode } from "./placement/kv/kv-writer.js";
 export { type PlacementCenter, startPlacementCenter } from "./placement/server.js";
 export type { StoreContents } from "./placement/store-backup.js";
 export type { NodeHandler } from "./rpc/adapters/pages.js";
+export type { CallGuard } from "./rpc/calls/call-guard.js";
+export type { Routes, RoutesOfGroup } from "./rpc/calls/routing.js";
 export type { TransportLimits } from "./rpc/limits.js";
 export {
   type Http1Listener,
   type Http1ServerOptions,
   listenHttp1,
+  type SharedPortHttp1,
 } from "./rpc/listeners/http1-server.js";
 export {
   type Http2Listener,
@@ -188,14 +196,22 @@ export {
 } from "./rpc/listeners/http2-server.js";
 export { ListenError } from "./rpc/listeners/listen.js";
 export type { Listener } from "./rpc/listeners/listener.js";
+export type { MemoryBudget } from "./rpc/memory-budget.js";
 export type { GatewayPaths } from "./rpc/protocols/json-gateway.js";
 export type { FailureClass } from "./rpc/transport-errors.js";
+export type { ErrorTranslator, RequestFilter } from "./services/access/access.js";
 export type { AccessRole, ServiceRoles } from "./services/access/access-policy.js";
 export { AccessConfigInvalid, type TokenTable } from "./services/access/access-tokens.js";
+export type { Identity, StoreUsers } from "./services/access/authenticator.js";
 export type { KeyUses } from "./services/access/key-limits.js";
 export type { HostAndPort } from "./services/address.js";
-export { type AdminRoutesOptions, adminRoutes, type LogLevelControl } from "./services/admin-service.js";
-export { type ClientRoutesOptions, clientRoutes } from "./services/client-service.js";
+export {
+  type AdministeredNode,
+  type AdminRoutesOptions,
+  adminRoutes,
+  type LogLevelControl,
+} from "./services/admin-service.js";
+export { type ClientRoutesOptions, clientRoutes, type WritableNode } from "./services/client-service.js";
 export type { CommandFormatMonitor } from "./services/command-formats.js";
 export {
   type CallPurpose,
@@ -215,11 +231,20 @@ export type {
   LeaderOperation,
   PeerDialer,
 } from "./services/leader/forwarding.js";
-export { LeaderCalls, type LeaderCallsOptions, type ReadLevel } from "./services/leader/leader-calls.js";
+export {
+  LeaderCalls,
+  type LeaderCallsOptions,
+  type ReadLevel,
+  type RoutedNode,
+} from "./services/leader/leader-calls.js";
 export { type LedNode, leaderOnly } from "./services/leader/leader-only.js";
 export type { MembershipCalls } from "./services/membership/membership-calls.js";
 export { type HealthRoutesOptions, healthRoutes } from "./services/monitoring/health-service.js";
-export { type MetricsRoutesOptions, metricsRoutes } from "./services/monitoring/metrics-service.js";
+export {
+  type MetricsRoutesOptions,
+  metricsRoutes,
+  type ObservedNode,
+} from "./services/monitoring/metrics-service.js";
 export { type HistogramValues, type Labels, PrometheusText } from "./services/monitoring/prometheus-text.js";
 export {
   Readiness,
@@ -232,6 +257,7 @@ export { type ErrorContext, translateErrors } from "./services/route-errors.js";
 export type { GroupLogStats } from "./storage/group-log.js";
 export type { GroupLogsStats } from "./storage/group-logs.js";
 export { LmdbStorage, type LmdbStorageOptions } from "./storage/lmdb-storage.js";
+export type { LogClock } from "./storage/log/log-file.js";
 export { SnapshotFiles, type SnapshotFilesOptions } from "./storage/snapshots/snapshot-files.js";
 export { SnapshotSpace, type SnapshotSpaceOptions } from "./storage/snapshots/snapshot-space.js";
 export type { SpaceLimits } from "./storage/space-guard.js";
@@ -241,6 +267,7 @@ export {
   type ConnectTransportOptions,
   createConnectTransport,
 } from "./transport/connect-transport.js";
+export type { InboundConnection } from "./transport/liveness/crash-detector.js";
 export { type RaftServiceOptions, raftRoutes } from "./transport/raft-service.js";
 export {
   type DurationHistogramView,

@@ -29,6 +29,7 @@ export interface CommandContext {
   ) => Rejection<Code, NoInfer<Details>>;
 }
 
+/** One command of a machine: its input schema and its handler. */
 export interface CommandDefinition<State, Schema> {
   /**
    * A protobuf message schema, or a schema of a Standard Schema library such as zod or valibot. Input is validated before it is
@@ -68,6 +69,7 @@ export interface MachineOptions<Writable, Readable, Schemas, Commands, Queries> 
   readonly changeHistory?: Partial<ChangeHistoryLimits>;
 }
 
+/** The limits of the changes that a node retains for its change feed. */
 export interface ChangeHistoryLimits {
   readonly maxChanges: number;
   readonly maxBytes: number;

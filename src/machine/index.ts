@@ -1,8 +1,16 @@
 // The public API of typed state machines.
 
 export { defineDurableMachine, defineMachine } from "./define-machine.js";
-export type { CommandContext, InferredTypes } from "./definition.js";
+export type {
+  ChangeHistoryLimits,
+  CommandContext,
+  CommandDefinition,
+  InferredTypes,
+  MachineOptions,
+  QueryDefinitions,
+} from "./definition.js";
 export {
+  type KeyPrefix,
   type ReadonlyTable,
   type ReadTransaction,
   type Table,
@@ -14,6 +22,7 @@ export {
 export { ChangesCompacted, CommandFailed, CommandRejected, type Rejection } from "./errors.js";
 export type { InputSchema } from "./input.js";
 export type { Machine } from "./machine.js";
+export type { MemoryStateOptions } from "./memory/memory-backend.js";
 export type { Change, ChangesOptions } from "./replica/change-feed.js";
 export type { CommandOptions } from "./replica/command-sender.js";
 export {
@@ -24,5 +33,5 @@ export {
 } from "./replica/heartbeats.js";
 export { type CommandFunction, createReplica, type Replica } from "./replica/replica.js";
 export type { ReplicaPort } from "./replica/replica-port.js";
-export type { LeaderContext, LeaderTask } from "./replica/while-leader.js";
-export { openMachine, type TypedStateMachine } from "./typed-state-machine.js";
+export type { LeaderContext, LeaderTask, LeaderWork } from "./replica/while-leader.js";
+export { type OpenMachineOptions, openMachine, type TypedStateMachine } from "./typed-state-machine.js";

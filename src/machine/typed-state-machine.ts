@@ -16,6 +16,7 @@ import type { CompiledCommand, Machine } from "./machine.js";
 import { encodeValue } from "./plain-data.js";
 import { readRecords, writeRecords } from "./records.js";
 
+/** The options of `openMachine`. */
 export interface OpenMachineOptions {
   /** The folder for the LMDB file of a durable machine. Without it, the tables are kept in memory, as in tests. */
   readonly dir?: string | undefined;

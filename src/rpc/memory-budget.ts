@@ -22,6 +22,7 @@ export interface MemoryBudgetOptions {
   readonly logger: Logger;
 }
 
+/** Limits the memory that the calls of several listeners hold together. */
 export class MemoryBudget {
   readonly #shares: Readonly<Record<Trust, Share>>;
 

@@ -36,6 +36,7 @@ export interface BackupProgress {
   readonly totalBytes: bigint;
 }
 
+/** Receives the progress of saving, verifying or restoring a backup. */
 export type OnProgress = (progress: BackupProgress) => void;
 
 /** Adapts `onProgress` to a callback that takes the number of bytes processed in one body. */

@@ -23,17 +23,19 @@ export function table<Key extends TableKey, Value>(): TableDefinition<Key, Value
   return { kind: "table" };
 }
 
-/** A tuple or its leading elements. */
-type Leading<Key> = Key extends readonly [...infer Head, unknown] ? Readonly<Key> | Leading<Head> : Key;
+/** A tuple key, or its leading elements. */
+export type KeyPrefix<Key> = Key extends readonly [...infer Head, unknown]
+  ? Readonly<Key> | KeyPrefix<Head>
+  : Key;
 
 /** Selects a range of keys in a table. */
 export interface TableRangeOptions<Key> {
   /** Selects the string keys that begin with this string, or the tuple keys that begin with these elements. */
-  readonly prefix?: (Key extends string ? string : Leading<Key>) | undefined;
+  readonly prefix?: (Key extends string ? string : KeyPrefix<Key>) | undefined;
   /** The lower bound, inclusive. */
-  readonly start?: Leading<Key> | undefined;
+  readonly start?: KeyPrefix<Key> | undefined;
   /** The upper bound, exclusive. */
-  readonly end?: Leading<Key> | undefined;
+  readonly end?: KeyPrefix<Key> | undefined;
   /** Returns the same entries in descending order. */
   readonly reverse?: boolean | undefined;
   /** The maximum number of entries. */

@@ -7,6 +7,7 @@ import { copyValue, decodeValue, encodeValue, kindOf } from "../plain-data.js";
 import { isLedgerKey, RecordKind, type StateRecord } from "../records.js";
 import { Journal } from "./journal.js";
 
+/** The options of `defineMachine` that describe the state and its snapshots. */
 export interface MemoryStateOptions<State, Saved> {
   /**
    * Returns the state of a new cluster: an object that contains only plain data (objects, arrays, `Map`, `Set`, `Uint8Array`,

@@ -24,6 +24,7 @@ export interface LeaderTask extends AsyncDisposable {
   stop(): Promise<void>;
 }
 
+/** The function that `whileLeader` runs. */
 export type LeaderWork = (context: LeaderContext) => unknown;
 
 type Port = Pick<ReplicaPort, "node" | "clock" | "logger">;

@@ -3,6 +3,7 @@
 
 import { ServiceError } from "../../services/connect-errors.js";
 
+/** The part of the store that its identity is read from. */
 export interface IdentifiedStore {
   /** 0n or absent if the store has no id yet. */
   readonly storeId?: bigint | undefined;

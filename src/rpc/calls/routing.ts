@@ -9,6 +9,7 @@ import type { CallGuard } from "./call-guard.js";
 import { GROUP_HEADER, parseGroupId } from "./group-header.js";
 import { type Route, type RouteTable, routeTable } from "./route-table.js";
 
+/** Registers services on a Connect router. */
 export type Routes = (router: ConnectRouter) => void;
 
 /** Returns the routes of a group, or undefined if it is not open here. It must return the same function while they stay the same. */

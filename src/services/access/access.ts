@@ -47,7 +47,10 @@ export interface AccessControlOptions extends AuthenticatorOptions {
   readonly clock: Clock;
 }
 
-/** @param isAnonymous the caller must authenticate but sent no credentials; its connection may be older than that requirement */
+/**
+ * Converts a refusal into the error that the clients of another API expect.
+ * @param isAnonymous the caller must authenticate but sent no credentials; its connection may be older than that requirement
+ */
 export type ErrorTranslator = (
   method: DescMethod,
   refusal: ConnectError,

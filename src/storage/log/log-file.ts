@@ -63,7 +63,8 @@ export interface LogFileStats extends FileUsage {
   readonly diskFreeBytes: number | undefined;
 }
 
-type LogClock = Pick<Clock, "nowMs" | "after" | "soon">;
+/** The part of a `Clock` that the log uses. */
+export type LogClock = Pick<Clock, "nowMs" | "after" | "soon">;
 
 const DEFAULT_WATCHDOG_MS = 30_000;
 const DEFAULT_CACHE_BYTES = 2 * 1024 * 1024;
