@@ -255,10 +255,9 @@ export class LogFile {
   }
 
   #makeCompaction(freeBytes: () => Promise<number>): FileCompaction {
-    const { dir, compactFileBytes = DEFAULT_COMPACT_FILE_BYTES, logger } = this.options;
+    const { compactFileBytes = DEFAULT_COMPACT_FILE_BYTES, logger } = this.options;
     const { shared } = this.loaded;
     return new FileCompaction({
-      dir,
       environment: () => this.#environment,
       extent: () => this.first.extent,
       shared,

@@ -3,7 +3,7 @@
 
 import { diskOf } from "./disk.js";
 
-export { NEW_LOG_ENDING, NEW_LOG_PREFIX } from "../../../src/storage/storage-files.js";
+export { NEW_LOG_PREFIX } from "../../../src/storage/storage-files.js";
 
 export async function open(): Promise<{ close(): Promise<void> }> {
   return { close: async () => {} };

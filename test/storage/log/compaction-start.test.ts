@@ -29,7 +29,6 @@ async function decider(
   });
   const logger = watchedLogger();
   const compaction = new FileCompaction({
-    dir,
     environment: () => environment,
     extent: () => NO_LOG.extent,
     shared: new SharedLog(),

@@ -25,7 +25,6 @@ async function rewriteOf(last: number, ofOther = 0) {
   let batch = Promise.resolve();
   const waiting = vi.fn();
   const rewrite = new LogRewrite({
-    dir,
     environment,
     extent: () => extent,
     shared,

@@ -1,15 +1,14 @@
-// Rewrites the store's file without its free pages, because LMDB reuses them but never shrinks a file. The rows are copied to a
-// new file while the store keeps running. Then the rows that changed meanwhile are copied, and a rename puts the new file in
-// place.
+// Rewrites the store's file without its free pages. The rows are copied to a new file while the store keeps running. Then the rows
+// that changed meanwhile are copied, and the files are swapped.
 
-import { renameSync } from "node:fs";
-import { open, readdir, rm } from "node:fs/promises";
+import { readdir, rm } from "node:fs/promises";
 import { join } from "node:path";
 import { create } from "@bufbuild/protobuf";
 import { type KvStoreState, KvStoreStateSchema } from "../../../gen/records_pb.js";
 import { RaftNodeError } from "../../../node/errors.js";
+import { copyAndSwap } from "../../../storage/lmdb/copy-and-swap.js";
 import { freeSpaceIn } from "../../../storage/space-guard.js";
-import { syncFolder } from "../../../storage/storage-files.js";
+import { StorageFault } from "../../../storage/storage-fault.js";
 import { binaryString, bytesOf, type StoredRow, TABLE_NAMES, type TableName } from "../tables/rows.js";
 import { type KvPin, KvStore } from "./kv-store.js";
 
@@ -24,7 +23,7 @@ export interface KvFileCompactionParts {
   readonly fail: (error: unknown) => Error;
 }
 
-const PREFIX = "compacted-";
+const PREFIX = "compacted";
 /** A file with less free space than this is not compacted. Even the smallest files have some. */
 const MIN_FREE_PART = 0.2;
 const MIN_FREE_BYTES = 256 * 1024;
@@ -36,9 +35,6 @@ const LAST_CHANGES = 1_000;
 /** Limits the catch-up rounds if rows change faster than they can be copied. */
 const MAX_ROUNDS = 20;
 const INCOMPLETE_STATE = create(KvStoreStateSchema);
-
-/** Makes file names unique, because LMDB identifies open files by name. */
-let generation = 0;
 
 let turns: Promise<unknown> = Promise.resolve();
 
@@ -113,24 +109,22 @@ export class KvFileCompaction {
   }
 
   async #run(): Promise<boolean> {
-    const { dir, store } = this.parts;
+    const { store } = this.parts;
     const { fileBytes, usedBytes, freeBytes } = store().usage();
     const isWorthIt = freeBytes >= Math.max(fileBytes * MIN_FREE_PART, MIN_FREE_BYTES);
     // Windows cannot replace a file that is in use.
     if (process.platform === "win32" || !isWorthIt) return false;
     await this.#requireSpace(usedBytes);
-    generation += 1;
-    const copy = await KvStore.create(join(dir, `${PREFIX}${generation}.mdb`));
-    let isDone = false;
-    try {
-      isDone = await this.#copyTo(copy);
-    } finally {
-      if (!isDone) {
-        await copy.close();
-        await KvFileCompaction.discardLeftovers(dir);
-      }
-    }
-    return isDone;
+    return copyAndSwap({
+      file: store().path,
+      prefix: PREFIX,
+      create: (path) => KvStore.create(path),
+      fill: (copy, swap) => this.#fill(copy, swap),
+      closeReplaced: async () => {
+        await (this.#isStopped ? this.#old?.close() : this.#old?.closeWhenReleased());
+        this.#old = undefined;
+      },
+    });
   }
 
   async #requireSpace(usedBytes: number): Promise<void> {
@@ -143,7 +137,7 @@ export class KvFileCompaction {
     );
   }
 
-  async #copyTo(copy: KvStore): Promise<boolean> {
+  async #fill(copy: KvStore, swap: () => Promise<void>): Promise<void> {
     const { betweenWrites, store } = this.parts;
     const pin = await betweenWrites(async () => {
       this.#changes = new Map();
@@ -157,18 +151,10 @@ export class KvFileCompaction {
       pin.release();
     }
     for (let round = 0; round < MAX_ROUNDS && this.#missing > LAST_CHANGES; round += 1) {
-      if (this.#isStopped) return false;
+      if (this.#isStopped) return;
       await this.#copyChanged(copy);
     }
-    // The last close of an unlinked file frees its blocks, which is slow. This handle moves that close off the event loop.
-    const old = await open(store().path, "r");
-    try {
-      return await betweenWrites(() => this.#finish(copy));
-    } finally {
-      await (this.#isStopped ? this.#old?.close() : this.#old?.closeWhenReleased());
-      this.#old = undefined;
-      await old.close();
-    }
+    await betweenWrites(() => this.#finish(copy, swap));
   }
 
   async #copyRows(pin: KvPin, copy: KvStore): Promise<void> {
@@ -203,26 +189,20 @@ export class KvFileCompaction {
     await copy.write(page, INCOMPLETE_STATE);
   }
 
-  async #finish(copy: KvStore): Promise<boolean> {
-    const { dir, fail, replace, store } = this.parts;
+  async #finish(copy: KvStore, swap: () => Promise<void>): Promise<void> {
+    const { fail, replace, store } = this.parts;
     await this.#copyChanged(copy);
-    if (this.#isStopped) return false;
+    if (this.#isStopped) return;
     await copy.write([], this.#state);
     const old = store();
-    try {
-      // Swap synchronously: a snapshot that started in between would read the new file but pin the old one.
-      renameSync(`${copy.path}-lock`, `${old.path}-lock`);
-      renameSync(copy.path, old.path);
-      copy.path = old.path;
-      this.#old = old;
-      replace(copy);
-      // Stop tracking changes now, because a snapshot reader may keep the old file open for a long time.
-      this.#changes = undefined;
-      await syncFolder(dir);
-    } catch (error) {
-      throw fail(error);
-    }
-    return true;
+    await swap().catch((error: unknown) => {
+      throw error instanceof StorageFault ? fail(error) : error;
+    });
+    copy.path = old.path;
+    this.#old = old;
+    replace(copy);
+    // Stop tracking changes now, because a snapshot reader may keep the old file open for a long time.
+    this.#changes = undefined;
   }
 
   get #missing(): number {

@@ -48,6 +48,8 @@ export class KvStore implements TableFile {
   /** A table is created when it is first needed, so that earlier versions can open the file until then. */
   readonly #tables = new Map<TableName, Database<Buffer, Uint8Array>>();
   readonly #pins = new Set<KvPin>();
+  /** Pins read through this descriptor, because a compaction gives the name to another file. */
+  readonly #file: LmdbFile;
   #hasFailed = false;
   readonly #watchdogMs: number;
   #closing: Promise<void> | undefined;
@@ -68,6 +70,7 @@ export class KvStore implements TableFile {
       pageSize: PAGE_BYTES,
     });
     for (const table of tablesOfFormat(summary.state.fileFormat)) this.#table(table);
+    this.#file = LmdbFile.open(path);
   }
 
   /** A new file. @throws the error of the file system if there is no space for one, because LMDB would end the process */
@@ -162,7 +165,7 @@ export class KvStore implements TableFile {
 
   /** Must not be called while a write is in flight, because the file may then show either state. */
   pin(): KvPin {
-    const file = LmdbFile.open(this.path);
+    const file = this.#file.readAgain();
     this.#root.resetReadTxn();
     // As long as it is open, no page that is in use now is overwritten.
     const transaction = this.#root.useReadTransaction();
@@ -178,7 +181,6 @@ export class KvStore implements TableFile {
         released = true;
         this.#pins.delete(pin);
         if (this.#pins.size === 0) this.#released();
-        file.close();
         transaction.done();
       },
     };
@@ -208,6 +210,7 @@ export class KvStore implements TableFile {
 
   async #close(): Promise<void> {
     for (const pin of [...this.#pins]) pin.release();
+    this.#file.close();
     const closing = this.#root.close();
     // After a failed write, LMDB may never finish closing.
     if (this.#hasFailed) closing.catch(() => undefined);

@@ -1,23 +1,19 @@
-// Copies the log into a new file while the old one is in use, then swaps the files. lmdb never returns space to the file system,
-// but the copy has no free pages. Appends continue meanwhile. They wait only while the last few entries are copied and the file
-// is renamed, so that a crash always leaves one complete log.
+// Copies the log into a new file while the old one is in use. Appends continue meanwhile. They wait only while the last few
+// entries are copied and the files are swapped.
 
-import { link, open, rename, rm } from "node:fs/promises";
-import { join } from "node:path";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { type LogIndex, maxOf, minOf } from "../../../core/types.js";
+import { copyAndSwap } from "../../lmdb/copy-and-swap.js";
 import { type EntryRecords, LogEnvironment } from "../../lmdb/environment.js";
 import type { GroupChange } from "../../lmdb/group-change.js";
-import { missingEntry, StorageFault } from "../../storage-fault.js";
-import { NEW_LOG_ENDING, NEW_LOG_PREFIX, requireSpaceFor, syncFolder } from "../../storage-files.js";
+import { missingEntry, type StorageFault } from "../../storage-fault.js";
+import { NEW_LOG_PREFIX, requireSpaceFor } from "../../storage-files.js";
 import { entryKeyName } from "../records/keys.js";
 import type { LogExtent } from "../records/record-values.js";
 import type { SharedLog } from "../shared-log.js";
 import { SharedCopy } from "./shared-copy.js";
 
 export interface LogRewriteOptions {
-  /** The folder of the log. */
-  readonly dir: string;
   /** The file in use, which the new one replaces. */
   readonly environment: LogEnvironment;
   /** Returns the extent of group 0's log on disk, as of the last batch. */
@@ -50,11 +46,8 @@ const LAST_SHARED_ENTRIES = 1_024;
 /** The rewrite is cancelled after copying this multiple of the log's size, because appends are outpacing it. */
 const MAX_COPIES = 4n;
 
-let generation = 0;
-
 export class LogRewrite {
   readonly #options: LogRewriteOptions;
-  readonly #file: string;
   #abandoned = false;
   /** The lowest and highest index ever copied. */
   #lowest: LogIndex | undefined;
@@ -69,8 +62,6 @@ export class LogRewrite {
 
   constructor(options: LogRewriteOptions) {
     this.#options = options;
-    generation += 1;
-    this.#file = join(options.dir, `${NEW_LOG_PREFIX}-${generation}${NEW_LOG_ENDING}`);
   }
 
   /** Must be called before every batch is written. */
@@ -99,45 +90,25 @@ export class LogRewrite {
    * @throws StorageFault `writeFailed`, after which nothing may be written, or another code if the log is damaged. File system
    *   errors are also thrown, and leave the log unchanged.
    */
-  async run(): Promise<boolean> {
-    // The last close of an unlinked file frees its blocks, which is slow. This handle moves that work off the event loop.
-    const old = await open(this.#options.environment.file, "r");
-    try {
-      return await this.#rewrite();
-    } finally {
-      await old.close();
-    }
+  run(): Promise<boolean> {
+    const { environment } = this.#options;
+    return copyAndSwap({
+      file: environment.file,
+      prefix: NEW_LOG_PREFIX,
+      create: (path) => requireSpaceFor(path).then(() => LogEnvironment.open(path)),
+      fill: (copy, swap) => this.#fill(copy, swap),
+      closeReplaced: () => environment.close(),
+    });
   }
 
-  async #rewrite(): Promise<boolean> {
-    await this.#remove();
-    await requireSpaceFor(this.#file);
-    const copy = LogEnvironment.open(this.#file);
-    const others = new SharedCopy(this.#options.environment, copy, this.#options.shared);
-    let replaced = false;
-    try {
-      // Two passes: while one part is copied, a lot may be written to the other.
-      while (
-        !replaced &&
-        (await this.#copyOthers(copy, others)) &&
-        (await this.#copyMost(copy)) &&
-        (await this.#copyOthers(copy, others)) &&
-        (await this.#copyMost(copy))
-      ) {
-        replaced = await this.#options.exclusively(() => this.#finish(copy, others));
-      }
-    } catch (error) {
-      // Not awaited: after a failed write, lmdb may never finish closing.
-      copy.close().catch(() => {});
-      await this.#remove();
-      throw error;
+  async #fill(copy: LogEnvironment, swap: () => Promise<void>): Promise<void> {
+    const { environment, shared, exclusively } = this.#options;
+    const others = new SharedCopy(environment, copy, shared);
+    const pass = async (): Promise<boolean> => (await this.#copyOthers(copy, others)) && this.#copyMost(copy);
+    // Two passes: while one part is copied, a lot may be written to the other.
+    while ((await pass()) && (await pass())) {
+      if (await exclusively(() => this.#finish(copy, others, swap))) return;
     }
-    const leftOver = replaced ? this.#options.environment : copy;
-    await leftOver.close();
-    const removed = this.#remove();
-    // The rewrite has succeeded even if this fails. The next start removes any leftovers.
-    await (replaced ? removed.catch(() => {}) : removed);
-    return replaced;
   }
 
   /** Copies the on-disk entries of all groups except group 0. Returns false if the rewrite must be cancelled. */
@@ -194,8 +165,8 @@ export class LogRewrite {
   }
 
   /** Copies the remaining entries and the metadata records while writes are paused. Returns false if too much is left. */
-  async #finish(copy: LogEnvironment, others: SharedCopy): Promise<boolean> {
-    const { environment, extent, replace, dir } = this.#options;
+  async #finish(copy: LogEnvironment, others: SharedCopy, swap: () => Promise<void>): Promise<boolean> {
+    const { environment, extent, replace } = this.#options;
     const { boundary, last } = extent();
     if (this.#missing() > LAST_ENTRIES) return false;
     if (environment.groupStore !== undefined) {
@@ -212,47 +183,13 @@ export class LogRewrite {
     }
     if (this.#missing() > 0n) throw this.#gap();
     await copy.writeRecords(slice, environment.readAllRecords());
-    await this.#takeName(environment.file);
-    try {
-      await syncFolder(dir);
-    } catch (error) {
-      // It is unknown which file would have the name after a crash, so neither may be written.
-      throw new StorageFault("writeFailed", {
-        file: environment.file,
-        problem: "the compacted log could not be made durable under its name",
-        remedy: "repair the disk, then start the node again: nothing after this was acknowledged",
-        cause: error,
-      });
-    }
+    await swap();
     const garbage = [
       { from: this.#lowest ?? last + 1n, to: minOf(boundary.index, this.#highest) },
       { from: last + 1n, to: this.#highest },
     ];
     replace({ environment: copy.named(environment.file), garbage, sharedEntries: others.stored });
     return true;
-  }
-
-  /**
-   * Renames the copy to `name`.
-   * @throws the file system's error, with the old file still in place
-   */
-  async #takeName(name: string): Promise<void> {
-    const [readers, readersBefore] = [`${name}-lock`, this.#readersBefore];
-    // Keep a hard link for rollback. File systems without hard links do without it.
-    await link(readers, readersBefore).catch(() => {});
-    // Rename the reader table first: processes that open the log from now on must register with the file that will be written.
-    await rename(`${this.#file}-lock`, readers);
-    try {
-      await rename(this.#file, name);
-    } catch (error) {
-      // Restore the reader table of the old file.
-      await rename(readersBefore, readers).catch(() => {});
-      throw error;
-    }
-  }
-
-  get #readersBefore(): string {
-    return `${this.#file}-lock-before`;
   }
 
   #missing(): bigint {
@@ -272,11 +209,5 @@ export class LogRewrite {
     this.#copied = from + BigInt(slice.records.length) - 1n;
     this.#highest = maxOf(this.#highest, this.#copied);
     return slice;
-  }
-
-  async #remove(): Promise<void> {
-    await rm(this.#file, { force: true });
-    await rm(`${this.#file}-lock`, { force: true });
-    await rm(this.#readersBefore, { force: true });
   }
 }

@@ -1,6 +1,6 @@
 // A store's file that is made small again and again: whatever it has beside its keys stays in it, and a failure is in nobody's way.
 
-import files, { readdirSync, statSync, writeFileSync } from "node:fs";
+import { readdirSync, statSync, writeFileSync } from "node:fs";
 import fileSystem from "node:fs/promises";
 import { syncBuiltinESMExports } from "node:module";
 import { basename, join } from "node:path";
@@ -18,6 +18,7 @@ import {
 } from "../../../../src/placement/kv/commands/kv-command.js";
 import { KvStore } from "../../../../src/placement/kv/disk/kv-store.js";
 import { KvStateMachine } from "../../../../src/placement/kv/kv-state-machine.js";
+import { beforeFileOperations } from "../../../support/failing-files.js";
 import { RecordingLogger } from "../../../transport/support/doubles.js";
 import { authCommand, inChunks, snapshotBytes, temporaryFolder, told } from "../support.js";
 
@@ -112,8 +113,6 @@ const FAILURES: Readonly<Record<string, () => { mockRestore(): void }>> = {
     syncBuiltinESMExports();
     return asked;
   },
-  "the copy cannot be begun": () =>
-    vi.spyOn(KvStore, "create").mockRejectedValueOnce(new Error("the disk is broken")),
   "the copy cannot be written": () => {
     const { write } = KvStore.prototype;
     const writing = vi.spyOn(KvStore.prototype, "write").mockImplementation(function (
@@ -267,28 +266,30 @@ test("what is left of a copy that was cut short is removed when the store is ope
   expect(readdirSync(dir).sort()).toEqual(["state.mdb", "state.mdb-lock"]);
 });
 
-test("when the copy cannot take the place of the file, the store ends, and all of it is there at the next start", async () => {
-  const opened = await openMachine();
-  await opened.apply(encodeSet("a", Buffer.from("1")));
-  await makeRoom(opened);
-  const expected = await snapshotBytes(opened.machine);
-  const renaming = vi.spyOn(files, "renameSync").mockImplementationOnce(() => {
-    throw new Error("the disk is broken");
-  });
-  const restore = (): void => {
-    renaming.mockRestore();
-    syncBuiltinESMExports();
-  };
-  onTestFinished(restore);
-  syncBuiltinESMExports();
-  await expect(opened.machine.compactFile()).rejects.toThrow("the disk is broken");
-  restore();
-  // Nobody can tell which file a crash would leave: what is written from here on might be lost.
-  await expect(opened.apply(encodeSet("a", Buffer.from("2")))).rejects.toThrow("the disk is broken");
-  await opened.machine.close();
-  const { machine: again } = await openMachine(opened.dir);
-  expect((await snapshotBytes(again)).equals(expected)).toBe(true);
-});
+test.skipIf(process.platform === "win32")(
+  "a swap that cannot be made durable ends the store, and loses nothing",
+  async () => {
+    const opened = await openMachine();
+    await opened.apply(encodeSet("a", Buffer.from("1")));
+    await makeRoom(opened);
+    const expected = await snapshotBytes(opened.machine);
+    let isRenamed = false;
+    const compacting = beforeFileOperations(
+      () => opened.machine.compactFile(),
+      (name) => {
+        isRenamed ||= name === "rename";
+        return isRenamed && name === "sync" ? Promise.reject(new Error("the disk is broken")) : undefined;
+      },
+    );
+    await expect(compacting).rejects.toMatchObject({ code: "writeFailed" });
+    await expect(opened.apply(encodeSet("a", Buffer.from("2")))).rejects.toMatchObject({
+      code: "writeFailed",
+    });
+    await opened.machine.close();
+    const { machine: again } = await openMachine(opened.dir);
+    expect((await snapshotBytes(again)).equals(expected)).toBe(true);
+  },
+);
 
 test("a system that does not tell what is free has room", async () => {
   const opened = await openMachine();

@@ -1,0 +1,78 @@
+// Replaces an LMDB file that is in use by a copy. LMDB reuses free pages but never shrinks a file, and a copy has none. After a
+// crash at any point, one of the two complete files has the name.
+
+import { link, open, rename, rm } from "node:fs/promises";
+import { dirname, join } from "node:path";
+import { StorageFault } from "../storage-fault.js";
+import { syncFolder } from "../storage-files.js";
+
+export interface CopyAndSwap<Copy extends { close(): Promise<void> }> {
+  readonly file: string;
+  /** The beginning of the names of the copy's files. After a crash, the caller must delete them. */
+  readonly prefix: string;
+  create(path: string): Copy | Promise<Copy>;
+  /**
+   * Fills the copy, or returns early to cancel. Once the copy is complete and durable, it calls `swap` and switches to the copy,
+   * with writes paused for both.
+   */
+  fill(copy: Copy, swap: () => Promise<void>): Promise<void>;
+  closeReplaced(): Promise<void>;
+}
+
+/** Makes file names unique, because LMDB identifies open files by name. */
+let generation = 0;
+
+/**
+ * Resolves with whether the file was replaced.
+ * @throws StorageFault `writeFailed`, after which neither file may be written. Other errors leave the file in use unchanged.
+ */
+export async function copyAndSwap<Copy extends { close(): Promise<void> }>(
+  steps: CopyAndSwap<Copy>,
+): Promise<boolean> {
+  generation += 1;
+  const path = join(dirname(steps.file), `${steps.prefix}-${generation}.mdb`);
+  // The last close of an unlinked file frees its blocks, which is slow. This handle moves that work off the event loop.
+  const old = await open(steps.file, "r");
+  let isReplaced = false;
+  try {
+    const copy = await steps.create(path);
+    const swap = async (): Promise<void> => {
+      await takeName(path, steps.file);
+      isReplaced = true;
+    };
+    await steps.fill(copy, swap).catch(async (error: unknown) => {
+      const closing = copy.close().catch(() => {});
+      // After a failed write, lmdb may never finish closing.
+      if (!(error instanceof StorageFault)) await closing;
+      throw error;
+    });
+    await (isReplaced ? steps.closeReplaced() : copy.close());
+    return isReplaced;
+  } finally {
+    // The next start deletes what cannot be deleted now.
+    for (const ending of ["", "-lock", "-lock-before"])
+      await rm(path + ending, { force: true }).catch(() => {});
+    await old.close();
+  }
+}
+
+async function takeName(copy: string, file: string): Promise<void> {
+  const [readers, readersBefore] = [`${file}-lock`, `${copy}-lock-before`];
+  // Keep a hard link for rollback. File systems without hard links do without it.
+  await link(readers, readersBefore).catch(() => {});
+  // Rename the reader table first: processes that open the file from now on must register with the one that will be written.
+  await rename(`${copy}-lock`, readers);
+  await rename(copy, file).catch(async (error: unknown) => {
+    await rename(readersBefore, readers).catch(() => {});
+    throw error;
+  });
+  await syncFolder(dirname(file)).catch((cause: unknown) => {
+    // It is unknown which file would have the name after a crash.
+    throw new StorageFault("writeFailed", {
+      file,
+      problem: "the compacted file could not be made durable under its name",
+      remedy: "repair the disk, then start the node again: nothing after this was acknowledged",
+      cause,
+    });
+  });
+}
