@@ -22,6 +22,12 @@ export interface Mutant {
 
 export const MUTANTS: readonly Mutant[] = [
   {
+    name: "deleted keys not indexed from a snapshot",
+    why: "a node that caught up by snapshot misses deleted keys when it reads an earlier revision",
+    find: "yield encodeRow(DELETION_CODEC, { key: stored, value: change.revision }, arena);",
+    replace: "",
+  },
+  {
     name: "initial states not compared",
     why: "a member that missed a split starts empty, and its log matches the leader's",
     find: "if (own === NO_BOOTSTRAP_ID) return !isIntroduction;",

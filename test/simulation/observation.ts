@@ -77,6 +77,8 @@ export type Observation =
   /** The store is not blank in the beginning. */
   | { readonly type: "restored"; readonly machine: KvStateMachine }
   | { readonly type: "stateIs"; readonly run: Run; readonly appliedIndex: LogIndex; readonly digest: string }
+  /** What a node reads at a revision that it keeps. */
+  | { readonly type: "revisionIs"; readonly run: Run; readonly revision: bigint; readonly digest: string }
   | {
       readonly type: "restoredStateIs";
       readonly run: Run;

@@ -1,9 +1,10 @@
 // The state machine of a node, which tells the invariants what it was given, and what it made of that.
 
+import { maxOf } from "../../src/core/types.js";
 import type { StateMachine } from "../../src/node/ports.js";
 import type { KvStateMachine } from "../../src/placement/kv/kv-state-machine.js";
 import type { Observation, Run } from "./observation.js";
-import { digestOf } from "./state-digest.js";
+import { digestAt, digestOf } from "./state-digest.js";
 
 export interface MachineObserver {
   readonly observe: (observation: Observation) => void;
@@ -15,8 +16,14 @@ export function observedMachine(
   machine: KvStateMachine,
   { observe, note }: MachineObserver,
 ): StateMachine {
-  const stateIs = (): void =>
-    observe({ type: "stateIs", run, appliedIndex: machine.appliedIndex, digest: digestOf(machine) });
+  const stateIs = (): void => {
+    const { appliedIndex, revision: head, history, compactedRevision } = machine;
+    observe({ type: "stateIs", run, appliedIndex, digest: digestOf(machine) });
+    const oldest = maxOf(history.floor, compactedRevision);
+    const earlier = oldest + (((appliedIndex + run.id) * 7_919n) % (head - oldest + 1n));
+    for (const revision of [head, earlier])
+      observe({ type: "revisionIs", run, revision, digest: digestAt(machine, revision) });
+  };
   return {
     get appliedIndex() {
       return machine.appliedIndex;
@@ -38,6 +45,7 @@ export function observedMachine(
       note(`restored ${appliedIndex}`);
       stateIs();
     },
+    spaceChanged: (state) => machine.spaceChanged(state),
     close: () => machine.close(),
   };
 }

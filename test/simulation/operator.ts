@@ -11,7 +11,12 @@ import {
 } from "../../src/node/membership/membership.js";
 import type { MembershipChange } from "../../src/node/membership/membership-change.js";
 import type { RaftNode } from "../../src/node/raft-node.js";
-import { encodeAllowFormat, NEWEST_COMMAND_FORMAT } from "../../src/placement/kv/commands/kv-command.js";
+import {
+  COMPACTIONS,
+  encodeAllowFormat,
+  encodeCompact,
+  NEWEST_COMMAND_FORMAT,
+} from "../../src/placement/kv/commands/kv-command.js";
 import type { Random } from "../../src/testing/time/random.js";
 import type { Scheduler } from "../../src/testing/time/scheduler.js";
 import type { Trace } from "../../src/testing/time/trace.js";
@@ -120,12 +125,17 @@ export class Operator {
     this.#run(this.random.pick(followers), "request a snapshot", (node) => node.requestSnapshot());
   }
 
-  /** Wherever: makes a snapshot, or compacts the log as far as that may be. */
+  /** Wherever: makes a snapshot, or compacts the log as far as that may be. A leader also compacts the history. */
   tidy(): void {
     const host = this.random.pick(this.world.hosts());
     if (this.random.chance(0.5))
       this.#run(host, "make a snapshot", (node) => node.takeSnapshot({ deadlineMs: 1_000 }));
     else this.#run(host, "compact the log", (node) => node.compact({ deadlineMs: 1_000 }));
+    const { machine, node } = host.up ?? {};
+    if (node?.isLeader !== true || machine === undefined || machine.commandFormats.allowed < COMPACTIONS)
+      return;
+    const command = encodeCompact((machine.history.floor + machine.revision) / 2n);
+    this.#run(host, "compact the history", (leader) => leader.propose(command));
   }
 
   /** Takes the next step towards a group without lost machines. True: there is none left to take. */

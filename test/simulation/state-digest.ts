@@ -1,14 +1,13 @@
 // All that the members of a group must have in common, in lines that say what is different where something is.
 
 import type { KvStateMachine } from "../../src/placement/kv/kv-state-machine.js";
+import { finish } from "../../src/placement/kv/kv-work.js";
 import { crc32 } from "../../src/storage/checksum.js";
 
 const CHECKPOINT = "a checkpoint of lease";
 
 /** @param revision instead of its own */
 export function digestOf(machine: KvStateMachine, revision = machine.revision): string {
-  const span = { start: Buffer.alloc(0), end: undefined, includes: () => true };
-  const { entries } = machine.range({ span, limit: 1_000, maxBytes: 1e6, keysOnly: false });
   const { sessionCount, compactedRevision, commandFormats } = machine;
   const leases = [...machine.leases].flatMap(({ id, ttlMs, keys, checkpointMs }) => [
     `lease ${id} of ${ttlMs} ms with ${keys.size} keys`,
@@ -17,10 +16,19 @@ export function digestOf(machine: KvStateMachine, revision = machine.revision): 
   return [
     `revision ${revision}, ${sessionCount} sessions, compacted ${compactedRevision}, format ${commandFormats.allowed}`,
     ...leases.sort(),
-    ...entries.map(
-      ({ key, value, modRevision }) => `${key} of revision ${modRevision}, ${crc32(value).toString(16)}`,
-    ),
+    digestAt(machine, machine.revision),
   ].join("\n");
+}
+
+/** The keys at a revision, and their number according to the index. */
+export function digestAt(machine: KvStateMachine, revision: bigint): string {
+  const span = { start: Buffer.alloc(0), end: undefined, includes: () => true };
+  const { entries } = machine.range({ span, revision, limit: 1_000, maxBytes: 1e6, keysOnly: false });
+  const count = finish(machine.read((view) => view.at(revision).count(span)));
+  const lines = entries.map(
+    ({ key, value, modRevision }) => `${key} of revision ${modRevision}, ${crc32(value).toString(16)}`,
+  );
+  return [`${count} keys`, ...lines].join("\n");
 }
 
 /** A restore removes the checkpoints, because a holder may have renewed its lease after the backup was taken. */

@@ -8,6 +8,7 @@ import { afterRestore, differencesOf } from "../state-digest.js";
 export const stateMachineSafety: Invariant = (ledger) => {
   const applied = new Map<bigint, string>();
   const states = new Map<bigint, string>();
+  const revisions = new Map<bigint, string>();
   return (observation) => {
     switch (observation.type) {
       case "committed": {
@@ -30,6 +31,13 @@ export const stateMachineSafety: Invariant = (ledger) => {
         states.set(appliedIndex, digest);
         if (known === undefined || known === digest) return undefined;
         return `the state of node ${run.id} as of ${appliedIndex} has ${differencesOf(digest, known)}`;
+      }
+      case "revisionIs": {
+        const { run, revision, digest } = observation;
+        const known = revisions.get(revision);
+        revisions.set(revision, digest);
+        if (known === undefined || known === digest) return undefined;
+        return `at revision ${revision}, node ${run.id} reads ${differencesOf(digest, known)}`;
       }
       case "restoredStateIs": {
         const { run, appliedIndex, digest } = observation;
