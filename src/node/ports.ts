@@ -300,6 +300,9 @@ export interface StateMachine {
    */
   compactFile?(): Promise<void>;
 
+  /** Called when disk space becomes short or sufficient again. The state machine may then keep less data that is not replicated. */
+  spaceChanged?(state: SpaceState): void;
+
   /** Makes all applied commands durable and closes the files. */
   close(): Promise<void>;
 }

@@ -45,6 +45,7 @@ export class SpaceMonitor {
   #report(state: SpaceState): void {
     const { events, logger, options } = this.context;
     this.#reported = state;
+    options.stateMachine.spaceChanged?.(state);
     if (state === "ok") logger.info({}, "disk space for the log is free again: writes are accepted");
     else
       logger.error(

@@ -136,10 +136,6 @@ function storeRoutes(
   const isInUse = (): boolean => context.tokens() !== undefined || auth.state.users.length > 0;
   const access = { auth, leases, isInUse, identify: context.identify };
   const writer = new KvWriter({ node, machine, formats, access });
-  machine.history.isSpaceShort = node.status().space !== "ok";
-  node.on("space", ({ state }) => {
-    machine.history.isSpaceShort = state !== "ok";
-  });
   if (autoCompaction !== undefined) {
     const compact = (revision: bigint) => writer.compact(revision);
     startAutoCompaction({ retention: autoCompaction, node, machine, compact, clock, logger });

@@ -42,6 +42,15 @@ test("a full leader refuses commands, and takes those that make room", async () 
   await group.stop();
 });
 
+test("the state machine is notified when space becomes short, and when it is sufficient again", async () => {
+  const { group, follower } = await ledGroup();
+  const states: SpaceState[] = [];
+  Object.assign(follower.machine, { spaceChanged: (state: SpaceState) => states.push(state) });
+  for (const state of ["ok", "full", "full", "ok"] as const) follower.log.space.found(state);
+  expect(states).toEqual(["full", "ok"]);
+  await group.stop();
+});
+
 test("a full leader transfers leadership to a member with free space, and leadership does not go to and fro", async () => {
   const { group, leader, follower, other } = await ledGroup();
   const room = async (station: Station, state: SpaceState) => {

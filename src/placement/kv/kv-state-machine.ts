@@ -17,6 +17,7 @@ import type {
   Command,
   CommandFormats,
   Logger,
+  SpaceState,
   StateMachine,
   StateMachineSnapshot,
 } from "../../node/ports.js";
@@ -286,6 +287,10 @@ export class KvStateMachine implements StateMachine {
       await rm(path);
       await beginBlank(this.#dir);
     });
+  }
+
+  spaceChanged(state: SpaceState): void {
+    this.#state.history.isSpaceShort = state !== "ok";
   }
 
   async compactFile(): Promise<void> {

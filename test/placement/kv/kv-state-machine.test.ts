@@ -160,6 +160,17 @@ describe("commands", () => {
     expect([commandFormats.allowed, machine.origin]).toEqual([NEWEST_COMMAND_FORMAT, 2_000_000_000n]);
   });
 
+  test("a snapshot carries the history, and a new cluster that is restored from it has none", async () => {
+    const { machine } = await openMachine();
+    await applyAll(machine, [allowCommand(1n), setCommand(2n, "a", "1"), setCommand(3n, "a", "2")]);
+    const body = await snapshotBytes(machine);
+    await machine.restore(3n, inChunks(body, 100));
+    expect(entriesAt(machine, 1n)).toEqual(["a=1 v1"]);
+    await machine.restore(3n, bodyForNewStore(inChunks(body, 100)));
+    expect(entriesAt(machine, machine.revision)).toEqual(["a=2 v2"]);
+    for (const revision of [1n, 2n]) expect(() => entriesAt(machine, revision)).toThrow("was compacted");
+  });
+
   test("watches hear of what is applied when it can be read, and of the store's end", async () => {
     const { machine } = await openMachine();
     expect(machine.isWatched).toBe(false);
