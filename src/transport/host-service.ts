@@ -14,6 +14,7 @@ import {
 } from "../gen/service_pb.js";
 import type { Clock, Logger } from "../node/ports.js";
 import { maxRequestBytes, type TransportLimits, transportLimits } from "../rpc/limits.js";
+import { withEncoder } from "../rpc/protocols/shared-encoding.js";
 import type { Sender } from "./peers/admission.js";
 import { requireMember } from "./peers/admission.js";
 import { groupRejection } from "./peers/group-rejections.js";
@@ -43,6 +44,9 @@ export function hostRoutes(options: HostServiceOptions): (router: ConnectRouter)
   const service = new HostService(options, transportLimits(options.limits));
   return (router) => service.mount(router);
 }
+
+const NO_BYTES = new Uint8Array();
+const ALL_ACCEPTED = withEncoder(create(SendRaftMessageResponseSchema), () => NO_BYTES);
 
 class HostService {
   readonly #options: HostServiceOptions;
@@ -96,7 +100,7 @@ class HostService {
       if (isOwnAlone) {
         counted.took(this.#take(0n, own, sender));
         counted.end();
-        return create(SendRaftMessageResponseSchema);
+        return ALL_ACCEPTED;
       }
     } catch (error) {
       const answer = toPeerError(error);

@@ -12,6 +12,7 @@ import { markDeclinesLeadership, markDeferrable, markRestoring } from "../signal
 import type { Applier } from "./applier.js";
 import { CommitNotices } from "./commit-notices.js";
 import type { SlownessMonitor } from "./slowness-monitor.js";
+import { SpareHeartbeats } from "./spare-heartbeats.js";
 
 export interface ReadyLoopParts {
   readonly node: RawNode;
@@ -45,6 +46,7 @@ interface InFlight extends Pick<Ready, "number" | "persistedMessages"> {
 export class ReadyLoop {
   readonly #inFlight: InFlight[] = [];
   readonly #notices: CommitNotices;
+  readonly #spareHeartbeats: SpareHeartbeats;
   #durableTerm: Term;
   #running = false;
   #again = false;
@@ -58,6 +60,7 @@ export class ReadyLoop {
     private readonly parts: ReadyLoopParts,
   ) {
     this.#durableTerm = parts.log.storage.initialState().hardState.term;
+    this.#spareHeartbeats = new SpareHeartbeats(parts.node, context.clock, (held) => this.#send(held));
     this.#notices = new CommitNotices({
       clock: context.clock,
       wake: () => context.wake(),
@@ -87,11 +90,13 @@ export class ReadyLoop {
   halt(): void {
     this.#halted = true;
     this.#notices.halt();
+    this.#spareHeartbeats.drop();
   }
 
   /** Must be called before the core steps a peer's message. */
   received(message: Message): void {
     this.#notices.onReceived(message);
+    this.#spareHeartbeats.onReceived(message);
   }
 
   /** Must be called before the core is fed new input. */
@@ -134,7 +139,7 @@ export class ReadyLoop {
     this.#inFlight.push(flight);
 
     // 1. Send the messages that do not depend on durability, before the write starts.
-    this.#send(this.#notices.deferNotices(ready.messages));
+    this.#send(this.#spareHeartbeats.hold(this.#notices.deferNotices(ready.messages)));
     // 2. Write the snapshot, entries and hard state together. The log serves them from now on.
     const durable = this.#write(ready);
     node.advanceAppendAsync(ready);

@@ -5,6 +5,7 @@
 import type { RawNode } from "../../core/raw-node.js";
 import type { ReadState } from "../../core/ready.js";
 import type { LogIndex, NodeId, Term } from "../../core/types.js";
+import { sameBytes } from "../../util/bytes.js";
 import { RaftNodeError } from "../errors.js";
 import type { NodeContext } from "../node-context.js";
 import type { Call, CallOptions } from "./calls.js";
@@ -286,8 +287,4 @@ export class Reads {
     view.setUint32(12, this.#counter);
     return context;
   }
-}
-
-function sameBytes(a: Uint8Array, b: Uint8Array): boolean {
-  return a.length === b.length && a.every((byte, at) => byte === b[at]);
 }

@@ -12,6 +12,7 @@ import {
   clusterHeader,
   FROM_HEADER,
   INCARNATION_HEADER,
+  isAddress,
   parseNodeId,
 } from "../headers.js";
 
@@ -19,6 +20,7 @@ export interface Sender {
   readonly id: NodeId;
   /** Empty if the sender did not send it. */
   readonly incarnation: string;
+  /** Empty if the sender did not send a valid one. */
   readonly address: string;
 }
 
@@ -100,10 +102,11 @@ export function identifySender(headers: Headers, clusterId: string, self: NodeId
       Code.InvalidArgument,
     );
   }
+  const address = headers.get(ADDRESS_HEADER) ?? "";
   return {
     id,
     incarnation: headers.get(INCARNATION_HEADER) ?? "",
-    address: headers.get(ADDRESS_HEADER) ?? "",
+    address: isAddress(address) ? address : "",
   };
 }
 

@@ -87,6 +87,8 @@ export class PeerSender {
       ...envelope,
       maxQueuedBytes: Number.POSITIVE_INFINITY,
       maxQueuedMessages: limits.maxQueuedControlMessages,
+      // The messages of one group are paced by its rounds of reads and its disk.
+      isPaced: () => this.#isShared,
       deliver: (envelope) => this.#calls.deliver(forControl, envelope).then(() => {}),
     });
   }

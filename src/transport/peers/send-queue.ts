@@ -3,7 +3,7 @@
 // a distant peer gets envelopes as often as a nearby one. Envelopes share a stream, which preserves their order.
 //
 // An envelope sent after a quiet period is deferrable: nothing waits for its response, which may be delayed and batched with
-// others. Envelopes with heartbeats are never deferrable, because they measure the round trip to the peer.
+// others. Heartbeats measure the round trip to the peer, so they are deferrable only if they follow each other closely, as with reads.
 
 import { type Message, MessageType } from "../../gen/eraftpb_pb.js";
 import type { Cancel, Clock } from "../../node/ports.js";
@@ -24,6 +24,8 @@ export interface SendQueueOptions extends GroupQueuesLimits {
   readonly clock: Clock;
   /** Delivers one envelope. It must not reject, and must not retain the messages while the call is in flight. */
   readonly deliver: (envelope: Envelope) => Promise<void>;
+  /** Whether envelopes that follow each other closely should wait for responses, to become larger. Default: always. */
+  readonly isPaced?: (() => boolean) | undefined;
   /** Called when a group has no more messages in flight. */
   readonly onAnswered?: ((group: SendingGroup) => void) | undefined;
 }
@@ -40,6 +42,7 @@ export interface Envelope {
 const QUIET_MS = 0.5;
 /** Maximum deferrable envelopes in flight. Beyond this the peer is distant or busy, and responses pace further envelopes. */
 const MAX_DEFERRABLE = 8;
+const MEASUREMENT_INTERVAL_MS = 50;
 
 export class SendQueue {
   readonly #options: SendQueueOptions;
@@ -53,6 +56,7 @@ export class SendQueue {
   /** Each group's bytes in flight. */
   readonly #underWay = new Map<SendingGroup, number>();
   #sentAtMs = Number.NEGATIVE_INFINITY;
+  #measuredAtMs = Number.NEGATIVE_INFINITY;
   #cancelSpacing: Cancel | undefined;
   #idleWaiters: (() => void)[] = [];
 
@@ -133,13 +137,7 @@ export class SendQueue {
     if (this.#isDue) return;
     const { maxEnvelopeBytes, maxEnvelopeMessages } = this.#options;
     const { batches, bytes } = this.#waiting.take(maxEnvelopeMessages, maxEnvelopeBytes);
-    const nowMs = this.#options.clock.nowMs();
-    const isQuiet = nowMs - this.#sentAtMs >= QUIET_MS;
-    const deferrable =
-      isQuiet &&
-      this.#envelopes - this.#awaited < MAX_DEFERRABLE &&
-      !batches.some(({ messages }) => messages.some(isHeartbeat));
-    this.#sentAtMs = nowMs;
+    const deferrable = this.#mayDefer(batches);
     // Keep only counts until the response arrives, because the messages may hold many entries.
     const sent = batches.map(({ group, messages: { length }, bytes: ownBytes }) => {
       this.#underWay.set(group, (this.#underWay.get(group) ?? 0) + ownBytes);
@@ -149,6 +147,19 @@ export class SendQueue {
     this.#envelopes += 1;
     this.#awaited += deferrable ? 0 : 1;
     void this.#options.deliver({ batches, bytes, deferrable }).then(() => this.#answered(sent, deferrable));
+  }
+
+  #mayDefer(batches: readonly GroupBatch[]): boolean {
+    const { clock, isPaced, maxEnvelopesInFlight } = this.#options;
+    const nowMs = clock.nowMs();
+    const isQuiet = nowMs - this.#sentAtMs >= QUIET_MS || isPaced?.() === false;
+    this.#sentAtMs = nowMs;
+    const isMeasurementDue = nowMs - this.#measuredAtMs >= MEASUREMENT_INTERVAL_MS;
+    if (isMeasurementDue && batches.some(({ messages }) => messages.some(isHeartbeat))) {
+      this.#measuredAtMs = nowMs;
+      return false;
+    }
+    return isQuiet && this.#envelopes - this.#awaited < Math.min(MAX_DEFERRABLE, maxEnvelopesInFlight - 1);
   }
 
   #answered(sent: readonly SentBatch[], deferrable: boolean): void {

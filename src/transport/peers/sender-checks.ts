@@ -4,7 +4,7 @@ import { Code, ConnectError, type HandlerContext } from "@connectrpc/connect";
 import type { NodeId } from "../../core/types.js";
 import type { PeerInbox } from "../../node/ports.js";
 import { connectionKey } from "../../rpc/calls/connection.js";
-import { IDENTITY_HEADER, isAddress } from "../headers.js";
+import { IDENTITY_HEADER } from "../headers.js";
 import type { InboundConnection } from "../liveness/crash-detector.js";
 import type { ReceivedMetrics } from "../transport-metrics.js";
 import {
@@ -65,7 +65,7 @@ export class SenderChecks {
       throw error;
     }
     if (sender.incarnation !== "") observeIncarnation?.(sender.id, sender.incarnation);
-    if (isAddress(sender.address)) learnAddress?.(sender.id, sender.address);
+    if (sender.address !== "") learnAddress?.(sender.id, sender.address);
     this.options.observeConnection?.(sender.id, values.get(connectionKey));
     return sender;
   }

@@ -107,6 +107,33 @@ test("reads that wait for the round of others to end are asked for as soon as it
   await group.stop();
 });
 
+test("rapid reads are confirmed by one follower, and by the other when that one falls silent", async () => {
+  const { group, leader } = await ledGroup();
+  let receivers: bigint[] = [];
+  let silent: bigint | undefined;
+  group.network.filter = ({ msgType, to }) => {
+    if (msgType === MessageType.MsgHeartbeat) receivers.push(to);
+    return to !== silent;
+  };
+  for (let count = 0; count < 5; count += 1) {
+    receivers = [];
+    const confirmed = leader.node.readIndex();
+    await group.clock.advance(2);
+    await confirmed;
+  }
+  expect(receivers).toHaveLength(1);
+  [silent] = receivers;
+  let isServed = false;
+  void leader.node.readIndex().then(() => {
+    isServed = true;
+  });
+  await group.clock.advance(5);
+  expect(isServed).toBe(false);
+  await group.clock.advance(10);
+  expect(isServed).toBe(true);
+  await group.stop();
+});
+
 test("a read whose answer was lost on the network is asked again", async () => {
   const { group, follower } = await ledGroup();
   let lost = 0;

@@ -129,6 +129,17 @@ describe("a queue", () => {
     expect(sent).toMatchObject([{ deferrable: true }, { deferrable: false }, { deferrable: true }]);
   });
 
+  it("does not wait for the responses to an unpaced queue's heartbeats that follow each other closely", async () => {
+    const { queue, clock, sent } = queueOf({ maxEnvelopesInFlight: 20, isPaced: () => false });
+    for (const afterMs of [0, 0, 0, 100]) {
+      await clock.advance(afterMs);
+      queue.push(GROUP, heartbeat(1n, 2n), 10);
+      queue.flush();
+      if (sent.length === 1) sent[0]?.answer();
+    }
+    expect(sent.map(({ deferrable }) => deferrable)).toEqual([false, true, true, false]);
+  });
+
   it("goes on after what waited for room was removed", async () => {
     const { queue, clock, sent } = queueOf({ maxEnvelopesInFlight: 1 });
     push(queue, 1);
