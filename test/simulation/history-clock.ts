@@ -9,6 +9,12 @@ let scheduler: Scheduler | undefined;
 export const systemClock: NonNullable<ConstructorParameters<typeof KvHistory>[1]> = {
   nowMs: () => scheduler?.nowMs ?? 0,
   soon: (run) => scheduler?.soon(undefined, run),
+  after: (delayMs, run) => {
+    const event = scheduler?.after(delayMs, undefined, run);
+    return () => {
+      if (event !== undefined) event.cancelled = true;
+    };
+  },
 };
 
 /** In the process that asks, if it lives until then. */

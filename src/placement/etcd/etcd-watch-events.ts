@@ -16,46 +16,72 @@ import { sharedFieldEncoder, withEncoder } from "../../rpc/protocols/shared-enco
 import { etcdKeyValue } from "../kv/commands/kv-etcd-range.js";
 import type { Work } from "../kv/kv-work.js";
 
-const FRAGMENT_BYTES = 1024 * 1024;
+/** etcd keeps fragments below its request limit plus this. */
+const GRPC_OVERHEAD_BYTES = 512 * 1024;
+/** An upper bound for the fields of a response other than its events. */
+const HEAD_BYTES = 64;
+const NO_BYTES = new Uint8Array();
 const EVENTS_PER_STEP = 256;
 const FRAGMENT_FLAG = toBinary(WatchResponseSchema, create(WatchResponseSchema, { fragment: true }));
 
 const encodeHeader = sharedFieldEncoder(WatchResponseSchema.field.header, ResponseHeaderSchema);
 const encodeEvent = sharedFieldEncoder(WatchResponseSchema.field.events, EventSchema);
+const completeBatches = new WeakMap<readonly WatchEvent[], Batch>();
 const translated = new WeakMap<WatchEvent, Event>();
+
+/** The events of one response, and their encoding as its fields. */
+interface Batch {
+  readonly events: Event[];
+  readonly encoded: Uint8Array;
+}
 
 /** The responses of one watch. */
 export class EventResponses {
   readonly #encodedId: Uint8Array;
+  readonly #fragmentBytes: number;
 
+  /** @param maxRequestBytes determines the size of fragments, as in etcd */
   constructor(
     private readonly watchId: bigint,
     private readonly request: Pick<WatchCreateRequest, "filters" | "fragment">,
+    maxRequestBytes: number,
   ) {
     this.#encodedId = toBinary(WatchResponseSchema, create(WatchResponseSchema, { watchId }));
+    this.#fragmentBytes = request.fragment
+      ? maxRequestBytes + GRPC_OVERHEAD_BYTES - HEAD_BYTES
+      : Number.POSITIVE_INFINITY;
+  }
+
+  /** Returns the response if another watch has already translated these changes, and this one needs the same. */
+  reuse(header: ResponseHeader, changes: readonly WatchEvent[]): WatchResponse[] | undefined {
+    const batch = this.request.filters.length === 0 ? completeBatches.get(changes) : undefined;
+    if (batch === undefined || batch.encoded.length >= this.#fragmentBytes) return undefined;
+    return [this.#response(header, batch, false)];
   }
 
   /** Returns one response, several fragments, or nothing if the filters drop every event. */
   *build(header: ResponseHeader, changes: readonly WatchEvent[]): Work<WatchResponse[]> {
     const responses: WatchResponse[] = [];
     let events: Event[] = [];
-    let encoded: Uint8Array[] = [];
+    let fields: Uint8Array[] = [];
     let bytes = 0;
     for (const [at, change] of changes.entries()) {
       if (at % EVENTS_PER_STEP === EVENTS_PER_STEP - 1) yield;
       if (!this.#isWanted(change)) continue;
       const event = etcdEvent(change);
-      const size = sizeOf(event);
-      if (this.request.fragment && bytes > 0 && bytes + size > FRAGMENT_BYTES) {
-        responses.push(this.#response(header, events, encoded, true));
-        [events, encoded, bytes] = [[], [], 0];
+      const field = encodeEvent(event);
+      if (bytes > 0 && bytes + field.length >= this.#fragmentBytes) {
+        responses.push(this.#response(header, { events, encoded: Buffer.concat(fields) }, true));
+        [events, fields, bytes] = [[], [], 0];
       }
       events.push(event);
-      encoded.push(encodeEvent(event));
-      bytes += size;
+      fields.push(field);
+      bytes += field.length;
     }
-    if (events.length > 0) responses.push(this.#response(header, events, encoded, false));
-    return responses;
+    if (events.length === 0) return responses;
+    const batch = { events, encoded: Buffer.concat(fields) };
+    if (events.length === changes.length) completeBatches.set(changes, batch);
+    return [...responses, this.#response(header, batch, false)];
   }
 
   #isWanted({ kind }: WatchEvent): boolean {
@@ -63,13 +89,7 @@ export class EventResponses {
     return !this.request.filters.includes(kind === WatchEvent_Kind.DELETE ? NODELETE : NOPUT);
   }
 
-  /** @param encoded the events, each as a field of the response */
-  #response(
-    header: ResponseHeader,
-    events: Event[],
-    encoded: readonly Uint8Array[],
-    fragment: boolean,
-  ): WatchResponse {
+  #response(header: ResponseHeader, { events, encoded }: Batch, fragment: boolean): WatchResponse {
     const response: WatchResponse = {
       $typeName: "etcdserverpb.WatchResponse",
       header,
@@ -82,12 +102,7 @@ export class EventResponses {
       events,
     };
     return withEncoder(response, () =>
-      Buffer.concat([
-        encodeHeader(header),
-        this.#encodedId,
-        ...(fragment ? [FRAGMENT_FLAG] : []),
-        ...encoded,
-      ]),
+      Buffer.concat([encodeHeader(header), this.#encodedId, fragment ? FRAGMENT_FLAG : NO_BYTES, encoded]),
     );
   }
 }
@@ -102,10 +117,4 @@ function etcdEvent(change: WatchEvent): Event {
   if (previous !== undefined) event.prevKv = etcdKeyValue(previous.key, previous);
   translated.set(change, event);
   return event;
-}
-
-function sizeOf({ kv, prevKv }: Event): number {
-  return (
-    (kv?.key.length ?? 0) + (kv?.value.length ?? 0) + (prevKv?.key.length ?? 0) + (prevKv?.value.length ?? 0)
-  );
 }

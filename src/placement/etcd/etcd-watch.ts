@@ -41,6 +41,9 @@ const MAX_PREVIOUS_BYTES = 64 * 1024 * 1024;
 const NO_WATCH = -1n;
 /** etcd splits the events of a watch that catches up after this many revisions. */
 const BATCH_REVISIONS = 1_000;
+/** etcd does not limit the size of those batches. Here the watches of a stream share a limit, since each holds a batch in memory. */
+const STREAM_BATCH_BYTES = 16 * 1024 * 1024;
+const MIN_BATCH_BYTES = 1024 * 1024;
 const FIRST_KEY = Buffer.alloc(1);
 const COMPACTED = "etcdserver: mvcc: required revision has been compacted";
 
@@ -169,7 +172,7 @@ class WatchStream {
     if (refusal !== undefined) return this.#refuse(refusal);
     const id = request.watchId === 0n ? this.#unusedId() : request.watchId;
     const from = request.startRevision > 0n ? request.startRevision : history.head + 1n;
-    const responses = new EventResponses(id, request);
+    const responses = new EventResponses(id, request, this.parts.maxValueBytes);
     const watch = { id, request, span, responses, from, controller: new AbortController(), isIdle: false };
     this.#watches.set(id, watch);
     const delayMs = from <= history.head ? CATCH_UP_DELAY_MS : 0;
@@ -283,6 +286,7 @@ class WatchStream {
       span: watch.span,
       previousValues: watch.request.prevKv,
       maxPreviousBytes: MAX_PREVIOUS_BYTES,
+      responseBytes: () => Math.max(MIN_BATCH_BYTES, STREAM_BATCH_BYTES / this.#watches.size),
       progressIntervalMs,
       clock,
       signal: watch.controller.signal,
@@ -312,7 +316,9 @@ class WatchStream {
       this.#header = etcdHeader(this.parts, revision);
     }
     const pause = (): Promise<void> => new Promise((resolve) => clock.soon(resolve));
-    const building = runInSlices(responses.build(this.#header, changes), { clock, pause });
+    const building =
+      responses.reuse(this.#header, changes) ??
+      runInSlices(responses.build(this.#header, changes), { clock, pause });
     const built = building instanceof Promise ? await building : building;
     if (built.length > 0 && !controller.signal.aborted) await this.#outbox.push(built);
   }

@@ -7,12 +7,14 @@ import { BinaryWriter, WireType } from "@bufbuild/protobuf/wire";
 const ENCODE = Symbol("encode");
 
 interface SelfEncoding {
-  readonly [ENCODE]?: () => Uint8Array;
+  [ENCODE]?: () => Uint8Array;
 }
 
 /** Makes the binary codec call `encode` for this message. Other codecs read its fields, so both must agree. */
 export function withEncoder<T extends object>(message: T, encode: () => Uint8Array): T {
-  return Object.assign(message, { [ENCODE]: encode });
+  const marked: SelfEncoding = message;
+  marked[ENCODE] = encode;
+  return message;
 }
 
 export function ownEncoding(message: object & SelfEncoding): Uint8Array | undefined {

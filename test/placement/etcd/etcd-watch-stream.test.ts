@@ -186,6 +186,10 @@ test("a response to a watch that is behind names no revision of which changes ar
   const value = new Uint8Array(1024 * KIB);
   for (let puts = 0; puts < 3; puts += 1) await kv.put({ key, value });
   const stream = open();
+  // The more watches a stream has, the smaller are their batches.
+  for (let other = 0; other < 15; other += 1)
+    stream.ask({ case: "createRequest", value: { key: bytes("other") } });
+  await stream.settled();
   stream.ask({ case: "createRequest", value: { key, startRevision: 1n } });
   await stream.next();
   const settled = stream.settled();
@@ -212,10 +216,9 @@ test("a full batch of a watch that catches up names the current revision, as in 
   ]);
 });
 
-test("a fragment has as many events as fit into a MiB, and at least one; other clients get a revision whole", async () => {
+test("a fragment has as many events as fit into etcd's limit; other clients get a revision whole", async () => {
   const { kv, open } = await start();
-  // Each event has its key of one byte twice.
-  const sizes = { a: 1024 * KIB, b: 512 * KIB - 2, c: 512 * KIB - 2, d: 0, e: 1 };
+  const sizes = { a: 1025 * KIB, b: 1023 * KIB, c: 1023 * KIB, d: 2 * KIB, e: 1 };
   for (const [name, size] of Object.entries(sizes))
     await kv.put({ key: bytes(name), value: new Uint8Array(size) });
   const range = { key, rangeEnd: bytes("f") };

@@ -95,20 +95,24 @@ test("a watch from a revision that is forgotten hears which is the first that is
   expect((await next()).events.map(({ kv }) => kv?.modRevision)).toEqual([16n, 17n, 18n, 19n, 20n]);
 });
 
-test("one large revision comes in fragments to a client that takes them", async () => {
+test.each([
+  [true, [2, 1]],
+  [false, [3]],
+])("a watch that catches up with fragment = %s gets responses of etcd's sizes", async (fragment, counts) => {
   const { put, ask, next } = await connect();
   const keys = ["a", "b", "c"];
   for (const key of keys) await put(key, key.repeat(900_000));
   ask({
     case: "createRequest",
-    value: { key: bytes("a"), rangeEnd: bytes("d"), startRevision: 1n, fragment: true },
+    value: { key: bytes("a"), rangeEnd: bytes("d"), startRevision: 1n, fragment },
   });
   await next();
   const seen: string[] = [];
-  while (seen.length < keys.length) {
+  for (const count of counts) {
     const response = await next();
-    expect(response.events).toHaveLength(1);
+    expect(response.events).toHaveLength(count);
     seen.push(...shown(response));
+    expect(response.fragment).toBe(seen.length < keys.length);
   }
   expect(seen).toEqual(keys);
 });

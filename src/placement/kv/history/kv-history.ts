@@ -86,7 +86,7 @@ export class KvHistory {
 
   constructor(
     limits: Partial<KvHistoryLimits> = {},
-    clock: Pick<Clock, "nowMs" | "soon"> = systemClock,
+    clock: Pick<Clock, "nowMs" | "soon" | "after"> = systemClock,
     versions = new KvVersions(),
   ) {
     this.#given = { ...DEFAULT_HISTORY_LIMITS, ...defined(limits) };

@@ -20,6 +20,8 @@ export interface WatchOptions {
   readonly previousValues: boolean;
   /** If the previous values of one revision exceed this size, all of them are omitted. Default 8 MiB. */
   readonly maxPreviousBytes?: number | undefined;
+  /** Returns the size at which a response is complete. Default 1 MiB. */
+  readonly responseBytes?: (() => number) | undefined;
   readonly progressIntervalMs: number;
   readonly clock: Clock;
   readonly signal: AbortSignal;
@@ -37,13 +39,28 @@ interface Unfinished {
   readonly position: number;
 }
 
+/** The events of consecutive revisions. Watches share them, so they must not be modified. */
+interface Part {
+  readonly next: bigint;
+  readonly events: WatchEvent[];
+  readonly bytes: number;
+  readonly unfinished?: Unfinished;
+}
+
+interface SharedRead extends Pick<WatchOptions, "span" | "previousValues" | "maxPreviousBytes"> {
+  readonly from: bigint;
+  readonly floor: bigint;
+  readonly part: Part;
+}
+
 /** A response is sent when it holds this much, and never cuts a revision in two. */
 const RESPONSE_EVENTS = 1_000;
 const RESPONSE_BYTES = 1024 * 1024;
 /** The most revisions that a watch scans in one turn. */
 const SCAN_REVISIONS = 4_096;
 const MAX_PREVIOUS_BYTES = 8 * 1024 * 1024;
-const NO_EVENTS = create(WatchResponseSchema);
+
+const lastReads = new WeakMap<KvHistory, SharedRead>();
 
 /**
  * Yields the responses of a watch. When `signal` fires, it ends with a last progress mark, from which a client can resume on
@@ -73,12 +90,13 @@ export async function* watchChanges(options: WatchOptions): AsyncGenerator<Watch
       if (history.ended) throw new RaftNodeError("nodeStopped", "this node is stopping: watch another one");
       options.requireServing();
       requireKeepingUp(history, next, begunAt);
-      const part = collect(options, next, unfinished);
+      const part =
+        unfinished === undefined ? collectShared(options, next) : collect(options, next, unfinished);
       next = part.next;
       unfinished = part.unfinished;
       if (part.events.length > 0) {
         delivered = next - 1n;
-        yield { ...NO_EVENTS, revision: delivered, events: part.events };
+        yield create(WatchResponseSchema, { revision: delivered, events: part.events });
         sentMs = clock.nowMs();
         continue;
       }
@@ -134,24 +152,46 @@ function requireKeepingUp(history: KvHistory, next: bigint, begunAt: bigint): vo
   history.requireNotCompacted(next);
 }
 
+/** Watches of the same keys are woken one after the other, so each can usually reuse what the one before it has read. */
+function collectShared(options: WatchOptions, from: bigint): Part {
+  const { history, span, previousValues, maxPreviousBytes } = options;
+  const { head, floor } = history;
+  if (from > head) return { next: from, events: [], bytes: 0 };
+  const last = lastReads.get(history);
+  const isSameRange = last?.from === from && last.part.next === head + 1n && last.floor === floor;
+  const isSameContent = last?.previousValues === previousValues && last.maxPreviousBytes === maxPreviousBytes;
+  if (isSameRange && isSameContent && isSameSpan(last.span, span)) return last.part;
+  const part = collect(options, from, undefined);
+  if (part.next > head && part.bytes < RESPONSE_BYTES)
+    lastReads.set(history, { span, previousValues, maxPreviousBytes, from, floor, part });
+  return part;
+}
+
+function isSameSpan(a: KeySpan, b: KeySpan): boolean {
+  if (a.key !== undefined || b.key !== undefined) return a.key === b.key;
+  if (a.prefix !== undefined || b.prefix !== undefined) return a.prefix === b.prefix;
+  return a.start.equals(b.start) && (a.end && b.end ? a.end.equals(b.end) : a.end === b.end);
+}
+
 /** @param unfinished the part of revision `from` that was read in earlier turns */
 function collect(
-  { history, span, previousValues, maxPreviousBytes = MAX_PREVIOUS_BYTES }: WatchOptions,
+  { history, span, previousValues, maxPreviousBytes = MAX_PREVIOUS_BYTES, responseBytes }: WatchOptions,
   from: bigint,
   unfinished: Unfinished | undefined,
-): { readonly next: bigint; readonly events: WatchEvent[]; readonly unfinished?: Unfinished } {
+): Part {
+  const maxBytes = responseBytes?.() ?? RESPONSE_BYTES;
   const events: WatchEvent[] = [];
   const last = minOf(from + BigInt(SCAN_REVISIONS - 1), history.head);
   let next = from;
   let bytes = 0;
-  for (; next <= last && events.length < RESPONSE_EVENTS && bytes < RESPONSE_BYTES; next += 1n) {
+  for (; next <= last && events.length < RESPONSE_EVENTS && bytes < maxBytes; next += 1n) {
     const begun = next === from ? unfinished : undefined;
     const part = history.read(next, span, begun?.position);
     const found = begun?.found ?? new RevisionEvents(next, previousValues ? maxPreviousBytes : undefined);
     for (const change of part.events) found.add(change);
-    if (part.next !== undefined) return { next, events, unfinished: { found, position: part.next } };
+    if (part.next !== undefined) return { next, events, bytes, unfinished: { found, position: part.next } };
     for (const event of found.events) events.push(event);
     bytes += part.bytes;
   }
-  return { next, events };
+  return { next, events, bytes };
 }

@@ -1,16 +1,26 @@
 // Schedules the work of watches. One change can wake thousands of them, and the loss of a node can send as many here to catch up.
 // Running them all at once would delay heartbeats and calls, so they run for a few milliseconds at a time, in arrival order.
+//
+// After a round of many watches, the next round waits in proportion to their number. Writes proceed meanwhile, and each watch then
+// sends their events in one response, which costs both sides far less than a response for each.
 
 import type { Clock } from "../../../node/ports.js";
 
 const TURN_MS = 5;
+/** About the time that one response takes, so that watches use at most half of the thread. */
+const PAUSE_PER_WATCH_MS = 0.025;
+/** Rounds of fewer than 100 watches follow each other at once. */
+const MIN_PAUSE_MS = 2.5;
+const MAX_PAUSE_MS = 50;
 
 export class WatchTurns {
   readonly #waiting = new Set<() => void>();
-  /** When watches started working in this turn of the event loop. Undefined if none has. */
-  #begunMs: number | undefined;
+  #isActive = false;
+  /** Until this time, the watches of the first round start at once. */
+  #directUntilMs = 0;
+  #directCount = 0;
 
-  constructor(private readonly clock: Pick<Clock, "nowMs" | "soon">) {}
+  constructor(private readonly clock: Pick<Clock, "nowMs" | "soon" | "after">) {}
 
   /** Whether any watches are waiting for their turn. */
   get areAwaited(): boolean {
@@ -19,31 +29,37 @@ export class WatchTurns {
 
   /** Call this before each piece of synchronous work. Returns undefined if the work can start now. */
   next(): Promise<void> | undefined {
-    if (this.#begunMs === undefined) {
-      this.#begunMs = this.clock.nowMs();
-      this.clock.soon(() => void this.#runWaiting());
+    const nowMs = this.clock.nowMs();
+    if (!this.#isActive) {
+      this.#isActive = true;
+      this.#directUntilMs = nowMs + TURN_MS;
+      this.clock.soon(() => void this.#runRounds());
     }
-    if (this.#waiting.size === 0 && !this.#isOver(this.#begunMs)) return undefined;
-    return new Promise((resolve) => this.#waiting.add(resolve));
+    if (nowMs >= this.#directUntilMs) return new Promise((resolve) => this.#waiting.add(resolve));
+    this.#directCount += 1;
+    return undefined;
   }
 
-  #isOver(begunMs: number): boolean {
-    return this.clock.nowMs() - begunMs >= TURN_MS;
-  }
-
-  async #runWaiting(): Promise<void> {
-    let begunMs = this.clock.nowMs();
-    // The iteration includes watches that are added meanwhile.
-    for (const begin of this.#waiting) {
-      if (this.#isOver(begunMs)) {
-        await new Promise<void>((resolve) => this.clock.soon(resolve));
-        begunMs = this.clock.nowMs();
+  async #runRounds(): Promise<void> {
+    const { clock } = this;
+    this.#directUntilMs = Number.NEGATIVE_INFINITY;
+    let turnEndMs = clock.nowMs() + TURN_MS;
+    do {
+      const round = [...this.#waiting];
+      for (const begin of round) {
+        if (clock.nowMs() >= turnEndMs) {
+          await new Promise<void>((resolve) => clock.soon(resolve));
+          turnEndMs = clock.nowMs() + TURN_MS;
+        }
+        this.#waiting.delete(begin);
+        begin();
+        // Let the watch do its work before checking the time again.
+        await Promise.resolve();
       }
-      this.#waiting.delete(begin);
-      begin();
-      // Let the watch do its work before checking the time again.
-      await Promise.resolve();
-    }
-    this.#begunMs = undefined;
+      const pauseMs = Math.min((this.#directCount + round.length) * PAUSE_PER_WATCH_MS, MAX_PAUSE_MS);
+      this.#directCount = 0;
+      if (pauseMs >= MIN_PAUSE_MS) await new Promise<void>((resolve) => clock.after(pauseMs, resolve));
+    } while (this.#waiting.size > 0);
+    this.#isActive = false;
   }
 }

@@ -44,3 +44,18 @@ test("a watch that comes while others wait has its turn behind them", async () =
   await clock.settle();
   expect(done()).toBe("abcdefg");
 });
+
+test("the round after one of many watches waits, so that their events accumulate", async () => {
+  const clock = new ManualClock();
+  const turns = new WatchTurns(clock);
+  for (let watch = 0; watch < 1_000; watch += 1) expect(turns.next()).toBeUndefined();
+  await clock.settle();
+  let hasRun = false;
+  void turns.next()?.then(() => {
+    hasRun = true;
+  });
+  await clock.advance(10);
+  expect(hasRun).toBe(false);
+  await clock.advance(50);
+  expect([hasRun, turns.next()]).toEqual([true, undefined]);
+});
