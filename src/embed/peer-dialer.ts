@@ -155,7 +155,7 @@ export class ConnectDialer implements PeerDialer {
             const isLarge = encodeInput(method.input, input).length > MAX_SHARED_BYTES;
             return (isLarge ? plainUploads : plain).unary(method, signal, timeoutMs, headers, input);
           }
-          const own = { ...this.#authorization(), ...plainHeaders(headers) };
+          const own = addHeaders(this.#authorization(), headers);
           return callByExchange(exchange, method, { signal, timeoutMs, headers: own, input });
         }),
       stream: (method, ...call) => measure(method.name, () => plain.stream(method, ...call)),
@@ -233,6 +233,9 @@ function failureReason(error: unknown): FailureClass {
   return errorDetail(error) === undefined ? classifyFailure(error) : "rejected";
 }
 
-function plainHeaders(headers: HeadersInit | undefined): Record<string, string> {
-  return headers === undefined ? {} : Object.fromEntries(new Headers(headers));
+/** Avoids the `Headers` class for plain objects, because it costs more than the rest of a call. */
+function addHeaders(target: Record<string, string>, headers: HeadersInit = {}): Record<string, string> {
+  const fields = Symbol.iterator in headers ? new Headers(headers) : Object.entries(headers);
+  for (const [name, value] of fields) target[name.toLowerCase()] = String(value);
+  return target;
 }

@@ -30,6 +30,8 @@ export interface CallEnding {
 /** Cheap alternatives that a handler's context may offer, so that small calls avoid the cost of connect-es's own fields. */
 export interface LazyCallContext {
   readonly ending: CallEnding;
+  /** Whether the caller no longer waits for a response. */
+  readonly isAbandoned?: boolean;
   hasRequestHeader(name: string): boolean;
 }
 

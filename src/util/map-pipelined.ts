@@ -1,14 +1,19 @@
 // Handles the requests of a stream concurrently, and keeps the order of the responses.
 
-/** Maps items concurrently, reading ahead until `limit` results are waiting. An error is thrown at its item's position. */
+import type { EndListeners } from "./end-listeners.js";
+
+/**
+ * Maps items concurrently, reading ahead until `limit` results are waiting. An error is thrown at its item's position.
+ * @param ending stops the reading, even while it waits for an item. The results in flight are still yielded
+ */
 export async function* mapPipelined<T, R>(
   items: AsyncIterable<T>,
   limit: number,
   map: (item: T) => Promise<R>,
+  ending: Pick<EndListeners, "onEnd">,
 ): AsyncGenerator<R> {
   const results: Promise<R>[] = [];
   let isReading = true;
-  let isClosed = false;
   // The reader waits only while the queue is full, and the consumer only while it is empty.
   let wake = (): void => {};
   const woken = (): Promise<void> =>
@@ -21,19 +26,23 @@ export async function* mapPipelined<T, R>(
     results.push(result);
     wake();
   };
+  const stop = (): void => {
+    isReading = false;
+    wake();
+  };
+  const unlink = ending.onEnd(stop);
   const read = async (): Promise<void> => {
     try {
       for await (const item of items) {
-        if (isClosed) return;
+        if (!isReading) return;
         push(map(item));
         if (results.length >= limit) await woken();
-        if (isClosed) return;
+        if (!isReading) return;
       }
     } catch (error) {
-      push(Promise.reject(error));
+      if (isReading) push(Promise.reject(error));
     } finally {
-      isReading = false;
-      wake();
+      stop();
     }
   };
   void read();
@@ -47,7 +56,7 @@ export async function* mapPipelined<T, R>(
       }
     }
   } finally {
-    isClosed = true;
-    wake();
+    unlink();
+    stop();
   }
 }

@@ -18,8 +18,6 @@ import {
 } from "../../gen/service_pb.js";
 import { errorDetail } from "../../services/connect-errors.js";
 import { durationMs, longMs, shortMs } from "../../util/long-duration.js";
-import { mapPipelined } from "../../util/map-pipelined.js";
-import { untilAborted } from "../../util/until-aborted.js";
 import { forwardInSlices, preEncoded } from "../kv/commands/sliced-protobuf.js";
 import { keyBytes } from "../kv/kv-key.js";
 import { mapInSlices, runInTurns, type Work } from "../kv/kv-work.js";
@@ -81,11 +79,7 @@ export function etcdLease(parts: EtcdParts): ServiceImpl<typeof Lease> {
       }),
     leaseKeepAlive: (requests, context) =>
       streamWithEtcdErrors(
-        calls.stream(context, (signal) =>
-          mapPipelined(untilAborted(requests, signal), MAX_RENEWALS_PER_STREAM, ({ ID }) =>
-            keepAlive(ID, context),
-          ),
-        ),
+        calls.respondToEach(context, requests, MAX_RENEWALS_PER_STREAM, ({ ID }) => keepAlive(ID, context)),
       ),
     leaseTimeToLive: (request, context) =>
       withEtcdErrors(() =>

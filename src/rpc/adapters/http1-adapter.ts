@@ -3,7 +3,7 @@
 import type { IncomingMessage, ServerResponse } from "node:http";
 import type { Socket } from "node:net";
 import { Code, ConnectError } from "@connectrpc/connect";
-import type { CallEnding, Cancel } from "../../node/ports.js";
+import { EndListeners } from "../../util/end-listeners.js";
 import { type Connection, connectionOf } from "../calls/connection.js";
 import { type Pipeline, refuse, serveCall } from "../calls/pipeline.js";
 import type { RequestHeaders } from "../http2/request-headers.js";
@@ -49,13 +49,12 @@ export function http1Adapter(
   };
 }
 
-class Http1Stream implements HttpStream, CallEnding {
+class Http1Stream implements HttpStream {
   readonly httpVersion = 1;
   readonly headers: RequestHeaders;
   readonly connection: Connection;
   readonly memory: MemoryAccount;
-  hasEnded = false;
-  #endListeners: readonly Done[] = [];
+  readonly ending = new EndListeners();
   #unsentBytes = 0;
   #hasPaused = false;
 
@@ -83,24 +82,13 @@ class Http1Stream implements HttpStream, CallEnding {
     response.once("close", () => this.#close());
   }
 
-  get ending(): CallEnding {
-    return this;
-  }
-
-  onEnd(listener: Done): Cancel {
-    this.#endListeners = [...this.#endListeners, listener];
-    return () => {
-      this.#endListeners = this.#endListeners.filter((other) => other !== listener);
-    };
-  }
-
   receive(receiver: StreamReceiver): void {
     const { request, response } = this;
-    const isOpen = (): boolean => !this.hasEnded && !response.writableEnded;
+    const isOpen = (): boolean => !this.ending.hasEnded && !response.writableEnded;
     request.on("data", (piece: Buffer) => isOpen() && receiver.data(piece));
     request.once("end", () => isOpen() && receiver.end());
     response.on("drain", () => receiver.drain?.());
-    this.onEnd(() => receiver.close?.());
+    this.ending.onEnd(() => receiver.close?.());
   }
 
   pause(): void {
@@ -114,18 +102,18 @@ class Http1Stream implements HttpStream, CallEnding {
   }
 
   respond({ status, fields }: HeaderList, isAll = false): void {
-    if (this.hasEnded) return;
+    if (this.ending.hasEnded) return;
     for (const [name, value] of fields) this.response.appendHeader(name, value);
     this.response.statusCode = status;
     if (isAll) this.end();
   }
 
   write(data: Uint8Array): boolean {
-    return this.hasEnded || this.response.write(data);
+    return this.ending.hasEnded || this.response.write(data);
   }
 
   end(data?: Uint8Array, trailers?: HeaderList): void {
-    if (this.hasEnded) return;
+    if (this.ending.hasEnded) return;
     if (trailers !== undefined) {
       // Trailers need chunked encoding, which Node uses only if the body is written before the end.
       this.response.write(data ?? "");
@@ -149,10 +137,9 @@ class Http1Stream implements HttpStream, CallEnding {
   };
 
   #close(): void {
-    if (this.hasEnded) return;
-    this.hasEnded = true;
+    if (this.ending.hasEnded) return;
     this.memory.close();
-    for (const listener of this.#endListeners) listener();
+    this.ending.end();
   }
 }
 

@@ -5,6 +5,7 @@ import type { IncomingHttpHeaders } from "node:http2";
 import type { DescMethod, DescService } from "@bufbuild/protobuf";
 import { Code, ConnectError, type ContextValues, type HandlerContext } from "@connectrpc/connect";
 import type { CallEnding, Cancel, LazyCallContext } from "../../node/ports.js";
+import { EndListeners } from "../../util/end-listeners.js";
 import { onAbortOf } from "../../util/shared-signal.js";
 import { MAX_31_BITS } from "../limits.js";
 import { credentialsOf, FORWARDED_USER_HEADER, type GuardedCall } from "./call-guard.js";
@@ -37,8 +38,10 @@ export class CallContext implements HandlerContext, LazyCallContext, CallEnding 
   #responseHeader: Headers | undefined;
   #responseTrailer: Headers | undefined;
   #values: ContextValues | undefined;
-  #controller: AbortController | undefined;
-  #unlink: Cancel | undefined;
+  #signal: AbortSignal | undefined;
+  #deadlineTimer: NodeJS.Timeout | undefined;
+  #listeners: EndListeners | undefined;
+  #stopListening: Cancel | undefined;
   /** The reason why the call has finished. Undefined while it runs. */
   #finishedWith: unknown;
 
@@ -93,8 +96,8 @@ export class CallContext implements HandlerContext, LazyCallContext, CallEnding 
   }
 
   get signal(): AbortSignal {
-    this.#controller ??= this.#link();
-    return this.#controller.signal;
+    this.#signal ??= this.#createSignal();
+    return this.#signal;
   }
 
   /** The call as the guard sees it. */
@@ -131,55 +134,58 @@ export class CallContext implements HandlerContext, LazyCallContext, CallEnding 
   }
 
   get hasEnded(): boolean {
-    const { caller, shutdownSignal } = this.#init;
-    return shutdownSignal.aborted || caller.hasEnded;
+    return this.#endReason !== undefined;
   }
 
   onEnd(listener: () => void): Cancel {
+    this.#listeners ??= this.#listen();
+    return this.#listeners.onEnd(listener);
+  }
+
+  /** Ends the call for its listeners and its signal, and releases what they hold. */
+  finish(reason?: unknown): void {
+    this.#finishedWith ??= reason ?? CALL_OVER;
+    this.#stopListening?.();
+    clearTimeout(this.#deadlineTimer);
+    this.#listeners?.end();
+  }
+
+  /** Undefined while the call runs. */
+  get #endReason(): unknown {
     const { caller, shutdownSignal } = this.#init;
-    const cancelShutdown = onAbortOf(shutdownSignal, listener);
-    const cancelEnd = caller.onEnd(listener);
-    return () => {
+    if (this.#finishedWith !== undefined) return this.#finishedWith;
+    if (shutdownSignal.aborted) return shutdownSignal.reason;
+    return caller.hasEnded ? CLIENT_LEFT : undefined;
+  }
+
+  #listen(): EndListeners {
+    const listeners = new EndListeners();
+    // Listeners that were added after `finish` would never be removed.
+    if (this.#finishedWith !== undefined) return listeners;
+    const { caller, shutdownSignal } = this.#init;
+    const end = (): void => listeners.end();
+    const cancelShutdown = onAbortOf(shutdownSignal, end);
+    const cancelEnd = caller.onEnd(end);
+    this.#stopListening = () => {
       cancelShutdown();
       cancelEnd();
     };
+    return listeners;
   }
 
-  /** Aborts the signal, and removes its listeners and timer. */
-  finish(reason?: unknown): void {
-    this.#unlink?.();
-    this.#finishedWith = reason ?? CALL_OVER;
-    this.#controller?.abort(this.#finishedWith);
-  }
-
-  #link(): AbortController {
+  #createSignal(): AbortSignal {
+    const reason = this.#endReason;
+    if (reason !== undefined) return AbortSignal.abort(reason);
     const controller = new AbortController();
-    if (this.#finishedWith !== undefined) {
-      // Listeners and a timer that were added now would never be removed.
-      controller.abort(this.#finishedWith);
-      return controller;
-    }
-    const { caller, shutdownSignal } = this.#init;
-    const onShutdown = (): void => controller.abort(shutdownSignal.reason);
-    const onEnd = (): void => controller.abort(CLIENT_LEFT);
-    const onTimeout = (): void =>
-      controller.abort(new ConnectError("the operation timed out", Code.DeadlineExceeded));
-    if (shutdownSignal.aborted) onShutdown();
-    else if (caller.hasEnded) onEnd();
-    const cancelShutdown = onAbortOf(shutdownSignal, onShutdown);
-    const cancelEnd = caller.onEnd(onEnd);
+    this.onEnd(() => controller.abort(this.#endReason ?? CLIENT_LEFT));
     const remainingMs = this.timeoutMs();
     // A deadline that does not fit into a timer is ignored.
-    const timer =
-      remainingMs === undefined || remainingMs > MAX_31_BITS
-        ? undefined
-        : setTimeout(onTimeout, Math.max(0, remainingMs));
-    this.#unlink = () => {
-      cancelShutdown();
-      cancelEnd();
-      clearTimeout(timer);
-    };
-    return controller;
+    if (remainingMs !== undefined && remainingMs <= MAX_31_BITS) {
+      const onTimeout = (): void =>
+        controller.abort(new ConnectError("the operation timed out", Code.DeadlineExceeded));
+      this.#deadlineTimer = setTimeout(onTimeout, Math.max(0, remainingMs));
+    }
+    return controller.signal;
   }
 }
 

@@ -11,9 +11,9 @@ import type { MemoryAccount } from "../memory-budget.js";
 import type { Codec } from "../protocols/codecs.js";
 import { describeError } from "../transport-errors.js";
 import { compacted } from "../wire/pieces.js";
-import type { CallContext } from "./call-context.js";
+import { type CallContext, CLIENT_LEFT } from "./call-context.js";
 import type { Admission } from "./call-guard.js";
-import type { Route } from "./route-table.js";
+import type { CallObserver, Route } from "./route-table.js";
 import type { CallSettings } from "./routing.js";
 
 export type Output = MessageInitShape<DescMessage>;
@@ -28,6 +28,7 @@ const NO_BYTES = new Uint8Array();
 
 export class Call {
   admission: Admission | undefined;
+  #observer: CallObserver | undefined;
   /** Reserved for the handler until it returns. */
   #handlerBytes = 0;
   /** Reserved for the current request message. */
@@ -49,6 +50,11 @@ export class Call {
     return this.admission?.isUnauthenticated === true
       ? Math.min(maxBytes, MAX_UNAUTHENTICATED_BYTES)
       : maxBytes;
+  }
+
+  /** Starts the route's observer, which expects a call of `finish`. */
+  observe(): void {
+    this.#observer = this.route.options.observe?.(this.context);
   }
 
   /**
@@ -81,6 +87,7 @@ export class Call {
   /** Decodes and authorizes a request message. Its memory stays charged until the next one, or until `release`. @throws ConnectError */
   decode(bytes: Uint8Array): Message {
     const { readMaxBytes, codec, route } = this;
+    this.#observer?.received(bytes.length);
     if (bytes.length > readMaxBytes) throw tooLarge("readMaxBytes", readMaxBytes, bytes.length);
     const isTrusted = this.admission?.isUnauthenticated !== true;
     const maxDecodedBytes =
@@ -105,16 +112,17 @@ export class Call {
   /** Takes a unary call, whose request is complete, through all steps. Never rejects. */
   async serve(request: Uint8Array): Promise<Uint8Array | ConnectError> {
     try {
+      this.observe();
       const pending = this.admit(request.length);
       if (pending !== undefined) await this.holding(request.length, pending);
       const output = await this.handle(this.decode(request));
       const encoded = this.context.isAbandoned ? NO_BYTES : this.encode(output, this.settings.maxBytes);
       const response = encoded instanceof Promise ? await encoded : encoded;
-      this.context.finish();
+      this.finish(this.context.isAbandoned ? CLIENT_LEFT : undefined);
       return response;
     } catch (thrown) {
       const error = this.errorOf(thrown);
-      this.context.finish(error);
+      this.finish(error);
       return error;
     } finally {
       this.release();
@@ -148,8 +156,14 @@ export class Call {
     const bytes = this.codec.encode(spec.method.output, output, options);
     const maxBytes = options.writeMaxBytes ?? defaultMaxBytes;
     return bytes instanceof Promise
-      ? bytes.then((late) => writable(late, maxBytes))
-      : writable(bytes, maxBytes);
+      ? bytes.then((late) => this.#sendable(late, maxBytes))
+      : this.#sendable(bytes, maxBytes);
+  }
+
+  #sendable(bytes: Uint8Array, maxBytes: number): Uint8Array {
+    if (bytes.length > maxBytes) throw tooLarge("writeMaxBytes", maxBytes, bytes.length);
+    this.#observer?.sent(bytes.length);
+    return bytes;
   }
 
   /** Returns the error that the caller gets for something that was thrown. Logs it if it is unexpected. */
@@ -163,6 +177,12 @@ export class Call {
     this.settings.logger.warn(call, "a handler failed unexpectedly");
     // The message of an unexpected error may reveal more than a client should know.
     return new ConnectError("internal error", Code.Internal);
+  }
+
+  /** Must be called exactly once, when the outcome is known. */
+  finish(error: ConnectError | undefined): void {
+    this.context.finish(error);
+    this.#observer?.ended(error);
   }
 
   releaseMessage(): void {
@@ -186,11 +206,6 @@ export class Call {
   #pin(bytes: number): void {
     if (!this.memory.pin(bytes)) throw outOfMemory();
   }
-}
-
-function writable(bytes: Uint8Array, maxBytes: number): Uint8Array {
-  if (bytes.length > maxBytes) throw tooLarge("writeMaxBytes", maxBytes, bytes.length);
-  return bytes;
 }
 
 export function outOfMemory(): ConnectError {

@@ -67,6 +67,7 @@ export class HttpCall implements StreamReceiver {
   start(): void {
     this.stream.receive(this);
     try {
+      this.#call.observe();
       const compression = this.#negotiate();
       const pending = this.#call.admit();
       if (pending === undefined) this.#admitted(compression);
@@ -114,6 +115,7 @@ export class HttpCall implements StreamReceiver {
     if (protocol.compression === undefined) return undefined;
     if (requireConnectProtocolHeader === true && protocol.name === "connect") requireConnectVersion(headers);
     const { header, acceptHeader } = protocol.compression;
+    if (headers[header] === undefined && compressMinBytes === undefined) return undefined;
     const { request, response, error } = compressionNegotiate(
       acceptCompression ?? DEFAULT_COMPRESSIONS,
       this.#header(header),
@@ -235,7 +237,7 @@ export class HttpCall implements StreamReceiver {
     this.#body?.discard();
     this.#body = undefined;
     this.#stopWatchingPermission?.();
-    this.#call.context.finish(error);
+    this.#call.finish(error);
     this.#wakeReader?.();
     this.#response.end(outcome);
   }

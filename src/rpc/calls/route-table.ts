@@ -1,6 +1,7 @@
 // The methods that `routes` registered, by path.
 
 import {
+  type ConnectError,
   type ConnectRouter,
   createConnectRouter,
   createMethodImplSpec,
@@ -8,11 +9,21 @@ import {
   type MethodImplSpec,
 } from "@connectrpc/connect";
 import { createMethodUrl, type UniversalHandlerOptions } from "@connectrpc/connect/protocol";
+import type { CallContext } from "./call-context.js";
 
-/** The options of connect-es's router, and one of our own. */
+/** Receives the events of one call. Sizes are those of the uncompressed messages. */
+export interface CallObserver {
+  received(bytes: number): void;
+  sent(bytes: number): void;
+  ended(error: ConnectError | undefined): void;
+}
+
+/** The options of connect-es's router, and some of our own. */
 export interface RouteOptions extends Partial<UniversalHandlerOptions> {
   /** Connections on which such a call is authorized use the peers' share of the memory budget. Default false. */
   readonly isPeerTraffic?: boolean;
+  /** Is called when a call begins, before it is authenticated. */
+  readonly observe?: (context: CallContext) => CallObserver | undefined;
 }
 
 export interface Route {

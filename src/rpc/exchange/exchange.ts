@@ -4,7 +4,7 @@
 import { toBinary } from "@bufbuild/protobuf";
 import { Code, ConnectError } from "@connectrpc/connect";
 import { CallErrorSchema } from "../../gen/service_pb.js";
-import type { CallEnding, Cancel } from "../../node/ports.js";
+import { EndListeners } from "../../util/end-listeners.js";
 import { RingMap } from "../../util/ring-map.js";
 import { Call } from "../calls/call.js";
 import { CallContext, type CallContextInit, webHeaders } from "../calls/call-context.js";
@@ -203,7 +203,9 @@ export class Exchange {
   /** @throws ConnectError if there is no such method */
   #callOf({ path, headers, timeoutMs }: IncomingCall, caller: Caller): Call {
     const { routing, connection, memory } = this.#options;
-    const own = headers === undefined ? this.#options.headers : { ...this.#options.headers, ...headers };
+    // Object.assign is several times faster than two spreads.
+    const own =
+      headers === undefined ? this.#options.headers : Object.assign({}, this.#options.headers, headers);
     const route = routing.find(path, own);
     if (route?.spec.kind !== "unary") {
       throw new ConnectError(`${path.slice(0, 200)} is not a unary method of this node`, Code.Unimplemented);
@@ -275,24 +277,9 @@ export class Exchange {
 }
 
 /** The caller that waits for one of the responses. */
-class Caller implements CallEnding {
-  hasEnded = false;
-  /** Usually there is only one. */
-  #listeners: readonly (() => void)[] = [];
-
-  constructor(readonly requestBytes: number) {}
-
-  onEnd(listener: () => void): Cancel {
-    this.#listeners = [...this.#listeners, listener];
-    return () => {
-      this.#listeners = this.#listeners.filter((each) => each !== listener);
-    };
-  }
-
-  end(): void {
-    if (this.hasEnded) return;
-    this.hasEnded = true;
-    for (const listener of this.#listeners) listener();
+class Caller extends EndListeners {
+  constructor(readonly requestBytes: number) {
+    super();
   }
 }
 

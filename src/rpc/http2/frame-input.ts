@@ -128,14 +128,15 @@ export class FrameInput {
         this.receiver.data(streamId, isLast, data, payload.length - data.length);
         return;
       }
-      case FrameType.headers:
-        this.#block = { streamId, isLast, pieces: new Pieces(), bytes: 0 };
-        this.#addToBlock(
-          this.#block,
-          flags,
-          withoutPriority(flags, streamId, withoutPadding(flags, payload)),
-        );
+      case FrameType.headers: {
+        const piece = withoutPriority(flags, streamId, withoutPadding(flags, payload));
+        if ((flags & Flag.endHeaders) !== 0) this.receiver.headers(streamId, isLast, piece);
+        else {
+          this.#block = { streamId, isLast, pieces: new Pieces(), bytes: 0 };
+          this.#addToBlock(this.#block, flags, piece);
+        }
         return;
+      }
       case FrameType.continuation:
         if (this.#block === undefined) throw protocolError("CONTINUATION without HEADERS before it");
         this.#addToBlock(this.#block, flags, payload);

@@ -325,8 +325,10 @@ export class ServerConnection implements StreamConnection, FrameReceiver {
 
   #takeReset(streamId: number): void {
     if (streamId > this.#lastStreamId) throw protocolError(`stream ${streamId} is idle`);
-    this.#countGlitch();
-    this.#streams.get(streamId)?.close();
+    const stream = this.#streams.get(streamId);
+    // Clients end a stream this way once they have what they need. It has counted against the limit of streams like any other call.
+    if (stream?.hasSentData !== true) this.#countGlitch();
+    stream?.close();
   }
 
   /** Counts a frame that costs the server more than the client. */

@@ -2,6 +2,7 @@
 
 import { constants } from "node:http2";
 import type { CallEnding, Cancel } from "../../node/ports.js";
+import { EndListeners } from "../../util/end-listeners.js";
 import { type ConnectionMemory, type MemoryAccount, requestBytes } from "../memory-budget.js";
 import { addPiece } from "../wire/pieces.js";
 import type { ReceiveWindow } from "./receive-window.js";
@@ -55,13 +56,14 @@ export class ServerStream implements CallEnding {
   readonly #queue: Uint8Array[] = [];
   /** How much of the first piece in the queue has been sent. */
   #sentBytes = 0;
+  #hasSentData = false;
   #wantsDrain = false;
   #isResponseEnded = false;
   #trailers: Buffer | undefined;
   #hasSentAll = false;
 
   #hasEnded = false;
-  #endListeners: readonly (() => void)[] = [];
+  #endListeners: EndListeners | undefined;
   #discardTimer: NodeJS.Timeout | undefined;
 
   constructor(
@@ -144,10 +146,8 @@ export class ServerStream implements CallEnding {
   }
 
   onEnd(listener: () => void): Cancel {
-    this.#endListeners = [...this.#endListeners, listener];
-    return () => {
-      this.#endListeners = this.#endListeners.filter((other) => other !== listener);
-    };
+    this.#endListeners ??= new EndListeners();
+    return this.#endListeners.onEnd(listener);
   }
 
   // Only the connection uses the remaining members.
@@ -160,6 +160,10 @@ export class ServerStream implements CallEnding {
   get isWhole(): boolean {
     const announced = this.headers["content-length"];
     return announced === undefined || Number(announced) === this.#received;
+  }
+
+  get hasSentData(): boolean {
+    return this.#hasSentData;
   }
 
   get hasMore(): boolean {
@@ -180,13 +184,14 @@ export class ServerStream implements CallEnding {
 
   /** Sends one frame if flow control allows it. Returns whether it did. */
   sendFrame(maxBytes: number): boolean {
-    const [first] = this.#queue;
+    const first = this.#queue[0];
     const capacity = Math.min(maxBytes, this.sendWindow);
     if (first === undefined || capacity <= 0) return false;
     const data =
       first.length <= capacity && this.#sentBytes === 0
         ? first
         : first.subarray(this.#sentBytes, this.#sentBytes + capacity);
+    this.#hasSentData = true;
     this.#sentBytes += data.length;
     const isComplete = this.#sentBytes === first.length;
     if (isComplete) {
@@ -209,13 +214,12 @@ export class ServerStream implements CallEnding {
     clearTimeout(this.#discardTimer);
     this.memory.close();
     if (this.#sentBytes > 0) this.#connection.keepUntilSent(this.#queue[0]?.length ?? 0);
-    this.#queue.length = 0;
-    for (const { length } of this.#held.splice(0)) this.#connection.release(this, length);
+    if (this.hasMore) this.#queue.length = 0;
+    if (this.#held.length > 0)
+      for (const { length } of this.#held.splice(0)) this.#connection.release(this, length);
     this.#connection.forget(this);
-    const listeners = this.#endListeners;
-    this.#endListeners = [];
     this.#receiver.close?.();
-    for (const listener of listeners) listener();
+    this.#endListeners?.end();
   }
 
   #handOut(piece: Buffer): void {

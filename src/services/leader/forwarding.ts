@@ -11,6 +11,7 @@ import { RaftNodeError } from "../../node/errors.js";
 import type { Clock } from "../../node/ports.js";
 import type { CallOptions } from "../../node/requests/calls.js";
 import type { TracePropagation } from "../../node/tracing.js";
+import { withPooledSignal } from "../../util/pooled-signal.js";
 import { bearer } from "../access/access-tokens.js";
 import { errorDetail, ServiceError } from "../connect-errors.js";
 import type { CallBudget } from "./call-budget.js";
@@ -51,7 +52,7 @@ export interface PeerDialer {
 
 /** An operation that only the leader can run. */
 export interface LeaderOperation<T> {
-  /** Set it if `here` only passes its options to the node. They then need no signal, which is cheaper. */
+  /** Set it if `here` only passes its options to the node, and `there` only to one call. That saves creating a signal. */
   readonly withoutSignal?: boolean;
   /** @deprecated Use `withoutSignal`. */
   readonly lean?: boolean;
@@ -94,19 +95,17 @@ export class Forwarder {
     budget: CallBudget,
     context: HandlerContext,
   ): Promise<T> {
-    const { signal, deadlineMs } = budget.options();
-    const headers = {
-      ...clientHeadersOf(context),
-      ...this.identityHeaders?.(context),
-      [FORWARDED_HEADER]: this.node.id.toString(),
-    };
+    const { ending, deadlineMs = 0 }: CallOptions =
+      operation.withoutSignal === true ? budget.optionsWithoutSignal() : budget.options();
+    const headers = clientHeadersOf(context);
+    Object.assign(headers, this.identityHeaders?.(context));
+    headers[FORWARDED_HEADER] = this.node.id.toString();
     this.tracing?.inject(headers);
     try {
-      const response = operation.there(this.dialer.dial(address), {
-        signal,
-        timeoutMs: Math.max(1, Math.floor(deadlineMs)),
-        headers,
-      });
+      const timeoutMs = Math.max(1, Math.floor(deadlineMs));
+      const call = (signal: AbortSignal): Promise<T> =>
+        operation.there(this.dialer.dial(address), { signal, timeoutMs, headers });
+      const response = ending === undefined ? call(budget.signal) : withPooledSignal(ending, call);
       return await this.#formerLeaderTimeout.apply(response, address, operation.repeatable);
     } catch (error) {
       if (errorDetail(error) !== undefined) throw error;
@@ -117,7 +116,8 @@ export class Forwarder {
       if (this.dialer.neverSent(error)) {
         throw new RaftNodeError("noLeader", `the leader at ${address} cannot be reached`, { cause: error });
       }
-      if (signal.aborted) throw new RaftNodeError("aborted", "the call was cancelled", { cause: error });
+      if (budget.signal.aborted)
+        throw new RaftNodeError("aborted", "the call was cancelled", { cause: error });
       if (budget.remainingMs <= 0) throw deadlineExceeded(budget, error);
       throw new ForwardedCallLost(`the call to the leader at ${address} was lost before its response`, error);
     }
@@ -142,18 +142,21 @@ function hasHeader(context: HandlerContext, name: string): boolean {
 }
 
 /** Returns the client's credentials, request id and trace context. The leader authorizes the call again. */
-export function clientHeadersOf(context: HandlerContext): ForwardOptions["headers"] {
+export function clientHeadersOf(context: HandlerContext): Record<string, string> {
+  const headers: Record<string, string> = {};
   // Without `authorization`, the call would carry this node's own token. etcd's clients use `token`.
-  const token = context.requestHeader.get("token");
-  const authorization = context.requestHeader.get("authorization") ?? (token && bearer(token));
+  const token = headerOf(context, "token");
+  const authorization = headerOf(context, "authorization") ?? (token && bearer(token));
+  if (authorization !== null) headers["authorization"] = authorization;
   const requestId = givenRequestId(context);
-  const headers: Record<string, string> = {
-    ...(authorization !== null && { authorization }),
-    ...(requestId !== undefined && { [REQUEST_ID_HEADER]: requestId }),
-  };
+  if (requestId !== undefined) headers[REQUEST_ID_HEADER] = requestId;
   for (const name of TRACE_HEADERS) {
-    const value = context.requestHeader.get(name);
+    const value = headerOf(context, name);
     if (value !== null) headers[name] = value;
   }
   return headers;
+}
+
+function headerOf(context: HandlerContext, name: string): string | null {
+  return hasHeader(context, name) ? context.requestHeader.get(name) : null;
 }

@@ -1,7 +1,7 @@
 // Runs each call on the right node: writes on the leader, and linearizable reads locally once the leader has confirmed an index.
 // Calls wait for elections to end, up to their deadline.
 
-import { Code, ConnectError, type HandlerContext } from "@connectrpc/connect";
+import type { HandlerContext } from "@connectrpc/connect";
 import { defined } from "../../core/defined.js";
 import type { LogIndex, NodeId } from "../../core/types.js";
 import { ReadConsistency } from "../../gen/service_pb.js";
@@ -14,6 +14,7 @@ import { stateLost } from "../../node/requests/request-errors.js";
 import type { TracePropagation } from "../../node/tracing.js";
 import { type Backoff, backoffMs } from "../../util/backoff.js";
 import { delay } from "../../util/delay.js";
+import { mapPipelined } from "../../util/map-pipelined.js";
 import { messageOf } from "../../util/thrown.js";
 import {
   type CallPurpose,
@@ -37,6 +38,7 @@ import {
 import { markAsHandlerError, withoutMark } from "./handler-errors.js";
 import { requireLeader } from "./leader-only.js";
 import { givenRequestId, newRequestId, REQUEST_ID_HEADER } from "./request-id.js";
+import { StreamEnding } from "./stream-ending.js";
 import { asUnknownOutcome, mayBeApplied } from "./unknown-outcome.js";
 
 /** The part of a RaftNode that the routing of calls uses. */
@@ -106,7 +108,7 @@ export class LeaderCalls {
   readonly #maxWaiting: number;
   readonly #random: () => number;
   readonly #rules: CurrentRules | undefined;
-  readonly #streams = new Set<AbortController>();
+  readonly #streams = new Set<StreamEnding>();
   /** Each wakes a call that waits for a leader. */
   readonly #waiting = new Set<() => void>();
   #activeCalls = 0;
@@ -166,19 +168,12 @@ export class LeaderCalls {
   read<T>(context: HandlerContext, level: ReadLevel, answer: () => T | Promise<T>): Promise<T> {
     this.#lastUsedMs = this.#clock.nowMs();
     const requireSameRules = this.#rules?.hold();
-    return this.#serve("read", context, async (budget) => {
-      const { consistency = ReadConsistency.LINEARIZABLE, maxStalenessMs = 0 } = level;
-      const isSerializable = consistency === ReadConsistency.SERIALIZABLE;
-      if (!isSerializable || maxStalenessMs > 0) {
-        const kind = isSerializable
-          ? { maxStalenessMs }
-          : { lease: consistency === ReadConsistency.LEADER_LEASE };
-        await this.#confirmRead(budget, kind, this.#refusesToForward && !isSerializable);
-      } else {
-        this.requireMember();
-      }
-      requireSameRules?.();
-      return answer();
+    return this.#serve("read", context, (budget) => {
+      const respond = (): T | Promise<T> => {
+        requireSameRules?.();
+        return answer();
+      };
+      return this.#confirmRead(budget, level)?.then(respond) ?? respond();
     });
   }
 
@@ -198,32 +193,36 @@ export class LeaderCalls {
    * Runs a stream of responses, and translates its errors like those of other calls. `run` must end soon after `signal` fires,
    * which it also does when the node drains.
    */
-  async *stream<T>(
+  stream<T>(context: HandlerContext, run: (signal: AbortSignal) => AsyncIterable<T>): AsyncGenerator<T> {
+    return this.#stream(context, (ending) => run(ending.createSignal()));
+  }
+
+  /** Runs a stream that has one response for each request, in order. Up to `limit` requests are handled concurrently. */
+  respondToEach<I, O>(
     context: HandlerContext,
-    run: (signal: AbortSignal) => AsyncIterable<T>,
+    requests: AsyncIterable<I>,
+    limit: number,
+    handle: (request: I) => Promise<O>,
+  ): AsyncGenerator<O> {
+    return this.#stream(context, (ending) => mapPipelined(requests, limit, handle, ending));
+  }
+
+  async *#stream<T>(
+    context: HandlerContext,
+    run: (ending: StreamEnding) => AsyncIterable<T>,
   ): AsyncGenerator<T> {
-    const controller = new AbortController();
-    const abort = () => controller.abort();
-    const requireCaller = () => {
-      if (this.#draining || context.signal.aborted) throw streamEndError(context.signal);
-    };
-    context.signal.addEventListener("abort", abort, { once: true });
-    this.#streams.add(controller);
+    const ending = new StreamEnding(context, this.#clock);
+    this.#streams.add(ending);
+    if (this.#draining) ending.end();
     try {
-      // An abort before this point fires no event.
-      requireCaller();
-      yield* run(controller.signal);
-      requireCaller();
+      if (!ending.hasEnded) yield* run(ending);
     } catch (error) {
-      throw this.#toClientError(
-        controller.signal.aborted ? streamEndError(context.signal) : error,
-        "read",
-        context,
-      );
+      if (!ending.hasEnded) throw this.#toClientError(error, "read", context);
     } finally {
-      this.#streams.delete(controller);
-      context.signal.removeEventListener("abort", abort);
+      this.#streams.delete(ending);
+      ending.close();
     }
+    if (ending.hasEnded && !ending.isAbandoned) throw this.#toClientError(ending.error(), "read", context);
   }
 
   /** Runs synchronous code of a handler, and translates its errors like those of other calls. */
@@ -241,7 +240,7 @@ export class LeaderCalls {
    */
   async drain(graceMs: number): Promise<void> {
     this.#draining = true;
-    for (const controller of this.#streams) controller.abort();
+    for (const ending of this.#streams) ending.end();
     const untilMs = this.#clock.nowMs() + graceMs;
     while (this.#activeCalls > 0 && this.#clock.nowMs() < untilMs) {
       await delay(this.#clock, DRAIN_POLL_MS);
@@ -254,7 +253,7 @@ export class LeaderCalls {
   async #serve<T>(
     purpose: CallPurpose,
     context: HandlerContext,
-    run: (budget: CallBudget) => Promise<T>,
+    run: (budget: CallBudget) => T | Promise<T>,
     limits = this.#limits,
   ): Promise<T> {
     if (this.#draining) throw this.#toClientError(new ShuttingDown(), purpose, context);
@@ -291,19 +290,24 @@ export class LeaderCalls {
     return reason === undefined ? markAsHandlerError(response) : response;
   }
 
-  /** Resolves when the local state may be read. @param requiresLeadership refuse the read on a follower */
-  async #confirmRead(
-    budget: CallBudget,
-    kind: Pick<ReadIndexOptions, "lease" | "maxStalenessMs">,
-    requiresLeadership: boolean,
-  ): Promise<void> {
-    const attempt = async () => {
+  /** Resolves when the local state may be read. Returns undefined if that needs no confirmation. */
+  #confirmRead(budget: CallBudget, level: ReadLevel): Promise<unknown> | undefined {
+    const isSerializable = level.consistency === ReadConsistency.SERIALIZABLE;
+    const lease = level.consistency === ReadConsistency.LEADER_LEASE;
+    const maxStalenessMs = isSerializable ? (level.maxStalenessMs ?? 0) : 0;
+    if (isSerializable && !(maxStalenessMs > 0)) {
+      this.requireMember();
+      return undefined;
+    }
+    const attempt = (): Promise<LogIndex> => {
       this.#requireCluster();
-      await this.#node.readIndex({ ...budget.optionsWithoutSignal(), ...kind });
+      // Spreading the options would cost more than the rest of this method.
+      const { signal, ending, deadlineMs } = budget.optionsWithoutSignal();
+      return this.#node.readIndex({ signal, ending, deadlineMs, lease, maxStalenessMs });
     };
-    if (!requiresLeadership) return this.#withRetries(budget, attempt);
+    if (isSerializable || !this.#refusesToForward) return this.#withRetries(budget, attempt);
     requireLeader(this.#node);
-    await attempt();
+    return attempt();
   }
 
   #runAsLeader<T>(operation: LeaderOperation<T>, budget: CallBudget): Promise<T> {
@@ -366,7 +370,12 @@ export class LeaderCalls {
 
   /** Most calls need only one attempt, so the state for retries is created after the first failure. */
   #withRetries<T>(budget: CallBudget, attempt: () => Promise<T>, isRepeatable = false): Promise<T> {
-    return attempt().catch((error) => this.#retry(budget, attempt, isRepeatable, error));
+    const retry = (error: unknown): Promise<T> => this.#retry(budget, attempt, isRepeatable, error);
+    try {
+      return attempt().catch(retry);
+    } catch (error) {
+      return retry(error);
+    }
   }
 
   async #retry<T>(
@@ -417,19 +426,6 @@ function optionsFor(
   budget: CallBudget,
 ): CallOptions {
   return withoutSignal === true ? budget.optionsWithoutSignal() : budget.options();
-}
-
-/** Returns the reason why a stream was aborted. */
-function streamEndError(signal: AbortSignal): Error {
-  if (!signal.aborted) return new ShuttingDown();
-  switch (ConnectError.from(signal.reason).code) {
-    case Code.Unavailable:
-      return new ShuttingDown();
-    case Code.DeadlineExceeded:
-      return new RaftNodeError("deadlineExceeded", "the client's deadline passed");
-    default:
-      return new RaftNodeError("aborted", "the client cancelled the call");
-  }
 }
 
 function tooManyWaiting(count: number): RaftNodeError {

@@ -91,6 +91,16 @@ describe("what costs the server more than its client", () => {
     expect(await hears(...framesOf(9))).toEqual([expect.stringMatching(/^GOAWAY .* ENHANCE_YOUR_CALM/)]);
   });
 
+  test("does not include streams that the client cancels after a response", async () => {
+    const { hears, stream, events } = await readyConnection({ streamResetBurst: 2 });
+    for (const id of [1, 3, 5, 7]) {
+      await hears(post(id));
+      stream(id).write(Buffer.from("a"));
+      await hears(cancel(id));
+    }
+    expect(events).toEqual([]);
+  });
+
   test("is not what the server gives up itself, nor PINGs whose answers are read", async () => {
     const { hears, stream, events } = await readyConnection({ streamResetBurst: 1 });
     await hears(get(1), get(3));

@@ -78,7 +78,7 @@ test.each([
 ] as const)(
   "%s requests only the confirmation that it needs, and fails on a non-member",
   async (_, level, kind, refused) => {
-    const expected = kind === undefined ? [] : [kind];
+    const expected = kind === undefined ? [] : [{ lease: false, maxStalenessMs: 0, ...kind }];
     for (const node of [LEADER, FOLLOWER]) {
       for (const forwarding of ["forward", "refuse"] as const) {
         const { calls, asked } = setUp(node, { forwarding });
