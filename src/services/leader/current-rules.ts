@@ -15,6 +15,8 @@ export interface AuthorizedCall extends CallOptions {
     /** Advanced when the call is found to be still authorized, so that its later commands are not denied. */
     rulesRevision: bigint | undefined;
   };
+  /** For writes that the state machine does not check. @throws RulesChanged if permissions have changed since the call arrived */
+  readonly requireSameRules?: () => void;
 }
 
 export class CurrentRules {
@@ -49,7 +51,7 @@ export class CurrentRules {
       ...operation,
       here: async (options) => {
         requireSame();
-        const call: AuthorizedCall = { ...options, authorized };
+        const call: AuthorizedCall = { ...options, authorized, requireSameRules: requireSame };
         return operation.here(call);
       },
     };

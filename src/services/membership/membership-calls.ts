@@ -21,6 +21,7 @@ import type { TargetMember } from "../../node/membership/membership-target.js";
 import type { CallOptions } from "../../node/requests/calls.js";
 import { isSameAddress } from "../../util/same-address.js";
 import { addressProblem } from "../address.js";
+import type { AuthorizedCall } from "../leader/current-rules.js";
 import type { PeerDialer } from "../leader/forwarding.js";
 import type { LeaderCalls } from "../leader/leader-calls.js";
 import { callUnary } from "../unary.js";
@@ -74,6 +75,14 @@ export function membershipCalls({
   commandFormat,
 }: MembershipCallsOptions): MembershipCalls {
   const reachability = () => ({ dialer, clusterId: node.clusterId, commandFormat });
+  const checkAddresses = async (
+    members: readonly MemberAddress[],
+    call: ForceOptions & AuthorizedCall,
+  ): Promise<void> => {
+    await requireReachable(members, reachability(), call);
+    // That can take seconds, in which the caller may have lost its permission.
+    call.requireSameRules?.();
+  };
   const change = <Request extends DescMessage>(
     context: HandlerContext,
     method: DescMethodUnary<Request, typeof MembershipResponseSchema>,
@@ -89,7 +98,7 @@ export function membershipCalls({
     addLearner: (request, context) =>
       change(context, addLearner, request, async (options) => {
         const { id, address } = requireMember(request);
-        await requireReachable([{ id, address }], reachability(), options);
+        await checkAddresses([{ id, address }], options);
         return node.addLearner(id, address, options);
       }),
     promoteLearner: (request, context) =>
@@ -105,14 +114,14 @@ export function membershipCalls({
         const { members } = request;
         const moving = changedAddresses(node.membership, members);
         requireMembers(members, moving);
-        await requireReachable(moving, reachability(), options);
+        await checkAddresses(moving, options);
         return node.changeMembershipTo(members, { ...options, handOver: true });
       }),
     updateAddress: (request, context) =>
       change(context, updateAddress, request, async (options) => {
         const { nodeId: id, address } = request;
         if (!isSameAddress(node.membership.addresses.get(id), address)) {
-          await requireReachable([requireMember(request)], reachability(), options);
+          await checkAddresses([requireMember(request)], options);
         }
         return node.updateAddress(id, address, options);
       }),

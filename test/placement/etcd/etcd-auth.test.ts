@@ -9,17 +9,21 @@ import { Etcd3 } from "etcd3";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { restoreBackup } from "../../../src/backup.js";
 import type { AccessOptions } from "../../../src/embed/access.js";
+import { ConnectDialer } from "../../../src/embed/peer-dialer.js";
 import { Permission_Type } from "../../../src/gen/etcd/auth_pb.js";
 import { Auth, KV, Maintenance, Watch, WatchRequestSchema } from "../../../src/gen/etcd/rpc_pb.js";
+import { RaftAdminService, RaftMetricsService } from "../../../src/gen/service_pb.js";
 import { RaftNodeError } from "../../../src/node/errors.js";
 import { PlacementClient } from "../../../src/placement/client/client.js";
 import { etcdAuth } from "../../../src/placement/etcd/etcd-auth.js";
+import { NEWEST_COMMAND_FORMAT } from "../../../src/placement/kv/commands/kv-command.js";
 import { MAX_LOGIN_KEYS } from "../../../src/placement/kv/kv-limits.js";
 import { KvWriter } from "../../../src/placement/kv/kv-writer.js";
 import { Logins } from "../../../src/placement/users/logins.js";
 import { Passwords } from "../../../src/placement/users/passwords.js";
 import { storeUsers } from "../../../src/placement/users/store-users.js";
 import { createToken, TokenTable, tokenLines } from "../../../src/services/access/access-tokens.js";
+import { RulesChanged } from "../../../src/services/connect-errors.js";
 import { TestCluster } from "../cluster.js";
 import { temporaryFolder } from "../kv/support.js";
 import { startMemoryNode } from "../memory-node.js";
@@ -299,6 +303,38 @@ test("who is deleted while passwords are hashed changes none any more, and every
   expect(await outcomes).toMatchObject([refused, refused, done, done]);
   // With a new password, this login would have ended.
   expect((await root.userList({})).users).toEqual(["ann", "bob", "root"]);
+});
+
+test("a user who is deleted while a new member's address is checked does not add the member", async () => {
+  const cluster = await TestCluster.start(onTestFinished, 1, { spare: 1 });
+  await cluster.leader();
+  const { auth } = clientsOf(cluster.address(1n));
+  for (const name of ["root", "mallory"]) {
+    await auth.userAdd({ name, password: "secret" });
+    await auth.userGrantRole({ user: name, role: "root" });
+  }
+  await auth.authEnable({});
+  const login = async (name: string) => (await auth.authenticate({ name, password: "secret" })).token;
+  const root = clientsOf(cluster.address(1n), await login("root"));
+  const headers = { token: await login("mallory") };
+  const dial = vi.spyOn(ConnectDialer.prototype, "dialAnew").mockReturnValueOnce(
+    createRouterTransport(({ service }) =>
+      service(RaftMetricsService, {
+        metrics: async () => {
+          await root.auth.userDelete({ name: "mallory" });
+          return { id: 2n, clusterId: "test", commandFormat: NEWEST_COMMAND_FORMAT };
+        },
+      }),
+    ),
+  );
+  onTestFinished(() => dial.mockRestore());
+  const admin = createClient(
+    RaftAdminService,
+    createGrpcTransport({ baseUrl: `http://${cluster.address(1n)}` }),
+  );
+  const added = admin.addLearner({ nodeId: 2n, address: cluster.address(2n) }, { headers });
+  await expect(added).rejects.toThrow(RulesChanged.sentence);
+  expect(cluster.node(1n).node.membership.learners).toEqual([]);
 });
 
 test("a write that a change of users overtakes is applied, unless the change affects its caller", async () => {
