@@ -43,6 +43,11 @@ export class MemoryBudget {
     );
   }
 
+  /** The number of calls and connections that each share has evicted. */
+  get evictions(): ReadonlyMap<Trust, number> {
+    return new Map(Object.values(this.#shares).map(({ trust, evictions }) => [trust, evictions]));
+  }
+
   /** @param destroy closes the connection when its own buffers have to be freed */
   connect(remoteAddress: string, destroy: () => void): ConnectionMemory {
     return new ConnectionMemory(this.#shares, remoteAddress, destroy);
@@ -55,6 +60,7 @@ class Share {
   openBytes = 0;
   /** Held by the handlers of closed calls. These bytes are free only when the handlers return. */
   lingeringBytes = 0;
+  evictions = 0;
   #isEvicting = false;
   #loggedAtMs = Number.NEGATIVE_INFINITY;
 
@@ -175,6 +181,7 @@ export class ConnectionMemory {
   evictDownTo(bytes: number): void {
     for (const account of [...this.#accounts].sort((a, b) => b.bytes - a.bytes)) {
       if (this.#bytes <= bytes) return;
+      this.#share.evictions += 1;
       account.evict();
     }
   }

@@ -7,7 +7,7 @@ import type { PrometheusText } from "../../services/monitoring/prometheus-text.j
 import { DEFAULT_SPACE_LIMITS } from "../../storage/space-guard.js";
 import type { EmbedContext, EmbedMetricsView } from "../embedded-node.js";
 import type { HostProcess } from "../host/host-process.js";
-import { prometheusText } from "../http/prometheus.js";
+import { prometheusText, writeEvictions } from "../http/prometheus.js";
 import type { GroupSettings } from "./group-options.js";
 import type { GroupStorage } from "./open-storage.js";
 
@@ -30,7 +30,7 @@ export function metricsOf<M extends StateMachine>(
 
 /** Returns the function that renders `/metrics` for a process with a single group. */
 export function metricsPage<M extends StateMachine>(
-  { access, version, options }: HostProcess,
+  { access, callMemory, version, options }: HostProcess,
   { prometheus }: GroupSettings<M>,
   { node, stateMachine, metrics }: EmbedContext<M>,
 ): () => string {
@@ -38,6 +38,7 @@ export function metricsPage<M extends StateMachine>(
   const own = prometheus?.(stateMachine);
   const more = (text: PrometheusText): void => {
     access.writeMetrics(text);
+    writeEvictions(text, callMemory);
     own?.(text);
   };
   return () => prometheusText({ status: node.status(), metrics: metrics(), quotaBytes, version, more });

@@ -7,6 +7,8 @@ import { SILENT } from "../../node/options.js";
 import type { Clock, Logger } from "../../node/ports.js";
 import { safeLogger } from "../../node/safe-logger.js";
 import { type ListenTarget, reserveAddress } from "../../rpc/listeners/listen.js";
+import { createMemoryBudget } from "../../rpc/listeners/listener.js";
+import type { MemoryBudget } from "../../rpc/memory-budget.js";
 import type { HostAndPort } from "../../services/address.js";
 import { FolderLock } from "../../storage/folder-lock.js";
 import { GroupLogs } from "../../storage/group-logs.js";
@@ -55,6 +57,8 @@ export interface HostProcess {
   readonly logs: GroupLogs;
   /** The disk space for the snapshots of all groups. */
   readonly snapshotSpace: SnapshotSpace;
+  /** The memory that the calls of all listeners share. */
+  readonly callMemory: MemoryBudget;
   readonly network: HostNetwork;
   /** Dials other processes. */
   readonly dialer: ConnectDialer;
@@ -127,6 +131,7 @@ export async function prepareProcess<T>(
       ...watchProcess(common),
       groupClock: withSharedIntervals(common.clock),
       groupLoggers: new GroupLoggers(logger, common.clock),
+      callMemory: createMemoryBudget({ limits: options.transportLimits, logger }),
       groupTotals: new GroupTotals(),
       tracing: loadTracing(),
       version: packageVersion(),

@@ -6,7 +6,6 @@ import type { Routes, RoutesOfGroup } from "../../rpc/calls/routing.js";
 import { maxRequestBytes, transportLimits } from "../../rpc/limits.js";
 import { type Http1Listener, http1OnSharedPort, listenHttp1 } from "../../rpc/listeners/http1-server.js";
 import { type Http2Listener, listenHttp2 } from "../../rpc/listeners/http2-server.js";
-import { createMemoryBudget } from "../../rpc/listeners/listener.js";
 import type { GatewayPaths } from "../../rpc/protocols/json-gateway.js";
 import type { HostAndPort } from "../../services/address.js";
 import type { RunningProcess } from "../embedded-node.js";
@@ -46,7 +45,7 @@ export type HostListeners = Pick<
 
 /** @throws ListenError */
 export async function openListeners(
-  { options, logger, certificates, access, cleanup }: HostProcess,
+  { options, logger, certificates, access, callMemory, cleanup }: HostProcess,
   {
     routes,
     routesOfGroup,
@@ -75,7 +74,7 @@ export async function openListeners(
   const common = {
     logger,
     limits: options.transportLimits,
-    budget: createMemoryBudget({ limits: options.transportLimits, logger }),
+    budget: callMemory,
     guard: access.guard,
     shutdownGraceMs: shutdownGraceMs(options),
     fallback: pages,

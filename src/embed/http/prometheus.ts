@@ -4,6 +4,7 @@
 import type { NodeMetricsView } from "../../node/metrics.js";
 import type { SpaceState } from "../../node/ports.js";
 import type { NodeStatus } from "../../node/status.js";
+import type { MemoryBudget } from "../../rpc/memory-budget.js";
 import { PrometheusText } from "../../services/monitoring/prometheus-text.js";
 import type { LogFileStats } from "../../storage/log/log-file.js";
 import type { PeerMetricsView, ReceivedMetricsView } from "../../transport/transport-metrics.js";
@@ -302,6 +303,15 @@ function writeReceived(
     installSnapshot.bytes,
     labels,
   );
+}
+
+/** Writes the number of calls that the memory limit has cancelled. */
+export function writeEvictions(text: PrometheusText, { evictions }: MemoryBudget): void {
+  for (const [share, count] of evictions) {
+    text.counter("rpc_evictions_total", "Calls that were cancelled to stay within the memory limit.", count, {
+      share,
+    });
+  }
 }
 
 function writeCertificates(text: PrometheusText, { certificateMs, authorityMs }: CertificateExpiry): void {

@@ -2,6 +2,7 @@
 
 import { constants } from "node:http2";
 import type { Socket } from "node:net";
+import { Code } from "@connectrpc/connect";
 import type { CallEnding } from "../../node/ports.js";
 import { type Connection, connectionOf } from "../calls/connection.js";
 import { type Pipeline, serveCall } from "../calls/pipeline.js";
@@ -24,6 +25,22 @@ export function serveHttp2(stream: ServerStream, socket: Socket, pipeline: Pipel
   }
 }
 
+/** connect-node reports a reset stream as `internal`, whatever its code, so an evicted call gets a response if it still can. */
+function evictionResponse({ "content-type": contentType = "" }: RequestHeaders): Buffer {
+  if (!contentType.startsWith("application/grpc")) return encodeHeaders(429, []);
+  return encodeHeaders(200, [
+    [
+      "content-type",
+      contentType.startsWith("application/grpc-web") ? "application/grpc-web" : "application/grpc",
+    ],
+    ["grpc-status", String(Code.ResourceExhausted)],
+    [
+      "grpc-message",
+      "the call was cancelled because the node is short of memory; a write may still be applied",
+    ],
+  ]);
+}
+
 class Http2Stream implements HttpStream {
   readonly httpVersion = 2;
   readonly headers: RequestHeaders;
@@ -35,6 +52,7 @@ class Http2Stream implements HttpStream {
   ) {
     this.headers = stream.headers;
     this.memory = stream.memory;
+    stream.evictionResponse = evictionResponse;
   }
 
   get ending(): CallEnding {

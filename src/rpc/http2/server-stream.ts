@@ -42,6 +42,8 @@ const DISCARD_MS = 2_000;
 
 export class ServerStream implements CallEnding {
   readonly memory: MemoryAccount;
+  /** Returns the headers of a response without a body, which replace the reset if the stream is evicted before it has responded. */
+  evictionResponse: ((headers: RequestHeaders) => Buffer) | undefined;
   readonly #connection: StreamConnection;
 
   #receiver = NO_RECEIVER;
@@ -75,9 +77,7 @@ export class ServerStream implements CallEnding {
     public sendWindow: number,
   ) {
     this.#connection = connection;
-    this.memory = connection.memory.open(requestBytes(headers), () =>
-      this.reset(constants.NGHTTP2_ENHANCE_YOUR_CALM),
-    );
+    this.memory = connection.memory.open(requestBytes(headers), () => this.#evict());
   }
 
   /** Must be called in the turn in which the request arrived. */
@@ -104,6 +104,7 @@ export class ServerStream implements CallEnding {
   /** @param headers the result of `encodeHeaders` @param isAll the response has no body and no trailers */
   respond(headers: Buffer, isAll = false): void {
     if (this.#isResponseEnded) return;
+    this.evictionResponse = undefined;
     this.#isResponseEnded = isAll;
     this.#connection.sendHeaders(this, headers, isAll);
     if (isAll) this.#sentAll();
@@ -220,6 +221,17 @@ export class ServerStream implements CallEnding {
     this.#connection.forget(this);
     this.#receiver.close?.();
     this.#endListeners?.end();
+  }
+
+  #evict(): void {
+    const response = this.evictionResponse?.(this.headers);
+    if (response === undefined) {
+      this.reset(constants.NGHTTP2_ENHANCE_YOUR_CALM);
+      return;
+    }
+    this.respond(response, true);
+    // The rest of the request is not awaited, because the stream's memory is no longer counted.
+    this.reset(constants.NGHTTP2_NO_ERROR);
   }
 
   #handOut(piece: Buffer): void {

@@ -58,7 +58,7 @@ test.skipIf(process.platform !== "linux")(
 );
 
 test("requests with made-up logins take up little while a node finds out whose they are", async () => {
-  const cluster = await TestCluster.start(onTestFinished, 1);
+  const cluster = await TestCluster.start(onTestFinished, 1, { overrides: { http: "127.0.0.1:0" } });
   await cluster.leader();
   const newConnection = () => createGrpcTransport({ baseUrl: `http://${cluster.address(1n)}` });
   const auth = createClient(Auth, newConnection());
@@ -82,11 +82,13 @@ test("requests with made-up logins take up little while a node finds out whose t
     ),
   );
   await Promise.race(calls);
-  expect(errors[0]).toContain("ENHANCE_YOUR_CALM");
+  expect(errors[0]).toContain("[resource_exhausted]");
+  const page = await fetch(`http://127.0.0.1:${cluster.node(1n).httpAddress?.port}/metrics`);
+  expect(await page.text()).toMatch(/^raftnode_rpc_evictions_total\{share="unauthenticated"\} [1-9]/m);
   catchUp();
   await Promise.all(calls);
   expect(errors).toHaveLength(calls.length);
-  expect(new Set(errors.filter((error) => !error.includes("ENHANCE_YOUR_CALM")))).toEqual(
+  expect(new Set(errors.filter((error) => !error.includes("[resource_exhausted]")))).toEqual(
     new Set(["[unauthenticated] etcdserver: invalid auth token"]),
   );
 });

@@ -6,7 +6,7 @@ import type { NodeMetricsView } from "../../../node/metrics.js";
 import type { PrometheusText } from "../../../services/monitoring/prometheus-text.js";
 import type { GroupLogsStats } from "../../../storage/group-logs.js";
 import type { ProcessMetricsView } from "../../embedded-node.js";
-import { prometheusText, writeHealth } from "../../http/prometheus.js";
+import { prometheusText, writeEvictions, writeHealth } from "../../http/prometheus.js";
 import type { HostProcess } from "../host-process.js";
 import type { GroupView } from "../raft-host.js";
 
@@ -66,7 +66,7 @@ export function countGroups(groups: readonly GroupView[]): GroupCounts {
 
 /** Renders the `/metrics` page. @param isRunning false after a fatal error of the process */
 export function hostMetricsPage(
-  { access, logs, version }: HostProcess,
+  { access, callMemory, logs, version }: HostProcess,
   metrics: HostMetricsView,
   isRunning: boolean,
 ): string {
@@ -82,6 +82,7 @@ export function hostMetricsPage(
     text.gauge("groups_asleep", "Idle groups that are asleep.", asleep);
     text.gauge("groups_impaired", "Running groups whose replica in this process cannot serve.", impaired);
     access.writeMetrics(text);
+    writeEvictions(text, callMemory);
   };
   const { quotaBytes } = log.limits;
   return prometheusText({ metrics: { ...metrics, node: nodes }, quotaBytes, version, more });
