@@ -12,3 +12,11 @@ export function crc32ByTable(data: Uint8Array, previous = 0): number {
   for (const byte of data) crc = (crc >>> 8) ^ (TABLE[(crc ^ byte) & 0xff] ?? 0);
   return ~crc >>> 0;
 }
+
+/** Computes the checksum of a string with one character for each byte. For short keys, that is faster than a call into zlib. */
+export function crc32OfBinaryString(binary: string): number {
+  let crc = ~0;
+  for (let at = 0; at < binary.length; at += 1)
+    crc = (crc >>> 8) ^ (TABLE[(crc ^ binary.charCodeAt(at)) & 0xff] ?? 0);
+  return ~crc >>> 0;
+}

@@ -125,8 +125,7 @@ export class EtcdRows implements KvPin {
 
   #row<V>(codec: RowCodec<V>, stored: string, value: V): PinnedRow {
     const key = bytesOf(stored);
-    const put = (target: Buffer, offset: number): void => codec.put(target, offset, value);
-    return { table: codec.table, key, encoded: encodeRecordWith(key, codec.bytes(value), this.#arena, put) };
+    return { table: codec.table, key, encoded: encodeRecordWith(key, codec, value, this.#arena) };
   }
 }
 

@@ -20,7 +20,6 @@ import type { ComparedStore } from "./commands/kv-comparison.js";
 import { persistentTables } from "./disk/kv-file-format.js";
 import { readMetadata } from "./disk/kv-metadata.js";
 import type { StoreFileSummary } from "./disk/kv-store-check.js";
-import { ValueArena } from "./disk/value-arena.js";
 import { KvHistory, type KvHistoryLimits } from "./history/kv-history.js";
 import type { KeySpan } from "./kv-key-range.js";
 import { KvMembers } from "./kv-members.js";
@@ -78,7 +77,6 @@ export class KvState {
   /** The first revision after each restore from a backup. */
   restoredRevisions: readonly bigint[] = [];
   readonly #file: (() => TableFile) | undefined;
-  readonly #arena = new ValueArena();
   /** The net number of records added by the command that is being applied. */
   #addedRecords = 0;
   #loads = 0;
@@ -201,7 +199,7 @@ export class KvState {
         const modRevision = this.revision + 1n;
         const record: KvRecord = {
           $typeName: "raftnode.records.v1.KvRecord",
-          value: this.#arena.copy(value),
+          value,
           createRevision: previous?.createRevision ?? modRevision,
           modRevision,
           version: (previous?.version ?? 0n) + 1n,

@@ -1,10 +1,11 @@
+import { isUtf8 } from "node:buffer";
 import fc from "fast-check";
 import { expect, test } from "vitest";
 import { keyBytes, keyText } from "../../../src/placement/kv/kv-key.js";
 import { propertyRuns } from "../../support/property.js";
 
 test("text stays text", () => {
-  for (const text of ["", "a", "grüße/€/𝄞", "\u{1f480}", "\u0000"]) {
+  for (const text of ["", "a", "grüße/€/𝄞", "\u{1f480}", "\u0000", "ü".repeat(5_000)]) {
     expect(keyText(Buffer.from(text))).toBe(text);
     expect(keyBytes(text)).toEqual(Buffer.from(text));
   }
@@ -27,6 +28,16 @@ test("any bytes come back as they were, and no two keys have the same text", () 
     }),
     propertyRuns(300),
   );
+});
+
+test("bytes are decoded as text exactly where they are valid UTF-8", () => {
+  const edges = [0x7f, 0x80, 0x8f, 0x90, 0x9f, 0xa0, 0xbf, 0xc0];
+  const firsts = [0xc1, 0xc2, 0xdf, 0xe0, 0xe1, 0xed, 0xef, 0xf0, 0xf1, 0xf4, 0xf5];
+  const tails = [[], [0x7f], [0x80], [0x80, 0xbf], [0xbf, 0xc0]];
+  for (const key of firsts.flatMap((a) => edges.flatMap((b) => tails.map((tail) => Buffer.of(a, b, ...tail))))) {
+    expect(keyText(key) === key.toString("utf8")).toBe(isUtf8(key));
+    expect(keyBytes(keyText(key))).toEqual(key);
+  }
 });
 
 test("text beside bytes that are none stays text, so that its prefixes find the key", () => {

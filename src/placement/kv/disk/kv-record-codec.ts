@@ -1,49 +1,73 @@
 // The layout of a record in LMDB: a CRC-32 of key and body, followed by the body. The checksum covers the key, so that a record
 // under the wrong key is detected.
 
+import { NO_BYTES } from "../../../core/messages.js";
 import { crc32 } from "../../../storage/checksum.js";
 import { REBUILD_REMEDY, StorageFault } from "../../../storage/storage-fault.js";
+import { crc32OfBinaryString } from "../../../util/crc32.js";
+import { binaryString, bytesOf, type RowKey } from "../tables/rows.js";
 
 const CHECKSUM_BYTES = 4;
-const ARENA_CHUNK_BYTES = 64 * 1024;
+const ARENA_CHUNK_BYTES = 16 * 1024;
+const MAX_SHARED_BYTES = ARENA_CHUNK_BYTES / 4;
 
 /**
- * Allocates the records of one batch from large chunks, because a separate buffer for each would cost more than the rest of its
- * write. Memory is never reused, because LMDB reads it later.
+ * Allocates small records from shared chunks, because a separate buffer for each would cost more than the rest of its write.
+ * Memory is never reused, because LMDB and readers keep views of it.
  */
 export class RecordArena {
-  #chunk = Buffer.alloc(0);
+  /** The buffer that holds the result of the last `take`, at its `byteOffset`. */
+  last = Buffer.alloc(0);
+  #chunk = this.last;
+  #memory = this.last.buffer;
   #used = 0;
 
-  take(bytes: number): Buffer {
+  take(bytes: number): Uint8Array {
+    if (bytes > MAX_SHARED_BYTES) {
+      this.last = Buffer.allocUnsafeSlow(bytes);
+      return new Uint8Array(this.last.buffer, 0, bytes);
+    }
     if (this.#used + bytes > this.#chunk.length) {
-      this.#chunk = Buffer.allocUnsafeSlow(Math.max(bytes, ARENA_CHUNK_BYTES));
+      this.#chunk = Buffer.allocUnsafeSlow(ARENA_CHUNK_BYTES);
+      this.#memory = this.#chunk.buffer;
       this.#used = 0;
     }
+    this.last = this.#chunk;
     this.#used += bytes;
-    return this.#chunk.subarray(this.#used - bytes, this.#used);
+    return new Uint8Array(this.#memory, this.#used - bytes, bytes);
   }
 }
 
 /** Puts the checksum before `body`. */
-export function encodeRecord(key: Uint8Array, body: Uint8Array, arena: RecordArena): Buffer {
+export function encodeRecord(key: RowKey, body: Uint8Array, arena: RecordArena): Buffer {
   const stored = arena.take(CHECKSUM_BYTES + body.length);
   stored.set(body, CHECKSUM_BYTES);
-  stored.writeUInt32BE(crc32(body, crc32(key)), 0);
+  arena.last.writeUInt32BE(checksumOf(key, body), stored.byteOffset);
+  return Buffer.from(stored.buffer, stored.byteOffset, stored.length);
+}
+
+/** Like `encodeRecord`, for a value that is encoded in place. */
+export function encodeRecordWith<V>(
+  key: RowKey,
+  codec: { bytes(value: V): number; put(target: Buffer, offset: number, value: V): void },
+  value: V,
+  arena: RecordArena,
+): Uint8Array {
+  const bodyBytes = codec.bytes(value);
+  const stored = arena.take(CHECKSUM_BYTES + bodyBytes);
+  const { byteOffset } = stored;
+  codec.put(arena.last, byteOffset + CHECKSUM_BYTES, value);
+  arena.last.writeUInt32BE(checksumOf(key, bodyBytes === 0 ? NO_BYTES : bodyOf(stored)), byteOffset);
   return stored;
 }
 
-/** Like `encodeRecord`, for a body that `put` writes in place. */
-export function encodeRecordWith(
-  key: Uint8Array,
-  bodyBytes: number,
-  arena: RecordArena,
-  put: (target: Buffer, offset: number) => void,
-): Buffer {
-  const stored = arena.take(CHECKSUM_BYTES + bodyBytes);
-  put(stored, CHECKSUM_BYTES);
-  stored.writeUInt32BE(crc32(stored.subarray(CHECKSUM_BYTES), crc32(key)), 0);
-  return stored;
+/** Returns a view of a record's body, without verifying it. */
+export function bodyOf(stored: Uint8Array): Uint8Array {
+  return stored.subarray(CHECKSUM_BYTES);
+}
+
+function checksumOf(key: RowKey, body: Uint8Array): number {
+  return crc32(body, typeof key === "string" ? crc32OfBinaryString(key) : crc32(key));
 }
 
 /**
@@ -51,14 +75,14 @@ export function encodeRecordWith(
  * @param file the source of the record, for the error message
  * @throws StorageFault `checksum`
  */
-export function decodeRecord(file: string, key: Uint8Array, stored: Uint8Array): Uint8Array {
-  const body = stored.subarray(CHECKSUM_BYTES);
+export function decodeRecord(file: string, key: RowKey, stored: Uint8Array): Uint8Array {
+  const body = bodyOf(stored);
   const checksum =
     ((stored[0] ?? 0) << 24) | ((stored[1] ?? 0) << 16) | ((stored[2] ?? 0) << 8) | (stored[3] ?? 0);
-  if (stored.length < CHECKSUM_BYTES || checksum >>> 0 !== crc32(body, crc32(key))) {
+  if (stored.length < CHECKSUM_BYTES || checksum >>> 0 !== checksumOf(key, body)) {
     throw new StorageFault("checksum", {
       file,
-      key: JSON.stringify(Buffer.from(key).toString("utf8")),
+      key: JSON.stringify(bytesOf(binaryString(key)).toString("utf8")),
       problem: "the record is corrupt",
       remedy: REBUILD_REMEDY,
     });

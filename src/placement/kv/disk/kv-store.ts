@@ -12,9 +12,9 @@ import { requireSpaceFor } from "../../../storage/storage-files.js";
 import {
   type Bounds,
   binaryString,
-  bytesOf,
   type Chunk,
   type Row,
+  type RowKey,
   type StoredRow,
   TABLE_NAMES,
   type TableFile,
@@ -30,8 +30,26 @@ const WATCHDOG_MS = 30_000;
 /** A scan ends after reading this much. */
 const SCAN_BYTES = 256 * 1024;
 
+const MAX_LMDB_KEY_BYTES = 1_978;
+
+/** Keys pass between strings and lmdb's memory directly, without a buffer for each. */
+const TABLE_OPTIONS = {
+  encoding: "binary",
+  cache: false,
+  keyEncoder: {
+    writeKey: (key: RowKey, target: Uint8Array, start: number): number => {
+      if (key.length > MAX_LMDB_KEY_BYTES) throw new RangeError("the key is too long for LMDB");
+      if (typeof key !== "string") target.set(key, start);
+      else for (let at = 0; at < key.length; at += 1) target[start + at] = key.charCodeAt(at);
+      return start + key.length;
+    },
+    readKey: (source: Buffer, start: number, end: number): string => source.toString("latin1", start, end),
+  },
+} as const;
+
 /** A row as it is stored. Copies keep its checksum. */
 export interface PinnedRow extends StoredRow {
+  readonly key: Uint8Array;
   readonly encoded: Uint8Array;
 }
 
@@ -44,12 +62,13 @@ export interface KvPin {
 }
 
 export class KvStore implements TableFile {
-  readonly #root: RootDatabase<Buffer, Uint8Array>;
+  readonly #root: RootDatabase<Uint8Array, RowKey>;
   /** A table is created when it is first needed, so that earlier versions can open the file until then. */
-  readonly #tables = new Map<TableName, Database<Buffer, Uint8Array>>();
+  readonly #tables = new Map<TableName, Database<Uint8Array, RowKey>>();
   readonly #pins = new Set<KvPin>();
   /** Pins read through this descriptor, because a compaction gives the name to another file. */
   readonly #file: LmdbFile;
+  readonly #readArena = new RecordArena();
   #hasFailed = false;
   readonly #watchdogMs: number;
   #closing: Promise<void> | undefined;
@@ -63,7 +82,7 @@ export class KvStore implements TableFile {
     readonly summary: StoreFileSummary,
   ) {
     this.#watchdogMs = watchdogMs;
-    this.#root = open<Buffer, Uint8Array>({
+    this.#root = open<Uint8Array, RowKey>({
       ...environmentOptions(path),
       maxDbs: TABLE_NAMES.length,
       mapSize: INITIAL_MAP_BYTES,
@@ -98,14 +117,18 @@ export class KvStore implements TableFile {
   }
 
   get(table: TableName, key: string): Uint8Array | undefined {
-    const stored = bytesOf(key);
-    const encoded = this.getEncoded(table, stored);
-    return encoded && decodeRecord(this.path, stored, encoded);
+    const encoded = this.getEncoded(table, key);
+    return encoded && decodeRecord(this.path, key, encoded);
   }
 
   /** Returns a row with its checksum, without verifying it. */
-  getEncoded(table: TableName, key: Uint8Array): Uint8Array | undefined {
-    return key.length === 0 ? undefined : this.#tables.get(table)?.get(key);
+  getEncoded(table: TableName, key: RowKey): Uint8Array | undefined {
+    const transient = key.length === 0 ? undefined : this.#tables.get(table)?.getBinaryFast(key);
+    if (transient === undefined) return undefined;
+    // lmdb reuses this memory, and sets `length` to the size of the row. Its own `get` allocates a buffer for each copy.
+    const copy = this.#readArena.take(transient.length);
+    copy.set(new Uint8Array(transient.buffer, transient.byteOffset, transient.length));
+    return copy;
   }
 
   scan(table: TableName, bounds: Bounds, limit: number): Chunk<Uint8Array> {
@@ -152,7 +175,7 @@ export class KvStore implements TableFile {
     const change = (): void => {
       for (const { table, key, encoded } of all) {
         if (encoded === undefined) void this.#table(table).remove(key);
-        else void this.#table(table).put(key, Buffer.isBuffer(encoded) ? encoded : Buffer.from(encoded));
+        else void this.#table(table).put(key, encoded);
       }
     };
     try {
@@ -217,14 +240,10 @@ export class KvStore implements TableFile {
     else await closing;
   }
 
-  #table(name: TableName): Database<Buffer, Uint8Array> {
+  #table(name: TableName): Database<Uint8Array, RowKey> {
     const known = this.#tables.get(name);
     if (known !== undefined) return known;
-    const table = this.#root.openDB<Buffer, Uint8Array>(name, {
-      encoding: "binary",
-      keyEncoding: "binary",
-      cache: false,
-    });
+    const table = this.#root.openDB<Uint8Array, RowKey>(name, TABLE_OPTIONS);
     this.#tables.set(name, table);
     return table;
   }
@@ -250,9 +269,8 @@ export class KvStore implements TableFile {
 
 /** A reverse range also includes the key `end` and the keys below `start`. */
 function rangeOf({ start, end, reverse = false }: Bounds): RangeOptions {
-  const range: RangeOptions = { reverse };
   const from = reverse ? end : start;
-  if (from !== undefined && from !== "") range.start = bytesOf(from);
-  if (!reverse && end !== undefined) range.end = bytesOf(end);
-  return range;
+  // Both bounds are always named, because lmdb's default skips the keys that begin with a byte below 5.
+  const range = { reverse, start: from === "" ? undefined : from, end: reverse ? undefined : end };
+  return range as RangeOptions;
 }

@@ -1,7 +1,6 @@
 // Writes applied commands to the store's file later, in batches, one after the other. Until then they are only in memory and
 // in the log.
 
-import { setImmediate as nextTurn } from "node:timers/promises";
 import { create } from "@bufbuild/protobuf";
 import type { LogIndex } from "../../../core/types.js";
 import { type KvStoreState, KvStoreStateSchema } from "../../../gen/records_pb.js";
@@ -16,7 +15,6 @@ import type { KvStore } from "./kv-store.js";
 import type { KvWriteLimits } from "./kv-write-limits.js";
 
 const MIB = 1024 * 1024;
-const ROWS_PER_TURN = 2_000;
 
 export interface KvWriteBehindParts {
   readonly state: KvState;
@@ -202,10 +200,8 @@ export class KvWriteBehind {
     try {
       const store = openStore();
       const arena = new RecordArena();
-      const rows = batch.metadata.map((change) => metadataRow(change, arena));
-      for (const table of batch.tables) {
-        for (const row of table.encode(arena)) if (rows.push(row) % ROWS_PER_TURN === 0) await nextTurn();
-      }
+      const metadata = batch.metadata.map((change) => metadataRow(change, arena));
+      const rows = metadata.concat(...batch.tables.map((table) => table.rows));
       await store.write(rows, batch.state);
       written(rows, batch.state);
       this.#batches.shift();

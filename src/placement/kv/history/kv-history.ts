@@ -1,5 +1,5 @@
-// The changes of the store by revision, from the oldest one that is kept. They are stored in the tables. The newest are also
-// cached here, because watches mostly read those.
+// The changes of the store by revision, from the oldest one that is kept. They are stored in the tables. While there are watches, the
+// newest are also cached here.
 
 import { defined } from "../../../core/defined.js";
 import { maxOf } from "../../../core/types.js";
@@ -7,6 +7,7 @@ import type { KvRecord } from "../../../gen/records_pb.js";
 import { systemClock } from "../../../node/loop/system-clock.js";
 import type { Cancel, Clock } from "../../../node/ports.js";
 import { ServiceError } from "../../../services/connect-errors.js";
+import { ValueArena } from "../disk/value-arena.js";
 import type { KeySpan } from "../kv-key-range.js";
 import { type Change, positionAfter, withoutPrevious } from "../tables/change-pages.js";
 import { KvVersions } from "../tables/kv-versions.js";
@@ -51,6 +52,8 @@ const TIGHT_LIMITS: KvHistoryLimits = { maxRevisions: 100_000, maxBytes: 32 * 10
 const CACHE_BYTES = 8 * 1024 * 1024;
 /** The estimated memory of an event, apart from its key and values. */
 const BYTES_PER_EVENT = 384;
+/** A watch that is busy with its client does not wait for changes, so events are cached for this many revisions after a read. */
+const CACHED_AFTER_READ = 20_000;
 /** Evicted entries are cut off the array when there are this many. */
 const TRIM_AT = 1_024;
 /** One read from the tables ends after this many bytes. */
@@ -78,6 +81,10 @@ export class KvHistory {
   /** The events of the revision that is being written, as long as they fit into the cache. */
   #pending: KvEvent[] = [];
   #pendingBytes = 0;
+  #pendingCount = 0;
+  /** For how many more revisions events are cached although no watch waits. */
+  #revisionsToCache = 0;
+  readonly #values = new ValueArena();
   #hasWoken = false;
   #ended = false;
   #progressAt = 0n;
@@ -146,22 +153,29 @@ export class KvHistory {
   write(event: KvEvent): void {
     this.#versions.write(this.#head + 1n, event.key, event.record, event.previous);
     this.#pendingBytes += sizeOf(event);
-    if (this.#pendingBytes <= CACHE_BYTES) this.#pending.push(event);
+    this.#pendingCount += 1;
+    const isWanted = this.#watchers.size > 0 || this.#revisionsToCache > 0;
+    if (!isWanted || this.#pendingBytes > CACHE_BYTES) return;
+    const { key, record, previous } = event;
+    this.#pending.push({ key, record: this.#copy(record), previous: this.#copy(previous) });
   }
 
   /** Completes the next revision. */
   commit(): void {
     const [events, bytes] = [this.#pending, this.#pendingBytes];
+    const isCached = events.length === this.#pendingCount;
     const revision = this.#head + 1n;
     this.#pending = [];
     this.#pendingBytes = 0;
+    this.#pendingCount = 0;
+    if (this.#revisionsToCache > 0) this.#revisionsToCache -= 1;
     // The log has no gaps.
     if (bytes === 0) this.#versions.log.append(revision, "", undefined);
     this.#head = revision;
     this.#bytesSinceProgress += bytes;
-    if (bytes > CACHE_BYTES) {
+    if (!isCached) {
       this.#evictAll();
-      // Its keys are not in memory any more, so every watch reads it.
+      // Its keys are not in memory, so every watch reads it.
       this.#watchers.notify();
       this.#watchers.notifyAll(revision);
     } else {
@@ -206,6 +220,7 @@ export class KvHistory {
    */
   read(revision: bigint, span: Pick<KeySpan, "includes">, position = 0): KvEvents {
     this.requireNotCompacted(revision);
+    this.#revisionsToCache = CACHED_AFTER_READ;
     const found = this.#readCached(revision, span, position) ?? this.#readStored(revision, span, position);
     if (revision > this.#compacted) return found;
     return { ...found, events: found.events.map((event) => withoutPrevious(event, revision)) };
@@ -266,6 +281,11 @@ export class KvHistory {
       change.revision > compacted &&
       lacksPrevious({ ...change, record: this.#versions.recordAfter(change) });
     return [...first, ...second].findLast(isIncomplete)?.revision ?? 0n;
+  }
+
+  /** The value may be a view of a much larger buffer, which the cache must not keep alive. */
+  #copy(record: KvRecord | undefined): KvRecord | undefined {
+    return record && { ...record, value: this.#values.copy(record.value) };
   }
 
   #readCached(revision: bigint, span: Pick<KeySpan, "includes">, position: number): KvEvents | undefined {

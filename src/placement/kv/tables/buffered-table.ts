@@ -1,11 +1,11 @@
-// An ordered table whose changes are visible at once and reach the file later, in sorted batches.
+// An ordered table whose changes are visible at once and reach the file later, in batches. A change is encoded when it is made,
+// because its objects would otherwise live long enough to be expensive for the garbage collector.
 
 import { SortedRows } from "../../../util/sorted-rows.js";
-import { encodeRecordWith, type RecordArena } from "../disk/kv-record-codec.js";
+import { bodyOf, encodeRecordWith, RecordArena } from "../disk/kv-record-codec.js";
 import {
   type Bounds,
   boundsAfter,
-  bytesOf,
   type Chunk,
   mergeChunks,
   type Row,
@@ -23,36 +23,66 @@ export interface RowCodec<V> {
 
 /** The changes of one table that go into one transaction. */
 export interface TableBatch {
-  /** Approximate memory. */
-  readonly bytes: number;
-  /** Yields the rows in key order. */
-  encode(arena: RecordArena): Iterable<StoredRow>;
+  readonly rows: readonly StoredRow[];
   /** Called when the file has them, in the order in which the batches were closed. */
   written(): void;
 }
 
-interface BufferedRow<V> {
+interface BufferedRow extends StoredRow {
   readonly key: string;
-  value: V | undefined;
-  /** The number of the batch that has the last change. */
-  batch: number;
-  bytes: number;
+  encoded: Uint8Array | undefined;
 }
 
 /** The estimated memory of a buffered row, apart from its key and value. */
-const BYTES_PER_ROW = 256;
+const BYTES_PER_ROW = 224;
 const MIN_SWEPT_ROWS = 64;
-const EVERY_KEY: Bounds = { start: "", end: undefined };
+const NO_ROWS: Chunk<never> = { rows: [], more: false };
+
+/** The rows of one batch. Most batches are never scanned, so rows are sorted only on demand. */
+class RowBuffer {
+  readonly byKey = new Map<string, BufferedRow>();
+  /** Approximate memory. */
+  bytes = 0;
+  readonly #sorted = new SortedRows<BufferedRow>();
+  #unsorted: BufferedRow[] = [];
+
+  set(row: BufferedRow): void {
+    const existing = this.byKey.get(row.key);
+    this.bytes += bytesOfRow(row);
+    if (existing === undefined) {
+      this.byKey.set(row.key, row);
+      this.#unsorted.push(row);
+    } else {
+      this.bytes -= bytesOfRow(existing);
+      existing.encoded = row.encoded;
+    }
+  }
+
+  sorted(): SortedRows<BufferedRow> {
+    for (const row of this.#unsorted) this.#sorted.insert(row);
+    this.#unsorted = [];
+    return this.#sorted;
+  }
+
+  dropRemovals(): void {
+    this.sorted().retain((row) => {
+      if (row.encoded !== undefined) return true;
+      this.bytes -= bytesOfRow(row);
+      this.byKey.delete(row.key);
+      return false;
+    });
+  }
+}
 
 export class BufferedTable<V> {
   /** False while the file must not have this table, or there is no file: all rows then stay in memory. */
   isPersistent = false;
   readonly #codec: RowCodec<V>;
   readonly #file: (() => TableFile) | undefined;
-  #byKey = new Map<string, BufferedRow<V>>();
-  #sorted = new SortedRows<BufferedRow<V>>();
-  #batch = 0;
-  #waitingBytes = 0;
+  readonly #arena = new RecordArena();
+  #open = new RowBuffer();
+  /** The open buffer and those that are waiting for the disk, newest first. */
+  #buffers = [this.#open];
   #removals = 0;
 
   constructor(codec: RowCodec<V>, file: (() => TableFile) | undefined) {
@@ -62,45 +92,38 @@ export class BufferedTable<V> {
 
   /** Approximate memory of the changes that the next batch would have. */
   get waitingBytes(): number {
-    return this.isPersistent ? this.#waitingBytes : 0;
+    return this.isPersistent ? this.#open.bytes : 0;
   }
 
   get(key: string): V | undefined {
-    const row = this.#byKey.get(key);
-    if (row !== undefined) return row.value;
+    for (const { byKey } of this.#buffers) {
+      const row = byKey.get(key);
+      if (row !== undefined) return this.#decode(row);
+    }
     const body = this.#file?.().get(this.#codec.table, key);
     return body && this.#codec.read(body, key);
   }
 
-  /** Undefined removes the row. */
+  /** Copies the value. Undefined removes the row. */
   set(key: string, value: V | undefined): void {
-    const bytes = BYTES_PER_ROW + key.length + (value === undefined ? 0 : this.#codec.bytes(value));
-    const row = this.#byKey.get(key);
-    this.#waitingBytes += bytes;
-    if (row === undefined) {
-      const added = { key, value, batch: this.#batch, bytes };
-      this.#byKey.set(key, added);
-      this.#sorted.insert(added);
-    } else {
-      if (row.batch === this.#batch) this.#waitingBytes -= row.bytes;
-      row.value = value;
-      row.batch = this.#batch;
-      row.bytes = bytes;
-    }
-    if (value === undefined && !this.isPersistent) this.#sweepRemovals();
+    this.#open.set(encodeRow(this.#codec, { key, value }, this.#arena));
+    if (this.isPersistent) return;
+    // This buffer has no size limit, so one scan must not be left to sort all of it.
+    this.#open.sorted();
+    if (value === undefined) this.#sweepRemovals();
   }
 
-  /** Removed rows are included, so that the work is bounded however many there are. Use the rows before the next change. */
+  /** Removed rows are included, so that the work is bounded however many there are. */
   scan(bounds: Bounds, limit: number): Chunk<V> {
-    const { rows = [], more = false } = this.#file?.().scan(this.#codec.table, bounds, limit) ?? {};
+    const { rows, more } = this.#file?.().scan(this.#codec.table, bounds, limit) ?? NO_ROWS;
     const stored = rows.map(({ key, value }) => ({ key, value: value && this.#codec.read(value, key) }));
-    return mergeChunks(this.#buffered(bounds, limit), { rows: stored, more }, bounds);
+    return this.#withBuffered({ rows: stored, more }, bounds, limit, (row) => this.#decode(row));
   }
 
   /** Like `scan`, for a caller that only needs to know whether each value is undefined. */
   scanKeys(bounds: Bounds, limit: number): Chunk<unknown> {
-    const stored = this.#file?.().scanKeys(this.#codec.table, bounds, limit) ?? { rows: [], more: false };
-    return mergeChunks<unknown>(this.#buffered(bounds, limit), stored, bounds);
+    const stored = this.#file?.().scanKeys(this.#codec.table, bounds, limit) ?? NO_ROWS;
+    return this.#withBuffered<unknown>(stored, bounds, limit, ({ encoded }) => encoded);
   }
 
   /** The first row within the bounds, in their direction. */
@@ -115,66 +138,57 @@ export class BufferedTable<V> {
 
   /** The changes stay readable here until the batch is written. Undefined if there are none to write. */
   closeBatch(): TableBatch | undefined {
-    const [number, bytes] = [this.#batch, this.waitingBytes];
-    if (bytes === 0) return undefined;
-    const rows = this.#sorted
-      .first(EVERY_KEY, Number.POSITIVE_INFINITY)
-      .filter(({ batch }) => batch === number)
-      .map(({ key, value }) => ({ key, value }));
-    this.#batch += 1;
-    this.#waitingBytes = 0;
+    if (this.waitingBytes === 0) return undefined;
+    const closed = this.#open;
+    // The disk is behind, and one scan must not be left to sort the whole backlog.
+    if (this.#buffers.length > 2) closed.sorted();
+    this.#open = new RowBuffer();
+    this.#buffers = [this.#open, ...this.#buffers];
     return {
-      bytes,
-      encode: (arena) => encodeRows(this.#codec, rows, arena),
-      written: () => this.#retain(({ batch }) => batch > number),
+      rows: [...closed.byKey.values()],
+      written: () => {
+        this.#buffers = this.#buffers.filter((buffer) => buffer !== closed);
+      },
     };
   }
 
   /** Call this after the file was replaced. */
   clear(): void {
-    this.#byKey = new Map();
-    this.#sorted = new SortedRows();
-    this.#waitingBytes = 0;
+    this.#open = new RowBuffer();
+    this.#buffers = [this.#open];
   }
 
-  #buffered(bounds: Bounds, limit: number): Chunk<V> {
-    const rows = this.#sorted.first(bounds, limit);
-    return { rows, more: rows.length >= limit };
+  #decode({ key, encoded }: BufferedRow): V | undefined {
+    return encoded && this.#codec.read(bodyOf(encoded), key);
+  }
+
+  #withBuffered<T>(
+    stored: Chunk<T>,
+    bounds: Bounds,
+    limit: number,
+    valueOfRow: (row: BufferedRow) => T | undefined,
+  ): Chunk<T> {
+    return this.#buffers.reduceRight((lower, buffer) => {
+      const found = buffer.sorted().first(bounds, limit);
+      const rows = found.map((row) => ({ key: row.key, value: valueOfRow(row) }));
+      return mergeChunks({ rows, more: rows.length >= limit }, lower, bounds);
+    }, stored);
   }
 
   /** Without rows in the file, a removal has nothing to hide. */
   #sweepRemovals(): void {
     this.#removals += 1;
-    if (this.#removals < Math.max(MIN_SWEPT_ROWS, this.#byKey.size / 4)) return;
+    if (this.#removals < Math.max(MIN_SWEPT_ROWS, this.#open.byKey.size / 4)) return;
     this.#removals = 0;
-    this.#retain(({ value, bytes }) => {
-      if (value === undefined) this.#waitingBytes -= bytes;
-      return value !== undefined;
-    });
-  }
-
-  #retain(keep: (row: BufferedRow<V>) => boolean): void {
-    this.#sorted.retain((row) => {
-      const isKept = keep(row);
-      if (!isKept) this.#byKey.delete(row.key);
-      return isKept;
-    });
+    this.#open.dropRemovals();
   }
 }
 
-function* encodeRows<V>(
-  codec: RowCodec<V>,
-  rows: readonly Row<V>[],
-  arena: RecordArena,
-): Iterable<StoredRow> {
-  for (const row of rows) yield encodeRow(codec, row, arena);
+function bytesOfRow({ key, encoded }: BufferedRow): number {
+  return BYTES_PER_ROW + key.length + (encoded?.length ?? 0);
 }
 
-export function encodeRow<V>(codec: RowCodec<V>, { key, value }: Row<V>, arena: RecordArena): StoredRow {
-  const stored = bytesOf(key);
-  const encoded =
-    value === undefined
-      ? undefined
-      : encodeRecordWith(stored, codec.bytes(value), arena, (target, at) => codec.put(target, at, value));
-  return { table: codec.table, key: stored, encoded };
+export function encodeRow<V>(codec: RowCodec<V>, { key, value }: Row<V>, arena: RecordArena): BufferedRow {
+  const encoded = value === undefined ? undefined : encodeRecordWith(key, codec, value, arena);
+  return { table: codec.table, key, encoded };
 }

@@ -20,7 +20,7 @@ const CACHED_PAGES = 16;
 
 export class ChangeLog {
   readonly table: BufferedTable<ChangePage>;
-  /** The page that changes are appended to. */
+  /** The page that changes are appended to. It joins the table when it is sealed. */
   #open: { readonly key: string; readonly page: ChangePage } | undefined;
   #end: LogPosition = { revision: 0n, position: 0 };
   #bytes = 0;
@@ -33,6 +33,11 @@ export class ChangeLog {
   /** The total size of all pages. */
   get bytes(): number {
     return this.#bytes;
+  }
+
+  /** Approximate memory of the changes that the next batch would have. */
+  get waitingBytes(): number {
+    return this.table.isPersistent ? this.table.waitingBytes + (this.#open?.page.bytes ?? 0) : 0;
   }
 
   /** The position after the last change. */
@@ -53,12 +58,12 @@ export class ChangeLog {
     const change = { revision, position, key, previous };
     const bytes = changeBytes(change);
     if (this.#open === undefined || !hasCapacity(this.#open.page, bytes)) {
+      this.seal();
       this.#open = { key: positionKey(change), page: { changes: [], bytes: 0 } };
     }
     const { page } = this.#open;
     page.changes.push(change);
     page.bytes += bytes;
-    this.table.set(this.#open.key, page);
     this.#bytes += bytes;
     this.#end = positionAfter(change);
     return change;
@@ -66,12 +71,14 @@ export class ChangeLog {
 
   /** The next change begins a new page, so that the present ones can be written. */
   seal(): void {
+    if (this.#open !== undefined) this.table.set(this.#open.key, this.#open.page);
     this.#open = undefined;
   }
 
   /** The page with the first change at or after `from`. */
   pageFrom(from: LogPosition): ChangePage | undefined {
     if (!isBefore(from, this.#end)) return undefined;
+    if (this.#open !== undefined && contains(this.#open.page, from)) return this.#open.page;
     const cached = this.#cache.find((page) => contains(page, from));
     if (cached !== undefined) return cached;
     const key = positionKey(from);
@@ -85,12 +92,13 @@ export class ChangeLog {
 
   /** The first page whose key is not below `key`. */
   pageAfter(key: string): ChangePage | undefined {
-    return this.table.first({ start: key, end: undefined })?.value;
+    const open = this.#open !== undefined && this.#open.key >= key ? this.#open.page : undefined;
+    return this.table.first({ start: key, end: undefined })?.value ?? open;
   }
 
   /** Replaces a page by some of its changes, or by none. */
   rewrite(page: ChangePage, kept: readonly Change[]): void {
-    if (page === this.#open?.page) this.seal();
+    if (page === this.#open?.page) this.#open = undefined;
     this.#cache = [];
     const [first, firstKept] = [page.changes[0], kept[0]];
     if (first !== undefined) this.table.set(positionKey(first), undefined);

@@ -47,7 +47,7 @@ export class KvVersions {
   /** Approximate memory of the changes that the next batch would have. */
   get waitingBytes(): number {
     const indexBytes = this.#versions.waitingBytes + this.#deletions.waitingBytes;
-    return this.#records.waitingBytes + this.log.table.waitingBytes + indexBytes;
+    return this.#records.waitingBytes + this.log.waitingBytes + indexBytes;
   }
 
   get hasIndexesOnDisk(): boolean {
@@ -80,7 +80,7 @@ export class KvVersions {
     return this.#records.get(storedKey(key));
   }
 
-  /** Takes ownership of `record`; undefined deletes the key. */
+  /** An undefined `record` deletes the key. The log keeps `previous` for a while, so it must not be modified. */
   write(revision: bigint, key: string, record: KvRecord | undefined, previous: KvRecord | undefined): void {
     const stored = storedKey(key);
     if (record !== undefined && isLong(stored)) record.longKey = keyBytes(key);

@@ -35,15 +35,19 @@ export interface TableFile {
   scanKeys(table: TableName, bounds: Bounds, limit: number): Chunk<true>;
 }
 
+/** A binary string, or its bytes. */
+export type RowKey = string | Uint8Array;
+
 /** A row with its checksum, as it is written. */
 export interface StoredRow {
   readonly table: TableName;
-  readonly key: Uint8Array;
+  readonly key: RowKey;
   /** Undefined removes the row. */
   readonly encoded: Uint8Array | undefined;
 }
 
-export function binaryString(bytes: Uint8Array): string {
+export function binaryString(bytes: RowKey): string {
+  if (typeof bytes === "string") return bytes;
   const buffer = Buffer.isBuffer(bytes) ? bytes : Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length);
   return buffer.toString("latin1");
 }

@@ -22,7 +22,7 @@ import { memoryStore } from "../support.js";
 
 const few = fc.integer({ min: 0, max: 3 }).map(BigInt);
 const entry = fc.record({
-  value: fc.constantFrom("", "x", "y").map((text) => Buffer.from(text)),
+  value: fc.constantFrom("", "x", "y").map((text) => new TextEncoder().encode(text)),
   createRevision: few,
   modRevision: few,
   version: few,

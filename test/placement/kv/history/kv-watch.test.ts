@@ -247,7 +247,7 @@ test.each(HUNDRED)(
 
 test("an event has the whole record that was written, or the revision of the deletion, and the whole record of before", async () => {
   const history = new KvHistory();
-  const fields = { value: Buffer.from("v"), createRevision: 5n, modRevision: 6n, version: 1n, leaseId: 7n };
+  const fields = { value: Uint8Array.of(1), createRevision: 5n, modRevision: 1n, version: 1n, leaseId: 7n };
   const record = create(KvRecordSchema, fields);
   appendEvents(history, [{ key: "k", record, previous: undefined }]);
   appendEvents(history, [{ key: "k", record: undefined, previous: record }]);
@@ -269,7 +269,7 @@ test("only what a watch would be told of counts for its limit of earlier values,
   const previous = create(KvRecordSchema, { value: Buffer.alloc(60), version: 1n });
   const deletions = (...keys: string[]) => keys.map((key) => ({ key, record: undefined, previous }));
   appendEvents(history, deletions("k1", "other"));
-  appendEvents(history, [...deletions("k2", "k3"), { key: "k4", record: previous, previous: undefined }]);
+  appendEvents(history, [...deletions("k2", "k3"), { key: "k4", record: { ...previous, modRevision: 2n }, previous: undefined }]);
   const watch = watchOf(history, { previousValues: true, maxPreviousBytes: 60 });
   await watch.next();
   const events: readonly WatchEvent[] = (await watch.next()).value?.events ?? [];
