@@ -65,7 +65,8 @@ function encode(text: string): string {
     else if (point >= 0xd800 && point <= 0xdfff) point = 0xfffd;
     const following = point < 0x800 ? 1 : point <= 0xffff ? 2 : 3;
     bytes[length++] = (0xff80 >> following) | (point >> (6 * following));
-    for (let rest = following - 1; rest >= 0; rest -= 1) bytes[length++] = 0x80 | ((point >> (6 * rest)) & 0x3f);
+    for (let rest = following - 1; rest >= 0; rest -= 1)
+      bytes[length++] = 0x80 | ((point >> (6 * rest)) & 0x3f);
   }
   return bytes.toString("latin1", 0, length);
 }

@@ -13,6 +13,7 @@ import {
 import { reflect } from "@bufbuild/protobuf/reflect";
 import { Code, ConnectError } from "@connectrpc/connect";
 import type { UniversalHandlerOptions } from "@connectrpc/connect/protocol";
+import { decodeMessage, encodeMessage } from "../../util/protobuf/codec.js";
 import { messageOf } from "../../util/thrown.js";
 import { decodedBinaryBytes } from "./decoded-size.js";
 import { decodedJsonBytes, withExactNumbers } from "./json-text.js";
@@ -41,14 +42,19 @@ export const BINARY: Codec = {
   decodedBytes: decodedBinaryBytes,
   decode: (schema, bytes, { binaryOptions }) => {
     try {
-      return fromBinary(schema, bytes, binaryOptions);
+      return binaryOptions === undefined
+        ? decodeMessage(schema, bytes)
+        : fromBinary(schema, bytes, binaryOptions);
     } catch (error) {
       const problem = `the request is not a valid ${schema.typeName}: ${messageOf(error)}`;
       throw new ConnectError(problem, Code.InvalidArgument);
     }
   },
   encode: (schema, message, { binaryOptions }) =>
-    ownEncoding(message) ?? toBinary(schema, create(schema, message), binaryOptions),
+    ownEncoding(message) ??
+    (binaryOptions === undefined
+      ? encodeMessage(schema, message)
+      : toBinary(schema, create(schema, message), binaryOptions)),
 };
 
 /** Parsers quote the input in their errors. */

@@ -34,7 +34,9 @@ test("bytes are decoded as text exactly where they are valid UTF-8", () => {
   const edges = [0x7f, 0x80, 0x8f, 0x90, 0x9f, 0xa0, 0xbf, 0xc0];
   const firsts = [0xc1, 0xc2, 0xdf, 0xe0, 0xe1, 0xed, 0xef, 0xf0, 0xf1, 0xf4, 0xf5];
   const tails = [[], [0x7f], [0x80], [0x80, 0xbf], [0xbf, 0xc0]];
-  for (const key of firsts.flatMap((a) => edges.flatMap((b) => tails.map((tail) => Buffer.of(a, b, ...tail))))) {
+  for (const key of firsts.flatMap((a) =>
+    edges.flatMap((b) => tails.map((tail) => Buffer.of(a, b, ...tail))),
+  )) {
     expect(keyText(key) === key.toString("utf8")).toBe(isUtf8(key));
     expect(keyBytes(keyText(key))).toEqual(key);
   }

@@ -1,6 +1,6 @@
 // Encodes the commands and results of the key-value store, and applies commands to it. Pure.
 
-import { create, fromBinary, type MessageInitShape, toBinary } from "@bufbuild/protobuf";
+import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import { assertNever } from "../../../core/errors.js";
 import type { TxnRequest as EtcdTxnRequest } from "../../../gen/etcd/rpc_pb.js";
 import {
@@ -20,6 +20,7 @@ import {
 } from "../../../gen/records_pb.js";
 import type { DeleteRangeRequest, TxnRequest, WriteId } from "../../../gen/service_pb.js";
 import type { Command } from "../../../node/ports.js";
+import { decodeMessage, encodeMessage } from "../../../util/protobuf/codec.js";
 import type { KvAuth } from "../../users/auth.js";
 import { commandDenial } from "../../users/command-caller.js";
 import { keyText } from "../kv-key.js";
@@ -46,13 +47,6 @@ import { etcdTxnProblem } from "./kv-etcd-check.js";
 import { applyEtcdTxn } from "./kv-etcd-txn.js";
 import { compareModRevision } from "./kv-restores.js";
 import { applyTxn, txnProblem } from "./kv-service-txn.js";
-import {
-  encodeSetCommand,
-  encodeWriteResult,
-  newResult,
-  readSetCommand,
-  readWriteResult,
-} from "./kv-wire.js";
 import { encodeInSlices, entriesOfResult, MANY_ENTRIES } from "./sliced-protobuf.js";
 
 /**
@@ -88,7 +82,9 @@ export interface SetOptions extends WriteOptions {
 
 /** @param key may be bytes only from format 5 on */
 export function encodeSet(key: string | Uint8Array, value: Uint8Array, options: SetOptions = {}): Uint8Array {
-  return encodeSetCommand(key, value, options.ifModRevision, options.writeId, options.leaseId);
+  const { ifModRevision, leaseId = 0n, writeId } = options;
+  const [text, binaryKey] = typeof key === "string" ? [key, undefined] : ["", key];
+  return encode({ case: "set", value: { key: text, value, ifModRevision, leaseId, binaryKey } }, writeId);
 }
 
 export function encodeDelete(key: string, options: WriteOptions = {}): Uint8Array {
@@ -105,7 +101,7 @@ export function encodeDeleteRange(request: DeleteRangeRequest): Uint8Array {
 /** Propose this only when every member supports the format. */
 export function encodeAllowFormat(format: number, storeId = 0n): Uint8Array {
   const command = { case: "allowFormat", value: format } as const;
-  return toBinary(KvCommandSchema, create(KvCommandSchema, { command, storeId }));
+  return encodeMessage(KvCommandSchema, { command, storeId });
 }
 
 export function encodeTxn({ compare, success, failure, writeId }: TxnRequest): Uint8Array {
@@ -155,7 +151,7 @@ export function encodeCheckpointLeases(
 }
 
 export function decodeResult(bytes: Uint8Array): KvResult {
-  return readWriteResult(bytes) ?? fromBinary(KvResultSchema, bytes);
+  return decodeMessage(KvResultSchema, bytes);
 }
 
 /** The store as a command sees it. All writes of a command share one revision, which `revision` holds after the first write. */
@@ -233,7 +229,8 @@ export function* applyEncodedCommand(
     case "new": {
       const result = yield* encodeAnyResult(yield* apply(view, command, index, term));
       const keepsForgottenRevision = view.commandFormat >= LINKED_SESSIONS;
-      sessions.record(writeId, index, view.revision, result, { keepsForgottenRevision });
+      // The copy does not keep the buffer pool alive.
+      sessions.record(writeId, index, view.revision, result.slice(), { keepsForgottenRevision });
       return result;
     }
     default:
@@ -252,7 +249,7 @@ export function commandFormatProblem(format: number): string | undefined {
 
 function decodeCommand(data: Uint8Array): KvCommand | string {
   try {
-    return readSetCommand(data) ?? fromBinary(KvCommandSchema, data);
+    return decodeMessage(KvCommandSchema, data);
   } catch {
     return "the bytes are not a KvCommand";
   }
@@ -342,7 +339,7 @@ function* etcdTxn(view: KvView, txn: EtcdTxnRequest): Work<KvResult> {
   // This brings a new store to revision 1, where etcd starts.
   if (isEmpty && view.revision === 0n && view.commandFormat >= MULTI_VERSION) view.revision = 1n;
   const outcome = yield* applyEtcdTxn(view, txn);
-  return { ...newResult(view.revision, false), ...outcome };
+  return Object.assign(newResult(view.revision, false), outcome);
 }
 
 function compact(view: KvView, to: bigint): KvResult {
@@ -407,6 +404,26 @@ function refusalOf(view: KvView, key: string, ifModRevision: bigint | undefined)
   return create(KvResultSchema, { revision: view.revision, refused: true, modRevision });
 }
 
+/** Creates the result of a successful write. It is a literal, because `create` would be much of the cost of a write. */
+function newResult(revision: bigint, existed: boolean, modRevision = 0n): KvResult {
+  return {
+    $typeName: "raftnode.records.v1.KvResult",
+    revision,
+    existed,
+    rejected: "",
+    refused: false,
+    modRevision,
+    sessionProblem: SessionProblem.NONE,
+    leaseId: 0n,
+    missingLeaseId: 0n,
+    overLimit: "",
+    deleted: 0n,
+    entries: [],
+    more: false,
+    denial: Denial.NONE,
+  };
+}
+
 function rejection(view: KvView, rejected: string): KvResult {
   return create(KvResultSchema, { revision: view.revision, rejected });
 }
@@ -419,8 +436,7 @@ function encode(
   command: NonNullable<MessageInitShape<typeof KvCommandSchema>["command"]>,
   writeId: WriteId | undefined,
 ): Uint8Array {
-  const id = writeId === undefined ? {} : { writeId };
-  return toBinary(KvCommandSchema, create(KvCommandSchema, { command, ...id }));
+  return encodeMessage(KvCommandSchema, { command, writeId });
 }
 
 function* encodeAnyResult(result: KvResult): Work<Uint8Array> {
@@ -430,5 +446,5 @@ function* encodeAnyResult(result: KvResult): Work<Uint8Array> {
 }
 
 function encodeResult(result: KvResult): Uint8Array {
-  return encodeWriteResult(result) ?? toBinary(KvResultSchema, result);
+  return encodeMessage(KvResultSchema, result);
 }

@@ -1,39 +1,15 @@
-// Hand-written codecs for the messages of every write and every range entry. They produce the same bytes as protobuf-es, but in
-// buffers of the exact size. The protobuf-es writer grows its buffer in steps, and that garbage would be much of the cost.
+// Hand-written codecs for records, changes and range entries. They produce the same bytes as protobuf-es, but write them in place,
+// and need no intermediate messages.
 
 import { fromBinary } from "@bufbuild/protobuf";
 import { BinaryReader } from "@bufbuild/protobuf/wire";
 import { NO_BYTES } from "../../../core/messages.js";
 import type { KeyValue } from "../../../gen/etcd/kv_pb.js";
-import {
-  Denial,
-  type KvCommand,
-  KvPastPageSchema,
-  type KvRecord,
-  KvRecordSchema,
-  type KvResult,
-  SessionProblem,
-  type SetCommand,
-} from "../../../gen/records_pb.js";
-import type { WriteId } from "../../../gen/service_pb.js";
+import { KvPastPageSchema, type KvRecord, KvRecordSchema } from "../../../gen/records_pb.js";
 import { PlainReader } from "../../../transport/wire/plain-reader.js";
 import { binaryKey, keyLength, keyText } from "../kv-key.js";
 
 // Field number and wire type.
-const SET = (1 << 3) | 2;
-const SET_KEY = (1 << 3) | 2;
-const SET_VALUE = (2 << 3) | 2;
-const SET_IF_MOD_REVISION = 3 << 3;
-const SET_LEASE_ID = 4 << 3;
-const SET_BINARY_KEY = (5 << 3) | 2;
-const WRITE_ID = (15 << 3) | 2;
-const WRITE_ID_CLIENT = (1 << 3) | 2;
-const WRITE_ID_SEQUENCE = 2 << 3;
-const WRITE_ID_FINISHED_BELOW = 3 << 3;
-const WRITE_ID_KNOWN_REVISION = 4 << 3;
-const RESULT_REVISION = 1 << 3;
-const RESULT_EXISTED = 2 << 3;
-const RESULT_MOD_REVISION = 5 << 3;
 const RECORD_VALUE = (1 << 3) | 2;
 const RECORD_CREATE_REVISION = 2 << 3;
 const RECORD_MOD_REVISION = 3 << 3;
@@ -51,162 +27,6 @@ const HISTORY_CHANGE = (1 << 3) | 2;
 const HISTORY_REVISION = 1 << 3;
 const HISTORY_KEY = (2 << 3) | 2;
 const HISTORY_PREVIOUS = (3 << 3) | 2;
-
-/** Encodes a KvCommand that holds a SetCommand. A key that is given as bytes becomes its `binary_key`. */
-export function encodeSetCommand(
-  key: string | Uint8Array,
-  value: Uint8Array,
-  ifModRevision: bigint | undefined,
-  writeId: WriteId | undefined,
-  leaseId = 0n,
-): Uint8Array {
-  const keyBytes = Buffer.byteLength(key);
-  const setBytes =
-    fieldBytes(keyBytes) +
-    fieldBytes(value.length) +
-    (ifModRevision === undefined ? 0 : 1 + varintBytes(ifModRevision)) +
-    numberBytes(leaseId);
-  const idBytes = writeId === undefined ? 0 : writeIdBytes(writeId);
-  const idFieldBytes = writeId === undefined ? 0 : 1 + varintBytes(idBytes) + idBytes;
-  const target = Buffer.allocUnsafe(1 + varintBytes(setBytes) + setBytes + idFieldBytes);
-  let at = putVarint(target, putTag(target, 0, SET), setBytes);
-  if (typeof key === "string" && keyBytes > 0) {
-    at = putVarint(target, putTag(target, at, SET_KEY), keyBytes);
-    at += target.write(key, at, "utf8");
-  }
-  at = putBytes(target, at, SET_VALUE, value);
-  if (ifModRevision !== undefined) {
-    at = putVarint(target, putTag(target, at, SET_IF_MOD_REVISION), ifModRevision);
-  }
-  at = putNumber(target, at, SET_LEASE_ID, leaseId);
-  if (typeof key !== "string") at = putBytes(target, at, SET_BINARY_KEY, key);
-  if (writeId !== undefined) {
-    at = putVarint(target, putTag(target, at, WRITE_ID), idBytes);
-    at = putBytes(target, at, WRITE_ID_CLIENT, writeId.clientId);
-    at = putNumber(target, at, WRITE_ID_SEQUENCE, writeId.sequence);
-    at = putNumber(target, at, WRITE_ID_FINISHED_BELOW, writeId.finishedBelow);
-    putNumber(target, at, WRITE_ID_KNOWN_REVISION, writeId.knownRevision);
-  }
-  // Do not return a Buffer, whose `slice` is a view instead of a copy.
-  return new Uint8Array(target.buffer, target.byteOffset, target.length);
-}
-
-function writeIdBytes({ clientId, sequence, finishedBelow, knownRevision }: WriteId): number {
-  return (
-    fieldBytes(clientId.length) +
-    numberBytes(sequence) +
-    numberBytes(finishedBelow) +
-    numberBytes(knownRevision)
-  );
-}
-
-/**
- * Decodes the output of `encodeSetCommand`, with views into `bytes`. Returns undefined for anything that this fast path cannot
- * read.
- */
-export function readSetCommand(bytes: Uint8Array): KvCommand | undefined {
-  const reader = new PlainReader(bytes);
-  if (reader.varint() !== SET) return undefined;
-  const value = readSet(reader, reader.end());
-  const command: KvCommand = {
-    $typeName: "raftnode.records.v1.KvCommand",
-    command: { case: "set", value },
-    storeId: 0n,
-  };
-  if (reader.position < bytes.length) {
-    if (reader.varint() !== WRITE_ID) return undefined;
-    command.writeId = readWriteId(reader, reader.end());
-  }
-  return reader.isPlain && reader.position === bytes.length ? command : undefined;
-}
-
-function readSet(reader: PlainReader, end: number): SetCommand {
-  const set: SetCommand = {
-    $typeName: "raftnode.records.v1.SetCommand",
-    key: "",
-    value: NO_BYTES,
-    leaseId: 0n,
-  };
-  reader.fields(end, (tag) => {
-    if (tag === SET_KEY) set.key = reader.ascii(reader.end());
-    else if (tag === SET_VALUE) set.value = reader.view(reader.end());
-    else if (tag === SET_IF_MOD_REVISION) set.ifModRevision = reader.bigint();
-    else if (tag === SET_LEASE_ID) set.leaseId = reader.bigint();
-    else if (tag === SET_BINARY_KEY) set.binaryKey = reader.view(reader.end());
-    else reader.giveUp();
-  });
-  return set;
-}
-
-function readWriteId(reader: PlainReader, end: number): WriteId {
-  const id: WriteId = {
-    $typeName: "raftnode.v1.WriteId",
-    clientId: NO_BYTES,
-    sequence: 0n,
-    finishedBelow: 0n,
-    knownRevision: 0n,
-  };
-  reader.fields(end, (tag) => {
-    if (tag === WRITE_ID_CLIENT) id.clientId = reader.view(reader.end());
-    else if (tag === WRITE_ID_SEQUENCE) id.sequence = reader.bigint();
-    else if (tag === WRITE_ID_FINISHED_BELOW) id.finishedBelow = reader.bigint();
-    else if (tag === WRITE_ID_KNOWN_REVISION) id.knownRevision = reader.bigint();
-    else reader.giveUp();
-  });
-  return id;
-}
-
-/** Creates the result of a successful write. */
-export function newResult(revision: bigint, existed: boolean, modRevision = 0n): KvResult {
-  return {
-    $typeName: "raftnode.records.v1.KvResult",
-    revision,
-    existed,
-    rejected: "",
-    refused: false,
-    modRevision,
-    sessionProblem: SessionProblem.NONE,
-    leaseId: 0n,
-    missingLeaseId: 0n,
-    overLimit: "",
-    deleted: 0n,
-    entries: [],
-    more: false,
-    denial: Denial.NONE,
-  };
-}
-
-/** Returns undefined if the result has fields that `newResult` does not set. */
-export function encodeWriteResult(whole: KvResult): Uint8Array | undefined {
-  if (!isWriteResult(whole)) return undefined;
-  const { revision, existed, modRevision } = whole;
-  const result = new Uint8Array(numberBytes(revision) + (existed ? 2 : 0) + numberBytes(modRevision));
-  let at = putNumber(result, 0, RESULT_REVISION, revision);
-  if (existed) at = putVarint(result, putTag(result, at, RESULT_EXISTED), 1);
-  putNumber(result, at, RESULT_MOD_REVISION, modRevision);
-  return result;
-}
-
-function isWriteResult(result: KvResult): boolean {
-  const { rejected, refused, overLimit, txn, etcdTxn, leaseId, missingLeaseId, sessionProblem, deleted } =
-    result;
-  const isAccepted = rejected === "" && !refused && overLimit === "" && missingLeaseId === 0n;
-  const isPlain = txn === undefined && etcdTxn === undefined && leaseId === 0n && deleted === 0n;
-  return isAccepted && isPlain && sessionProblem === SessionProblem.NONE && result.denial === Denial.NONE;
-}
-
-/** Decodes the output of `encodeWriteResult`. Returns undefined for anything that this fast path cannot read. */
-export function readWriteResult(bytes: Uint8Array): KvResult | undefined {
-  const reader = new PlainReader(bytes);
-  const result = newResult(0n, false);
-  reader.fields(bytes.length, (tag) => {
-    if (tag === RESULT_REVISION) result.revision = reader.bigint();
-    else if (tag === RESULT_EXISTED) result.existed = reader.varint() !== 0;
-    else if (tag === RESULT_MOD_REVISION) result.modRevision = reader.bigint();
-    else reader.giveUp();
-  });
-  return reader.isPlain ? result : undefined;
-}
 
 /** Returns the number of bytes that `putRecord` writes. */
 export function recordBytes(record: KvRecord): number {

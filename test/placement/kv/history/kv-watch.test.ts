@@ -269,7 +269,10 @@ test("only what a watch would be told of counts for its limit of earlier values,
   const previous = create(KvRecordSchema, { value: Buffer.alloc(60), version: 1n });
   const deletions = (...keys: string[]) => keys.map((key) => ({ key, record: undefined, previous }));
   appendEvents(history, deletions("k1", "other"));
-  appendEvents(history, [...deletions("k2", "k3"), { key: "k4", record: { ...previous, modRevision: 2n }, previous: undefined }]);
+  appendEvents(history, [
+    ...deletions("k2", "k3"),
+    { key: "k4", record: { ...previous, modRevision: 2n }, previous: undefined },
+  ]);
   const watch = watchOf(history, { previousValues: true, maxPreviousBytes: 60 });
   await watch.next();
   const events: readonly WatchEvent[] = (await watch.next()).value?.events ?? [];

@@ -1,0 +1,79 @@
+// Encodes and decodes protobuf with code that is compiled for each message type on first use. The results are those of
+// protobuf-es, which shares its code among all types and is therefore several times slower. Unusual input is passed to it.
+
+import {
+  create,
+  type DescMessage,
+  fromBinary,
+  type MessageInitShape,
+  type MessageShape,
+  toBinary,
+} from "@bufbuild/protobuf";
+import { codecSource, isCompilable } from "./codec-source.js";
+import { delimitedBytes, SIZES, UNSUPPORTED, unsupported, WireReader, WireWriter } from "./wire.js";
+
+interface Codec<D extends DescMessage = DescMessage> {
+  read(reader: WireReader, end: number, depth: number): MessageShape<D>;
+  /** Appends the sizes of nested messages to `lengths`. */
+  size(message: MessageInitShape<D>, lengths: number[]): number;
+  write(message: MessageInitShape<D>, writer: WireWriter): void;
+}
+
+const NO_CODEC: Codec = { read: unsupported, size: unsupported, write: unsupported };
+const codecs = new WeakMap<DescMessage, Codec>();
+
+/** Like `fromBinary`, with views into `bytes`. @throws the errors of `fromBinary` */
+export function decodeMessage<D extends DescMessage>(schema: D, bytes: Uint8Array): MessageShape<D> {
+  const codec = codecOf(schema);
+  try {
+    if (codec.read !== unsupported) return codec.read(new WireReader(bytes), bytes.length, 0);
+  } catch (error) {
+    if (error !== UNSUPPORTED) throw error;
+  }
+  return fromBinary(schema, bytes);
+}
+
+/**
+ * Like `toBinary` of `create`. A small result is a view of Node's buffer pool, so copy it to keep it for long.
+ * @throws the errors of `toBinary`
+ */
+export function encodeMessage<D extends DescMessage>(schema: D, message: MessageInitShape<D>): Uint8Array {
+  const codec = codecOf(schema);
+  try {
+    if (codec.size !== unsupported) {
+      const lengths: number[] = [];
+      const output = Buffer.allocUnsafe(codec.size(message, lengths));
+      codec.write(message, new WireWriter(output, lengths));
+      // Do not return a Buffer, whose `slice` is a view instead of a copy.
+      return new Uint8Array(output.buffer, output.byteOffset, output.length);
+    }
+  } catch (error) {
+    if (error !== UNSUPPORTED) throw error;
+  }
+  return toBinary(schema, create(schema, message));
+}
+
+function codecOf<D extends DescMessage>(schema: D): Codec<D> {
+  let codec = codecs.get(schema);
+  if (codec === undefined) {
+    // Registered before it is compiled, because a message may contain itself.
+    codec = { ...NO_CODEC };
+    codecs.set(schema, codec);
+    if (isCompilable(schema)) Object.assign(codec, compile(schema));
+  }
+  return codec as Codec<D>;
+}
+
+function compile(schema: DescMessage): Codec {
+  const children = Object.fromEntries(
+    schema.fields.map(({ number, message }) => [number, message && codecOf(message)]),
+  );
+  const scope = { children, unsupported, delimitedBytes, sizes: SIZES, noBytes: new Uint8Array(0) };
+  try {
+    return new Function(...Object.keys(scope), codecSource(schema))(...Object.values(scope));
+  } catch (error) {
+    // The process runs with --disallow-code-generation-from-strings.
+    if (error instanceof EvalError) return NO_CODEC;
+    throw error;
+  }
+}
