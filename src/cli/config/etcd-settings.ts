@@ -28,6 +28,7 @@ const ADVICE: readonly (readonly [advice: string, flags: string])[] = [
   ["use --compact-keep-entries", "snapshot-catchup-entries"],
   ["use --min-free-bytes to protect the disk, and --log-quota-bytes for the log", "quota-backend-bytes"],
   ["use --max-value-bytes", "max-request-bytes"],
+  ["use --watch-progress-interval-ms", "watch-progress-notify-interval"],
   ["use --tls-cert", "cert-file client-cert-file"],
   ["use --tls-key", "key-file client-key-file"],
   ["use --tls-ca", "trusted-ca-file"],
