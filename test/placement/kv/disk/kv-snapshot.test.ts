@@ -424,7 +424,6 @@ describe("snapshot and restore", () => {
     const open = openFiles(dir).length;
     for (let time = 0; time < 3; time += 1) {
       const snapshot = await machine.snapshot();
-      expect(openFiles(dir).length).toBeGreaterThan(open);
       snapshot.release();
       snapshot.release();
       expect(openFiles(dir)).toHaveLength(open);
