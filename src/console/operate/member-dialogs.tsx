@@ -121,7 +121,7 @@ export function ReplaceDialog({ member, onDone, onClose }: MemberDialogProps) {
   const [address, setAddress] = useState("");
   const replace = async (doing: ActionContext) => {
     await replaceMember(member.id, { id: BigInt(id), address }, doing);
-    onDone(`Node ${id} is in the place of node ${member.id}: stop that one, and never start it again.`);
+    onDone(`Node ${id} has replaced node ${member.id}: stop the old node, and never start it again.`);
   };
   return (
     <Dialog title={`Replace node ${member.id}`} action="Replace" onConfirm={replace} onClose={onClose}>
