@@ -141,7 +141,7 @@ function checkBootstraps(views: readonly GroupView[]): Finding[] {
 function checkProcesses(processes: readonly ProcessReport[], views: readonly GroupView[]): Finding[] {
   const silent = processes.filter(({ metrics }) => metrics === undefined);
   if (silent.length === 0) return [ok("reachable", ALL, `all ${processes.length} nodes respond`)];
-  return silent.map(({ id, address, problem: why }) => {
+  return silent.map(({ id, address, problem: why, advertisedAddress }) => {
     if (id === 0n) {
       return warning(
         "reachable",
@@ -150,12 +150,21 @@ function checkProcesses(processes: readonly ProcessReport[], views: readonly Gro
         "correct --endpoints",
       );
     }
+    if (advertisedAddress !== "") {
+      const says = `it calls from ${advertisedAddress}, but its groups name ${address}, where it does not respond`;
+      return problem(
+        "address",
+        `node ${id}`,
+        says,
+        `placement-center member update ${id} ${advertisedAddress}`,
+      );
+    }
     const members = views.filter(({ voters }) => voters.includes(id)).length;
     return problem(
       "reachable",
       `node ${id}`,
       `no response: ${why}; ${countOf(members, "group")} lack${members === 1 ? "s" : ""} a voter`,
-      `check that it runs, and what its log says; if it has moved: placement-center member update ${id} HOST:PORT; if it is lost: placement-center member replace ${id} --with NEW-ID=HOST:PORT`,
+      `check that it runs, and what its log says; if it has moved: placement-center member update ${id} HOST:PORT; if it is lost: placement-center member replace ${id} --with NEW-ID=HOST:PORT, or placement-center member remove ${id}`,
     );
   });
 }
@@ -192,7 +201,12 @@ function checkFailures(groups: readonly GroupReport[]): Finding[] {
   for (const [id, same] of removed) {
     const says = `removed from node ${id}, where the data still is`;
     findings.push(
-      warning("failed", named(same), says, "have the program there call removeGroup, which deletes it"),
+      warning(
+        "failed",
+        named(same),
+        says,
+        "delete it: placement-center member rebalance; or have the program there call removeGroup",
+      ),
     );
   }
   return findings.length === 0 ? [ok("failed", ALL, "no group has failed")] : findings;

@@ -214,6 +214,7 @@ test("unhealthy groups are shown a page at a time, and each by its members", asy
     problem: "torn",
     voters: [1n],
   });
+  const operation = { command: "member drain 2", changed: 400, total: 1_000, updatedMs: NOW_MS };
   const routes = (router: ConnectRouter) => {
     router.service(RaftHostService, {
       processes: () => ({
@@ -222,6 +223,7 @@ test("unhealthy groups are shown a page at a time, and each by its members", asy
           { id: 1n, address: "h:1", metrics: { ...common, id: 1n }, groups: running },
           { id: 2n, address: "h:2", problem: "away" },
         ],
+        directory: { operation },
       }),
       groups: ({ fromId, unhealthy }) => {
         if (!unhealthy) {
@@ -251,6 +253,10 @@ test("unhealthy groups are shown a page at a time, and each by its members", asy
     prefixes: [],
   };
   page.show(h(GroupsConsole, { rights, onLogIn: vi.fn(), onLeave: vi.fn() }));
+  await page.says("member drain 2 is in progress: 400 of 1,000 groups changed.");
+  operation.updatedMs -= 60_000n;
+  await page.wait(1_000);
+  await page.says("member drain 2 has stopped: 400 of 1,000 groups changed. Run it again to resume.");
   for (const [button, group] of [
     ["", 1],
     ["More", 21],

@@ -28,11 +28,11 @@ export function invalid(message: string): HostOperationError {
 /** Validates an operation, and converts its ids to bigints. */
 export function readOperation(given: HostOperation): HostOperation<bigint> {
   if (!TYPES.includes(given.type))
-    throw invalid(`type must be one of ${TYPES.join(", ")}, is ${shown(given.type)}`);
+    throw invalid(`type must be one of ${TYPES.join(", ")}, got ${shown(given.type)}`);
   if (given.type === "rebalance") {
     const { replicas = 1 } = given;
     if (Number.isInteger(replicas) && replicas > 0) return given;
-    throw invalid(`replicas must be a whole number, 1 or higher, is ${shown(replicas)}`);
+    throw invalid(`replicas must be a whole number, 1 or higher, got ${shown(replicas)}`);
   }
   const id = readId(given.id, "id", invalid);
   if (given.type === "add" || given.type === "update" || given.type === "replace")

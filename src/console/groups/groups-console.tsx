@@ -8,6 +8,7 @@ import type { ConsoleProps } from "../store-console.js";
 import { GroupPage } from "./group-page.js";
 import { GroupSearch, groupIdOf } from "./group-search.js";
 import { NodeCounts } from "./node-counts.js";
+import { OperationProgress } from "./operation-progress.js";
 import { UnhealthyGroups } from "./unhealthy-groups.js";
 
 const GROUPS: Page = { path: "groups", name: "Groups", isOpen: ({ seesCluster }) => seesCluster };
@@ -30,6 +31,7 @@ export function GroupsConsole({ rights, onLogIn, onLeave }: ConsoleProps) {
             <GroupPage key={rest} id={groupId} nodes={answer} isAway={problem !== undefined} />
           ) : (
             <>
+              <OperationProgress answer={answer} />
               <UnhealthyGroups
                 led={answer.processes.reduce((sum, { groups }) => sum + (groups?.led ?? 0), 0)}
                 isAway={problem !== undefined}

@@ -1,9 +1,10 @@
 // A table of the nodes with their group counts.
 
-import type { ProcessesResponse, ProcessReport } from "../../gen/service_pb.js";
+import { type ProcessesResponse, type ProcessReport, ProcessState } from "../../gen/service_pb.js";
 import { bytes, count } from "../parts/format.js";
 
-export function NodeCounts({ answer: { id, processes } }: { readonly answer: ProcessesResponse }) {
+export function NodeCounts({ answer: { id, processes, directory } }: { readonly answer: ProcessesResponse }) {
+  const draining = directory?.entries.filter(({ state }) => state === ProcessState.DRAINING) ?? [];
   return (
     <section class="panel">
       <table class="cards">
@@ -22,7 +23,12 @@ export function NodeCounts({ answer: { id, processes } }: { readonly answer: Pro
         </thead>
         <tbody>
           {processes.map((process) => (
-            <NodeRow key={`${process.id}`} process={process} isAsked={process.id === id} />
+            <NodeRow
+              key={`${process.id}`}
+              process={process}
+              isAsked={process.id === id}
+              isDraining={draining.some((entry) => entry.id === process.id)}
+            />
           ))}
         </tbody>
       </table>
@@ -33,13 +39,20 @@ export function NodeCounts({ answer: { id, processes } }: { readonly answer: Pro
 interface RowProps {
   readonly process: ProcessReport;
   readonly isAsked: boolean;
+  readonly isDraining: boolean;
 }
 
-function NodeRow({ process: { id, address, metrics, groups, problem }, isAsked }: RowProps) {
+function NodeRow({
+  process: { id, address, metrics, groups, problem, zone },
+  isAsked,
+  isDraining,
+}: RowProps) {
   const name = (
     <th scope="row">
       <span class="node-name">Node {`${id}`}</span>
       {isAsked && <span class="hint"> this page</span>}
+      {zone !== "" && <span class="hint"> in {zone}</span>}
+      {isDraining && <span class="warning-text"> draining</span>}
       <span class="address mono">{address}</span>
     </th>
   );

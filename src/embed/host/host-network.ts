@@ -1,6 +1,7 @@
 // The peer network of a process. All groups share one transport and one record of data folder identities.
 
 import type { SecureClientSessionOptions } from "node:http2";
+import type { NodeId } from "../../core/types.js";
 import type { Clock, Logger } from "../../node/ports.js";
 import { createHostTransport, type HostTransport } from "../../transport/host-transport.js";
 import { ReceivedMetrics } from "../../transport/transport-metrics.js";
@@ -16,6 +17,8 @@ export interface HostNetwork {
   readonly received: ReceivedMetrics;
   readonly identities: HostIdentities;
   readonly duplicates: DuplicateNodeDetector;
+  /** The address that each member has named in its latest request. */
+  readonly advertised: Map<NodeId, { readonly address: string; readonly atMs: number }>;
 }
 
 export interface HostNetworkOptions {
@@ -56,5 +59,5 @@ export async function openNetwork({
   cleanup.add(() => transport.close());
   const isMember = identities.isMember.bind(identities);
   const duplicates = new DuplicateNodeDetector({ clock, logger, isMember });
-  return { transport, received, identities, duplicates };
+  return { transport, received, identities, duplicates, advertised: new Map() };
 }

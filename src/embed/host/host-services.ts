@@ -22,6 +22,7 @@ import { ServiceError, toConnectError } from "../../services/connect-errors.js";
 import { queryPeer } from "../../services/query-peer.js";
 import { invalid } from "../node-options.js";
 import type { Directory } from "./directory/directory.js";
+import { type CompactedGroups, compactGroups } from "./groups/compact-groups.js";
 import { mergePages, pageOfGroups, pageSize } from "./groups/group-list.js";
 import type { BalanceResult } from "./groups/leader-balance.js";
 import type { ReplicaRequests } from "./groups/replica-requests.js";
@@ -96,9 +97,9 @@ export function hostServiceRoutes(host: HostProcess, managed: ManagedHost): Rout
 
 /**
  * Routes for calls that name no group, in a process without group 0. A process must report its id before it is added to a group,
- * and the log level and access control apply to all groups.
+ * and compaction, the log level and access control apply to all groups.
  */
-export function routesWithoutGroup(host: HostProcess): Routes {
+export function routesWithoutGroup(host: HostProcess, groups: CompactedGroups): Routes {
   const refuse = (): never => {
     const problem = "there is no group 0 on this node: select a group with --group or the header raft-group";
     throw toConnectError(new ServiceError("unknownGroup", problem), "write", NO_LEADER);
@@ -122,7 +123,7 @@ export function routesWithoutGroup(host: HostProcess): Routes {
       transferLeader: refuse,
       takeSnapshot: refuse,
       downloadSnapshot: refuse,
-      compact: refuse,
+      compact: (request, { signal }) => answered(() => compactGroups(host, groups, request, signal)),
     });
     router.rpc(AccessService.method.whoAmI, (_, context) =>
       answered(() => callerView(host.access.identify(context))),

@@ -48,7 +48,7 @@ export function memberRoutes<M extends StateMachine>(
   });
 }
 
-function senderChecks({ options, network, fail }: HostProcess): SenderChecksOptions {
+function senderChecks({ options, network, fail, clock }: HostProcess): SenderChecksOptions {
   const { id, clusterId, tls, insecurePeers } = options;
   const { identities, transport, duplicates } = network;
   return {
@@ -61,7 +61,10 @@ function senderChecks({ options, network, fail }: HostProcess): SenderChecksOpti
       if (rejection?.kind === "dataLoss") fail(new DataLossDetected(id, rejection.problem));
       return rejection?.kind === "removed" ? removedSender(from, clusterId) : rejection?.problem;
     },
-    learnAddress: (from, address) => transport.learnAddress(from, address),
+    learnAddress: (from, address) => {
+      if (identities.isMember(from)) network.advertised.set(from, { address, atMs: clock.nowMs() });
+      transport.learnAddress(from, address);
+    },
     observeConnection: (from, connection) => transport.observeConnection(from, connection),
     observeIncarnation: (from, incarnation) => {
       if (duplicates.isNewest(from, incarnation)) transport.observeIncarnation(from, incarnation);

@@ -136,7 +136,7 @@ function checkOwnOptions<M extends StateMachine>({
 }: Pick<RaftHostOptions<M>, "group" | "electionTimeoutMs" | "console" | "zone" | "peers">): void {
   if (typeof zone !== "string" || zone.length > MAX_ZONE_LENGTH) {
     throw invalid(
-      `zone must be a label of at most ${MAX_ZONE_LENGTH} characters, as in "rack-1", is ${shown(zone)}`,
+      `zone must be a label of at most ${MAX_ZONE_LENGTH} characters, as in "rack-1", got ${shown(zone)}`,
     );
   }
   for (const [id, address] of readMembers(peers, (problem) => invalid(`peers: ${problem}`)))
@@ -195,7 +195,7 @@ function serveGroups<M extends StateMachine>(
   const readiness = new HostReadiness(host, groups);
   const hostRoutes = hostServiceRoutes(host, managed);
   const toPeers = peerRoutes(host, (id, _, message) => groups.join(id, readInvitation(message)));
-  const withoutGroup = routesWithoutGroup(host);
+  const withoutGroup = routesWithoutGroup(host, groups);
   const routesOf = (id: GroupId, from: "routes" | "clientRoutes"): Routes | undefined =>
     groups.find(id)?.open?.[from] ?? (id === 0n ? withoutGroup : undefined);
   return openListeners(host, {

@@ -42,7 +42,8 @@ export class ApplyHandler implements ApplyObserver {
     requests.confChanges.membershipChanged();
     metrics.count("membershipChanges");
     const told = { index: membership.index, voters: membership.voters.map(String) };
-    if (removed) logger.warn(told, "this node was removed from its group: stop it");
+    if (removed)
+      logger.warn(told, "this node was removed from its group: stop it, unless it has other groups");
     else logger.info(told, "the membership has changed");
     events.emit("membership", { membership, removed });
     const { role, term } = this.context;
@@ -93,7 +94,10 @@ export class ApplyHandler implements ApplyObserver {
     const { logger, options, peers } = this.context;
     if (peers.reportedRemoved || !isMember(peers.membership, options.id)) return;
     peers.reportedRemoved = true;
-    logger.warn({}, "this node was removed from its group while it was down or unreachable: stop it");
+    logger.warn(
+      {},
+      "this node was removed from its group while it was down or unreachable: stop it, unless it has other groups",
+    );
     this.#failCallsIfRemoved();
   }
 

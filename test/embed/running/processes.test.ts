@@ -165,6 +165,7 @@ test("who names no group is told to, whatever is asked, where there is no group 
   const answers: Record<string, string> = {
     metrics: "answered",
     whoAmI: "answered",
+    compact: "answered",
     // It is one for all groups, and this program has not said how it is changed.
     logLevel: "unsupported",
   };

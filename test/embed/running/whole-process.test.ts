@@ -1,24 +1,26 @@
 // Commands that change all groups of a process. Real LMDB and HTTP/2 on this machine.
 
-import { readFileSync, writeFileSync } from "node:fs";
+import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
+import { runHostOperation } from "../../../src/admin/hosts/executor.js";
 import { runInProcess } from "../../cli/recorded-output.js";
 import { addressesFor, type TestAddress } from "../../services/nodes.js";
 import { damaged } from "../../storage/stored-records.js";
+import { TextStateMachine } from "../../support/text-state-machine.js";
 import { byId, createEverywhere, SHARD, start, type TestHost, textOf } from "./hosts.js";
 
 const GROUPS = [1, 2, 3];
 const FAST = { ...SHARD, tickIntervalMs: 50 };
 
-function startAt(at: TestAddress, dataDir?: string): Promise<TestHost> {
-  return start(at, dataDir, () => FAST, { balanceLeaders: false });
+function startAt(at: TestAddress, dataDir?: string, zone?: string): Promise<TestHost> {
+  return start(at, dataDir, () => FAST, { balanceLeaders: false, zone });
 }
 
 /** Three processes with all groups, and one more address. */
-async function cluster() {
+async function cluster(zones: readonly string[] = []) {
   const addresses = await addressesFor(4);
-  const hosts = await Promise.all(addresses.slice(0, 3).map((at) => startAt(at)));
+  const hosts = await Promise.all(addresses.slice(0, 3).map((at, nth) => startAt(at, undefined, zones[nth])));
   const first = byId(hosts, 1n);
   await Promise.all(GROUPS.map((id) => createEverywhere(hosts, id)));
   const writeAll = (text: string) =>
@@ -30,7 +32,7 @@ async function cluster() {
   };
   /** As an operator would: an election may be in progress. */
   const repeat = (...args: readonly string[]) => expect.poll(() => run(...args)).toMatchObject({ status: 0 });
-  return { first, third: byId(hosts, 3n), spare: addresses[3]?.address ?? "", run, repeat, writeAll };
+  return { hosts, first, third: byId(hosts, 3n), spare: addresses[3]?.address ?? "", run, repeat, writeAll };
 }
 
 function readAll({ host }: TestHost): Promise<unknown[]> {
@@ -59,13 +61,11 @@ test("a lost process is replaced in all its groups, and an interrupted replaceme
 });
 
 test("doctor notices a process that has moved, and one command gives all its groups the new address", async () => {
-  const { first, third, spare, run, repeat } = await cluster();
+  const { third, spare, run, repeat } = await cluster();
   await third.host.close();
   const moved = await startAt({ id: 3n, address: spare }, third.dataDir);
   const advice = `placement-center member update 3 ${spare}`;
-  const both = async () =>
-    (await runInProcess("doctor", "--endpoints", `${first.at.address},${spare}`)).lines.join("\n");
-  await expect.poll(both).toContain(advice);
+  await expect.poll(async () => (await run("doctor")).says).toContain(advice);
   await repeat("member", "update", "3", spare, "--group", "1");
   await expect
     .poll(async () => (await run("doctor")).says)
@@ -96,4 +96,77 @@ test("a replica with a damaged log, and one that was deleted, are rebuilt in pla
   const last = await startAt(third.at, third.dataDir);
   expect(await readAll(last)).toEqual(WRITTEN);
   expect(last.host.groups().map(({ voters }) => voters.join())).toEqual(GROUPS.map(() => "1,2,3"));
+});
+
+test("an added process stays known, takes the replicas of a crowded zone, and is drained and removed", async () => {
+  const { first, spare, run, repeat } = await cluster(["a", "b", "b"]);
+  const says = async (...args: readonly string[]) => (await run(...args)).says;
+  expect(await run("member", "drain", "3")).toMatchObject({
+    status: 1,
+    says: expect.stringContaining("add a node first"),
+  });
+  expect(await says("member", "add", "4", spare)).toContain("node 4 cannot be reached");
+  const fresh = await startAt({ id: 4n, address: spare }, undefined, "c");
+  await repeat("member", "add", "4", spare);
+  await repeat("member", "promote", "4");
+  expect(fresh.host.groups()).toEqual([]);
+  await first.host.close();
+  await startAt(first.at, first.dataDir, "a");
+  expect(await says("member", "list")).toMatch(/^ 4 +\S+ +c +active +0$/m);
+  await expect
+    .poll(() => says("doctor"))
+    .toMatch(/groups 1, 2, 3: several voters are in zone b[^→]+→ separate them/);
+
+  await repeat("member", "rebalance");
+  expect(await readAll(fresh)).toEqual(WRITTEN);
+  expect(await says("doctor")).not.toContain("zone");
+
+  // The replicas return to the processes that have just deleted them.
+  await repeat("member", "drain", "4");
+  expect(fresh.host.groups()).toEqual([]);
+  expect(existsSync(join(fresh.dataDir, "groups", "1"))).toBe(false);
+  expect(await says("doctor")).toContain("node 4: it is drained");
+  await repeat("member", "remove", "4");
+  await fresh.host.close();
+  await repeat("doctor");
+  await repeat("compact", "--file");
+});
+
+test("an interrupted operation is reported by doctor, and running it again leaves three voters and no learner", async () => {
+  const { first, third, spare, run, repeat } = await cluster();
+  const options = { endpoints: [first.at.address], parallel: 1 };
+  let open = (): void => {};
+  const opened = new Promise<void>((resolve) => {
+    open = resolve;
+  });
+  const fresh = await start({ id: 4n, address: spare }, undefined, () => ({
+    ...FAST,
+    stateMachine: () => opened.then(() => new TextStateMachine()),
+  }));
+  await runHostOperation({ type: "add", id: 4, address: spare }, options);
+  const interruption = new AbortController();
+  const drain = runHostOperation({ type: "drain", id: 3 }, { ...options, signal: interruption.signal });
+  const interrupted = expect(drain).rejects.toThrow("interrupted");
+  await expect.poll(() => first.host.groups().some(({ learners }) => learners.includes(4n))).toBe(true);
+  expect((await run("member", "rebalance")).says).toContain("`member drain 3` is in progress");
+  interruption.abort(new Error("interrupted"));
+  await interrupted;
+  const { says } = await run("doctor");
+  expect(says).toMatch(/stopped after 0 of 3 groups[^→]+→ resume it: placement-center member drain 3/);
+  expect(says).toContain("node 4 was added, but has received no data");
+
+  open();
+  await repeat("member", "drain", "3");
+  expect(await readAll(fresh)).toEqual(WRITTEN);
+  const members = () => first.host.groups().map(({ voters, learners }) => `${voters}|${learners}`);
+  await expect.poll(members).toEqual(GROUPS.map(() => "1,2,4|"));
+  expect(third.host.groups()).toEqual([]);
+});
+
+test("removing a process from one group deletes only that replica", async () => {
+  const { third, run } = await cluster();
+  await expect
+    .poll(async () => (await run("member", "remove", "3", "--group", "2")).says)
+    .toContain("node 3 keeps its other groups, and its data of group 2 is deleted");
+  expect(third.host.groups().map(({ id }) => id)).toEqual([1n, 3n]);
 });

@@ -490,7 +490,9 @@ test("a removed node that still runs refuses calls and says why, until it is add
   const gone = first(followers);
   await done(group, leader.node.removeNode(gone.id));
   await group.clock.advance(300);
-  expect(gone.warnings).toContain("this node was removed from its group: stop it");
+  expect(gone.warnings).toContain(
+    "this node was removed from its group: stop it, unless it has other groups",
+  );
   for (const call of [gone.node.propose(bytesOf("x")), gone.node.readIndex(), gone.node.requestSnapshot()]) {
     const error = await errorOf(call);
     expect([error.code, error.message]).toEqual([

@@ -11,11 +11,14 @@ import {
   RaftHostService,
 } from "../../../gen/service_pb.js";
 import { clockAheadMs, type QueryOptions, queryOptions, queryPeer } from "../../../services/query-peer.js";
+import { isSameAddress } from "../../../util/same-address.js";
 import { usageOf } from "../../node-usage.js";
 import type { Directory } from "../directory/directory.js";
 import type { HostProcess } from "../host-process.js";
 import type { GroupView } from "../raft-host.js";
 import { countGroups } from "./host-metrics.js";
+
+const STILL_SENDING_MS = 5_000;
 
 /** Returns the metrics that apply to the whole process. */
 export function processMetrics(host: HostProcess): MetricsResponse {
@@ -57,7 +60,13 @@ export function reportsOfOthers(
   return queryPeers(host, directory, context, async (client, options, { id, address }) => {
     const queriedAtMs = Date.now();
     const asked = await queryPeer(address, options, () => client.processes({ onlyAsked: true }, options));
-    if ("problem" in asked) return create(ProcessReportSchema, { id, address, ...asked });
+    if ("problem" in asked)
+      return create(ProcessReportSchema, {
+        id,
+        address,
+        ...asked,
+        advertisedAddress: newAddressOf(host, id, address),
+      });
     const [report] = asked.answer.processes;
     if (report?.id !== id) {
       const problem = `process ${report?.id} responds at ${address}`;
@@ -69,6 +78,12 @@ export function reportsOfOthers(
       clockAheadMs: clockAheadMs(report.metrics?.nowMs ?? 0n, queriedAtMs),
     });
   });
+}
+
+/** An advertised address may always have differed from the groups', so only a process that still sends counts as moved. */
+function newAddressOf({ network, clock }: HostProcess, id: NodeId, known: string): string {
+  const { address = known, atMs = 0 } = network.advertised.get(id) ?? {};
+  return isSameAddress(address, known) || clock.nowMs() - atMs > STILL_SENDING_MS ? "" : address;
 }
 
 /** Calls all other processes concurrently on behalf of a caller. */

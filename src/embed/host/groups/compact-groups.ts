@@ -1,0 +1,44 @@
+// Compacts all groups of a process. They share one log file, which is rewritten once at the end.
+
+import { create } from "@bufbuild/protobuf";
+import { type CompactRequest, type CompactResponse, CompactResponseSchema } from "../../../gen/service_pb.js";
+import type { StateMachine } from "../../../node/ports.js";
+import { invalid } from "../../node-options.js";
+import type { HostProcess } from "../host-process.js";
+import type { HostedGroups } from "./hosted-groups.js";
+
+export type CompactedGroups = Pick<HostedGroups<StateMachine>, "list">;
+
+const MAX_CONCURRENT_GROUPS = 8;
+const GROUP_DEADLINE_MS = 600_000;
+
+/** A group that cannot be compacted is logged, and does not hold up the others. */
+export async function compactGroups(
+  { logs, groupLoggers }: HostProcess,
+  groups: CompactedGroups,
+  { upToIndex, file }: CompactRequest,
+  signal: AbortSignal,
+): Promise<CompactResponse> {
+  if (upToIndex !== 0n)
+    throw invalid("an index belongs to one group: name the group, or leave the index out");
+  const waiting = groups.list().values();
+  const compactSome = async (): Promise<void> => {
+    for (const { id, state, open } of waiting) {
+      if (signal.aborted || state !== "running") continue;
+      try {
+        await open?.started.node.compact({ deadlineMs: GROUP_DEADLINE_MS });
+        if (file) await open?.group.stateMachine.compactFile?.();
+      } catch (error) {
+        groupLoggers.of(id).warn({ error }, "a group could not be compacted");
+      }
+    }
+  };
+  await Promise.all(Array.from({ length: MAX_CONCURRENT_GROUPS }, compactSome));
+  const fileKept = file && !signal.aborted && !(await logs.compactFile());
+  const { fileBytes, freeBytes } = logs.stats();
+  return create(CompactResponseSchema, {
+    fileBytes: BigInt(fileBytes),
+    freeBytes: BigInt(freeBytes),
+    fileKept,
+  });
+}

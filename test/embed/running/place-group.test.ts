@@ -1,0 +1,95 @@
+// createGroup with a number of replicas. Real LMDB and HTTP/2 on this machine.
+
+import { expect, test } from "vitest";
+import { runHostOperation } from "../../../src/admin/hosts/executor.js";
+import { firstEntry } from "../../../src/embed/host/directory/directory.js";
+import { initialMembers } from "../../../src/embed/host/directory/entries.js";
+import { addressesFor } from "../../services/nodes.js";
+import { byId, SHARD, start, type TestHost, textOf } from "./hosts.js";
+
+const FAST = { ...SHARD, tickIntervalMs: 50 };
+const ZONES = ["a", "a", "b", "c"];
+const PATIENT = { replicas: 3, deadlineMs: 60_000 };
+
+/** Four processes in three zones. */
+async function cluster(): Promise<TestHost[]> {
+  const peers = await addressesFor(4);
+  return Promise.all(
+    peers.map((at, nth) =>
+      start(at, undefined, () => FAST, { peers, zone: ZONES[nth], balanceLeaders: false }),
+    ),
+  );
+}
+
+function holdersOf(hosts: readonly TestHost[], id: number): bigint[] {
+  return hosts.filter(({ host }) => host.group(id) !== undefined).map(({ at }) => at.id);
+}
+
+test("concurrent calls on all processes create one group, with a replica in each zone", async () => {
+  const hosts = await cluster();
+  for (const id of [1, 2, 3]) {
+    const results = await Promise.all(hosts.map(({ host }) => host.createGroup({ id, ...PATIENT })));
+    const holders = holdersOf(hosts, id);
+    expect(holders.map((holder) => ZONES[Number(holder) - 1])).toEqual(["a", "b", "c"]);
+    for (const { members } of results) expect(members.map((member) => member.id)).toEqual(holders);
+    expect(results.filter(({ replica }) => replica === undefined)).toHaveLength(1);
+  }
+});
+
+test("a repeated call finds a group that has moved, and refuses one that was removed", async () => {
+  const hosts = await cluster();
+  const { host, at } = byId(hosts, 3n);
+  const { members, replica } = await host.createGroup({ id: 7, ...PATIENT });
+  await replica?.write("kept");
+  const moved = members[0]?.id ?? 0n;
+  const drain = () => runHostOperation({ type: "drain", id: moved }, { endpoints: [at.address] });
+  await expect.poll(drain).toMatchObject({ remaining: 0 });
+
+  const successor = 3n - moved;
+  const again = await byId(hosts, moved).host.createGroup({ id: 7, ...PATIENT });
+  expect([again.members.map(({ id }) => id), again.replica]).toEqual([[successor, 3n, 4n], undefined]);
+  expect(await byId(hosts, successor).host.group(7)?.read(textOf)).toBe("kept");
+
+  await Promise.all(hosts.map((each) => each.host.removeGroup(7)));
+  await expect(host.createGroup({ id: 7, ...PATIENT })).rejects.toThrow("group 7 was removed");
+});
+
+test("a group is created while one member is down, which opens it later, but not while two are down", async () => {
+  const hosts = await cluster();
+  const [third, fourth] = [byId(hosts, 3n), byId(hosts, 4n)];
+  await third.host.createGroup({ id: 1, ...PATIENT });
+  await fourth.host.close();
+  const { replica } = await third.host.createGroup({ id: 2, ...PATIENT });
+  await replica?.write("written");
+
+  await byId(hosts, 1n).host.close();
+  await expect(third.host.createGroup({ id: 3, replicas: 3, deadlineMs: 1 })).rejects.toMatchObject({
+    code: "deadlineExceeded",
+    message: expect.stringContaining("too many processes do not respond"),
+  });
+  expect(holdersOf([third], 3)).toEqual([]);
+
+  await start(byId(hosts, 1n).at, byId(hosts, 1n).dataDir, () => FAST, { zone: "a" });
+  const back = await start(fourth.at, fourth.dataDir, () => FAST, { zone: "c" });
+  await expect.poll(() => back.host.group(2)?.read(textOf)).toBe("written");
+});
+
+test("invalid placements are refused", async () => {
+  const [at = { id: 1n, address: "" }] = await addressesFor(1);
+  const { host } = await start(at);
+  const cases = [
+    [{ id: 1, replicas: 3 }, "needs 3 processes, but only 1"],
+    [{ id: 1, replicas: 0 }, "replicas must be a whole number"],
+    [{ id: 0, replicas: 1 }, "must be 1 or higher"],
+    [{ id: 1, replicas: 1, members: [at] }, "cannot be combined"],
+  ] as const;
+  for (const [options, message] of cases) await expect(host.createGroup(options)).rejects.toThrow(message);
+  expect(host.groups()).toEqual([]);
+});
+
+test("new groups spread evenly over the processes", () => {
+  const entries = [1n, 2n, 3n, 4n, 5n].map((id) => firstEntry(id, "h:1"));
+  const placed = Array.from({ length: 1_000 }, (_, id) => initialMembers(BigInt(id), 3, entries)).flat();
+  for (const { id } of entries)
+    expect(Math.abs(placed.filter((member) => member === id).length - 600)).toBeLessThan(60);
+});
