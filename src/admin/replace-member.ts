@@ -57,7 +57,8 @@ export class ReplaceError extends Error {
   }
 }
 
-const POLL_INTERVAL_MS = 250;
+const MIN_POLL_MS = 250;
+const MAX_POLL_MS = 2_000;
 const NEW_ID = "choose an id that was never used in this cluster";
 
 /**
@@ -116,7 +117,7 @@ export async function promoteWhenReady(
   { newId, waitMs }: Pick<Replacement, "newId" | "waitMs">,
   observer: Pick<ReplaceObserver, "waiting">,
 ): Promise<GroupMembers> {
-  const untilMs = performance.now() + waitMs;
+  const begunMs = performance.now();
   for (;;) {
     try {
       return await admin.promote(newId);
@@ -124,13 +125,16 @@ export async function promoteWhenReady(
       const refusal = admin.refusalOf(error);
       if (refusal === undefined) throw error;
       observer.waiting(refusal);
-      if (performance.now() >= untilMs) {
+      const waitedMs = performance.now() - begunMs;
+      if (waitedMs >= waitMs) {
         throw new ReplaceError(
           "learnerLags",
           `node ${newId} did not catch up within ${waitMs} ms (${refusal}); it stays a learner, and nothing was removed: repeat this command to continue`,
         );
       }
-      await new Promise((resolve) => setTimeout(resolve, POLL_INTERVAL_MS));
+      // Many learners may wait at once, and a leader that is slow should not be kept busy with refusing them.
+      const pauseMs = Math.min(Math.max(MIN_POLL_MS, waitedMs / 4), MAX_POLL_MS);
+      await new Promise((resolve) => setTimeout(resolve, pauseMs));
     }
   }
 }
