@@ -2,7 +2,6 @@
 
 import { constants } from "node:http2";
 import type { Socket } from "node:net";
-import { Code } from "@connectrpc/connect";
 import type { CallEnding } from "../../node/ports.js";
 import { type Connection, connectionOf } from "../calls/connection.js";
 import { type Pipeline, serveCall } from "../calls/pipeline.js";
@@ -25,21 +24,11 @@ export function serveHttp2(stream: ServerStream, socket: Socket, pipeline: Pipel
   }
 }
 
-/** connect-node reports a reset stream as `internal`, whatever its code, so an evicted call gets a response if it still can. */
-function evictionResponse({ "content-type": contentType = "" }: RequestHeaders): Buffer {
-  if (!contentType.startsWith("application/grpc")) return encodeHeaders(429, []);
-  return encodeHeaders(200, [
-    [
-      "content-type",
-      contentType.startsWith("application/grpc-web") ? "application/grpc-web" : "application/grpc",
-    ],
-    ["grpc-status", String(Code.ResourceExhausted)],
-    [
-      "grpc-message",
-      "the call was cancelled because the node is short of memory; a write may still be applied",
-    ],
-  ]);
-}
+/**
+ * connect-node reports a reset stream as `Internal`, whatever its code. Every protocol maps this status to `Unavailable`, which unlike
+ * `ResourceExhausted` does not suggest that the call had no effect.
+ */
+const EVICTED = encodeHeaders(503, []);
 
 class Http2Stream implements HttpStream {
   readonly httpVersion = 2;
@@ -52,7 +41,7 @@ class Http2Stream implements HttpStream {
   ) {
     this.headers = stream.headers;
     this.memory = stream.memory;
-    stream.evictionResponse = evictionResponse;
+    stream.evictionResponse = EVICTED;
   }
 
   get ending(): CallEnding {

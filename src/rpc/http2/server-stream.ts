@@ -42,8 +42,8 @@ const DISCARD_MS = 2_000;
 
 export class ServerStream implements CallEnding {
   readonly memory: MemoryAccount;
-  /** Returns the headers of a response without a body, which replace the reset if the stream is evicted before it has responded. */
-  evictionResponse: ((headers: RequestHeaders) => Buffer) | undefined;
+  /** The headers of a response without a body, which replace the reset if the stream is evicted before it has responded. */
+  evictionResponse: Buffer | undefined;
   readonly #connection: StreamConnection;
 
   #receiver = NO_RECEIVER;
@@ -224,7 +224,7 @@ export class ServerStream implements CallEnding {
   }
 
   #evict(): void {
-    const response = this.evictionResponse?.(this.headers);
+    const response = this.evictionResponse;
     if (response === undefined) {
       this.reset(constants.NGHTTP2_ENHANCE_YOUR_CALM);
       return;

@@ -2,13 +2,15 @@
 
 import { connect } from "node:net";
 import { create, toBinary } from "@bufbuild/protobuf";
-import { Code, createClient, createRouterTransport } from "@connectrpc/connect";
+import { Code, ConnectError, createClient, createRouterTransport } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
 import { expect, onTestFinished, test, vi } from "vitest";
+import { ConnectDialer } from "../../../src/embed/peer-dialer.js";
 import { Auth, KV } from "../../../src/gen/etcd/rpc_pb.js";
 import { KvLoginSchema } from "../../../src/gen/records_pb.js";
 import { KvService } from "../../../src/gen/service_pb.js";
 import { RaftNodeError } from "../../../src/node/errors.js";
+import { failureOf } from "../../../src/placement/client/error.js";
 import { etcdAuth } from "../../../src/placement/etcd/etcd-auth.js";
 import { etcdRoutes } from "../../../src/placement/etcd/etcd-routes.js";
 import { Passwords } from "../../../src/placement/users/passwords.js";
@@ -73,24 +75,32 @@ test("requests with made-up logins take up little while a node finds out whose t
   vi.spyOn(cluster.node(1n).node, "readIndex").mockReturnValue(caughtUp);
   const headers = { token: madeUpLogin() };
   const value = new Uint8Array(1_000_000);
-  const errors: string[] = [];
+  const errors: ConnectError[] = [];
   // Flow control limits each connection. Together they exceed the 64 MiB that unauthenticated callers share.
   const clients = Array.from({ length: 8 }, () => createClient(KV, newConnection()));
   const calls = clients.flatMap((kv) =>
     Array.from({ length: 9 }, () =>
-      kv.put({ key: value.subarray(0, 1), value }, { headers }).catch(({ message }) => errors.push(message)),
+      kv
+        .put({ key: value.subarray(0, 1), value }, { headers })
+        .catch((error) => errors.push(ConnectError.from(error))),
     ),
   );
   await Promise.race(calls);
-  expect(errors[0]).toContain("[resource_exhausted]");
+  const [evicted] = errors;
+  expect(evicted?.code).toBe(Code.Unavailable);
+  // An evicted write may be applied, so neither a client nor a forwarding node may conclude that it was not.
+  const dialer = new ConnectDialer();
+  expect(dialer.neverSent(evicted)).toBe(false);
+  const failure = failureOf(evicted, "node", true, (error) => dialer.neverSent(error));
+  expect(failure).toMatchObject({ notApplied: false, isRetryable: true });
   const page = await fetch(`http://127.0.0.1:${cluster.node(1n).httpAddress?.port}/metrics`);
   expect(await page.text()).toMatch(/^raftnode_rpc_evictions_total\{share="unauthenticated"\} [1-9]/m);
   catchUp();
   await Promise.all(calls);
   expect(errors).toHaveLength(calls.length);
-  expect(new Set(errors.filter((error) => !error.includes("[resource_exhausted]")))).toEqual(
-    new Set(["[unauthenticated] etcdserver: invalid auth token"]),
-  );
+  expect(
+    new Set(errors.filter(({ code }) => code !== Code.Unavailable).map(({ message }) => message)),
+  ).toEqual(new Set(["[unauthenticated] etcdserver: invalid auth token"]));
 });
 
 test("a node that waits to be added sends users on to another one at once", async () => {
