@@ -14,14 +14,18 @@ export interface HistogramView {
 }
 
 export class Histogram {
-  readonly #counts: number[] = new Array<number>(DURATION_BOUNDS_MS.length + 1).fill(0);
+  readonly #counts: number[];
   #count = 0;
   #sumMs = 0;
   #maxMs = 0;
 
+  constructor(private readonly boundsMs = DURATION_BOUNDS_MS) {
+    this.#counts = new Array<number>(boundsMs.length + 1).fill(0);
+  }
+
   record(durationMs: number): void {
-    const found = DURATION_BOUNDS_MS.findIndex((bound) => durationMs <= bound);
-    const slot = found < 0 ? DURATION_BOUNDS_MS.length : found;
+    const found = this.boundsMs.findIndex((bound) => durationMs <= bound);
+    const slot = found < 0 ? this.boundsMs.length : found;
     this.#counts[slot] = (this.#counts[slot] ?? 0) + 1;
     this.#count += 1;
     this.#sumMs += durationMs;
@@ -30,7 +34,7 @@ export class Histogram {
 
   view(): HistogramView {
     return {
-      boundsMs: DURATION_BOUNDS_MS,
+      boundsMs: this.boundsMs,
       counts: [...this.#counts],
       count: this.#count,
       sumMs: this.#sumMs,

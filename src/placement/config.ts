@@ -97,6 +97,8 @@ export interface PlacementConfig {
   /** How a node that is not the leader handles writes and linearizable reads. Default `forward`. */
   readonly forwarding?: Forwarding | undefined;
   readonly limits?: Partial<PlacementLimits> | undefined;
+  /** Whether `/metrics` also has the series that etcd's alerts and dashboards use. Default false. */
+  readonly etcdMetrics?: boolean | undefined;
   /** The interval between progress notifications on an idle etcd watch that requested them. 100 to 3,600,000; default 10,000. */
   readonly watchProgressIntervalMs?: number | undefined;
   /**

@@ -9,9 +9,11 @@ import { consoleFiles } from "../embed/http/console-files.js";
 import { systemClock } from "../node/loop/system-clock.js";
 import type { HostAndPort } from "../services/address.js";
 import { type CheckedPlacementConfig, checkPlacementConfig, type PlacementConfig } from "./config.js";
+import { EtcdCallMetrics } from "./etcd/etcd-call-metrics.js";
 import { etcdRefusal } from "./etcd/etcd-errors.js";
 import { ETCD_GATEWAY } from "./etcd/etcd-gateway.js";
-import { etcdRoutes } from "./etcd/etcd-routes.js";
+import { writeEtcdMetrics } from "./etcd/etcd-metrics.js";
+import { ETCD_SERVICES, etcdRoutes } from "./etcd/etcd-routes.js";
 import { filterWatchRequest } from "./etcd/etcd-watch.js";
 import { startAutoCompaction } from "./kv/history/kv-auto-compaction.js";
 import { kvKeyUses } from "./kv/kv-key-uses.js";
@@ -67,6 +69,7 @@ export async function startPlacementCenter(config: PlacementConfig): Promise<Pla
     etcd,
     advertiseEtcd,
     name = defaultMemberName(checked.id),
+    etcdMetrics,
     autoCompaction,
     watchProgressIntervalMs: _,
     console: consoleMode,
@@ -74,6 +77,7 @@ export async function startPlacementCenter(config: PlacementConfig): Promise<Pla
   } = checked;
   const { logger } = common;
   const maxCommandBytes = commandLimitBytes(limits.maxValueBytes);
+  const etcdCalls = etcdMetrics === true ? new EtcdCallMetrics(ETCD_SERVICES) : undefined;
   const embedded = await embedRaftNode({
     ...common,
     clients: etcd,
@@ -86,7 +90,12 @@ export async function startPlacementCenter(config: PlacementConfig): Promise<Pla
         logger,
         history: { maxRevisions: limits.historyRevisions, maxBytes: limits.historyBytes },
       }),
-    prometheus: kvMetrics,
+    prometheus: (machine, context) => (text) => {
+      kvMetrics(machine)(text);
+      if (etcdCalls === undefined) return;
+      writeEtcdMetrics(text, context);
+      etcdCalls.write(text);
+    },
     gateway: { ...ETCD_GATEWAY, files: consoleFiles(consoleMode) },
     storeRules: ({ leases, auth }) => ({
       keyUses: kvKeyUses(leases),
@@ -94,7 +103,7 @@ export async function startPlacementCenter(config: PlacementConfig): Promise<Pla
       filterRequest: filterWatchRequest,
       users: storeUsers({ auth, leases }),
     }),
-    routes: (context) => storeRoutes(checked, context, maxCommandBytes),
+    routes: (context) => storeRoutes(checked, context, maxCommandBytes, etcdCalls),
     nodeLimits: {
       maxProposalBytes: maxCommandBytes,
       defaultDeadlineMs: limits.defaultDeadlineMs,
@@ -128,6 +137,7 @@ function storeRoutes(
   { limits, tls, autoCompaction, watchProgressIntervalMs, logger }: CheckedPlacementConfig,
   { stateMachine: machine, formats, ...context }: RaftGroup<KvStateMachine>,
   maxCommandBytes: number,
+  etcdCalls: EtcdCallMetrics | undefined,
 ): (router: ConnectRouter) => void {
   const { node } = context;
   const clock = systemClock;
@@ -143,7 +153,10 @@ function storeRoutes(
   const { maxValueBytes } = limits;
   const scheme = tls === undefined ? "http" : "https";
   const parts = { ...context, machine, writer, maxValueBytes, maxCommandBytes, clock, scheme } as const;
-  const mounts = [kvRoutes(parts), etcdRoutes({ ...parts, watchProgressIntervalMs })];
+  const mounts = [
+    kvRoutes(parts),
+    etcdRoutes({ ...parts, watchProgressIntervalMs }, etcdCalls && { observe: etcdCalls.observe }),
+  ];
   return (router) => {
     for (const mount of mounts) mount(router);
   };

@@ -54,6 +54,7 @@ const TEXTS: Readonly<Record<SettingName, string>> = {
   compactAfterEntries: "20",
   compactKeepEntries: "19",
   logLevel: "warn",
+  etcdMetrics: "true",
   watchProgressIntervalMs: "210",
 };
 
@@ -87,6 +88,7 @@ const CONFIG: PlacementConfig = {
   forwarding: "refuse",
   limits: { maxValueBytes: 12, defaultDeadlineMs: 13, historyRevisions: 14, historyBytes: 15 },
   autoCompaction: { retentionRevisions: 16 },
+  etcdMetrics: true,
   watchProgressIntervalMs: 210,
   compaction: { afterEntries: 20, keepEntries: 19 },
   space: { quotaBytes: 17_000_000, minFreeBytes: 18_000_000_000 },
@@ -145,6 +147,7 @@ test("a node that is told no more than it needs has no members, no TLS, and the 
     forwarding: "forward",
     limits: { maxValueBytes: 1.5 * MIB, defaultDeadlineMs: 5_000 },
     compaction: { afterEntries: 10_000, keepEntries: 5_000 },
+    etcdMetrics: false,
     watchProgressIntervalMs: 10_000,
     space: { quotaBytes: 8_192 * MIB, minFreeBytes: 256 * MIB },
   };

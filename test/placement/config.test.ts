@@ -348,6 +348,7 @@ test("every option reaches the part of the node that it is for", async () => {
     limits: { maxValueBytes: 3_000_000, defaultDeadlineMs: 700, historyRevisions: 14, historyBytes: 15_000 },
     compaction: { afterEntries: 20, keepEntries: 19 },
     space: { quotaBytes: 17_000_000, minFreeBytes: 180_000_000 },
+    etcdMetrics: true,
     watchProgressIntervalMs: 500,
     logger,
     logLevel: { levels: ["warn"], current: async () => "warn", change: async () => {} },

@@ -191,6 +191,7 @@ function readPlacementConfig(given: ConfiguredSettings) {
         historyBytes: requiredSetting(given, SETTINGS.historyBytes),
       }),
     },
+    etcdMetrics: requiredSetting(given, SETTINGS.etcdMetrics),
     watchProgressIntervalMs: requiredSetting(given, SETTINGS.watchProgressIntervalMs),
     autoCompaction: readAutoCompaction(
       requiredSetting(given, SETTINGS.autoCompactionMode),

@@ -42,6 +42,7 @@ const ADVICE: readonly (readonly [advice: string, flags: string])[] = [
     "auto-tls peer-auto-tls self-signed-cert-validity",
   ],
   ["use Node.js's --tls-cipher-list in NODE_OPTIONS", "cipher-suites"],
+  ["use --etcd-metrics", "metrics"],
   ["use --log-level", "debug log-package-levels"],
   [
     "remove it: logs go to standard output, as JSON unless that is a terminal",
@@ -61,7 +62,7 @@ const ADVICE: readonly (readonly [advice: string, flags: string])[] = [
      compaction-batch-limit compaction-sleep-interval corrupt-check-time cors distributed-tracing-* downgrade-check-time
      enable-distributed-tracing enable-pprof enable-v2 enable-v2v3 feature-gates grpc-keepalive-*
      initial-election-tick-advance max-concurrent-streams max-learners max-snapshots max-txn-ops max-wals memory-mlock
-     metrics peer-skip-client-san-verification proxy proxy-* raft-read-timeout raft-write-timeout socket-reuse-*
+     peer-skip-client-san-verification proxy proxy-* raft-read-timeout raft-write-timeout socket-reuse-*
      unsafe-no-fsync v2-deprecation warning-*`,
   ],
 ];

@@ -296,6 +296,13 @@ export const SETTINGS = {
     defaultText: String(DEFAULT_PLACEMENT_LIMITS.historyBytes),
     parse: (text) => parseCount(text, 1, MAX_HISTORY_BYTES),
   }),
+  etcdMetrics: setting({
+    key: "etcd-metrics",
+    description:
+      "add the `etcd_*` and `grpc_server_*` series that etcd's alerts and dashboards use to /metrics",
+    defaultText: "false",
+    parse: parseSwitch,
+  }),
   watchProgressIntervalMs: setting({
     key: "watch-progress-interval-ms",
     valueName: "milliseconds",

@@ -32,10 +32,11 @@ export function metricsOf<M extends StateMachine>(
 export function metricsPage<M extends StateMachine>(
   { access, callMemory, version, options }: HostProcess,
   { prometheus }: GroupSettings<M>,
-  { node, stateMachine, metrics }: EmbedContext<M>,
+  context: EmbedContext<M>,
 ): () => string {
+  const { node, stateMachine, metrics } = context;
   const { quotaBytes = DEFAULT_SPACE_LIMITS.quotaBytes } = options.log?.space ?? {};
-  const own = prometheus?.(stateMachine);
+  const own = prometheus?.(stateMachine, context);
   const more = (text: PrometheusText): void => {
     access.writeMetrics(text);
     writeEvictions(text, callMemory);

@@ -8,7 +8,7 @@ import type { CallBudgetLimits } from "../../services/leader/call-budget.js";
 import type { Forwarding } from "../../services/leader/forwarding.js";
 import type { PrometheusText } from "../../services/monitoring/prometheus-text.js";
 import type { StoreRules } from "../access.js";
-import type { RaftGroup } from "../embedded-node.js";
+import type { EmbedContext, RaftGroup } from "../embedded-node.js";
 
 /** The options of one Raft group with a state machine that works on bytes. */
 export interface GroupOptions<M extends StateMachine> {
@@ -42,7 +42,9 @@ export interface SoleGroupOptions<M extends StateMachine> {
   /** Returns the rules for tokens that are read-only or limited to some keys. Default: none. */
   readonly storeRules?: ((stateMachine: M) => StoreRules) | undefined;
   /** Adds your own metrics to `/metrics`. */
-  readonly prometheus?: ((stateMachine: M) => (text: PrometheusText) => void) | undefined;
+  readonly prometheus?:
+    | ((stateMachine: M, context: EmbedContext<M>) => (text: PrometheusText) => void)
+    | undefined;
 }
 
 /** All options that are needed to open a group. */

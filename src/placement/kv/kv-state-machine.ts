@@ -13,6 +13,7 @@ import type { TxnRequest, TxnResponse } from "../../gen/etcd/rpc_pb.js";
 import type { KvRecord } from "../../gen/records_pb.js";
 import { RaftNodeError } from "../../node/errors.js";
 import { systemClock } from "../../node/loop/system-clock.js";
+import type { HistogramView } from "../../node/metrics.js";
 import type {
   Command,
   CommandFormats,
@@ -174,6 +175,17 @@ export class KvStateMachine implements StateMachine {
   /** The size of the file on disk, including free pages. 0 while the file is being replaced. */
   get fileBytes(): number {
     return statSync(storePath(this.#dir), { throwIfNoEntry: false })?.size ?? 0;
+  }
+
+  /** The part of `fileBytes` that holds data. It is all of them while the file is not open. */
+  get usedBytes(): number {
+    const store = this.#isStopping || this.#failure !== undefined ? undefined : this.#store;
+    return store?.usage().usedBytes ?? this.fileBytes;
+  }
+
+  /** The durations of the transactions that wrote the file. */
+  get commitDuration(): HistogramView {
+    return this.#writes.commitDuration.view();
   }
 
   /** A read-only view of the leases. */

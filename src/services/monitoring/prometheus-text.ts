@@ -17,10 +17,17 @@ export const PROMETHEUS_CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8
 /** Builds a page of metrics in Prometheus's text format. */
 export class PrometheusText {
   /** The lines by metric name, because the samples of one metric must be adjacent. */
-  readonly #families = new Map<string, string[]>();
+  #families = new Map<string, string[]>();
 
   /** @param prefix is prepended to every name, except in `raw` */
   constructor(private readonly prefix: string) {}
+
+  /** Returns a writer that adds to the same page with another prefix. */
+  withPrefix(prefix: string): PrometheusText {
+    const text = new PrometheusText(prefix);
+    text.#families = this.#families;
+    return text;
+  }
 
   /** Writes a value that only increases. Its name should end in `_total`. */
   counter(name: string, help: string, value: number | bigint, labels: Labels = {}): void {

@@ -4,6 +4,7 @@
 import { create } from "@bufbuild/protobuf";
 import type { LogIndex } from "../../../core/types.js";
 import { type KvStoreState, KvStoreStateSchema } from "../../../gen/records_pb.js";
+import { Histogram } from "../../../node/metrics.js";
 import type { StateMachineSnapshot } from "../../../node/ports.js";
 import type { KvState } from "../kv-state.js";
 import type { TableBatch } from "../tables/buffered-table.js";
@@ -40,6 +41,7 @@ interface Batch {
 }
 
 export class KvWriteBehind {
+  readonly commitDuration = new Histogram();
   readonly #parts: KvWriteBehindParts;
   readonly #maxUnflushedBytes: number;
   readonly #flushBytes: number;
@@ -202,7 +204,9 @@ export class KvWriteBehind {
       const arena = new RecordArena();
       const metadata = batch.metadata.map((change) => metadataRow(change, arena));
       const rows = metadata.concat(...batch.tables.map((table) => table.rows));
+      const startedMs = performance.now();
       await store.write(rows, batch.state);
+      this.commitDuration.record(performance.now() - startedMs);
       written(rows, batch.state);
       this.#batches.shift();
       for (const table of batch.tables) table.written();
