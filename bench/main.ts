@@ -2,6 +2,7 @@
 
 import { core } from "./core.js";
 import { etcd } from "./etcd.js";
+import { etcdImport } from "./etcd-import.js";
 import { failover } from "./failover.js";
 import { groups } from "./groups.js";
 import { node } from "./node.js";
@@ -33,6 +34,7 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
   placement,
   store,
   etcd,
+  "etcd-import": etcdImport,
 };
 
 export async function main(args: readonly string[]): Promise<number> {

@@ -1,0 +1,97 @@
+// Measures `snapshot restore` of a large snapshot that the etcd on the PATH has written.
+
+import { spawn, spawnSync } from "node:child_process";
+import { once } from "node:events";
+import { mkdtemp, rm, stat } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { createClient } from "@connectrpc/connect";
+import { createGrpcTransport, Http2SessionManager } from "@connectrpc/connect-node";
+import { KV } from "../src/gen/etcd/rpc_pb.js";
+import { prepareCluster, withEtcd } from "./etcd/nodes.js";
+import { projectRoot, requireBuild } from "./placement/nodes.js";
+import { cpuSecondsOf, memoryOf } from "./process-usage.js";
+import type { Benchmark } from "./report.js";
+
+const MIB = 1024 * 1024;
+const VALUE = Buffer.alloc(256, "v");
+const KEYS_PER_TXN = 128;
+const SAMPLE_MS = 50;
+
+export const etcdImport: Benchmark = {
+  title: "time and peak memory of restoring a snapshot of etcd",
+  options: { "etcd-keys": { text: "number of keys in the snapshot", default: 1_000_000 } },
+  async run(report, note, { "etcd-keys": keys = 0 }) {
+    if (["etcd", "etcdctl"].some((command) => spawnSync(command, ["--help"]).error !== undefined)) {
+      note("nothing was measured: put etcd and etcdctl on the PATH");
+      return;
+    }
+    requireBuild();
+    const dir = await mkdtemp(join(tmpdir(), "etcd-import-bench-"));
+    try {
+      const file = join(dir, "etcd.db");
+      await withEtcd(1, undefined, async (members) => {
+        const { endpoint } = await prepareCluster(members);
+        await fill(endpoint, keys);
+        spawnSync("etcdctl", ["--endpoints", endpoint, "snapshot", "save", file]);
+      });
+      const params = { keys, fileMib: Math.round((await stat(file)).size / MIB) };
+      const member = [
+        "--data",
+        join(dir, "data"),
+        "--id=1",
+        "--cluster-id=bench",
+        "--members=1=127.0.0.1:7001",
+      ];
+      for (const [name, ...flags] of [["verify"], ["restore", ...member]] as const) {
+        const { seconds, cpuSeconds, rssBytes, anonymousBytes } = await measure([
+          "snapshot",
+          name,
+          file,
+          ...flags,
+        ]);
+        report(`${name}-time`, seconds, "s", { ...params, cpuSeconds });
+        // The rest of the resident memory is pages of mapped files, which the system can reclaim.
+        report(`${name}-peak-memory`, anonymousBytes / MIB, "MiB", {
+          ...params,
+          rssMib: Math.round(rssBytes / MIB),
+        });
+      }
+    } finally {
+      await rm(dir, { recursive: true, force: true });
+    }
+  },
+};
+
+/** Writes the keys in a scattered order, so that their order by revision is not their order by key. */
+async function fill(endpoint: string, keys: number): Promise<void> {
+  const baseUrl = `http://${endpoint}`;
+  const sessionManager = new Http2SessionManager(baseUrl);
+  const kv = createClient(KV, createGrpcTransport({ baseUrl, sessionManager }));
+  for (let first = 0; first < keys; first += KEYS_PER_TXN) {
+    const success = Array.from({ length: Math.min(KEYS_PER_TXN, keys - first) }, (_, at) => {
+      const key = Buffer.from(`/registry/items/${(Math.imul(first + at, 0x9e3779b1) >>> 0).toString(16)}`);
+      return { request: { case: "requestPut", value: { key, value: VALUE } } } as const;
+    });
+    await kv.txn({ success });
+  }
+  sessionManager.abort();
+}
+
+async function measure(
+  args: readonly string[],
+): Promise<Readonly<Record<"seconds" | "cpuSeconds" | "rssBytes" | "anonymousBytes", number>>> {
+  const startedMs = performance.now();
+  const main = join(projectRoot(), "dist", "cli", "main.js");
+  const child = spawn(process.execPath, [main, ...args], { stdio: ["ignore", "ignore", "inherit"] });
+  const peak = { cpuSeconds: 0, rssBytes: 0, anonymousBytes: 0 };
+  const sampler = setInterval(() => {
+    const { rssBytes, anonymousBytes } = memoryOf(child.pid);
+    peak.cpuSeconds = cpuSecondsOf(child.pid) || peak.cpuSeconds;
+    peak.rssBytes = Math.max(peak.rssBytes, rssBytes || 0);
+    peak.anonymousBytes = Math.max(peak.anonymousBytes, anonymousBytes || 0);
+  }, SAMPLE_MS);
+  const [status] = await once(child, "exit").finally(() => clearInterval(sampler));
+  if (status !== 0) throw new Error(`${args.join(" ")} ended with status ${status}`);
+  return { ...peak, seconds: (performance.now() - startedMs) / 1_000 };
+}
