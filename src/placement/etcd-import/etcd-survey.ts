@@ -10,13 +10,7 @@ import { AlarmMemberSchema, AlarmType } from "../../gen/etcd/rpc_pb.js";
 import type { KvAuth } from "../../gen/records_pb.js";
 import { type SnapshotInfo, SnapshotInfoSchema } from "../../gen/service_pb.js";
 import { DEFAULT_HISTORY_LIMITS } from "../kv/history/kv-history.js";
-import {
-  DEFAULT_MAX_VALUE_BYTES,
-  MAX_KEY_BYTES,
-  MAX_KEYS_PER_LEASE,
-  MAX_LEASED_KEYS,
-  MAX_VALUE_BYTES,
-} from "../kv/kv-limits.js";
+import { DEFAULT_MAX_VALUE_BYTES, MAX_KEY_BYTES, MAX_LEASED_KEYS, MAX_VALUE_BYTES } from "../kv/kv-limits.js";
 import { MAX_LEASE_TTL_MS, MAX_LEASES } from "../kv/leases/kv-lease-limits.js";
 import type { BoltFile } from "./bolt-file.js";
 import { type IndexedKeys, indexKeys, isOversized, readVersion } from "./etcd-keys.js";
@@ -162,19 +156,16 @@ async function surveyKeys(
   index: KeyIndex,
   { obstacles, notes }: Report,
 ): Promise<{ readonly keys: number; readonly leases: number }> {
-  const keysOfLease = new Map<bigint, number>();
-  for (const { id } of readLeases(file)) keysOfLease.set(id, 0);
+  const leases = new Set<bigint>();
+  for (const { id } of readLeases(file)) leases.add(id);
   let keys = 0;
   let leasedKeys = 0;
   let largestValue = 0;
   for (const ref of index.newest()) {
     keys += 1;
     if (keys % KEYS_PER_TURN === 0) await nextTurn();
-    const attached = keysOfLease.get(ref.lease);
-    if (attached !== undefined) {
-      keysOfLease.set(ref.lease, attached + 1);
-      leasedKeys += 1;
-    } else if (ref.lease !== 0n) {
+    if (leases.has(ref.lease)) leasedKeys += 1;
+    else if (ref.lease !== 0n) {
       const { key } = readVersion(file, ref);
       notes.add(`key ${quoted(key)} never expires, because its lease ${leaseName(ref.lease)} does not exist`);
     }
@@ -193,11 +184,9 @@ async function surveyKeys(
   const noteExcess = (what: string, count: number, limit: number): void => {
     if (count >= limit) notes.add(`there are ${count} ${what}: all are kept, but no more can be added`);
   };
-  noteExcess("leases", keysOfLease.size, MAX_LEASES);
+  noteExcess("leases", leases.size, MAX_LEASES);
   noteExcess("keys with a lease", leasedKeys, MAX_LEASED_KEYS);
-  for (const [id, count] of keysOfLease)
-    noteExcess(`keys with lease ${leaseName(id)}`, count, MAX_KEYS_PER_LEASE);
-  return { keys, leases: keysOfLease.size };
+  return { keys, leases: leases.size };
 }
 
 /** Formats an id as etcdctl does. */

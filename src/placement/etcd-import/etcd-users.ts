@@ -54,9 +54,7 @@ function passwordOf({ name, password, options }: StoredUser, { obstacles, notes 
   const hash = Buffer.from(password).toString("latin1");
   const cost = options?.noPassword === true ? undefined : bcryptCost(hash);
   if (cost === undefined) {
-    notes.add(
-      `user ${quoted(name)} has no password, so it needs a client certificate (see docs/security.md)`,
-    );
+    notes.add(`user ${quoted(name)} has no password, so it needs a client certificate and --tls-cert-users`);
     return "";
   }
   if (cost > MAX_BCRYPT_COST) {
