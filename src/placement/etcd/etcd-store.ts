@@ -60,6 +60,8 @@ import {
 /** A key that no client would choose. */
 const NO_KEY = "\0";
 
+type Operation = RequestOp["request"];
+
 /** Its methods throw the errors of LeaderCalls. */
 export class EtcdStore {
   constructor(private readonly parts: EtcdParts) {}
@@ -76,13 +78,15 @@ export class EtcdStore {
     const consistency = request.serializable ? ReadConsistency.SERIALIZABLE : ReadConsistency.LINEARIZABLE;
     return calls.read(context, { consistency }, () => {
       if (isPlainGet(request)) return this.#get(request.key);
-      const parts = this.parts;
-      return this.#read(context, function* (view) {
-        const response = yield* readEtcdRange(view, request);
-        response.header = etcdHeader(parts, view.revision);
-        return yield* preEncoded(RangeResponseSchema, response, response.kvs.length);
-      });
+      return this.#read(context, (view) => this.#rangeResponse(view, request));
     });
+  }
+
+  /** This is a method, because V8 runs a generator function that is created for each call many times slower. */
+  *#rangeResponse(view: KvReadView, request: RangeRequest): Work<RangeResponse> {
+    const response = yield* readEtcdRange(view, request);
+    response.header = etcdHeader(this.parts, view.revision);
+    return yield* preEncoded(RangeResponseSchema, response, response.kvs.length);
   }
 
   /**
@@ -107,19 +111,23 @@ export class EtcdStore {
   /** Runs a transaction on the leader, or locally if it is read-only. */
   async txn(request: TxnRequest, context: HandlerContext): Promise<TxnResponse> {
     const { calls, machine, writer, maxValueBytes, maxCommandBytes } = this.parts;
-    calls.local("write", context, () => checkTxn(request, maxValueBytes));
-    if (machine.revision > 0n && isReadOnly(request)) return this.#readTxn(request, context);
+    const operations = operationsOf(request);
+    calls.local("write", context, () => checkTxn(request, operations, maxValueBytes));
+    const isReadOnly = operations.every((operation) => operation.case === "requestRange");
+    if (machine.revision > 0n && isReadOnly) return this.#readTxn(request, operations, context);
     return calls.write(context, {
       withoutSignal: true,
       here: async (call) => {
-        await this.#skipFirstRevision(call);
-        const earlier = await this.#readEarlierRanges(request, call, context);
-        const essential = !operationsOf(request).some((operation) => operation.case === "requestPut");
+        if (machine.revision === 0n) await this.#skipFirstRevision(call);
+        const earlier = operations.some(namesRevision)
+          ? await this.#readEarlierRanges(request, call, context)
+          : undefined;
+        const essential = !operations.some((operation) => operation.case === "requestPut");
         const command = encodeEtcdTxn(earlier?.txn ?? request);
         if (command.length > maxCommandBytes) throw requestTooLarge();
         const { etcdTxn, revision } = await writer.propose(
           command,
-          { ...call, essential },
+          { essential, ...call },
           ETCD_TRANSACTIONS,
         );
         if (etcdTxn === undefined) throw new Error("the store returned no result for a transaction");
@@ -131,31 +139,31 @@ export class EtcdStore {
   }
 
   /** Runs a read-only transaction like a range: from the local state, without the log. */
-  #readTxn(request: TxnRequest, context: HandlerContext): Promise<TxnResponse> {
-    const { parts } = this;
-    const operations = operationsOf(request);
+  #readTxn(
+    request: TxnRequest,
+    operations: readonly Operation[],
+    context: HandlerContext,
+  ): Promise<TxnResponse> {
     // A transaction that only compares needs the current state.
     const isSerializable =
       operations.length > 0 &&
       operations.every(({ case: kind, value }) => kind === "requestRange" && value.serializable);
     const consistency = isSerializable ? ReadConsistency.SERIALIZABLE : ReadConsistency.LINEARIZABLE;
-    return parts.calls.read(context, { consistency }, () =>
-      this.#read(context, function* (view) {
-        const response = yield* readEtcdTxn(view, request);
-        return yield* completed(response, etcdHeader(parts, view.revision));
-      }),
+    return this.parts.calls.read(context, { consistency }, () =>
+      this.#read(context, (view) => this.#txnResponse(view, request)),
     );
   }
 
-  /** Undefined if no range of the transaction names a revision. */
+  *#txnResponse(view: KvReadView, request: TxnRequest): Work<TxnResponse> {
+    const response = yield* readEtcdTxn(view, request);
+    return yield* completed(response, etcdHeader(this.parts, view.revision));
+  }
+
   async #readEarlierRanges(
     request: TxnRequest,
     call: ProposeOptions,
     context: HandlerContext,
-  ): Promise<EarlierRanges | undefined> {
-    const namesRevision = (operation: RequestOp["request"]): boolean =>
-      operation.case === "requestRange" && operation.value.revision > 0n;
-    if (!operationsOf(request).some(namesRevision)) return undefined;
+  ): Promise<EarlierRanges> {
     // A new leader may not have applied that revision yet.
     await this.parts.node.readIndex(call);
     return this.#read(context, (view) => readEarlierRanges(view, request));
@@ -287,9 +295,9 @@ function isPlainPut(request: PutRequest, maxValueBytes: number): boolean {
   return key.length > 0 && keyLengthProblem(key.length) === undefined;
 }
 
-function checkTxn(txn: TxnRequest, maxValueBytes: number): void {
+function checkTxn(txn: TxnRequest, operations: readonly Operation[], maxValueBytes: number): void {
   refuse(etcdTxnProblem(txn) ?? etcdNestingProblem(txn));
-  for (const request of operationsOf(txn)) {
+  for (const request of operations) {
     if (request.case === "requestRange") refuse(etcdRangeProblem(request.value));
     if (request.case === "requestPut" && request.value.value.length > maxValueBytes) {
       throw requestTooLarge();
@@ -298,14 +306,16 @@ function checkTxn(txn: TxnRequest, maxValueBytes: number): void {
 }
 
 /** Returns the operations of all branches, including nested ones. */
-function operationsOf({ success, failure }: TxnRequest): RequestOp["request"][] {
-  return [...success, ...failure].flatMap(({ request }) =>
-    request.case === "requestTxn" ? operationsOf(request.value) : [request],
-  );
+function operationsOf({ success, failure }: TxnRequest, found: Operation[] = []): Operation[] {
+  for (const { request } of success.concat(failure)) {
+    if (request.case === "requestTxn") operationsOf(request.value, found);
+    else found.push(request);
+  }
+  return found;
 }
 
-function isReadOnly(txn: TxnRequest): boolean {
-  return operationsOf(txn).every((request) => request.case === "requestRange");
+function namesRevision(operation: Operation): boolean {
+  return operation.case === "requestRange" && operation.value.revision > 0n;
 }
 
 function refuse(problem: string | undefined): void {

@@ -65,10 +65,24 @@ export function intervalSpan(start: Buffer, end: Buffer | undefined): KeySpan {
   return { start, end, includes: (key) => isWithin(keyBytes(key), start, end) };
 }
 
-export function singleSpan(only: string): KeySpan {
-  const start = keyBytes(only);
-  // No key sorts between a key and the same key followed by a zero byte.
-  return { start, end: Buffer.concat([start, Buffer.alloc(1)]), key: only, includes: (key) => key === only };
+export function singleSpan(key: string): KeySpan {
+  return new SingleSpan(key);
+}
+
+/** Most users need only the key, so the bounds are computed on demand. */
+class SingleSpan implements KeySpan {
+  readonly includes = (key: string): boolean => key === this.key;
+
+  constructor(readonly key: string) {}
+
+  get start(): Buffer {
+    return keyBytes(this.key);
+  }
+
+  /** No key sorts between a key and the same key followed by a zero byte. */
+  get end(): Buffer {
+    return keyBytes(`${this.key}\0`);
+  }
 }
 
 export function prefixSpan(prefix: string): KeySpan {

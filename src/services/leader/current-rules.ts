@@ -51,7 +51,8 @@ export class CurrentRules {
       ...operation,
       here: async (options) => {
         requireSame();
-        const call: AuthorizedCall = { ...options, authorized, requireSameRules: requireSame };
+        // New properties come first: V8 creates a hidden class for every object that adds them after a spread.
+        const call: AuthorizedCall = { authorized, requireSameRules: requireSame, ...options };
         return operation.here(call);
       },
     };

@@ -26,11 +26,21 @@ export interface ComparedStore {
   readonly restoredRevisions: readonly bigint[];
 }
 
+/** A transaction has few comparisons, so only those that read this much are worth a pause. */
+const LARGE_VALUE_BYTES = 16 * 1024;
+
 export function* allHold(
   { reader, restoredRevisions }: ComparedStore,
   comparisons: readonly Comparison[],
 ): Work<boolean> {
   for (const comparison of comparisons) {
+    const { key } = comparison.span;
+    if (key !== undefined) {
+      const record = reader.get(key);
+      if (!holds(comparison, record, restoredRevisions)) return false;
+      if (record !== undefined && record.value.length > LARGE_VALUE_BYTES) yield;
+      continue;
+    }
     let isEmpty = true;
     for (const chunk of reader.scan(comparison.span)) {
       isEmpty &&= chunk.length === 0;

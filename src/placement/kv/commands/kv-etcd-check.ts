@@ -60,18 +60,21 @@ export function etcdNestingProblem(txn: TxnRequest): string | undefined {
 }
 
 function nestingOf({ success, failure }: TxnRequest): number {
-  const nested = [...success, ...failure].flatMap(({ request }) =>
-    request.case === "requestTxn" ? [1 + nestingOf(request.value)] : [],
-  );
-  return Math.max(0, ...nested);
+  const deeper = (depth: number, { request }: RequestOp): number =>
+    request.case === "requestTxn" ? Math.max(depth, 1 + nestingOf(request.value)) : depth;
+  return failure.reduce(deeper, success.reduce(deeper, 0));
 }
 
 /** Returns an error message, or undefined if the transaction is valid. */
 export function etcdTxnProblem(txn: TxnRequest, limits = LIMITS): string | undefined {
   const problem = shapeProblem(txn, MAX_TXN_OPERATIONS, limits);
   if (problem !== undefined) return problem;
-  const branches = [txn.success, txn.failure].map(writesOf);
-  return branches.includes(undefined) ? DUPLICATE_KEY : undefined;
+  return hasDuplicateKey(txn.success) || hasDuplicateKey(txn.failure) ? DUPLICATE_KEY : undefined;
+}
+
+function hasDuplicateKey(operations: readonly RequestOp[]): boolean {
+  const mayConflict = operations.length > 1 || operations[0]?.request.case === "requestTxn";
+  return mayConflict && writesOf(operations) === undefined;
 }
 
 /** @param room the maximum length of each list. Nested transactions get what their parent's longest list leaves. */

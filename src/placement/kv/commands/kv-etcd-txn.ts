@@ -64,7 +64,7 @@ export function* applyEtcdTxn(
 /** @param entryBytes see RangeQuery */
 export function etcdTransaction({ compare, success, failure }: TxnRequest, entryBytes: number): Transaction {
   const operations = (list: readonly RequestOp[]): Operation[] =>
-    list.flatMap((one) => operationOf(one, entryBytes) ?? []);
+    list.map((one) => operationOf(one, entryBytes)).filter((operation) => operation !== undefined);
   return { compare: compare.map(comparisonOf), success: operations(success), failure: operations(failure) };
 }
 

@@ -126,8 +126,12 @@ function* branchOf(store: ComparedStore, { compare, success, failure }: Transact
   return { succeeded, steps };
 }
 
-function flatten({ steps }: Branch): Step[] {
-  return steps.flatMap((step) => (step.kind === "txn" ? flatten(step.branch) : step));
+function flatten({ steps }: Branch, flat: Step[] = []): Step[] {
+  for (const step of steps) {
+    if (step.kind === "txn") flatten(step.branch, flat);
+    else flat.push(step);
+  }
+  return flat;
 }
 
 function refusalOfPuts({ reader, leases, limits }: KvView, steps: readonly Step[]): Refusal | undefined {
