@@ -137,6 +137,11 @@ export interface RaftNodeOptions {
    */
   readonly isAwaited?: (() => boolean) | undefined;
   /**
+   * Whether the group may add this node again after removing it. A removed node then still starts if its log continues after the
+   * removal, because the group may already count on those entries. Default false.
+   */
+  readonly mayRejoin?: boolean | undefined;
+  /**
    * Lets the group sleep while it is idle, without ticks, heartbeats or timers. Any activity wakes it immediately. Intended for
    * processes with many groups. A group does not sleep if a member lacks this option. Default: the group never sleeps.
    */

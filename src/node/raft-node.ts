@@ -87,7 +87,8 @@ export class RaftNode implements AsyncDisposable {
       logger.warn({}, "the node has not started yet: the state machine is still restoring its state"),
     );
     const membership = await recover({ id, log, snapshots, stateMachine, logger }).finally(stopWarning);
-    if (wasRemoved(membership, options.id)) throw new NodeRemoved(options.id, membership.index);
+    const mayHaveRejoined = options.mayRejoin === true && log.storage.lastIndex() > membership.index;
+    if (wasRemoved(membership, id) && !mayHaveRejoined) throw new NodeRemoved(options.id, membership.index);
     const runtime = new Runtime(options, membership);
     runtime.begin();
     return new RaftNode(runtime);

@@ -49,6 +49,7 @@ export async function startNode<M extends StateMachine>(
     },
     // Group 0 never sleeps: older members do not support it, and one awake group costs little.
     liveness: id === 0n ? undefined : network.transport.liveness,
+    mayRejoin: id !== 0n,
     tickIntervalMs: options.tickIntervalMs,
     raft: id === 0n ? options.raft : electionTicks(options.raft, isPreferredLeader),
     leaseReads: options.leaseReads,

@@ -5,6 +5,7 @@ import { join } from "node:path";
 import { gunzipSync } from "node:zlib";
 import { expect, test } from "vitest";
 import { addressesFor, onceAllAnswer, temporaryFolder } from "../../services/nodes.js";
+import { TextStateMachine } from "../../support/text-state-machine.js";
 import { SHARD, start, textOf } from "./hosts.js";
 
 const FAST = { ...SHARD, tickIntervalMs: 20 };
@@ -40,6 +41,28 @@ test("a group returns to a process that has deleted it, kept it, or restarted wi
   await restart();
   await moveThereAndAway();
   expect(expected).toBe("0+++++");
+});
+
+test("a replica that stops between applying its removal and its return starts again", async () => {
+  const [first, second] = await addressesFor(2);
+  if (first === undefined || second === undefined) throw new Error("there are two");
+  const tolerant = () => ({ ...FAST, stateMachine: () => new TextStateMachine() });
+  const { host } = await start(first, undefined, tolerant);
+  const other = await start(second, undefined, () => FAST);
+  const { node, write } = await host.createGroup({ id: 7, members: [first] });
+  await write("first");
+  await node.addLearner(second.id, second.address);
+  await expect.poll(() => other.host.groups()).toMatchObject([{ learners: [2n] }]);
+  await onceAllAnswer(() => node.removeNode(second.id));
+  await expect.poll(() => other.host.groups()).toMatchObject([{ state: "removed" }]);
+  // The second process acknowledges this command, and fails when it applies it.
+  await write("poison");
+  await node.addLearner(second.id, second.address);
+  await expect.poll(() => other.host.groups()[0]?.error?.message).toContain("poisoned");
+  await other.host.close();
+
+  const again = await start(second, other.dataDir, tolerant);
+  await expect.poll(() => again.host.groups()).toMatchObject([{ state: "running", learners: [2n] }]);
 });
 
 test("a folder without bootstrap ids opens whole, and a group returns despite its empty tombstone", async () => {
