@@ -234,7 +234,7 @@ function isUntouched({ loaded, writer }: KnownGroup): boolean {
   );
 }
 
-function tombstoneFor(loaded: LoadedLog | StorageFault): Tombstone {
+export function tombstoneFor(loaded: LoadedLog | StorageFault): Tombstone {
   if (loaded instanceof StorageFault) return create(TombstoneSchema);
   const { hardState, extent, terms, membership } = loaded;
   return create(TombstoneSchema, {

@@ -1,8 +1,8 @@
 // Faults that take several things at the right moment, which chance alone brings about too seldom.
 
-import { isJoint, isMember } from "../../src/node/membership/membership.js";
+import { isJoint } from "../../src/node/membership/membership.js";
 import type { Random } from "../../src/testing/time/random.js";
-import { addressOf, type Host } from "./host.js";
+import type { Host } from "./host.js";
 import type { NemesisWorld } from "./nemesis.js";
 
 export type DirectedFault =
@@ -14,7 +14,6 @@ export type DirectedFault =
   | "snapshotAgain"
   | "lateLog"
   | "lateState"
-  | "returnedReplica"
   | "lyingDisks";
 
 const LOOK_MS = 1;
@@ -47,8 +46,6 @@ export class DirectedFaults {
         return this.#late(host, "log");
       case "lateState":
         return this.#late(host, "state");
-      case "returnedReplica":
-        return this.#moveAwayAndBack();
       case "lyingDisks":
         return this.#loseAllPower();
     }
@@ -117,42 +114,6 @@ export class DirectedFaults {
     };
     look();
     return true;
-  }
-
-  /** A voter is removed, deleted and added again, while another one is cut off and goes on counting on the old replica. */
-  #moveAwayAndBack(): boolean {
-    const { operator } = this.world;
-    const leader = operator.leader();
-    const membership = leader?.up?.node.membership;
-    if (leader === undefined || membership === undefined) return false;
-    const absent = this.world
-      .hosts()
-      .find(({ id, state }) => state !== "retired" && !isMember(membership, id));
-    const [learner] = membership.learners;
-    if (learner !== undefined) operator.change({ type: "promote", id: learner });
-    else if (absent !== undefined)
-      operator.change({ type: "addLearner", id: absent.id, address: addressOf(absent.id) });
-    if (learner !== undefined || absent !== undefined) return true;
-    const voters = this.#others(leader).filter(({ id }) => isMember(membership, id));
-    const [moved, stale] = this.random.shuffled(voters);
-    if (moved === undefined || stale === undefined || membership.voters.length < 3) return false;
-    const others = this.world.hosts().filter((host) => host !== stale);
-    if (this.random.chance(0.7)) this.#part([stale], others);
-    operator.change({ type: "remove", id: moved.id });
-    let looks = 0;
-    const look = (): void => {
-      looks += 1;
-      const known = leader.up?.node.membership;
-      if (known === undefined || looks > MAX_LOOKS || moved.state === "retired") return;
-      if (isMember(known, moved.id)) {
-        this.#after(LOOK_MS, look);
-        return;
-      }
-      if (moved.up !== undefined) moved.deleteReplica(moved.up, this.random.chance(0.5));
-      operator.change({ type: "addLearner", id: moved.id, address: addressOf(moved.id) });
-    };
-    look();
-    return this.#healAfter(this.random.between(1, 4) * this.#electionMs());
   }
 
   /** Two voters more, asked for at once; then those who do not know that either is committed are left to themselves. */

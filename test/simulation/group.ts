@@ -1,7 +1,7 @@
 // One group of a simulation, with those who work on it, and with what is seen of it: its nodes, its clients, whoever runs it, what goes
 // wrong, and every promise that it has to keep.
 
-import { isJoint, isMember, memberIds } from "../../src/node/membership/membership.js";
+import { isJoint, isMember, type Membership, memberIds } from "../../src/node/membership/membership.js";
 import type { KvStateMachine } from "../../src/placement/kv/kv-state-machine.js";
 import type { Random } from "../../src/testing/time/random.js";
 import type { Scheduler } from "../../src/testing/time/scheduler.js";
@@ -14,6 +14,9 @@ import { Client, History, registersOf } from "./clients.js";
 import { Follower } from "./followers.js";
 import { Holder, LockBook } from "./holders.js";
 import { addressOf, bootstrapMembership, CLUSTER_ID, Host } from "./host.js";
+import { HostedProcess } from "./hosted/hosted-process.js";
+import { Mover } from "./hosted/mover.js";
+import { Replica } from "./hosted/replica.js";
 import { INVARIANTS } from "./invariants/all.js";
 import { Ledger } from "./ledger.js";
 import { checkRegister, describeCall } from "./linearizability.js";
@@ -35,6 +38,7 @@ export interface GroupWorld {
   readonly network: Network;
   readonly swarm: Swarm;
   readonly machine: (id: bigint) => Machine;
+  readonly groupOf: (id: bigint) => Group | undefined;
   readonly violated: (invariant: string, what: string) => void;
 }
 
@@ -44,6 +48,8 @@ export class Group {
   readonly nemesis: Nemesis;
   /** The key that `serveEverything` is at. */
   unserved: string | undefined;
+  /** False until the split that creates it. */
+  exists = true;
   readonly #wiring: Wiring;
   readonly #observers: readonly (readonly [string, Observer])[];
   readonly #clients: readonly Client[];
@@ -54,6 +60,7 @@ export class Group {
   readonly #applications: readonly Application[];
   readonly #operator: Operator;
   readonly #keeper: BackupKeeper;
+  readonly #memberships: Membership[] = [];
   #mendedAtMs: number | undefined;
 
   constructor(
@@ -74,7 +81,11 @@ export class Group {
       observe: (observation: Observation) => this.#observe(observation),
     };
     this.#operator = new Operator({ ...inside, addHost: () => this.#addHost() }, random.fork("operator"));
-    this.nemesis = new Nemesis({ ...inside, operator: this.#operator }, random.fork("nemesis"));
+    const mover = new Mover(
+      { ...inside, leader: () => this.leader, count: (what) => this.history.count(what) },
+      random.fork("mover"),
+    );
+    this.nemesis = new Nemesis({ ...inside, operator: this.#operator, mover }, random.fork("nemesis"));
     const of = number === undefined ? "" : `${number}.`;
     this.#lastClient = new Client(`${of}last`, inside, this.history, random.fork("last client"));
     this.#clients = Array.from(
@@ -108,10 +119,45 @@ export class Group {
 
   async begin(): Promise<void> {
     const ids = this.#firstIds();
-    const { oddBootstrap } = this.world.swarm;
+    const { oddBootstrap, machines } = this.world.swarm;
+    if (machines !== undefined) return this.#beginHosted(machines, ids);
     if (oddBootstrap === "no state") return this.#beginWithState(ids);
     const isOdd = (id: bigint): boolean => oddBootstrap === "other members" && id === ids.at(-1);
     for (const id of ids) this.#addHost(isOdd(id) ? this.random.pick(otherMembers(ids, id)) : ids);
+    this.#work();
+  }
+
+  /** Every machine has a place for a replica of every group. */
+  async #beginHosted(machines: number, voters: readonly bigint[]): Promise<void> {
+    const { scheduler, groupOf, violated } = this.world;
+    const groupId = BigInt(this.number ?? 1);
+    this.exists = groupId === 1n;
+    const onSplit = (index: bigint, state: KvStateMachine): void => {
+      const parent = this.#memberships
+        .filter((each) => each.index < index)
+        .sort((a, b) => Number(a.index - b.index))
+        .at(-1);
+      if (parent !== undefined) groupOf(groupId + 1n)?.splitOff(parent, state);
+    };
+    for (let id = 1n; id <= machines; id += 1n) {
+      const host = this.#newHost(this.exists && voters.includes(id) ? voters : undefined);
+      host.machine.hosted ??= new HostedProcess(host.machine, scheduler, host.logger());
+      const world = { wiring: this.#wiring, random: this.random.fork(`replica ${id}`), onSplit, violated };
+      host.replica = new Replica(groupId, host, host.machine.hosted, world);
+    }
+    // The other groups add their places first.
+    await scheduler.sleep(0);
+    for (const host of this.hosts) host.start();
+    if (this.exists) this.#work();
+  }
+
+  /** @param parent the membership of the parent as of the split */
+  splitOff(parent: Membership, state: KvStateMachine): void {
+    if (this.exists) return;
+    this.exists = true;
+    this.history.count("split");
+    this.#observe({ type: "splitOff", parent });
+    this.#takeOver(state);
     this.#work();
   }
 
@@ -184,7 +230,7 @@ export class Group {
     if (!this.#operator.mend()) return false;
     this.#mendedAtMs ??= scheduler.nowMs;
     if (scheduler.nowMs - this.#mendedAtMs < RETIRE_AFTER_MS) return false;
-    this.#retireStrangers();
+    if (this.world.swarm.machines === undefined) this.#retireStrangers();
     for (const user of [...this.#clients, ...this.#holders, ...this.#applications]) user.stop();
     return this.#agrees();
   }
@@ -336,6 +382,7 @@ export class Group {
 
   #observe(observation: Observation): void {
     if (this.world.swarm.oddBootstrap !== undefined && isOfBootstrap(observation)) return;
+    if (observation.type === "membership") this.#memberships.push(observation.membership);
     for (const [name, observer] of this.#observers) {
       const what = observer(observation);
       if (what !== undefined) this.world.violated(name, what);

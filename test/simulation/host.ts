@@ -2,6 +2,8 @@
 
 import type { TraceEvent } from "../../src/core/trace.js";
 import { type LogIndex, maxOf, minOf, type NodeId, type Term } from "../../src/core/types.js";
+import { bootstrapIfNew } from "../../src/embed/group/bootstrap-log.js";
+import type { GroupBootstrap } from "../../src/embed/group/group-startup.js";
 import { MemberIdentities } from "../../src/embed/member-identities.js";
 import { type ConfState, type Message, MessageType } from "../../src/gen/eraftpb_pb.js";
 import type { MembershipRecord } from "../../src/gen/records_pb.js";
@@ -19,14 +21,16 @@ import { ProcessClock } from "../../src/testing/time/process-clock.js";
 import type { Random } from "../../src/testing/time/random.js";
 import { Process, type Scheduler } from "../../src/testing/time/scheduler.js";
 import type { Trace } from "../../src/testing/time/trace.js";
-import { DeletedReplica } from "./deleted-replica.js";
 import { Disk, mount } from "./disk/disk.js";
+import { holds, type LogAndSnapshots, reaches } from "./disk/log-contents.js";
 import { SimulatedSnapshots } from "./disk/snapshots.js";
+import type { Replica } from "./hosted/replica.js";
 import type { Machine, Tenant } from "./machine.js";
 import type { Wiring } from "./network/transport.js";
 import type { Observation, Run } from "./observation.js";
 import { observedMachine } from "./observed-machine.js";
 import type { Swarm } from "./swarm.js";
+import { traceLogger } from "./trace-logger.js";
 
 export interface HostWorld {
   /** Undefined: there is one group only. */
@@ -72,15 +76,11 @@ export const CLUSTER_ID = "simulation";
 /** A disk may hang for a while, and the clock that this is measured by run fast. */
 const MAX_CLOSING_MS = 600_000;
 
-/** Where the record of an entry has its term and its type. */
-const RECORD_TERM_AT = 12;
-const RECORD_TYPE_AT = 20;
-
 export class Host implements Tenant {
   readonly disk: Disk;
   readonly #name: string;
   readonly limits: NodeLimits;
-  readonly #dir: string;
+  readonly dir: string;
   readonly #random: Random;
   readonly #priority: bigint;
   state: HostState = "down";
@@ -89,8 +89,11 @@ export class Host implements Tenant {
   /** What its disk held when it was last started, and the term of that. */
   #copied: { readonly image: ReturnType<Disk["copy"]>; term: Term | undefined } | undefined;
   /** What its disk held before that was replaced. Since then it counts as lost, and must stop when it is spoken to. */
-  #forgotten: Pick<Disk, "log" | "snapshots"> | undefined;
-  #deleted: DeletedReplica | undefined;
+  #forgotten: LogAndSnapshots | undefined;
+  /** The logs and snapshots of its deleted replicas. Their acknowledgements may still be in flight. */
+  readonly #deleted: LogAndSnapshots[] = [];
+  /** Set if the production host opens and closes this node. Its process then runs even while there is no replica. */
+  replica: Replica | undefined;
   /** How fast the clock of its processes runs. */
   clockRate = 1;
   /** Uses of disk and network until the process ends in the middle of one. */
@@ -125,7 +128,7 @@ export class Host implements Tenant {
       this.damaged = true;
       this.crash("in the middle of a batch");
     };
-    this.#dir = mount(this.disk);
+    this.dir = mount(this.disk);
     this.limits = completeLimits(swarm.limits);
     this.#priority = swarm.priorities ? BigInt(this.#random.int(0, 3)) : 0n;
     machine.add(this);
@@ -155,7 +158,7 @@ export class Host implements Tenant {
   /** Runs a command that writes to its folder, before its first start. */
   async prepare<T>(command: (dir: string) => Promise<T>): Promise<T> {
     this.disk.attach(new Process(this.#name, this.world.scheduler));
-    return command(this.#dir);
+    return command(this.dir);
   }
 
   /** With all other groups of the machine. */
@@ -165,8 +168,7 @@ export class Host implements Tenant {
 
   open(): void {
     if (this.state !== "down") return;
-    const { scheduler, trace } = this.world;
-    this.#runs += 1;
+    const { scheduler } = this.world;
     const process = new Process(this.#name, scheduler);
     this.#process = process;
     this.#leadsTerm = undefined;
@@ -177,12 +179,37 @@ export class Host implements Tenant {
     const clock = new ProcessClock(scheduler, process, this.#random.between(0, 10_000));
     clock.setRate(this.clockRate);
     this.#clock = clock;
-    trace.add(this.#name, `starts, run ${this.#runs}`);
-    scheduler.soon(process, () => {
-      this.#start({ id: this.id, number: this.#runs }, process, clock).catch((error: unknown) => {
-        if (process.alive) this.#refusedToStart(error);
+    if (this.replica !== undefined) this.replica.processStarted(process, clock);
+    else {
+      const run = this.#nextRun();
+      scheduler.soon(process, () => {
+        this.#start(run, process, clock, { members: [] }).catch((error: unknown) => {
+          if (process.alive) this.#refusedToStart(error);
+        });
       });
-    });
+    }
+  }
+
+  /** Starts the node in the running process. Never resolves if the process ends meanwhile. */
+  async openNode(process: Process, clock: ProcessClock, begin: GroupBootstrap): Promise<Up> {
+    this.#leadsTerm = undefined;
+    if (process.alive) await this.#start(this.#nextRun(), process, clock, begin);
+    return this.#up?.process === process ? this.#up : new Promise(() => {});
+  }
+
+  /** Stops the node, while its process continues. */
+  async closeNode({ node }: Up): Promise<void> {
+    if (this.#up?.node === node) {
+      this.#up = undefined;
+      this.state = "starting";
+    }
+    await node.stop({ handOverMs: 0, closeMs: MAX_CLOSING_MS });
+  }
+
+  #nextRun(): Run {
+    this.#runs += 1;
+    this.world.trace.add(this.#name, `starts, run ${this.#runs}`);
+    return { id: this.id, number: this.#runs };
   }
 
   /** The process ends, now and without a word, and with it the nodes of all groups. */
@@ -239,12 +266,15 @@ export class Host implements Tenant {
     this.disk.replaceBy(what === "last run" ? this.#copied?.image : undefined);
   }
 
-  deleteReplica({ log }: Up, keepsLogEnd: boolean): void {
-    const folder = { disk: this.disk, dir: this.#dir, wiring: this.world.wiring };
-    this.#deleted = new DeletedReplica(folder, log, keepsLogEnd);
+  /** Whether its folder has a log, or gets one when it is first opened. */
+  get hasLog(): boolean {
+    return this.disk.log !== undefined || this.bootstrap !== undefined;
+  }
+
+  deleteLog(): void {
+    this.#deleted.push(this.disk.copy());
+    this.disk.log = undefined;
     this.bootstrap = undefined;
-    this.crash("its replica is deleted");
-    this.start();
   }
 
   /** Its disk only said that it had kept what was written since the last start. */
@@ -279,7 +309,7 @@ export class Host implements Tenant {
         type: "persisted",
         run,
         index: status.persisted,
-        isHeld: this.#reaches(status.persisted),
+        isHeld: reaches(this.disk, status.persisted),
       });
     }
     const isKnown = known === status.commit && known >= firstIndex;
@@ -309,34 +339,9 @@ export class Host implements Tenant {
     this.world.observe({ type: "counted", run, term: this.#term, peer, index, isHeld });
   }
 
-  /** Its disk holds a membership change after this index. */
-  hasConfChangeAfter(index: LogIndex): boolean {
-    const { log } = this.disk;
-    for (const [at, record] of log?.entries ?? [])
-      if (at > index && record.length > RECORD_TYPE_AT + 4 && record.readInt32BE(RECORD_TYPE_AT) !== 0)
-        return true;
-    return false;
-  }
-
   /** The entry is on its disk, or was when that was replaced, or is part of what a snapshot or compaction has left there. */
   holds(index: LogIndex, term: Term): boolean {
-    const { log, snapshots } = this.#forgotten ?? this.disk;
-    if ((snapshots.latest?.metadata?.index ?? 0n) >= index) return true;
-    if (log === undefined) return false;
-    const first = log.records.get("/raft/first_index")?.readBigUInt64BE(4) ?? 0n;
-    const last = log.records.get("/raft/last_index")?.readBigUInt64BE(4) ?? 0n;
-    if (index < first) return true;
-    const record = log.entries.get(index);
-    // A torn one may end anywhere.
-    if (record === undefined || record.length < RECORD_TYPE_AT) return false;
-    return index <= last && record.readBigUInt64BE(RECORD_TERM_AT) === term;
-  }
-
-  /** A log that ends no earlier is on its disk, or a snapshot that does. */
-  #reaches(index: LogIndex): boolean {
-    const { log, snapshots } = this.disk;
-    const last = log?.records.get("/raft/last_index")?.readBigUInt64BE(4) ?? 0n;
-    return maxOf(last, snapshots.latest?.metadata?.index ?? 0n) >= index;
+    return [this.#forgotten ?? this.disk, ...this.#deleted].some((disk) => holds(disk, index, term));
   }
 
   #use(): void {
@@ -344,14 +349,12 @@ export class Host implements Tenant {
     if (this.usesLeft === 0) this.crash("in mid call");
   }
 
-  async #start(run: Run, process: Process, clock: ProcessClock): Promise<void> {
+  async #start(run: Run, process: Process, clock: ProcessClock, begin: GroupBootstrap): Promise<void> {
     const { swarm, observe, wiring } = this.world;
     const snapshots = new SimulatedSnapshots(this.disk);
-    const logger = this.#logger();
-    if (this.#deleted) await this.#deleted.returnByInvitation({ process, snapshots, clock, logger });
-    this.#deleted = undefined;
+    const logger = this.logger();
     const log = await LmdbStorage.open({
-      dir: this.#dir,
+      dir: this.dir,
       clusterId: CLUSTER_ID,
       nodeId: this.id,
       snapshots,
@@ -362,13 +365,14 @@ export class Host implements Tenant {
       compactFileBytes: swarm.compactFileBytes,
       cacheBytes: 256,
     });
+    await bootstrapIfNew(this.replica?.groupId ?? 0n, log, snapshots, begin);
     const { hardState, confState } = log.storage.initialState();
     this.#confState = confState;
     if (!this.forgetful) observe({ type: "started", run, hardState });
     if (this.#copied !== undefined) this.#copied.term = hardState.term;
     let running: RaftNode | undefined;
     const stores = await MemberIdentities.open({
-      dir: `${this.#dir}/log`,
+      dir: `${this.dir}/log`,
       self: this.id,
       membership: fromRecord(log.membership),
       durableTerm: () => running?.durableTerm ?? hardState.term,
@@ -380,7 +384,7 @@ export class Host implements Tenant {
       return rejection?.problem;
     };
     const machine = await KvStateMachine.open({
-      dir: `${this.#dir}/kv`,
+      dir: `${this.dir}/kv`,
       flushDelayMs: 0,
       flushBytes: 1_000,
       history: { maxRevisions: swarm.keptRevisions },
@@ -393,6 +397,7 @@ export class Host implements Tenant {
       stateMachine: observedMachine(run, machine, {
         observe,
         note: (what) => this.world.trace.add(this.#name, what),
+        beforeCommand: (command) => this.replica?.splitBy(command, machine),
       }),
       transport: (inbox) =>
         this.#observedTransport(
@@ -403,7 +408,8 @@ export class Host implements Tenant {
             snapshots,
             clock,
             logger,
-            identityHeader: () => stores.identityHeader(),
+            // A replica that returns does not change the identity of its host's folder.
+            identityHeader: () => (this.replica === undefined ? stores.identityHeader() : ""),
             verifyPeer,
             onUse: () => this.#use(),
           }),
@@ -411,6 +417,7 @@ export class Host implements Tenant {
       clock,
       logger,
       liveness: this.machine.liveness,
+      mayRejoin: this.replica !== undefined,
       isAwaited: () => machine.isWatched,
       randomInt: (min, max) => this.#random.int(min, max),
       tickIntervalMs: swarm.tickIntervalMs,
@@ -489,9 +496,8 @@ export class Host implements Tenant {
     if (event.type !== "becameLeader") return;
     this.#leadsTerm = event.term;
     const confState = this.#confState;
-    const process = this.#process;
     // Its log is only in the storage when the Ready has been taken.
-    scheduler.soon(process, () => {
+    scheduler.soon(this.#process, () => {
       const { storage } = log;
       observe({
         type: "becameLeader",
@@ -580,14 +586,8 @@ export class Host implements Tenant {
     }
   }
 
-  #logger(): Logger {
-    const { trace } = this.world;
-    const tell = (fields: object, message: string): void => {
-      const error: unknown = Reflect.get(fields, "error");
-      const words = error instanceof Error ? error.message : String(error);
-      trace.add(this.#name, `${message}${error === undefined ? "" : `: ${words}`}`);
-    };
-    return { debug: () => {}, info: () => {}, warn: tell, error: tell };
+  logger(): Logger {
+    return traceLogger(this.world.trace, this.#name);
   }
 }
 

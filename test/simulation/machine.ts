@@ -6,6 +6,7 @@ import type { PeerLiveness } from "../../src/node/ports.js";
 import { ProcessClock } from "../../src/testing/time/process-clock.js";
 import type { Random } from "../../src/testing/time/random.js";
 import { Process, type Scheduler } from "../../src/testing/time/scheduler.js";
+import type { HostedProcess } from "./hosted/hosted-process.js";
 import type { Network } from "./network/network.js";
 import { MachineLiveness } from "./network/process-liveness.js";
 
@@ -31,6 +32,8 @@ const MAX_RESTART_MS = 3_000;
 
 export class Machine {
   readonly #tenants: Tenant[] = [];
+  /** Set if the production host manages its groups. */
+  hosted: HostedProcess | undefined;
   #process: Process | undefined;
   #clock: ProcessClock | undefined;
   #liveness: MachineLiveness | undefined;

@@ -5,7 +5,9 @@ import type { Random } from "../../src/testing/time/random.js";
 import type { Scheduler } from "../../src/testing/time/scheduler.js";
 import type { Trace } from "../../src/testing/time/trace.js";
 import { DirectedFaults } from "./directed-faults.js";
+import { hasConfChangeAfter } from "./disk/log-contents.js";
 import type { Host } from "./host.js";
+import type { Mover } from "./hosted/mover.js";
 import type { Network } from "./network/network.js";
 import type { Operator } from "./operator.js";
 import { type Fault, MAX_LEASE_SKEW, type Swarm } from "./swarm.js";
@@ -16,6 +18,7 @@ export interface NemesisWorld {
   readonly swarm: Swarm;
   readonly network: Network;
   readonly operator: Operator;
+  readonly mover: Mover;
   readonly hosts: () => readonly Host[];
 }
 
@@ -43,6 +46,7 @@ export class Nemesis {
     const { swarm, scheduler } = this.world;
     const faults = [...swarm.faults];
     if (faults.length === 0) return;
+    if (swarm.machines !== undefined) void this.world.mover.moveUntil(() => this.#stopped);
     for (;;) {
       await scheduler.sleep(this.random.between(0, 2 * swarm.calmMs));
       if (this.#stopped) return;
@@ -212,6 +216,8 @@ export class Nemesis {
       case "membership":
         if (this.#lost().length === 0 || operator.mend()) operator.changeSomething();
         return true;
+      case "split":
+        return this.world.mover.split();
       case "requestSnapshot":
         if (this.random.chance(0.5)) operator.requestSnapshot();
         else operator.tidy();
@@ -326,7 +332,7 @@ export class Nemesis {
     // A leader that was deposed long ago does not know what the membership is.
     const isLatest = hosts().every(
       (other) =>
-        !other.hasConfChangeAfter(membership.index) &&
+        !hasConfChangeAfter(other.disk, membership.index) &&
         (other.up?.node.membership.index ?? 0n) <= membership.index &&
         (other.disk.snapshots.latest?.metadata?.index ?? 0n) <= commit,
     );

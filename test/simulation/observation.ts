@@ -17,6 +17,8 @@ export interface Run {
 }
 
 export type Observation =
+  /** The group is created by a split. `parent` is the membership of its parent at that command. */
+  | { readonly type: "splitOff"; readonly parent: Membership }
   | { readonly type: "started"; readonly run: Run; readonly hardState: HardState }
   /** Told somebody that it votes like this: for another node, or by asking for votes, for itself. */
   | { readonly type: "voted"; readonly run: Run; readonly term: Term; readonly candidate: NodeId }

@@ -1,7 +1,7 @@
 // The state machine of a node, which tells the invariants what it was given, and what it made of that.
 
 import { maxOf } from "../../src/core/types.js";
-import type { StateMachine } from "../../src/node/ports.js";
+import type { Command, StateMachine } from "../../src/node/ports.js";
 import type { KvStateMachine } from "../../src/placement/kv/kv-state-machine.js";
 import type { Observation, Run } from "./observation.js";
 import { digestAt, digestOf } from "./state-digest.js";
@@ -9,12 +9,14 @@ import { digestAt, digestOf } from "./state-digest.js";
 export interface MachineObserver {
   readonly observe: (observation: Observation) => void;
   readonly note: (what: string) => void;
+  /** May return work to do when all earlier commands are applied, and this one is not yet. */
+  readonly beforeCommand: (command: Command) => (() => Promise<void>) | undefined;
 }
 
 export function observedMachine(
   run: Run,
   machine: KvStateMachine,
-  { observe, note }: MachineObserver,
+  { observe, note, beforeCommand }: MachineObserver,
 ): StateMachine {
   const stateIs = (): void => {
     const { appliedIndex, revision: head, history, compactedRevision } = machine;
@@ -24,6 +26,18 @@ export function observedMachine(
     for (const revision of [head, earlier])
       observe({ type: "revisionIs", run, revision, digest: digestAt(machine, revision) });
   };
+  const apply = async (
+    commands: readonly Command[],
+    appliedIndex: bigint,
+    all: Uint8Array[],
+  ): Promise<void> => {
+    const answers = await machine.apply(commands, appliedIndex);
+    all.push(...answers);
+    for (const [at, { index, term, data }] of commands.entries()) {
+      observe({ type: "applied", run, index, term, data, answer: answers[at] ?? new Uint8Array(0) });
+    }
+    stateIs();
+  };
   return {
     get appliedIndex() {
       return machine.appliedIndex;
@@ -32,11 +46,16 @@ export function observedMachine(
       return machine.durableIndex;
     },
     apply: async (commands, appliedIndex) => {
-      const answers = await machine.apply(commands, appliedIndex);
-      for (const [at, { index, term, data }] of commands.entries()) {
-        observe({ type: "applied", run, index, term, data, answer: answers[at] ?? new Uint8Array(0) });
+      const answers: Uint8Array[] = [];
+      for (const [at, command] of commands.entries()) {
+        const { index } = command;
+        const work = beforeCommand(command);
+        if (work === undefined) continue;
+        if (index - 1n > machine.appliedIndex)
+          await apply(commands.slice(answers.length, at), index - 1n, answers);
+        await work();
       }
-      stateIs();
+      await apply(commands.slice(answers.length), appliedIndex, answers);
       return answers;
     },
     snapshot: () => machine.snapshot(),

@@ -95,11 +95,6 @@ export class Operator {
     return host;
   }
 
-  change(step: MembershipChange[number]): void {
-    const leader = this.leader();
-    if (leader !== undefined) this.#submit(leader, [step], false);
-  }
-
   addVoter(leader: Host): Host {
     const host = this.world.addHost();
     this.#submit(leader, [{ type: "addVoter", id: host.id, address: addressOf(host.id) }], true);

@@ -16,7 +16,7 @@ test.each(SEEDS)(
   SEED_TIMEOUT_MS,
 );
 
-test.each(["missed initial states", "other initial members", "returning replicas"])(
+test.each(["missed initial states", "other initial members", "moving replicas", "splitting groups"])(
   "a group violates no safety property with %s",
   async (theme) => {
     for (const seed of [1, 2]) await expectPromisesKept(simulator(), seed, theme);

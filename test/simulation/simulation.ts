@@ -68,7 +68,8 @@ class Simulation {
   readonly #swarm: Swarm;
   readonly #scheduler: Scheduler;
   readonly #trace = new Trace();
-  #groups: readonly Group[];
+  /** Includes those that have not been split off yet. */
+  #allGroups: readonly Group[];
   /** Whose machines are gone. */
   readonly #lost: Group[] = [];
   readonly #legacy = new Legacy();
@@ -86,11 +87,15 @@ class Simulation {
     useClientTimeOf(this.#scheduler);
     const world = this.#newWorld();
     const { groups } = this.#swarm;
-    this.#groups = Array.from({ length: groups }, (_, at) =>
+    this.#allGroups = Array.from({ length: groups }, (_, at) =>
       groups === 1
         ? new Group(world, this.#random, undefined, this.#legacy)
         : new Group(world, this.#random.fork(`group ${at}`), at + 1, new Legacy()),
     );
+  }
+
+  get #groups(): readonly Group[] {
+    return this.#allGroups.filter(({ exists }) => exists);
   }
 
   /** With machines and a network of its own. */
@@ -103,6 +108,7 @@ class Simulation {
       swarm: this.#swarm,
       network,
       machine: (id: bigint) => this.#machine(id, network, machines),
+      groupOf: (id) => this.#allGroups[Number(id) - 1],
       violated: (invariant: string, what: string) => this.#violated(invariant, what),
     };
   }
@@ -110,7 +116,7 @@ class Simulation {
   async run(): Promise<void> {
     process.on("unhandledRejection", this.#thrown);
     try {
-      await this.#prepare(Promise.all(this.#groups.map((group) => group.begin())));
+      await this.#prepare(Promise.all(this.#allGroups.map((group) => group.begin())));
       await this.#breakAndMend(this.#swarm.safetyMs);
       for (let restores = 0; restores < this.#swarm.restores; restores += 1) await this.#restore();
     } finally {
@@ -122,7 +128,7 @@ class Simulation {
     await this.#runUntil(this.#scheduler.nowMs + faultsMs);
     if (this.#violation !== undefined) return;
     this.#trace.add("nemesis", "stops; everything is mended");
-    for (const group of this.#groups) group.nemesis.stop();
+    for (const group of this.#allGroups) group.nemesis.stop();
     await this.#converge();
     if (this.#violation !== undefined) return;
     for (const group of this.#groups) this.#undecided += group.checkHistory();
@@ -137,7 +143,7 @@ class Simulation {
     const backup = this.#random.pick(backups);
     this.#trace.add("operator", `restores a backup of revision ${backup.state.revision}`);
     const group = new Group(this.#newWorld(), this.#random.fork("restored"), clusters + 1, this.#legacy);
-    this.#groups = [group];
+    this.#allGroups = [group];
     group.history.count("restored");
     await this.#prepare(group.beginWith(backup));
     await this.#breakAndMend(RESTORED_MS);
@@ -201,7 +207,7 @@ class Simulation {
       }
       const { current } = this.#scheduler;
       if (current !== undefined) {
-        for (const { hosts } of this.#groups)
+        for (const { hosts } of this.#allGroups)
           for (const host of hosts) if (host.process === current) host.inspect();
       }
       if (isDone()) return true;

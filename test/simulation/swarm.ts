@@ -35,7 +35,7 @@ export const FAULTS = [
   "rejectingFirewall",
 ] as const;
 
-export type Fault = (typeof FAULTS)[number] | DirectedFault | "lostStateAndSnapshot";
+export type Fault = (typeof FAULTS)[number] | DirectedFault | "lostStateAndSnapshot" | "split";
 
 /** A few faults, one soon after the other: what takes several in a row is met more often than in the great mixture. */
 export interface Theme {
@@ -110,6 +110,18 @@ const BOOTSTRAP_FAULTS: readonly Fault[] = [
   "transfer",
 ];
 const EARLY_FAULTS = { voters: 3, thinkMs: 100, calmMs: 150, safetyMs: 8_000, restores: 0 };
+const HOSTED = {
+  voters: 3,
+  clients: 2,
+  thinkMs: 100,
+  safetyMs: 15_000,
+  restores: 0,
+  holders: 0,
+  followers: 0,
+  watchers: 0,
+  applications: 0,
+  failsLeadersDisk: false,
+};
 
 /** Clients work for a while, and rest for longer than it takes to fall asleep. Who holds a lock, or follows the store, never rests. */
 const AWAKE = { sleeps: false, workMs: Number.POSITIVE_INFINITY, restMs: 0 };
@@ -254,9 +266,14 @@ const DIRECTED_THEMES = {
     faults: ["lostStateAndSnapshot", "crash", "isolatedLeader", "transfer"],
     needs: { voters: 3, thinkMs: 100, calmMs: 600, compaction: SHORT_LOG, safetyMs: 8_000, restores: 0 },
   },
-  "returning replicas": {
-    faults: ["returnedReplica", "crash", "partition", "isolatedLeader"],
-    needs: { voters: 5, thinkMs: 100, calmMs: 400, safetyMs: 15_000, restores: 0 },
+  // Replicas move between a fixed set of machines, so they soon return to one that has deleted an earlier replica.
+  "moving replicas": {
+    faults: ["crash", "crashInMidCall", "partition", "isolatedLeader", "slowLink"],
+    needs: { ...HOSTED, machines: 4, calmMs: 400 },
+  },
+  "splitting groups": {
+    faults: ["split", "crash", "crashInMidCall", "partition", "slowDisk", "requestSnapshot"],
+    needs: { ...HOSTED, machines: 5, groups: 3, calmMs: 500 },
   },
   "late logs": { faults: ["lateLog"], needs: LATE_DISKS },
   "late states": { faults: ["lateState"], needs: LATE_DISKS },
@@ -315,8 +332,13 @@ export interface Swarm {
   /** How often everything is lost but the backups. */
   readonly restores: number;
   readonly limits: Partial<NodeLimits>;
-  /** Each machine has a node of each. */
+  /** Each machine has a node of each, unless `machines` is set. */
   readonly groups: number;
+  /**
+   * A fixed number of machines, on which the production host opens and deletes replicas. Only the first group exists at the start;
+   * the others are split off.
+   */
+  readonly machines?: number;
   /** Groups sleep while their clients rest. */
   readonly sleeps: boolean;
   readonly workMs: number;

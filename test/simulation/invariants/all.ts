@@ -15,6 +15,7 @@ import { noStaleRead } from "./no-stale-read.js";
 import { persistedPositions } from "./persisted-positions.js";
 import { plainAnswers } from "./plain-answers.js";
 import { replicationCounted } from "./replication-counted.js";
+import { splitMembers } from "./split-members.js";
 import { stateMachineSafety } from "./state-machine-safety.js";
 
 export const INVARIANTS: Readonly<Record<string, Invariant>> = {
@@ -30,6 +31,7 @@ export const INVARIANTS: Readonly<Record<string, Invariant>> = {
   "durability of what was acknowledged": durability,
   "no stale read": noStaleRead,
   "membership safety": membershipSafety,
+  "members of a split": splitMembers,
   "bounded memory": boundedMemory,
   "answers of a plain store": plainAnswers,
   "given once": givenOnce,

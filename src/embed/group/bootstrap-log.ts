@@ -1,0 +1,81 @@
+// Gives the log of a new replica its initial members and state.
+
+import { createHash } from "node:crypto";
+import { create } from "@bufbuild/protobuf";
+import { newConfState, newHardState } from "../../core/messages.js";
+import { type GroupId, maxOf } from "../../core/types.js";
+import { SnapshotMetadataSchema } from "../../gen/eraftpb_pb.js";
+import type { MembershipRecord } from "../../gen/records_pb.js";
+import { awaitsInitialState, bootstrapIdOf } from "../../node/membership/bootstrap-id.js";
+import { bootstrapRecord, bootstrapSnapshot } from "../../node/membership/initialize.js";
+import { BOOTSTRAP_INDEX, BOOTSTRAP_TERM } from "../../node/membership/membership.js";
+import type { DurableLog, Snapshot, SnapshotSink, SnapshotStore } from "../../node/ports.js";
+import type { GroupBootstrap, SnapshotBody } from "./group-startup.js";
+
+/** Returns the initial members if there is no initial state, in which case a new log can be created with them in one write. */
+export function emptyBootstrap({ members, state }: GroupBootstrap): MembershipRecord | undefined {
+  return members.length === 0 || state !== undefined ? undefined : bootstrapRecord(members);
+}
+
+/** Does nothing if the replica has begun already, or has returned to this process and must get its state from the leader. */
+export async function bootstrapIfNew(
+  id: GroupId,
+  log: DurableLog,
+  snapshots: SnapshotStore,
+  begin: GroupBootstrap,
+): Promise<void> {
+  if (begin.members.length === 0) return;
+  const { confState, awaitedIndex, bootstrapId } = log.membership;
+  const isBlank = (confState?.voters.length ?? 0) === 0 && awaitedIndex === undefined;
+  // A member of group 0 can only have voted with a blank log if it is waiting to join an existing cluster.
+  const isNew = isBlank && (id !== 0n || !hasVoted(log));
+  const lacksState = begin.state !== undefined && awaitsInitialState(bootstrapId, log.storage.lastIndex());
+  if (isNew || lacksState) await bootstrapLog(log, snapshots, bootstrapRecord(begin.members), begin);
+}
+
+function hasVoted({ storage }: DurableLog): boolean {
+  const { term, vote } = storage.initialState().hardState;
+  return term !== 0n || vote !== 0n;
+}
+
+/**
+ * Starts the log with the group's first snapshot, as if the leader had sent it. This is also correct if the member voted before
+ * it learned the group's initial state.
+ */
+async function bootstrapLog(
+  log: DurableLog,
+  snapshots: SnapshotStore,
+  record: MembershipRecord,
+  { state, stateId }: GroupBootstrap,
+): Promise<void> {
+  const snapshot =
+    state === undefined ? bootstrapSnapshot(record) : await firstSnapshot(snapshots, record, state, stateId);
+  const { term, vote, commit } = log.storage.initialState().hardState;
+  const hardState = newHardState(maxOf(term, BOOTSTRAP_TERM), vote, maxOf(commit, BOOTSTRAP_INDEX));
+  await log.append({ snapshot, entries: [], hardState, mustSync: true });
+}
+
+/** After a crash the snapshot is simply written again, because the log only starts once it is complete. */
+function firstSnapshot(
+  snapshots: SnapshotStore,
+  record: MembershipRecord,
+  state: SnapshotBody,
+  stateId: string | undefined,
+): Promise<Snapshot> {
+  const { confState = newConfState() } = record;
+  const metadata = create(SnapshotMetadataSchema, {
+    index: BOOTSTRAP_INDEX,
+    term: BOOTSTRAP_TERM,
+    confState,
+  });
+  const membership = { ...record };
+  return snapshots.create(metadata, membership, async (sink: SnapshotSink) => {
+    const digest = createHash("sha256");
+    for await (const chunk of state instanceof Uint8Array ? [state] : state) {
+      await sink(chunk);
+      if (stateId === undefined) digest.update(chunk);
+    }
+    // A stream can be read only once, so the id is set here. That is early enough: the file's metadata follows its body.
+    membership.bootstrapId = bootstrapIdOf(confState, stateId ?? digest.digest("hex"));
+  });
+}
