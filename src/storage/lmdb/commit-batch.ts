@@ -43,7 +43,7 @@ export async function commitBatch(
     root.batch(change).then(
       (isAccepted) => (isAccepted ? resolve() : reject(fault("writeFailed", "LMDB refused a transaction"))),
       async (error: unknown) => {
-        const cause = await commitCause(error);
+        const cause = await commitCause(error, clock);
         reject(fault("writeFailed", `a write failed (${messageOf(cause)})`, cause));
       },
     );

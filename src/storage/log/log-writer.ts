@@ -2,7 +2,6 @@
 // that many callers share one disk flush. The first failure is final.
 
 import type { Clock } from "../../node/ports.js";
-import { endsWithin } from "../../util/delay.js";
 import { messageOf } from "../../util/thrown.js";
 import { commitCause } from "../lmdb/commit-cause.js";
 import type { GroupChange } from "../lmdb/group-change.js";
@@ -18,8 +17,6 @@ const MAX_BATCH_CHANGES = 4096;
 /** Maximum dead keys deleted by an otherwise empty batch, and by a batch that callers are waiting for. */
 const IDLE_GARBAGE_LIMIT = 2000;
 const BUSY_GARBAGE_LIMIT = 256;
-/** How long to wait for lmdb to report why a batch failed. */
-const CAUSE_WAIT_MS = 1000;
 
 export interface LogWriterOptions {
   readonly file: string;
@@ -255,9 +252,7 @@ export class LogWriter {
   }
 
   async #failOf(error: unknown): Promise<StorageFault> {
-    const cause = commitCause(error);
-    const isKnown = await endsWithin(this.#options.clock, CAUSE_WAIT_MS, cause);
-    const failure = this.#writeFailed(isKnown ? await cause : error);
+    const failure = this.#writeFailed(await commitCause(error, this.#options.clock));
     this.fail(failure);
     return failure;
   }
