@@ -1,9 +1,11 @@
 // Recovers a stopped node, with one group or many, after other nodes are permanently lost or all addresses have changed.
 
+import { rm } from "node:fs/promises";
 import { dirname, resolve } from "node:path";
 import { toJsonString } from "@bufbuild/protobuf";
 import { withJson } from "../../core/json-view.js";
 import type { GroupId, LogIndex, NodeId, Term } from "../../core/types.js";
+import { directoryFile } from "../../embed/host/host-folder.js";
 import {
   type IdOption,
   type MembersOption,
@@ -103,6 +105,8 @@ export async function recoverNode(
     if (options.dryRun === true || plan.isComplete) return withJson({ ...plan, auditFile: undefined });
     const audit = auditFileFor(dataDir, folder, target, (await options.confirm?.(plan)) ?? "program");
     await audit.write("begun");
+    // The directory would still list the lost processes and the old addresses.
+    if (target.single === undefined) await rm(directoryFile(dataDir), { force: true });
     await folder.apply(target);
     await audit.write("done").catch((error: unknown) => {
       const problem = `node ${plan.nodeId} is recovered, but its audit file could not be completed: ${messageOf(error)}`;

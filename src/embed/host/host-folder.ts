@@ -14,6 +14,11 @@ export function logFolder(dataDir: string): string {
   return join(dataDir, "log");
 }
 
+/** Holds this process's copy of the process directory. It can be rebuilt from the groups and from peers. */
+export function directoryFile(dataDir: string): string {
+  return join(logFolder(dataDir), "processes");
+}
+
 /**
  * Refuses the folder of another product. A folder in which a node has already run is accepted, whatever else it holds.
  * @throws StorageFault `foreignData`

@@ -1,7 +1,6 @@
 // This process's copy of the process directory. Copies are exchanged during operations, status queries and the creation of
 // groups, so an idle cluster spends nothing on them. See docs/decisions/0028.
 
-import { join } from "node:path";
 import { create, equals, fromJsonString, toJsonString } from "@bufbuild/protobuf";
 import { type NodeId, sortedIds } from "../../../core/types.js";
 import {
@@ -14,7 +13,7 @@ import {
 import { DurableTextFile } from "../../files/durable-text-file.js";
 import { invalid, type MemberList, readId, requireDialable } from "../../node-options.js";
 import { advertisedAddress } from "../addresses.js";
-import { logFolder } from "../host-folder.js";
+import { directoryFile } from "../host-folder.js";
 import type { HostProcess } from "../host-process.js";
 import { MAX_ZONE_LENGTH, mergeEntries, newerOperation } from "./entries.js";
 
@@ -28,7 +27,6 @@ export interface DirectoryOptions {
 
 type DirectoryChange = Partial<Pick<ProcessDirectory, "entries" | "operation">>;
 
-const FILE = "processes";
 const MAX_ENTRIES = 10_000;
 
 export class Directory {
@@ -49,7 +47,7 @@ export class Directory {
   }
 
   static async open(host: HostProcess, options: DirectoryOptions): Promise<Directory> {
-    const path = join(logFolder(host.options.dataDir), FILE);
+    const path = directoryFile(host.options.dataDir);
     const file = new DurableTextFile(path, host.logger);
     let saved = create(ProcessDirectorySchema);
     try {
