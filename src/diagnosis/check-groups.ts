@@ -2,7 +2,7 @@
 // share is reported once.
 
 import { maxOf } from "../core/types.js";
-import { type GroupReport, GroupState, type Member, type ProcessReport } from "../gen/service_pb.js";
+import { type GroupReport, GroupState, type ProcessReport } from "../gen/service_pb.js";
 import { isSameAddress } from "../util/same-address.js";
 import {
   checkClocks,
@@ -13,9 +13,13 @@ import {
   SNAPSHOT_ADVICE,
 } from "./check-cluster.js";
 import { BOOTSTRAP_ADVICE, bootstrapMismatch, checkClusterIds, checkDuplicates } from "./check-identity.js";
+import { checkFailures, checkQuorums } from "./check-recovery.js";
 import { countOf, type Finding, ok, passing, problem, warning } from "./finding.js";
 import { groupBy } from "./group-by.js";
+import { type GroupView, isRunning, named, viewOf } from "./group-view.js";
 import { hasAnswered, type NodeResult } from "./node-result.js";
+
+export { causeOf, someOf } from "./group-view.js";
 
 export interface HostFacts {
   /** An id of 0 marks an endpoint that does not respond and is not the address of any process. */
@@ -24,21 +28,7 @@ export interface HostFacts {
   readonly groups: readonly GroupReport[];
 }
 
-/** A group as seen by those of its members that respond. */
-interface GroupView {
-  readonly id: bigint;
-  readonly reports: readonly GroupReport[];
-  readonly voters: readonly bigint[];
-  /** Voters that are running. */
-  readonly up: readonly bigint[];
-  /** 0 if there is no leader. */
-  readonly leaderId: bigint;
-  /** The members according to the leader. Empty if there is no leader or it runs an older version. */
-  readonly members: readonly Member[];
-}
-
 const ALL = "cluster";
-const SHOWN_IDS = 3;
 /** Tolerance for unevenly spread leaders: they move when processes start and stop, and are rebalanced a little later. */
 const UNEVEN_SHARE = 1.25;
 const UNEVEN_GROUPS = 10;
@@ -60,11 +50,11 @@ export function checkGroups({ processes, groups }: HostFacts): Finding[] {
     ...checkBootstraps(views),
     ...checkProcesses(processes, views),
     ...checkAddresses(processes, views),
-    ...checkFailures(groups),
+    ...checkFailures(views),
     ...checkImpairments(groups),
     ...checkMembers(processes, views),
     ...checkOpening(views),
-    ...checkQuorums(views),
+    ...checkQuorums(processes, views),
     ...checkLeaders(views),
     ...checkLag(views),
     ...checkSnapshots(views),
@@ -79,53 +69,6 @@ function nodeResult({ address: endpoint, metrics, problem: why, clockAheadMs }: 
   return metrics === undefined
     ? { endpoint, why }
     : { endpoint, metrics, clockAheadMs: Number(clockAheadMs) };
-}
-
-function viewOf(reports: readonly GroupReport[]): GroupView {
-  const informed = reports.toSorted(
-    (a, b) => Number(termOfLeader(b) - termOfLeader(a)) || Number(isLeading(b)) - Number(isLeading(a)),
-  );
-  const voters = informed.find((report) => report.voters.length > 0)?.voters ?? [];
-  const running = new Set(reports.filter(isRunning).map(({ processId }) => processId));
-  return {
-    id: reports[0]?.id ?? 0n,
-    reports,
-    voters,
-    up: voters.filter((id) => running.has(id)),
-    leaderId: informed[0]?.leaderId ?? 0n,
-    members: informed[0]?.members ?? [],
-  };
-}
-
-/** Ranks reports by term, since a deposed leader may not know it yet. A member that knows no leader ranks last. */
-function termOfLeader({ leaderId, term }: GroupReport): bigint {
-  return leaderId === 0n ? -1n : term;
-}
-
-/** Within a term, the leader has the most accurate list of members. */
-function isLeading({ leaderId, processId }: GroupReport): boolean {
-  return leaderId === processId;
-}
-
-function isRunning({ state }: GroupReport): boolean {
-  return state === GroupState.RUNNING;
-}
-
-/** Formats groups as `group 7` or `groups 7, 8, 9 and 997 more`. */
-function named(groups: readonly { readonly id: bigint }[]): string {
-  const ids = new Set(groups.map(({ id }) => id));
-  return `${ids.size === 1 ? "group" : "groups"} ${someOf([...ids])}`;
-}
-
-/** Formats ids as `7, 8, 9 and 997 more`. */
-export function someOf(ids: readonly bigint[]): string {
-  const more = ids.length - SHOWN_IDS;
-  return `${ids.slice(0, SHOWN_IDS).join(", ")}${more > 0 ? ` and ${more} more` : ""}`;
-}
-
-/** Returns the error with the group's id masked, so that groups that failed for the same cause compare equal. */
-export function causeOf({ id, problem: why }: GroupReport): string {
-  return why.replaceAll(new RegExp(`\\b${id}\\b`, "g"), "…");
 }
 
 function checkBootstraps(views: readonly GroupView[]): Finding[] {
@@ -184,34 +127,6 @@ function checkAddresses(processes: readonly ProcessReport[], views: readonly Gro
   });
 }
 
-function checkFailures(groups: readonly GroupReport[]): Finding[] {
-  const failed = groups.filter(({ state }) => state === GroupState.FAILED);
-  const findings = [...groupBy(failed, causeOf).values()].map((same) => {
-    const nodes = [...new Set(same.map(({ processId }) => processId))];
-    const says = `failed on ${nodes.length === 1 ? "node" : "nodes"} ${nodes.join(", ")}: ${same[0]?.problem}`;
-    const advice = same.every(({ damaged, id }) => damaged && id !== 0n)
-      ? `rebuild from the other members: ${nodes.map((id) => `placement-center member rebuild ${id}`).join("; ")}`
-      : "remove the cause, then restart the node, or have its program call createGroup again; a member that cannot be fixed is removed: placement-center member remove, with --group";
-    return problem("failed", named(same), says, advice);
-  });
-  const removed = groupBy(
-    groups.filter(({ state }) => state === GroupState.REMOVED),
-    ({ processId }) => processId,
-  );
-  for (const [id, same] of removed) {
-    const says = `removed from node ${id}, where the data still is`;
-    findings.push(
-      warning(
-        "failed",
-        named(same),
-        says,
-        "delete it: placement-center member rebalance; or have the program there call removeGroup",
-      ),
-    );
-  }
-  return findings.length === 0 ? [ok("failed", ALL, "no group has failed")] : findings;
-}
-
 function checkImpairments(groups: readonly GroupReport[]): Finding[] {
   const impaired = groups.filter(({ impairment }) => impairment !== "");
   const same = groupBy(
@@ -250,32 +165,6 @@ function checkOpening(views: readonly GroupView[]): Finding[] {
   return [...groupBy(opening, ({ processId }) => processId)].map(([id, groups]) => {
     const says = `node ${id} has not opened ${groups.length === 1 ? "it" : "them"} yet`;
     return passing("opening", named(groups), says, "wait for it to finish before you stop other nodes");
-  });
-}
-
-function checkQuorums(views: readonly GroupView[]): Finding[] {
-  const known = views.filter(({ voters }) => voters.length > 0);
-  const neededOf = ({ voters }: GroupView) => Math.floor(voters.length / 2) + 1;
-  const atRisk = known.filter((group) => group.up.length <= neededOf(group));
-  if (atRisk.length === 0) return [ok("quorum", ALL, "every group survives the failure of a node")];
-  const same = groupBy(atRisk, (group) => `${group.up.length} of ${group.voters.length} voters run`);
-  return [...same].map(([says, groups]) => {
-    const [first] = groups;
-    const needed = first === undefined ? 0 : neededOf(first);
-    if (first !== undefined && first.up.length < needed) {
-      const advice =
-        "nothing can be written until the other voters run: start their nodes, or find out why they failed; if they " +
-        "are permanently lost, see docs/operations.md, Lost quorum";
-      return problem("quorum", named(groups), `${says}, ${needed} are needed`, advice);
-    }
-    return warning(
-      "quorum",
-      named(groups),
-      `${says}, ${needed} are needed: the next failure stops all writes`,
-      first !== undefined && first.up.length < first.voters.length
-        ? "restart the other voters, or replace them"
-        : "add members: three voters survive one failure",
-    );
   });
 }
 

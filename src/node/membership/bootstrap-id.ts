@@ -2,7 +2,7 @@
 // two groups apart. Members compare this id before they trust each other's logs.
 
 import { createHash } from "node:crypto";
-import { type LogIndex, sortedIds } from "../../core/types.js";
+import { type GroupId, type LogIndex, sortedIds } from "../../core/types.js";
 import type { ConfState } from "../../gen/eraftpb_pb.js";
 import { BOOTSTRAP_INDEX } from "./membership.js";
 
@@ -29,6 +29,11 @@ export function bootstrapIdOf(
   const text = `${sortedIds(voters).join()};${sortedIds(learners).join()};${state ?? ""}`;
   const digest = BigInt(createHash("sha256").update(text).digest().readUIntBE(0, DIGEST_BYTES));
   return LEADING_BIT | (digest << 1n) | (state === undefined ? 0n : 1n);
+}
+
+/** Identifies the state of a group that is split off. Equal states need not have equal snapshots, so a digest cannot. */
+export function splitStateId(parent: GroupId): string {
+  return `split ${parent}`;
 }
 
 export function hasInitialState(id: BootstrapId): boolean {

@@ -327,7 +327,38 @@ test("to voters that are away it is advised to come back, and others to be added
     "restart the other voters, or replace them",
   ]);
   const alone = () => ({ leaderId: 1n, voters: [1n, 2n] });
-  expect(adviceOf({ groups: 1, member: alone })).toEqual(["add members: three voters survive one failure"]);
+  expect(adviceOf({ groups: 1, member: alone })).toEqual([expect.stringContaining("rebalance --replicas 3")]);
+});
+
+const damaged = { ...failed("a checksum does not match"), damaged: true, voters: [] };
+
+test.each<[string, Facts, string, RegExp]>([
+  [
+    "a lost quorum",
+    { silent: [2n, 3n] },
+    "quorum",
+    /start node 2, 3\..*recover FOLDER --dry-run --lost 2,3$/,
+  ],
+  ["a damaged replica", { member: (_, node) => (node === 3n ? damaged : {}) }, "failed", /member rebuild 3$/],
+  [
+    "a damaged replica in a group without a majority",
+    { silent: [2n], member: (_, node) => (node === 3n ? damaged : {}) },
+    "failed",
+    /start the others, or recover the group/,
+  ],
+  ["a group with only damaged replicas", { member: () => damaged }, "failed", /only a backup has the data/],
+  [
+    "a parent that failed in a split",
+    { member: (_, node) => (node === 3n ? { ...failed("the split failed"), splitFailed: true } : {}) },
+    "failed",
+    /repeats the split.*Delete neither group/,
+  ],
+])("doctor gives the remedy for %s", (_, given, wanted, remedy) => {
+  const advice = checkGroups(facts(given)).flatMap(({ check, advice = "" }) =>
+    check === wanted ? advice : [],
+  );
+  expect(advice).toEqual([expect.stringMatching(remedy)]);
+  expectKnownCommands(advice.join());
 });
 
 test("an endpoint where nobody is lacks in no group, and is the caller's mistake", () => {

@@ -2,66 +2,10 @@
 
 import { mkdirSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { expect, onTestFinished, test } from "vitest";
-import type { RaftHost } from "../../../src/embed/host/raft-host.js";
-import { startRaftHost } from "../../../src/embed/host/start-raft-host.js";
-import { type MemoryState, MemoryStateMachine } from "../../../src/node/memory-state-machine.js";
-import { addressesFor, type TestAddress, temporaryFolder } from "../../services/nodes.js";
-
-type ShardHost = RaftHost<MemoryStateMachine<Shard>>;
-
-/** A set of words. The command `split` moves those from "m" on to the group with the next id. */
-class Shard implements MemoryState {
-  words: string[] = [];
-
-  constructor(
-    private readonly id: bigint,
-    private readonly host: ShardHost,
-  ) {}
-
-  apply(command: Buffer): undefined {
-    if (command.toString() !== "split") {
-      this.words.push(command.toString());
-      return;
-    }
-    // Each process pads its snapshots differently.
-    const upper = JSON.stringify(this.words.filter((word) => word >= "m")) + " ".repeat(Number(this.host.id));
-    this.words = this.words.filter((word) => word < "m");
-    void this.host.splitGroup({ parent: this.id, id: this.id + 1n, state: Buffer.from(upper) });
-  }
-
-  snapshot(): string {
-    return JSON.stringify(this.words);
-  }
-
-  restore(snapshot: Buffer): void {
-    this.words = JSON.parse(snapshot.toString());
-  }
-}
-
-interface Process {
-  readonly at: TestAddress;
-  readonly dataDir: string;
-  readonly host: ShardHost;
-}
-
-async function start(at: TestAddress, dataDir = temporaryFolder()): Promise<Process> {
-  const host: ShardHost = await startRaftHost<MemoryStateMachine<Shard>>({
-    id: at.id,
-    listen: at.address,
-    dataDir,
-    clusterId: "shards",
-    balanceLeaders: false,
-    group: (id, own) => ({
-      stateMachine: () => new MemoryStateMachine(new Shard(id, own)),
-      tickIntervalMs: 50,
-      compaction: { keepEntries: 0 },
-      callBudget: { defaultDeadlineMs: 20_000 },
-    }),
-  });
-  onTestFinished(() => host.close());
-  return { at, dataDir, host };
-}
+import { expect, test } from "vitest";
+import { runInProcess } from "../../cli/recorded-output.js";
+import { addressesFor } from "../../services/nodes.js";
+import { type Process, start, wordsOf } from "./shards.js";
 
 /** Group 1, whose only voter is the first process; the others are its learners. */
 async function parentWithLearners(learners: number): Promise<{ voter: Process; others: Process[] }> {
@@ -72,10 +16,6 @@ async function parentWithLearners(learners: number): Promise<{ voter: Process; o
   for (const { at } of others) await parent.node.addLearner(at.id, at.address);
   for (const other of others) await expect.poll(() => wordsOf(other)).toEqual([["a", "z"]]);
   return { voter, others };
-}
-
-function wordsOf({ host }: Process): (string[] | undefined)[] {
-  return host.groups().map(({ id }) => host.group(id)?.stateMachine.state.words);
 }
 
 test("a split reaches a learner, and a member that was down until the command had left the log", async () => {
@@ -133,6 +73,10 @@ test("a split into a group that has begun empty fails the parent instead of losi
     "has already begun without an initial state",
   );
   expect(voter.host.groups().map(({ state }) => state)).toEqual(["failed", "running"]);
+  const { lines } = await runInProcess("doctor", "--endpoints", voter.at.address);
+  expect(lines.join("\n")).toMatch(
+    /group 1: failed on node 1: the split into group 2 failed.*\n.*repeats the split/,
+  );
 });
 
 test("a split outside of a command is rejected", async () => {

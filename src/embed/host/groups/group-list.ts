@@ -12,6 +12,7 @@ import {
 } from "../../../gen/service_pb.js";
 import { isDamage } from "../../../storage/storage-fault.js";
 import type { GroupView } from "../raft-host.js";
+import { isSplitFailure } from "./split.js";
 
 export interface GroupPage {
   readonly groups: readonly GroupReport[];
@@ -86,6 +87,7 @@ function reportOf(processId: NodeId, group: GroupView): GroupReport {
     impairment: group.impairment?.message ?? "",
     members: group.isLeader ? membersOf(group) : [],
     damaged: isDamage(group.error),
+    splitFailed: isSplitFailure(group.error),
     leaderId: group.leaderId ?? 0n,
     asleep: group.isAsleep,
     voters: [...group.voters],

@@ -2,9 +2,11 @@
 
 import type { GroupId, NodeId } from "../../../core/types.js";
 import { RaftNodeError } from "../../../node/errors.js";
+import { splitStateId } from "../../../node/membership/bootstrap-id.js";
 import type { InitialMember } from "../../../node/membership/initialize.js";
 import type { Membership } from "../../../node/membership/membership.js";
 import type { StateMachine } from "../../../node/ports.js";
+import { messageOf } from "../../../util/thrown.js";
 import type { SnapshotBody } from "../../group/group-startup.js";
 import type { HostProcess } from "../host-process.js";
 import type { HostedGroups } from "./hosted-groups.js";
@@ -13,6 +15,20 @@ export interface Split {
   readonly parent: GroupId;
   readonly id: GroupId;
   readonly state: SnapshotBody;
+}
+
+/** Fails a parent whose new group could not be created. Its own files are intact, whatever the cause says. */
+class SplitFailed extends Error {
+  override readonly name = "SplitFailed";
+
+  constructor(id: GroupId, cause: unknown) {
+    super(`the split into group ${id} failed: ${messageOf(cause)}`, { cause });
+  }
+}
+
+/** A state machine that awaits a split may wrap its error. */
+export function isSplitFailure(error: unknown): boolean {
+  return error instanceof SplitFailed || (error instanceof Error && error.cause instanceof SplitFailed);
 }
 
 /**
@@ -45,12 +61,11 @@ async function createChild<M extends StateMachine>(
   const members = membersOfChild(membership);
   if (logs.isRemoved(id) || !members.some((member) => member.id === options.id)) return;
   try {
-    // Equal states need not have equal snapshots, so the parent identifies the state.
-    await groups.open(id, { members, state, stateId: `split ${parent}` });
+    await groups.open(id, { members, state, stateId: splitStateId(parent) });
   } catch (error) {
     // Once the new group's state is on disk, its failure does not fail the parent.
     const isOwnFailure = groups.find(id)?.state === "failed" && logs.hasBegun(id);
-    if (!isOwnFailure && !logs.isRemoved(id)) throw error;
+    if (!isOwnFailure && !logs.isRemoved(id)) throw new SplitFailed(id, error);
     groupLoggers
       .of(id)
       .warn({ error, parent: parent.toString() }, "a group that was split off could not be opened");

@@ -1,0 +1,65 @@
+// Combines the reports of a group's replicas into one view, and names groups in findings.
+
+import { type GroupReport, GroupState, type Member } from "../gen/service_pb.js";
+
+/** A group as seen by those of its members that respond. */
+export interface GroupView {
+  readonly id: bigint;
+  readonly reports: readonly GroupReport[];
+  readonly voters: readonly bigint[];
+  /** Voters that are running. */
+  readonly up: readonly bigint[];
+  /** 0 if there is no leader. */
+  readonly leaderId: bigint;
+  /** The members according to the leader. Empty if there is no leader or it runs an older version. */
+  readonly members: readonly Member[];
+}
+
+const SHOWN_IDS = 3;
+
+export function viewOf(reports: readonly GroupReport[]): GroupView {
+  const informed = reports.toSorted(
+    (a, b) => Number(termOfLeader(b) - termOfLeader(a)) || Number(isLeading(b)) - Number(isLeading(a)),
+  );
+  const voters = informed.find((report) => report.voters.length > 0)?.voters ?? [];
+  const running = new Set(reports.filter(isRunning).map(({ processId }) => processId));
+  return {
+    id: reports[0]?.id ?? 0n,
+    reports,
+    voters,
+    up: voters.filter((id) => running.has(id)),
+    leaderId: informed[0]?.leaderId ?? 0n,
+    members: informed[0]?.members ?? [],
+  };
+}
+
+/** Ranks reports by term, since a deposed leader may not know it yet. A member that knows no leader ranks last. */
+function termOfLeader({ leaderId, term }: GroupReport): bigint {
+  return leaderId === 0n ? -1n : term;
+}
+
+/** Within a term, the leader has the most accurate list of members. */
+function isLeading({ leaderId, processId }: GroupReport): boolean {
+  return leaderId === processId;
+}
+
+export function isRunning({ state }: GroupReport): boolean {
+  return state === GroupState.RUNNING;
+}
+
+/** Formats groups as `group 7` or `groups 7, 8, 9 and 997 more`. */
+export function named(groups: readonly { readonly id: bigint }[]): string {
+  const ids = new Set(groups.map(({ id }) => id));
+  return `${ids.size === 1 ? "group" : "groups"} ${someOf([...ids])}`;
+}
+
+/** Formats ids as `7, 8, 9 and 997 more`. */
+export function someOf(ids: readonly bigint[]): string {
+  const more = ids.length - SHOWN_IDS;
+  return `${ids.slice(0, SHOWN_IDS).join(", ")}${more > 0 ? ` and ${more} more` : ""}`;
+}
+
+/** Returns the error with the group's id masked, so that groups that failed for the same cause compare equal. */
+export function causeOf({ id, problem: why }: GroupReport): string {
+  return why.replaceAll(new RegExp(`\\b${id}\\b`, "g"), "…");
+}

@@ -1,0 +1,70 @@
+// Processes whose groups hold words and can split, on real files and sockets.
+
+import { onTestFinished } from "vitest";
+import type { RaftHost } from "../../../src/embed/host/raft-host.js";
+import { startRaftHost } from "../../../src/embed/host/start-raft-host.js";
+import { type MemoryState, MemoryStateMachine } from "../../../src/node/memory-state-machine.js";
+import { type TestAddress, temporaryFolder } from "../../services/nodes.js";
+
+type ShardHost = RaftHost<MemoryStateMachine<Shard>>;
+
+/** A set of words. The command `split` moves those from "m" on to the group with the next id. */
+class Shard implements MemoryState {
+  words: string[] = [];
+
+  constructor(
+    private readonly id: bigint,
+    private readonly host: ShardHost,
+  ) {}
+
+  apply(command: Buffer): undefined {
+    if (command.toString() !== "split") {
+      this.words.push(command.toString());
+      return;
+    }
+    // Each process pads its snapshots differently.
+    const upper = JSON.stringify(this.words.filter((word) => word >= "m")) + " ".repeat(Number(this.host.id));
+    this.words = this.words.filter((word) => word < "m");
+    void this.host.splitGroup({ parent: this.id, id: this.id + 1n, state: Buffer.from(upper) });
+  }
+
+  snapshot(): string {
+    return JSON.stringify(this.words);
+  }
+
+  restore(snapshot: Buffer): void {
+    this.words = JSON.parse(snapshot.toString());
+  }
+}
+
+export interface Process {
+  readonly at: TestAddress;
+  readonly dataDir: string;
+  readonly host: ShardHost;
+}
+
+export async function start(
+  at: TestAddress,
+  dataDir = temporaryFolder(),
+  clusterId = "shards",
+): Promise<Process> {
+  const host: ShardHost = await startRaftHost<MemoryStateMachine<Shard>>({
+    id: at.id,
+    listen: at.address,
+    dataDir,
+    clusterId,
+    balanceLeaders: false,
+    group: (id, own) => ({
+      stateMachine: () => new MemoryStateMachine(new Shard(id, own)),
+      tickIntervalMs: 50,
+      compaction: { keepEntries: 0 },
+      callBudget: { defaultDeadlineMs: 20_000 },
+    }),
+  });
+  onTestFinished(() => host.close());
+  return { at, dataDir, host };
+}
+
+export function wordsOf({ host }: Process): (string[] | undefined)[] {
+  return host.groups().map(({ id }) => host.group(id)?.stateMachine.state.words);
+}
