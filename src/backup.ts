@@ -147,10 +147,12 @@ export async function restoreBackup(file: string, options: RestoreOptions): Prom
 /**
  * Like `restoreBackup`, for a process of `startRaftHost`.
  * @param files the backup of each group, by the group's id
+ * @param voters the voters of each group, which must be among `members` and include this one. Default: all members
  */
 export async function restoreGroups(
   files: ReadonlyMap<IdOption, string>,
   options: RestoreOptions,
+  voters?: ReadonlyMap<GroupId, readonly NodeId[]>,
 ): Promise<ReadonlyMap<GroupId, BackupDescription>> {
   const {
     dataDir,
@@ -173,7 +175,12 @@ export async function restoreGroups(
   }
   const byGroup = new Map([...files].map(([id, file]) => [readGroupId(id, usage), file]));
   if (byGroup.size === 0 || byGroup.size < files.size) throw usage("name exactly one backup for each group");
-  const request = { dataDir, nodeId, clusterId, members, restoredBefore, dryRun, onProgress };
+  for (const id of byGroup.keys()) {
+    const own = voters?.get(id) ?? [nodeId];
+    if (!own.includes(nodeId) || own.some((voter) => !members.has(voter)))
+      throw usage(`the voters of group ${id} must be among the members, and include node ${nodeId}`);
+  }
+  const request = { dataDir, nodeId, clusterId, members, voters, restoredBefore, dryRun, onProgress };
   for (const [id, file] of byGroup) {
     if (!(await isEtcdSnapshot(file))) continue;
     if (id !== 0n || byGroup.size > 1)

@@ -3,6 +3,7 @@
 // thousands (`startRaftHost`), and the placement center, which is built on the first.
 
 export { BackupError, type BackupErrorReason } from "./admin/backup/backup-error.js";
+export type { ClusterBackupPlan } from "./admin/backup/cluster/save-groups.js";
 export type { BackupProgress, OnProgress } from "./admin/backup/state-format.js";
 export {
   type HostOperationOptions,
@@ -31,6 +32,7 @@ export {
   reportSurvivor,
 } from "./admin/recovery/recover-node.js";
 export { RecoveryError, type RecoveryErrorReason } from "./admin/recovery/recovery-error.js";
+export * from "./backup/cluster-backup.js";
 export * from "./backup.js";
 export * from "./client.js";
 export * from "./core/index.js";

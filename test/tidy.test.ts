@@ -23,7 +23,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
   machine: ["storage", "node", "core", "gen", "util"],
   embed: ["machine", "storage", "transport", "rpc", "services", "node", "core", "gen", "util"],
   admin: ["diagnosis", "embed", "storage", "services", "node", "core", "gen", "util"],
-  backup: ["placement", "admin", "embed", "services", "node", "core"],
+  backup: ["placement", "admin", "embed", "services", "node", "core", "util"],
   placement: [
     "admin",
     "embed",

@@ -78,11 +78,13 @@ function deadlineOption(usualMs: number): Option {
 
 /** Returns the `--group` option, for nodes that host several groups. */
 export function groupOption(describe: string): Option {
-  return new Option("--group <id>", describe).argParser((text: string) => {
-    const id = parseUint64(text);
-    if (id === undefined) throw new InvalidArgumentError("A group id is a non-negative integer.");
-    return id;
-  });
+  return new Option("--group <id>", describe).argParser(parseGroupId);
+}
+
+export function parseGroupId(text: string): bigint {
+  const id = parseUint64(text);
+  if (id === undefined) throw new InvalidArgumentError("A group id is a non-negative integer.");
+  return id;
 }
 
 export function jsonOption(): Option {

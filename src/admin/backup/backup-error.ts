@@ -11,8 +11,9 @@ import type { StorageFaultCode } from "../../storage/storage-fault.js";
  * - `backupUnwritable`, `noSpace`: the file system refused a write, or is too full.
  * - `fileExists`, `folderNotEmpty`, `folderUnusable`: the target cannot be used.
  * - `locked`: another process is writing the same target.
- * - `noLeader`, `behind`: no node could provide a current backup. Try again.
+ * - `noLeader`, `behind`, `unreachable`: no node could provide a current backup. Try again.
  * - `snapshotDamaged`: the node sent no snapshot.
+ * - `incomplete`: some groups of a cluster could not be saved. The others are kept for the next attempt.
  * - `interrupted`: the signal was aborted.
  * - `usage`: the options are invalid.
  */
@@ -26,7 +27,9 @@ export type BackupErrorReason =
   | "folderUnusable"
   | "noLeader"
   | "behind"
+  | "unreachable"
   | "snapshotDamaged"
+  | "incomplete"
   | "interrupted"
   | "usage"
   | StorageFaultCode;

@@ -9,7 +9,19 @@ import { BackupError } from "./backup-error.js";
  * Runs `write`, which creates `path` and renames it, under a lock. Removes anything at `path` before and afterwards.
  * @throws BackupError with reason `locked` if another process holds the lock
  */
-export async function writeExclusively<T>(path: string, write: () => Promise<T>): Promise<T> {
+export function writeExclusively<T>(path: string, write: () => Promise<T>): Promise<T> {
+  return withLockOn(path, async () => {
+    try {
+      await rm(path, { recursive: true, force: true });
+      return await write();
+    } finally {
+      await rm(path, { recursive: true, force: true });
+    }
+  });
+}
+
+/** @throws BackupError with reason `locked` if another process holds the lock */
+export async function withLockOn<T>(path: string, work: () => Promise<T>): Promise<T> {
   // A lock inside `path` would be deleted or renamed with it.
   const lockFolder = `${path}.lock`;
   await mkdir(lockFolder).catch((error: NodeJS.ErrnoException) => {
@@ -19,12 +31,7 @@ export async function writeExclusively<T>(path: string, write: () => Promise<T>)
     const lock = await FolderLock.acquire(lockFolder).catch((error: unknown) => {
       throw error instanceof StorageFault ? lockedByAnother(path, error) : error;
     });
-    try {
-      await rm(path, { recursive: true, force: true });
-      return await write();
-    } finally {
-      await rm(path, { recursive: true, force: true }).finally(() => lock.release());
-    }
+    return await work().finally(() => lock.release());
   } finally {
     // The folder is not empty while another process holds or requests the lock. The last process removes it.
     await rmdir(lockFolder).catch(() => {});

@@ -12,6 +12,7 @@ import { bootstrapIdOf } from "../../node/membership/bootstrap-id.js";
 import { GroupLogs } from "../../storage/group-logs.js";
 import { SnapshotFiles } from "../../storage/snapshots/snapshot-files.js";
 import { freeSpaceIn } from "../../storage/space-guard.js";
+import { forEachConcurrently } from "../../util/for-each-concurrently.js";
 import { BackupError } from "./backup-error.js";
 import { BackupFile } from "./backup-file.js";
 import { type BackupBody, type OnProgress, progressOf, type StateFormat } from "./state-format.js";
@@ -26,6 +27,8 @@ export interface RestoredMember {
   readonly members: ReadonlyMap<NodeId, string>;
   /** The number of restores since the backup was made. It is part of the bootstrap id. */
   readonly restoredBefore: number;
+  /** The voters of each group, if they are not all of `members`. */
+  readonly voters?: ReadonlyMap<GroupId, readonly NodeId[]> | undefined;
 }
 
 export interface RestoreRequest<Contents> extends RestoredMember {
@@ -41,6 +44,8 @@ export interface RestoreRequest<Contents> extends RestoredMember {
 
 /** Allows for the snapshot, the state that is built from it, and partly filled pages. */
 const SPACE_PER_BACKUP_BYTE = 3n;
+/** Groups that are restored together share the flushes of the log. */
+const CONCURRENT_GROUPS = 8;
 
 /**
  * Restores the backups into a new data folder.
@@ -67,11 +72,11 @@ export async function restoreFiles<C>(
     await verifyAll();
     await requireFreeSpace(folder, totalBytes * SPACE_PER_BACKUP_BYTE);
     await withRestoredLog(folder, request, async (restoreGroup) => {
-      for (const [id, file] of files) {
+      await forEachConcurrently(files, CONCURRENT_GROUPS, async ([id, file]) => {
         const backup = await BackupFile.open(file);
         const known = summaries.get(id)?.contents === undefined ? undefined : format;
         await restoreGroup(id, backup, known, onProgress).finally(() => backup.close());
-      }
+      });
     });
     return summaries;
   });
@@ -88,14 +93,15 @@ type RestoreGroup = (
 /** Creates the member's log in `folder`, and lets `fill` restore groups into it. */
 export async function withRestoredLog(
   folder: string,
-  { nodeId, clusterId, members, restoredBefore }: RestoredMember,
+  { nodeId, clusterId, members, restoredBefore, voters }: RestoredMember,
   fill: (restoreGroup: RestoreGroup) => Promise<void>,
 ): Promise<void> {
-  const confState = newConfState({ voters: [...members.keys()] });
-  const addresses = [...members].map(([id, address]) => ({ id, address }));
   const logs = await GroupLogs.open({ dir: logFolder(folder), clusterId, nodeId });
   const restoreGroup: RestoreGroup = async (id, backup, format, onProgress) => {
     const { index, term, checksum } = backup.info;
+    const own = [...members].filter(([member]) => voters?.get(id)?.includes(member) ?? true);
+    const confState = newConfState({ voters: own.map(([member]) => member) });
+    const addresses = own.map(([member, address]) => ({ id: member, address }));
     const bodyFor = (step: "copied" | "restored"): AsyncIterable<Uint8Array> => {
       const body = backup.body(progressOf(step, backup.info, onProgress));
       return format?.restoredBody(body) ?? body;

@@ -85,7 +85,7 @@ async function download<C>(source: SnapshotSource<C>, path: string, onProgress: 
   }
 }
 
-async function requireNoFile(file: string): Promise<void> {
+export async function requireNoFile(file: string): Promise<void> {
   const exists = await access(file).then(
     () => true,
     () => false,

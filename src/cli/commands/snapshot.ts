@@ -1,11 +1,10 @@
 // `placement-center snapshot`: saves and verifies backups, and restores them into new clusters.
 
+import { existsSync, statSync } from "node:fs";
 import { Command, InvalidArgumentError, Option } from "commander";
-import { BackupError, type BackupErrorReason } from "../../admin/backup/backup-error.js";
 import type { OnProgress } from "../../admin/backup/state-format.js";
 import type * as Backups from "../../backup.js";
 import type { BackupDescription } from "../../backup.js";
-import { StorageFault } from "../../storage/storage-fault.js";
 import {
   addClientOptions,
   type ClientOptions,
@@ -14,30 +13,30 @@ import {
   LONG_DEADLINE_MS,
   parseClusterId,
   parseCount,
+  parseGroupId,
   parseHostPort,
   parseMembers,
   parseNodeId,
 } from "../arguments.js";
+import { runBackupTask } from "../backup/backup-task.js";
+import type * as ClusterCommands from "../backup/cluster-backup.js";
 import { withClient } from "../client-session.js";
 import { callEachEndpoint } from "../each-endpoint.js";
 import { etcdNotes, etcdRestoreAdvice, etcdStatusLines } from "../etcd-snapshot.js";
 import { CommandError, ExitStatus } from "../exit-status.js";
 import { type Output, toJsonLine } from "../output.js";
 import { listenForStop } from "../processes/stop-signals.js";
-import { progressOn } from "../progress.js";
 
 /** Limited because the store keeps a record of each restore. */
 const MAX_RESTORED_BEFORE = 1_000;
-
-const EXIT_STATUSES: Readonly<Partial<Record<BackupErrorReason, ExitStatus>>> = {
-  usage: ExitStatus.usage,
-  noLeader: ExitStatus.unavailable,
-  behind: ExitStatus.unavailable,
-};
+const MAX_PARALLEL = 256;
 
 interface SaveOptions extends ClientOptions {
   readonly from?: string;
   readonly overwrite?: boolean;
+  readonly parallel?: number;
+  readonly except?: readonly bigint[];
+  readonly dryRun?: boolean;
 }
 
 interface FileOptions {
@@ -69,7 +68,8 @@ export function snapshotCommand(output: Output, end: (status: ExitStatus) => voi
 function saveCommand(output: Output): Command {
   const command = new Command("save")
     .description(
-      "Save a backup of the store, or of an embedded state machine. It contains every write that was acknowledged before. With status 0 the file is complete, verified and on disk; otherwise there is no file.",
+      "Save a backup of the store, or of an embedded state machine. It contains every write that was acknowledged before. With status 0 the file is complete, verified and on disk; otherwise there is no file.\n" +
+        "If the nodes have many groups, all of them are saved into a folder of that name. Repeat an interrupted command to resume.",
     )
     .argument("<file>", "where to save it")
     .option(
@@ -77,9 +77,19 @@ function saveCommand(output: Output): Command {
       "take it from this node, whatever it has applied (default: the leader)",
       parseHostPort,
     )
-    .addOption(groupOption("the group to save, on nodes with several groups"))
-    .option("--overwrite", "replace the file if it exists");
+    .addOption(groupOption("save only this group, into a file (default: all groups)"))
+    .option("--overwrite", "replace the file if it exists")
+    .option("--dry-run", "with many groups: print the plan, and save nothing")
+    .option(
+      "--parallel <count>",
+      "with many groups: the most snapshots in flight (default: 8)",
+      (text: string) => parseCount(text, 1, MAX_PARALLEL),
+    )
+    .option("--except <id,...>", "with many groups: the groups to leave out", (text: string) =>
+      text.split(",").map((id) => parseGroupId(id)),
+    );
   return addClientOptions(command).action(async (file: string, options: SaveOptions) => {
+    if (await (await clusterCommands()).saveCluster(file, options, output)) return;
     const { from: endpoint, overwrite, deadlineMs } = options;
     const stop = listenForStop();
     const saved = await withBackups(({ saveBackup }, onProgress) =>
@@ -101,6 +111,7 @@ function statusCommand(output: Output): Command {
     .argument("<file>", "a backup, a snapshot of etcd, or a file in the snapshots folder of a node")
     .addOption(jsonOption())
     .action(async (file: string, options: FileOptions) => {
+      if (isFolder(file)) return (await clusterCommands()).describeCluster(file, options, output);
       const backup = await withBackups(({ describeBackup }, onProgress) =>
         describeBackup(file, { onProgress }),
       );
@@ -121,6 +132,7 @@ function verifyCommand(output: Output): Command {
     .argument("<file>", "a backup, a snapshot of etcd, or a file in the snapshots folder of a node")
     .addOption(jsonOption())
     .action(async (file: string, options: FileOptions) => {
+      if (isFolder(file)) return (await clusterCommands()).verifyCluster(file, options, output);
       const backup = await withBackups(({ verifyBackup }, onProgress) => verifyBackup(file, { onProgress }));
       output.line(
         options.json === true
@@ -174,6 +186,8 @@ function restoreCommand(output: Output): Command {
     .addOption(jsonOption())
     .action(async (file: string | undefined, options: RestoreOptions) => {
       const { data: dataDir, group, json: _, ...member } = options;
+      if (file !== undefined && group === undefined && isFolder(file))
+        return (await clusterCommands()).restoreCluster(file, { ...options, dataDir }, output);
       const files = filesOf(file, group);
       const restored = await withBackups(({ restoreGroups }, onProgress) =>
         restoreGroups(files, { ...member, dataDir, onProgress }),
@@ -254,22 +268,22 @@ function takeCommand(output: Output, end: (status: ExitStatus) => void): Command
   );
 }
 
-/** Loads the backup code, which needs LMDB, and turns its errors into exit statuses. */
-async function withBackups<T>(
-  work: (backups: typeof Backups, onProgress: OnProgress) => Promise<T>,
-): Promise<T> {
-  const progress = progressOn();
-  try {
-    return await work(await import("../../backup.js"), ({ step, doneBytes, totalBytes }) =>
+/** Loads the backup code, which needs LMDB. */
+function withBackups<T>(work: (backups: typeof Backups, onProgress: OnProgress) => Promise<T>): Promise<T> {
+  return runBackupTask(async (progress) =>
+    work(await import("../../backup.js"), ({ step, doneBytes, totalBytes }) =>
       progress.show(`${doneBytes} of ${totalBytes} bytes ${step}`),
-    );
-  } catch (error) {
-    if (error instanceof StorageFault) throw new CommandError(ExitStatus.failed, error.message, error.code);
-    if (!(error instanceof BackupError)) throw error;
-    throw new CommandError(EXIT_STATUSES[error.reason] ?? ExitStatus.failed, error.message, error.reason);
-  } finally {
-    progress.clear();
-  }
+    ),
+  );
+}
+
+function clusterCommands(): Promise<typeof ClusterCommands> {
+  return import("../backup/cluster-backup.js");
+}
+
+/** A backup of many groups is a folder. */
+function isFolder(path: string): boolean {
+  return existsSync(path) && statSync(path).isDirectory();
 }
 
 function summary({ store, index }: BackupDescription): string {

@@ -207,7 +207,7 @@ export class ClientChannel {
   }
 }
 
-function newConnections({ tls, token }: PlacementClientOptions): ClientDialer {
+export function newConnections({ tls, token }: PlacementClientOptions): ClientDialer {
   const options = { tls: tlsForConnections(tls), authorization: authorizationHeader(token) };
   return new IdleConnections(() => new ConnectDialer(options));
 }

@@ -341,9 +341,8 @@ test("snapshot save asks the node that was named, replaces a file only when it i
   expect(await save()).toMatchObject({ status: 1, notes: expect.stringMatching(/already exists/) });
   const again = await save("--overwrite", "--json");
   expect(JSON.parse(again.lines[0] ?? "")).toMatchObject({ endpoint: "h:2", clusterId: "old", keys: "5" });
-  expect(asked.map(({ endpoint, method }) => `${endpoint} ${method}`)).toEqual(
-    Array.from({ length: 2 }, () => "h:2 DownloadSnapshot"),
-  );
+  expect(new Set(asked.map(({ endpoint }) => endpoint))).toEqual(new Set(["h:2"]));
+  expect(asked.filter(({ method }) => method === "DownloadSnapshot")).toHaveLength(2);
   isInterrupted = true;
   expect(await save("--overwrite")).toMatchObject({ status: 1, notes: expect.stringMatching(/interrupted/) });
   expect(readdirSync(folder).toSorted()).toEqual(["backup", "saved"]);

@@ -1,0 +1,181 @@
+// Saves the groups of a cluster, a few at a time. Groups are saved at different moments, so it repeats until no split has happened
+// in between: a parent and the group that was split off must not both have the part that moved, or both lack it.
+
+import { resolve } from "node:path";
+import { type GroupId, type NodeId, sortedIds } from "../../../core/types.js";
+import { type GroupReport, GroupState } from "../../../gen/service_pb.js";
+import { bootstrapIdOf, hasInitialState, splitStateId } from "../../../node/membership/bootstrap-id.js";
+import { forEachConcurrently } from "../../../util/for-each-concurrently.js";
+import { messageOf } from "../../../util/thrown.js";
+import { BackupError } from "../backup-error.js";
+import { withLockOn } from "../exclusive-write.js";
+import { BackupDraft, requireTarget } from "./backup-draft.js";
+
+export interface GroupListing {
+  readonly clusterId: string;
+  /** One report for each replica. */
+  readonly replicas: readonly GroupReport[];
+  /** The processes that did not respond. */
+  readonly unreachable: readonly NodeId[];
+}
+
+export interface GroupSource {
+  list(): Promise<GroupListing>;
+  /** Saves one group, given the reports of its replicas. There is no file if it fails. */
+  save(group: GroupId, replicas: readonly GroupReport[], file: string): Promise<unknown>;
+}
+
+/** The groups that `saveClusterBackup` is about to save. */
+export interface ClusterBackupPlan {
+  readonly clusterId: string;
+  readonly groups: readonly GroupId[];
+  /** Those of `groups` that an interrupted attempt has already saved. */
+  readonly saved: readonly GroupId[];
+  /** The processes that do not respond. A group that has replicas only there is unknown, and is not saved. */
+  readonly unreachable: readonly NodeId[];
+}
+
+export interface SaveGroupsRequest {
+  readonly folder: string;
+  readonly source: GroupSource;
+  readonly overwrite: boolean;
+  readonly except: ReadonlySet<GroupId>;
+  readonly parallel: number;
+  readonly signal: AbortSignal | undefined;
+  readonly onPlan: (plan: ClusterBackupPlan) => void;
+  readonly onProgress: (doneGroups: number, totalGroups: number) => void;
+}
+
+type Groups = ReadonlyMap<GroupId, readonly GroupReport[]>;
+
+const MAX_ROUNDS = 10;
+/** This many consecutive failures suggest a common cause, so the remaining groups are not tried. */
+const MAX_CONSECUTIVE_FAILURES = 16;
+const SHOWN_FAILURES = 3;
+
+/** Checks the target, and returns what `saveGroups` would do. */
+export async function planSave(request: SaveGroupsRequest): Promise<ClusterBackupPlan> {
+  const target = resolve(request.folder);
+  await requireTarget(target, request.overwrite);
+  const listing = await request.source.list();
+  return planOf(listing, request, await BackupDraft.find(target, listing.clusterId));
+}
+
+/** @throws BackupError or the source's error. The groups that were saved are kept for the next attempt. */
+export async function saveGroups(request: SaveGroupsRequest): Promise<void> {
+  const target = resolve(request.folder);
+  try {
+    await withLockOn(BackupDraft.folderOf(target), async () => {
+      await requireTarget(target, request.overwrite);
+      const startedAt = new Date();
+      const listing = await request.source.list();
+      const found = await BackupDraft.find(target, listing.clusterId);
+      request.onPlan(planOf(listing, request, found));
+      const draft = found ?? (await BackupDraft.create(target, listing.clusterId, startedAt));
+      await fill(draft, listing, request);
+      await draft.complete();
+    });
+  } catch (error) {
+    if (request.signal?.aborted === true)
+      throw new BackupError("interrupted", "interrupted: repeat the command to resume the backup");
+    if (!(error instanceof Error && "syscall" in error)) throw error;
+    throw new BackupError("backupUnwritable", `the backup cannot be written: ${messageOf(error)}`);
+  }
+}
+
+function planOf(
+  listing: GroupListing,
+  { except }: SaveGroupsRequest,
+  draft: BackupDraft | undefined,
+): ClusterBackupPlan {
+  const { clusterId, unreachable } = listing;
+  const groups = sortedIds(groupsIn(listing, except).keys());
+  return { clusterId, groups, saved: groups.filter((id) => draft?.isSaved(id)), unreachable };
+}
+
+async function fill(draft: BackupDraft, first: GroupListing, request: SaveGroupsRequest): Promise<void> {
+  let listing = first;
+  let failures = new Map<GroupId, string>();
+  let hasProgressed = true;
+  for (let round = 0; ; round += 1) {
+    const groups = groupsIn(listing, request.except);
+    // A group that is created empty during the backup holds no earlier write.
+    const added = [...groups].filter(
+      ([id, replicas]) =>
+        !draft.groups.has(id) &&
+        (round === 0 || replicas.some(({ bootstrapId }) => hasInitialState(bootstrapId))),
+    );
+    for (const id of draft.groups) {
+      const isRemoved = !groups.has(id) && !draft.isSaved(id) && listing.unreachable.length === 0;
+      if (isRemoved || request.except.has(id)) draft.groups.delete(id);
+    }
+    const parents = [...draft.groups].filter(
+      (id) => draft.isSaved(id) && added.some(([, replicas]) => wasSplitFrom(id, replicas)),
+    );
+    await draft.extend(
+      added.map(([id]) => id),
+      parents,
+    );
+    const missing = [...draft.groups].filter((id) => !draft.isSaved(id));
+    if (missing.length === 0) return;
+    if (round === MAX_ROUNDS || !hasProgressed) throw incomplete(missing, failures);
+    failures = await saveEach(draft, missing, groups, request);
+    hasProgressed = missing.some((id) => draft.isSaved(id));
+    listing = await request.source.list();
+  }
+}
+
+/** Returns why each group that was tried in vain could not be saved. */
+async function saveEach(
+  draft: BackupDraft,
+  missing: readonly GroupId[],
+  groups: Groups,
+  { source, parallel, signal, onProgress }: SaveGroupsRequest,
+): Promise<Map<GroupId, string>> {
+  const failures = new Map<GroupId, string>();
+  let done = draft.groups.size - missing.length;
+  let consecutiveFailures = 0;
+  await forEachConcurrently(missing, parallel, async (id) => {
+    signal?.throwIfAborted();
+    if (consecutiveFailures >= MAX_CONSECUTIVE_FAILURES) return;
+    try {
+      await source.save(id, groups.get(id) ?? [], draft.fileOf(id));
+    } catch (error) {
+      if (error instanceof BackupError && ["backupUnwritable", "interrupted"].includes(error.reason))
+        throw error;
+      failures.set(id, messageOf(error));
+      consecutiveFailures += 1;
+      return;
+    }
+    consecutiveFailures = 0;
+    done += 1;
+    onProgress(done, draft.groups.size);
+  });
+  return failures;
+}
+
+/** A replica that was removed, or that waits to be added, does not show that its group exists. */
+function groupsIn({ replicas }: GroupListing, except: ReadonlySet<GroupId>): Groups {
+  const groups = new Map<GroupId, readonly GroupReport[]>();
+  for (const replica of replicas) {
+    const { id, state, voters } = replica;
+    const isWaiting = state === GroupState.RUNNING && voters.length === 0;
+    if (state === GroupState.REMOVED || isWaiting || except.has(id)) continue;
+    groups.set(id, [...(groups.get(id) ?? []), replica]);
+  }
+  return groups;
+}
+
+/** The bootstrap id of a group that was split off depends on its parent, and on its initial members. */
+function wasSplitFrom(parent: GroupId, replicas: readonly GroupReport[]): boolean {
+  return replicas.some((replica) => replica.bootstrapId === bootstrapIdOf(replica, splitStateId(parent)));
+}
+
+function incomplete(missing: readonly GroupId[], failures: ReadonlyMap<GroupId, string>): BackupError {
+  const shown = missing.filter((id) => failures.has(id)).slice(0, SHOWN_FAILURES);
+  const causes = shown.map((id) => `group ${id}: ${failures.get(id)}`).join("; ") || "groups keep splitting";
+  return new BackupError(
+    "incomplete",
+    `${missing.length} of the groups could not be saved (${causes}): fix the cause and repeat the command to resume, or leave them out (except; --except)`,
+  );
+}

@@ -1,0 +1,26 @@
+// Runs the work of a backup command with a progress line, and turns its errors into exit statuses.
+
+import { BackupError, type BackupErrorReason } from "../../admin/backup/backup-error.js";
+import { StorageFault } from "../../storage/storage-fault.js";
+import { CommandError, ExitStatus } from "../exit-status.js";
+import { type Progress, progressOn } from "../progress.js";
+
+const EXIT_STATUSES: Readonly<Partial<Record<BackupErrorReason, ExitStatus>>> = {
+  usage: ExitStatus.usage,
+  noLeader: ExitStatus.unavailable,
+  unreachable: ExitStatus.unavailable,
+  behind: ExitStatus.unavailable,
+};
+
+export async function runBackupTask<T>(work: (progress: Progress) => Promise<T>): Promise<T> {
+  const progress = progressOn();
+  try {
+    return await work(progress);
+  } catch (error) {
+    if (error instanceof StorageFault) throw new CommandError(ExitStatus.failed, error.message, error.code);
+    if (!(error instanceof BackupError)) throw error;
+    throw new CommandError(EXIT_STATUSES[error.reason] ?? ExitStatus.failed, error.message, error.reason);
+  } finally {
+    progress.clear();
+  }
+}

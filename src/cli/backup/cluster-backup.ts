@@ -1,0 +1,141 @@
+// The `snapshot` commands for a backup of all groups of a cluster.
+
+import type { ClusterBackupPlan } from "../../admin/backup/cluster/save-groups.js";
+import {
+  type ClusterBackup,
+  type ClusterBackupOptions,
+  describeClusterBackup,
+  planClusterBackup,
+  restoreClusterBackup,
+  type SaveClusterBackupOptions,
+  saveClusterBackup,
+  verifyClusterBackup,
+} from "../../backup/cluster-backup.js";
+import { countOf } from "../../diagnosis/finding.js";
+import { groupBy } from "../../diagnosis/group-by.js";
+import { someOf } from "../../diagnosis/group-view.js";
+import type { ClientOptions } from "../arguments.js";
+import { readAgain, readClientTls, readToken } from "../client-files.js";
+import { CommandError, ExitStatus } from "../exit-status.js";
+import { queryHost } from "../groups/query-host.js";
+import { type Output, toJsonLine } from "../output.js";
+import { listenForStop } from "../processes/stop-signals.js";
+import { runBackupTask } from "./backup-task.js";
+
+interface Format {
+  readonly json?: boolean;
+}
+
+interface SaveOptions
+  extends ClientOptions,
+    Pick<SaveClusterBackupOptions, "overwrite" | "parallel" | "except"> {
+  readonly from?: string;
+  readonly dryRun?: boolean;
+}
+
+/** Returns false, and does nothing, if only one group is to be saved. */
+export async function saveCluster(folder: string, options: SaveOptions, output: Output): Promise<boolean> {
+  const { from: endpoint, overwrite, parallel, except, deadlineMs, json = false } = options;
+  const endpoints = endpoint === undefined ? options.endpoints : [endpoint];
+  if (
+    options.group !== undefined ||
+    (await queryHost({ ...options, endpoints }, "unhealthy")) === undefined
+  ) {
+    if (options.dryRun !== true && except === undefined) return false;
+    const problem =
+      "--dry-run and --except apply to all groups of a cluster: omit them, or check --group and --endpoints";
+    throw new CommandError(ExitStatus.usage, problem);
+  }
+  const cluster = {
+    endpoints,
+    deadlineMs,
+    tls: readClientTls(options),
+    token: readAgain(() => readToken(options)),
+  };
+  const settings = { endpoint, overwrite, parallel, except };
+  const onPlan = (plan: ClusterBackupPlan): void => {
+    if (!json) output.line(planLine(folder, plan));
+    if (plan.unreachable.length > 0)
+      output.note(
+        `no response from node ${plan.unreachable.join(", ")}: a group with replicas only there is not saved`,
+      );
+  };
+  if (options.dryRun === true) {
+    const plan = await runBackupTask(() => planClusterBackup(cluster, folder, settings));
+    onPlan(plan);
+    if (json) output.line(toJsonLine({ file: folder, dryRun: true, ...plan }));
+    return true;
+  }
+  const stop = listenForStop();
+  const backup = await withProgress((progress) =>
+    saveClusterBackup(cluster, folder, { ...settings, ...progress, onPlan, signal: stop.first }),
+  ).finally(() => stop.release());
+  output.line(json ? toJsonLine(backupJson(folder, backup)) : `${folder}: ${summary(backup)}`);
+  return true;
+}
+
+export async function describeCluster(folder: string, { json }: Format, output: Output): Promise<void> {
+  const backup = await runBackupTask(() => describeClusterBackup(folder));
+  const lines = [
+    `cluster   ${backup.clusterId}`,
+    `saved     from ${backup.startedAt.toISOString()} to ${backup.completedAt.toISOString()}`,
+    `holds     ${summary(backup)}`,
+    `groups    ${someOf([...backup.groups.keys()])}`,
+  ];
+  for (const line of json === true ? [toJsonLine(backupJson(folder, backup))] : lines) output.line(line);
+}
+
+export async function verifyCluster(folder: string, { json }: Format, output: Output): Promise<void> {
+  const backup = await withProgress((progress) => verifyClusterBackup(folder, progress));
+  output.line(
+    json === true ? toJsonLine({ ...backupJson(folder, backup), sound: true }) : `valid: ${summary(backup)}`,
+  );
+}
+
+export async function restoreCluster(
+  folder: string,
+  options: Parameters<typeof restoreClusterBackup>[1] & Format,
+  output: Output,
+): Promise<void> {
+  const { dataDir: data, id: nodeId, clusterId, dryRun } = options;
+  const placed = await withProgress((progress) => restoreClusterBackup(folder, { ...options, ...progress }));
+  const groups = [...placed].map(([id, voters]) => ({ id, voters }));
+  if (options.json === true) {
+    output.line(toJsonLine({ dryRun, data, nodeId, clusterId, groups }));
+    return;
+  }
+  output.line(`${data}: node ${nodeId} of cluster ${clusterId}, ${countOf(groups.length, "group")}`);
+  for (const [voters, same] of groupBy(groups, (group) => group.voters.join(", ")))
+    output.line(
+      `voters ${voters}: ${same.length === 1 ? "group" : "groups"} ${someOf(same.map(({ id }) => id))}`,
+    );
+  output.line(
+    dryRun === true
+      ? "dry run: nothing was written"
+      : "next: restore the other members from the same backup, then start all of them, as the user that owns these folders",
+  );
+}
+
+function withProgress<T>(work: (options: ClusterBackupOptions) => Promise<T>): Promise<T> {
+  return runBackupTask((progress) =>
+    work({
+      onProgress: ({ step, doneGroups, totalGroups }) =>
+        progress.show(`${doneGroups} of ${totalGroups} groups ${step}`),
+    }),
+  );
+}
+
+function planLine(folder: string, { clusterId, groups, saved }: ClusterBackupPlan): string {
+  const resumed = saved.length === 0 ? "" : `; an earlier attempt has saved ${saved.length} of them`;
+  return `save ${countOf(groups.length, "group")} of cluster ${clusterId} into ${folder}: ${someOf(groups)}${resumed}`;
+}
+
+function summary({ groups }: ClusterBackup): string {
+  const bytes = [...groups.values()].reduce((sum, { sizeBytes }) => sum + sizeBytes, 0n);
+  return `${countOf(groups.size, "group")}, ${bytes} bytes`;
+}
+
+function backupJson(file: string, { clusterId, startedAt, completedAt, groups }: ClusterBackup): object {
+  const listed = [...groups].map(([id, { index, term, sizeBytes }]) => ({ id, index, term, sizeBytes }));
+  return { file, clusterId, startedAt, completedAt, groups: listed };
+}
