@@ -9,7 +9,7 @@ const { ID = "1", MEMBERS = "1=127.0.0.1:7001", BROKER_TIMEOUT_MS = "10000" } = 
 const replica = await embedRaftNode({
   id: Number(ID),
   clusterId: "brokers",
-  dataDir: `data/${ID}`,
+  dataDir: `data/brokers-${ID}`,
   members: parsePeers(MEMBERS, "MEMBERS"),
   machine,
   routes: (replica) => placementRoutes(replica, Number(BROKER_TIMEOUT_MS)),
