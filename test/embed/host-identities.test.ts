@@ -1,24 +1,17 @@
 // What processes with many groups remember of each other's data folders: an older copy of one is found out by the epoch that goes with
 // it. Real files.
 
-import { cpSync, mkdtempSync, rmSync } from "node:fs";
-import { tmpdir } from "node:os";
-import { join } from "node:path";
+import { cpSync } from "node:fs";
 import { expect, onTestFinished, test } from "vitest";
 import { newConfState } from "../../src/core/messages.js";
 import { HostIdentities } from "../../src/embed/host/host-identities.js";
 import { membershipOf } from "../../src/node/membership/membership.js";
 import { SILENT } from "../../src/node/options.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";
+import { temporaryFolder } from "./host.js";
 
 const MEMBERS = membershipOf(newConfState({ voters: [1n, 2n] }), 1n, new Map());
 const LONG_MS = 20_000;
-
-function temporaryFolder(): string {
-  const dir = mkdtempSync(join(tmpdir(), "raft-node-epoch-"));
-  onTestFinished(() => rmSync(dir, { recursive: true, force: true }));
-  return dir;
-}
 
 /** A process with group 7. */
 async function start(self: bigint, dir = temporaryFolder()) {

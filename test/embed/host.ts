@@ -4,6 +4,8 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { onTestFinished } from "vitest";
+import type { EmbedOptions } from "../../src/embed/embed-options.js";
+import { embedRaftNode } from "../../src/embed/embed-raft-node.js";
 import type { GroupSettings } from "../../src/embed/group/group-options.js";
 import { HostedGroups } from "../../src/embed/host/groups/hosted-groups.js";
 import type { CheckedHostOptions } from "../../src/embed/host/host-options.js";
@@ -53,4 +55,22 @@ export async function start(
   /** Of those that were opened, so many are not closed. */
   const open = () => machines.filter(({ closed }) => !closed).length;
   return { dataDir, host, groups, textOf, open };
+}
+
+/** Starts a node that is the only member of its cluster, and closes it with the test. */
+export async function embed(options: Partial<EmbedOptions<TextStateMachine>> = {}) {
+  const embedded = await embedRaftNode({
+    dataDir: options.dataDir ?? temporaryFolder(),
+    id: 1n,
+    clusterId: "embedders",
+    listen: { host: "127.0.0.1", port: 0 },
+    members: [{ id: 1n, address: "127.0.0.1:7001" }],
+    stateMachine: async () => new TextStateMachine(),
+    tickIntervalMs: 20,
+    // A busy machine is no failure.
+    nodeLimits: { defaultDeadlineMs: 60_000 },
+    ...options,
+  });
+  onTestFinished(() => embedded.close());
+  return embedded;
 }

@@ -1,8 +1,7 @@
 // What a node makes of its peers' folders does not depend on what it has remembered of their last requests; and whom the groups of a
 // process count as members is what a plain list says. Groups come and go, and nobody takes that for a loss of data.
 
-import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import fc from "fast-check";
 import { expect, onTestFinished, test, vi } from "vitest";
@@ -14,16 +13,11 @@ import { type Membership, membershipOf } from "../../src/node/membership/members
 import { SILENT } from "../../src/node/options.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";
 import { propertyRuns } from "../support/property.js";
+import { temporaryFolder } from "./host.js";
 
 const SELF = 1n;
 const IDS = [1n, 2n, 3n, 4n];
 const FOLDERS = ["00000000000000aa", "00000000000000bb"];
-
-function temporaryFolder(): string {
-  const dir = mkdtempSync(join(tmpdir(), "raft-node-identities-"));
-  onTestFinished(() => rmSync(dir, { recursive: true, force: true }));
-  return dir;
-}
 
 /** From here on all begin with the same files: flushes would take most of the time. */
 function keepFiles(): void {

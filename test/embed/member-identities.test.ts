@@ -1,20 +1,14 @@
 // What members tell each other about their data folders, and what they make of it: who is refused, who stops, what is
 // learned from whom, and what is still known after a restart. Real files.
 
-import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { newConfState } from "../../src/core/messages.js";
 import { MemberIdentities } from "../../src/embed/member-identities.js";
 import { type Membership, membershipOf } from "../../src/node/membership/membership.js";
 import { SILENT } from "../../src/node/options.js";
-
-function temporaryFolder(): string {
-  const dir = mkdtempSync(join(tmpdir(), "raft-node-stores-"));
-  onTestFinished(() => rmSync(dir, { recursive: true, force: true }));
-  return dir;
-}
+import { temporaryFolder } from "./host.js";
 
 function members(index: bigint, ...voters: bigint[]): Membership {
   return membershipOf(newConfState({ voters }), index, new Map());

@@ -2,11 +2,10 @@
 // next write works.
 
 import { execFileSync } from "node:child_process";
-import { constants, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { constants, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { open } from "node:fs/promises";
-import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { expect, onTestFinished, test } from "vitest";
+import { expect, test } from "vitest";
 import { DurableTextFile } from "../../src/embed/files/durable-text-file.js";
 import { FolderEpoch } from "../../src/embed/host/folder-epoch.js";
 import { DiskProbe } from "../../src/embed/host/monitoring/disk-probe.js";
@@ -15,14 +14,9 @@ import { SILENT } from "../../src/node/options.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";
 import { beforeFileOperations, failEachFileOperation } from "../support/failing-files.js";
 import { RecordingLogger } from "../transport/support/doubles.js";
+import { temporaryFolder } from "./host.js";
 
 const LOOK_MS = 10_000;
-
-function temporaryFolder(): string {
-  const dir = mkdtempSync(join(tmpdir(), "raft-node-small-"));
-  onTestFinished(() => rmSync(dir, { recursive: true, force: true }));
-  return dir;
-}
 
 test("a text is replaced as a whole, or stays", async () => {
   const path = join(temporaryFolder(), "text");

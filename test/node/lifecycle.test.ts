@@ -17,20 +17,12 @@ import {
   TICK_MS,
 } from "../support/node-harness.js";
 import { bytesOf } from "../support/node-machine.js";
+import { gateOf, holdMachine, settledGroup } from "./support.js";
 
 const IDS = [1n, 2n, 3n];
 
-async function ledGroup() {
-  const group = await Group.led(IDS);
-  await group.clock.advance(300);
-  const leader = group.leader();
-  const follower = group.stations.find(({ node }) => !node.isLeader);
-  if (leader === undefined || follower === undefined) throw new Error("no group");
-  return { group, leader, follower };
-}
-
 test("a node reports what it knows without waiting", async () => {
-  const { group, leader, follower } = await ledGroup();
+  const { group, leader, follower } = await settledGroup();
   const earlier = { metrics: leader.node.metrics, status: leader.node.status() };
   const copy = structuredClone(earlier);
   await group.propose(leader.id, "x");
@@ -176,7 +168,7 @@ test("one may wait until a leader is known", async () => {
 });
 
 test("a leader that stops transfers leadership first, so that the others need no election timeout", async () => {
-  const { group, leader } = await ledGroup();
+  const { group, leader } = await settledGroup();
   await group.propose(leader.id, "x");
   const stopped = leader.node.stop();
   await group.clock.settle();
@@ -192,7 +184,7 @@ test("a leader that stops transfers leadership first, so that the others need no
 });
 
 test("a leader that is given no time to stop hands nothing over, and waits for nobody", async () => {
-  const { group, leader } = await ledGroup();
+  const { group, leader } = await settledGroup();
   group.network.filter = () => false;
   const write = codeOf(leader.node.propose(bytesOf("x"), { deadlineMs: 60_000 }));
   await group.clock.settle();
@@ -207,7 +199,7 @@ test("a leader that is given no time to stop hands nothing over, and waits for n
 });
 
 test("a node closes its transport, its log and its state machine, in that order, and once", async () => {
-  const { group, follower } = await ledGroup();
+  const { group, follower } = await settledGroup();
   follower.events.length = 0;
   const stopped = Promise.all([follower.node.stop(), follower.node.stop()]);
   await group.settled(stopped);
@@ -237,7 +229,7 @@ test.each([0, TICK_MS])(
 );
 
 test("what is pending when a node stops ends with nodeStopped, and nothing new is taken", async () => {
-  const { group, leader } = await ledGroup();
+  const { group, leader } = await settledGroup();
   group.network.filter = () => false;
   const write = codeOf(leader.node.propose(bytesOf("x"), { deadlineMs: 60_000 }));
   const read = codeOf(leader.node.readIndex({ deadlineMs: 60_000 }));
@@ -258,11 +250,8 @@ const UNDER_WAY: Readonly<
   Record<string, () => Promise<readonly [Group, Station, Promise<unknown>, Cancel]>>
 > = {
   "hands over": async () => {
-    const { group, leader } = await ledGroup();
-    let open = () => {};
-    leader.machine.gate = new Promise((resolve) => {
-      open = resolve;
-    });
+    const { group, leader } = await settledGroup();
+    const open = holdMachine(leader);
     return [group, leader, leader.node.propose(bytesOf("last words")), () => open()];
   },
   "has nobody to hand over to": async () => {
@@ -276,7 +265,7 @@ const UNDER_WAY: Readonly<
     return [group, alone, alone.node.propose(bytesOf("last words")), release];
   },
   "leads no more": async () => {
-    const { group, leader } = await ledGroup();
+    const { group, leader } = await settledGroup();
     group.network.filter = ({ to }) => to !== leader.id;
     const answer = leader.node.propose(bytesOf("last words"), { deadlineMs: 60_000 });
     await group.clock.advance(3 * ELECTION_MS);
@@ -300,7 +289,7 @@ test.each(Object.entries(UNDER_WAY))(
 );
 
 test("a node transfers leadership without an end to it, waits for what it has under way, and takes no longer than it may", async () => {
-  const { group, leader, follower } = await ledGroup();
+  const { group, leader, follower } = await settledGroup();
   await follower.node.handOver();
   expect(leader.node.isLeader).toBe(true);
   const answer = leader.node.propose(bytesOf("x"));
@@ -322,11 +311,8 @@ test("a node transfers leadership without an end to it, waits for what it has un
 
 test("a snapshot that is being made, or waits to be, does not hold up the end", async () => {
   for (const when of ["waits", "is written"]) {
-    const { group, leader } = await ledGroup();
-    let open = () => {};
-    const gate = new Promise<void>((resolve) => {
-      open = resolve;
-    });
+    const { group, leader } = await settledGroup();
+    const [open, gate] = gateOf();
     if (when === "waits") leader.machine.gate = gate;
     else {
       leader.machine.snapshot = async () => ({
@@ -378,7 +364,7 @@ test("a long replay leaves the event loop its turns", async () => {
 });
 
 test("whatever does not close is named, and the rest is closed all the same", async () => {
-  const { group, follower } = await ledGroup();
+  const { group, follower } = await settledGroup();
   follower.log.close = () => new Promise(() => {});
   const close = follower.machine.close.bind(follower.machine);
   follower.machine.close = async () => {
@@ -422,7 +408,7 @@ test.each([true, false])("a stopped node leaves nothing behind: everything close
 });
 
 test("a failed disk write ends the node: nothing is acknowledged after it", async () => {
-  const { group, leader } = await ledGroup();
+  const { group, leader } = await settledGroup();
   const roles: string[] = [];
   leader.node.on("role", ({ role }) => roles.push(role));
   leader.log.held = true;
@@ -507,7 +493,7 @@ test("a commit index that does not get to the disk ends the node, although nobod
 });
 
 test("a follower that lacks what its leader counts on stops, and says why", async () => {
-  const { group, leader, follower } = await ledGroup();
+  const { group, leader, follower } = await settledGroup();
   const { term, lastIndex } = follower.node.status();
   const fields = { from: leader.id, term, commit: lastIndex + 1n };
   group.network.inboxOf(follower.id).step([newMessage(MessageType.MsgHeartbeat, follower.id, fields)]);
@@ -519,7 +505,7 @@ test("a follower that lacks what its leader counts on stops, and says why", asyn
 });
 
 test("a follower whose disk fails acknowledges nothing, and the others go on without it", async () => {
-  const { group, leader, follower } = await ledGroup();
+  const { group, leader, follower } = await settledGroup();
   follower.log.fail(new Error("the disk is gone"));
   follower.events.length = 0;
   await group.propose(leader.id, "x");
@@ -531,7 +517,7 @@ test("a follower whose disk fails acknowledges nothing, and the others go on wit
 });
 
 test("a state machine that throws ends the node, and what it held up is in doubt", async () => {
-  const { group, leader } = await ledGroup();
+  const { group, leader } = await settledGroup();
   leader.machine.poison = "poison";
   const answers = ["fine", "poison", "late"].map((text) => leader.node.propose(bytesOf(text)));
   const codes = Promise.all(answers.map(codeOf));
@@ -557,7 +543,7 @@ test.each<readonly [string, Station["machine"]["apply"], RegExp]>([
 });
 
 test("a stalled event loop starts no election against a leader that is alive", async () => {
-  const { group, leader } = await ledGroup();
+  const { group, leader } = await settledGroup();
   const stalls: number[] = [];
   for (const { node } of group.stations) node.on("stall", ({ skippedTicks }) => stalls.push(skippedTicks));
   const { term } = leader.node.status();

@@ -9,6 +9,7 @@ import type { NodeLimits } from "../../src/node/options.js";
 import { addressOf, codeOf, ELECTION_MS, Group, type Station, TICK_MS } from "../support/node-harness.js";
 import { bytesOf } from "../support/node-machine.js";
 import { propertyRuns } from "../support/property.js";
+import { holdMachine } from "./support.js";
 
 type Ask = (station: Station, options: { signal?: AbortSignal; deadlineMs?: number }) => Promise<unknown>;
 
@@ -236,10 +237,7 @@ const KEPT: Readonly<
     222,
     (group, limit) =>
       firstSlow(group, "slowApplies", limit, ({ machine }) => {
-        let open = () => {};
-        machine.gate = new Promise((resolve) => {
-          open = resolve;
-        });
+        const open = holdMachine({ machine });
         return () => open();
       }),
   ],

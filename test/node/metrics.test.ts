@@ -3,15 +3,13 @@
 import { expect, test } from "vitest";
 import { Group, TICK_MS } from "../support/node-harness.js";
 import { bytesOf } from "../support/node-machine.js";
+import { holdMachine } from "./support.js";
 
 test("a write and a read that wait for the state machine are measured from their call to their answer", async () => {
   const group = await Group.led([1n]);
   const { node, machine } = group.at(1n);
   const before = node.metrics;
-  let open = () => {};
-  machine.gate = new Promise((resolve) => {
-    open = resolve;
-  });
+  const open = holdMachine({ machine });
   const written = node.propose(bytesOf("x"));
   await group.clock.advance(TICK_MS);
   const read = node.readIndex();

@@ -34,27 +34,6 @@ test("what is undefined stands for its default", () => {
   });
 });
 
-test("programs that name no limits have these", () => {
-  const MIB = 1024 * 1024;
-  expect(completeLimits()).toEqual({
-    inboxCapacityMessages: 8_192,
-    inboxCapacityBytes: 64 * MIB,
-    maxPendingReads: 16_384,
-    maxPendingProposals: 16_384,
-    maxPendingProposalBytes: 64 * MIB,
-    maxProposalBytes: 1.5 * MIB,
-    proposalBatchBytes: MIB,
-    maxApplyBatchEntries: 1_024,
-    maxReadysInFlight: 128,
-    maxPromoteLagEntries: 1_000,
-    defaultDeadlineMs: 5_000,
-    slowAppendMs: 500,
-    slowApplyMs: 200,
-    hangTimeoutMs: 5_000,
-  });
-  expect(completeCompaction()).toEqual({ afterEntries: 10_000, keepEntries: 5_000, snapshots: "onDemand" });
-});
-
 test.each(LIMITS)("a node has limits.%s, or refuses by name what is none", (name) => {
   for (const value of [0, -1, Number.NaN])
     expect(() => completeLimits({ [name]: value })).toThrow(

@@ -8,6 +8,7 @@ import type { RaftNodeError } from "../../src/node/errors.js";
 import { change } from "../support/conf-changes.js";
 import { codeOf, ELECTION_MS, Group, TICK_MS } from "../support/node-harness.js";
 import { bytesOf } from "../support/node-machine.js";
+import { holdMachine } from "./support.js";
 
 async function alone() {
   const group = await Group.led([1n], { limits: { slowAppendMs: 500, slowApplyMs: 300 } });
@@ -116,10 +117,7 @@ test.each([
 
 test("a state machine that hangs is told of while it hangs, and when it goes on", async () => {
   const { group, node, machine, told } = await alone();
-  let open = () => {};
-  machine.gate = new Promise((resolve) => {
-    open = resolve;
-  });
+  const open = holdMachine({ machine });
   const answer = node.propose(bytesOf("a"), { deadlineMs: 60_000 });
   await group.clock.advance(5 * TICK_MS);
   expect(told("slow state machine")).toEqual(["slow state machine: a call of apply is still running"]);

@@ -13,20 +13,12 @@ import {
   type Station,
 } from "../support/node-harness.js";
 import { bytesOf, textOf } from "../support/node-machine.js";
+import { settledGroup } from "./support.js";
 
 const IDS = [1n, 2n, 3n];
 
-async function ledGroup(options = {}) {
-  const group = await Group.led(IDS, options);
-  await group.clock.advance(300);
-  const leader = group.leader();
-  const [follower, other] = group.stations.filter(({ node }) => !node.isLeader);
-  if (leader === undefined || follower === undefined || other === undefined) throw new Error("no group");
-  return { group, leader, follower, other };
-}
-
 test("a full leader refuses commands, and takes those that make room", async () => {
-  const { group, leader } = await ledGroup();
+  const { group, leader } = await settledGroup();
   leader.log.space.found("full");
   const error = await errorOf(leader.node.propose(bytesOf("more")));
   expect(error.code).toBe("noSpace");
@@ -43,7 +35,7 @@ test("a full leader refuses commands, and takes those that make room", async () 
 });
 
 test("the state machine is notified when space becomes short, and when it is sufficient again", async () => {
-  const { group, follower } = await ledGroup();
+  const { group, follower } = await settledGroup();
   const states: SpaceState[] = [];
   Object.assign(follower.machine, { spaceChanged: (state: SpaceState) => states.push(state) });
   for (const state of ["ok", "full", "full", "ok"] as const) follower.log.space.found(state);
@@ -52,7 +44,7 @@ test("the state machine is notified when space becomes short, and when it is suf
 });
 
 test("a full leader transfers leadership to a member with free space, and leadership does not go to and fro", async () => {
-  const { group, leader, follower, other } = await ledGroup();
+  const { group, leader, follower, other } = await settledGroup();
   const room = async (station: Station, state: SpaceState) => {
     station.log.space.found(state);
     await group.clock.advance(ELECTION_MS);
@@ -79,7 +71,7 @@ test("a full leader transfers leadership to a member with free space, and leader
 });
 
 test("a full leader whose transfer fails tries it again after ten seconds, not at every check", async () => {
-  const { group, leader } = await ledGroup();
+  const { group, leader } = await settledGroup();
   await group.clock.advance(60_000);
   group.network.filter = ({ msgType }) => msgType !== MessageType.MsgTimeoutNow;
   const tries: number[] = [];
@@ -95,7 +87,7 @@ test("a full leader whose transfer fails tries it again after ten seconds, not a
 });
 
 test("a full leader transfers leadership as soon as a member can lead, and tries no sooner", async () => {
-  const { group, leader } = await ledGroup();
+  const { group, leader } = await settledGroup();
   await group.clock.advance(60_000);
   // The others live, and take no entries.
   group.network.filter = ({ msgType }) => msgType !== MessageType.MsgAppend;
@@ -114,7 +106,7 @@ test("a full leader transfers leadership as soon as a member can lead, and tries
 });
 
 test("a full leader does not interfere with a transfer that an operator has asked for", async () => {
-  const { group, leader, follower, other } = await ledGroup();
+  const { group, leader, follower, other } = await settledGroup();
   await group.clock.advance(60_000);
   group.network.filter = ({ msgType }) => msgType !== MessageType.MsgTimeoutNow;
   for (const { id } of [follower, other]) {
@@ -130,7 +122,7 @@ test("a full leader does not interfere with a transfer that an operator has aske
 });
 
 test("while space is short, the state gives back what is free in its files, now and then", async () => {
-  const { group, leader } = await ledGroup();
+  const { group, leader } = await settledGroup();
   let calls = 0;
   const compactFile = async () => {
     calls += 1;
@@ -180,7 +172,7 @@ test.each([
     const crashed = group.crash(1n);
     const log = crashed.log.afterCrash();
     log.space.found(began);
-    Object.assign(log, { observed: () => log });
+    Object.assign(log, { afterCrash: () => log });
     Object.assign(crashed.log, { afterCrash: () => log });
     await group.restart(crashed, options(1n));
     if (found !== undefined) log.space.found(found);
@@ -190,7 +182,7 @@ test.each([
 );
 
 test("a full leader goes on reading and changing the membership", async () => {
-  const { group, leader, follower } = await ledGroup();
+  const { group, leader, follower } = await settledGroup();
   leader.log.space.found("full");
   const read = leader.node.readIndex();
   await group.settled(read);
@@ -202,7 +194,7 @@ test("a full leader goes on reading and changing the membership", async () => {
 });
 
 test("commands are taken again when there is room, and listeners hear of both", async () => {
-  const { group, leader } = await ledGroup();
+  const { group, leader } = await settledGroup();
   const told: SpaceState[] = [];
   leader.node.on("space", ({ state }) => told.push(state));
   for (const state of ["full", "full", "ok", "ok"] as const) leader.log.space.found(state);
@@ -218,7 +210,7 @@ test.each([
 ] as const)(
   "%s the log is compacted below its usual tail, more of it at every check",
   async (_, state, isLogLarge) => {
-    const { group, leader } = await ledGroup({ compaction: { afterEntries: 1000, keepEntries: 8 } });
+    const { group, leader } = await settledGroup({ compaction: { afterEntries: 1000, keepEntries: 8 } });
     for (let nth = 0; nth < 20; nth += 1) await group.propose(leader.id, `c${nth}`);
     const kept: number[] = [];
     for (let looks = 0; looks < 5; looks += 1) {
@@ -285,7 +277,7 @@ test("a node that starts again compacts its log before anything else is applied"
 });
 
 test("a full follower takes what the leader sends, an exhausted one does not until there is room", async () => {
-  const { group, leader, follower } = await ledGroup();
+  const { group, leader, follower } = await settledGroup();
   follower.log.space.found("full");
   // There is room where the leader is.
   expect((await errorOf(follower.node.propose(bytesOf("a")))).leaderHint).toBe(leader.id);

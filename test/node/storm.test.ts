@@ -3,6 +3,7 @@
 
 import { describe, expect, test } from "vitest";
 import type { NodeId } from "../../src/core/types.js";
+import { Random } from "../../src/testing/time/random.js";
 import { Callers } from "../support/node-callers.js";
 import { addressOf, ELECTION_MS, Group, type Station, TICK_MS } from "../support/node-harness.js";
 import type { NotebookMachine } from "../support/node-machine.js";
@@ -12,17 +13,6 @@ const STEPS = 120;
 const VOTERS: readonly NodeId[] = [1n, 2n, 3n];
 const LEARNER = 4n;
 
-/** mulberry32: small, and the same on every machine. */
-function randomOf(seed: number): () => number {
-  let state = seed;
-  return () => {
-    state = (state + 0x6d2b79f5) | 0;
-    let mixed = Math.imul(state ^ (state >>> 15), 1 | state);
-    mixed = (mixed + Math.imul(mixed ^ (mixed >>> 7), 61 | mixed)) ^ mixed;
-    return ((mixed ^ (mixed >>> 14)) >>> 0) / 2 ** 32;
-  };
-}
-
 class Storm {
   readonly callers = new Callers();
   readonly #down = new Map<NodeId, Station>();
@@ -31,25 +21,25 @@ class Storm {
 
   constructor(
     private readonly group: Group,
-    private readonly random: () => number,
+    private readonly random: Random,
   ) {}
 
   async step(): Promise<void> {
-    const draw = this.random();
-    if (draw < 0.45) this.callers.propose(this.#anyLeaderOr(this.#up()), 200 + this.random() * 5_000);
-    else if (draw < 0.55) this.callers.read(this.#up(), { deadlineMs: 200 + this.random() * 5_000 });
-    else if (draw < 0.59) this.group.network.isolate(this.#pick(VOTERS));
+    const draw = this.random.float();
+    if (draw < 0.45) this.callers.propose(this.#anyLeaderOr(this.#up()), 200 + this.random.float() * 5_000);
+    else if (draw < 0.55) this.callers.read(this.#up(), { deadlineMs: 200 + this.random.float() * 5_000 });
+    else if (draw < 0.59) this.group.network.isolate(this.random.pick(VOTERS));
     else if (draw < 0.7) this.group.network.heal();
-    else if (draw < 0.74) this.group.network.filter = () => this.random() > 0.2;
-    else if (draw < 0.8) await this.#crashOrRestart(this.#pick(VOTERS));
+    else if (draw < 0.74) this.group.network.filter = () => this.random.float() > 0.2;
+    else if (draw < 0.8) await this.#crashOrRestart(this.random.pick(VOTERS));
     else if (draw < 0.85) this.#holdDisk();
     else if (draw < 0.88) this.#makeLazy();
     else if (draw < 0.9) this.#holdMachine();
     else if (draw < 0.94) this.#transfer();
     else await this.#changeLearner();
-    if (this.random() < 0.5) await this.group.clock.settle();
-    if (this.random() < 0.4) await this.group.clock.advance(TICK_MS * Math.ceil(this.random() * 8));
-    if (this.random() < 0.03) await this.group.clock.stall(TICK_MS * 40);
+    if (this.random.chance(0.5)) await this.group.clock.settle();
+    if (this.random.chance(0.4)) await this.group.clock.advance(TICK_MS * Math.ceil(this.random.float() * 8));
+    if (this.random.chance(0.03)) await this.group.clock.stall(TICK_MS * 40);
   }
 
   /** Everything is mended, and the group comes to rest. */
@@ -90,7 +80,7 @@ class Storm {
       log.release();
     } else {
       log.held = true;
-      log.release(this.random() < 0.5 ? 1 : 0);
+      log.release(this.random.chance(0.5) ? 1 : 0);
     }
   }
 
@@ -111,7 +101,7 @@ class Storm {
 
   #transfer(): void {
     const { node } = this.#anyLeaderOr(this.#up());
-    this.callers.ask(node.transferLeadership(this.#pick(VOTERS), { deadlineMs: 1_000 }));
+    this.callers.ask(node.transferLeadership(this.random.pick(VOTERS), { deadlineMs: 1_000 }));
   }
 
   async #changeLearner(): Promise<void> {
@@ -125,17 +115,11 @@ class Storm {
 
   #anyLeaderOr(other: Station): Station {
     const leaders = this.group.stations.filter(({ node }) => node.isLeader);
-    return leaders.length > 0 && this.random() < 0.9 ? this.#pick(leaders) : other;
+    return leaders.length > 0 && this.random.chance(0.9) ? this.random.pick(leaders) : other;
   }
 
   #up(): Station {
-    return this.#pick(this.group.stations);
-  }
-
-  #pick<T>(from: readonly T[]): T {
-    const picked = from[Math.floor(this.random() * from.length)];
-    if (picked === undefined) throw new Error("nothing to pick from");
-    return picked;
+    return this.random.pick(this.group.stations);
   }
 }
 
@@ -143,7 +127,7 @@ describe("a storm", () => {
   const totals = new Map<string, number>();
 
   test.each(SEEDS)("of seed %i violates no safety property", async (seed) => {
-    const random = randomOf(seed);
+    const random = new Random(seed);
     const group = await Group.led(VOTERS, { compaction: { afterEntries: 8, keepEntries: 3 } });
     const storm = new Storm(group, random);
     for (let step = 0; step < STEPS; step += 1) await storm.step();

@@ -1,22 +1,29 @@
 // What the tests of the runtime share: a group that has settled under its leader, and ways to hold up a step.
 
+import type { RaftNodeError } from "../../src/node/errors.js";
 import type { Cancel, Logger } from "../../src/node/ports.js";
-import { Group, type Station, type TestOptions, TICK_MS } from "../support/node-harness.js";
+import { errorOf, Group, type Station, type TestOptions, TICK_MS } from "../support/node-harness.js";
 
-/** Three voters, of which all follow the leader's log. */
+/** Starts three voters, and waits until all follow the leader's log. */
 export async function settledGroup(options: TestOptions = {}) {
   const group = await Group.led([1n, 2n, 3n], options);
   await group.clock.advance(3 * TICK_MS);
   const leader = group.leader();
-  const [follower, other] = group.stations.filter(({ node }) => !node.isLeader);
+  const followers = group.stations.filter(({ node }) => !node.isLeader);
+  const [follower, other] = followers;
   if (leader === undefined || follower === undefined || other === undefined) throw new Error("no group");
-  return { group, leader, follower, other };
+  return { group, leader, follower, other, followers };
 }
 
 /** Lets the group work until the call has ended. */
 export async function answerOf<T>(group: Group, call: Promise<T>): Promise<T> {
   await group.settled(call);
   return call;
+}
+
+/** Lets the group work until the call has failed, and returns its error. */
+export function refusalOf(group: Group, call: Promise<unknown>): Promise<RaftNodeError> {
+  return answerOf(group, errorOf(call));
 }
 
 /** A promise, and what resolves it. */

@@ -193,7 +193,7 @@ export class Group {
     const warnings: string[] = [];
     const record = (event: string) => events.push(event);
     const given = { ...this.options, ...options };
-    const observedLog = log.observed(record);
+    const observedLog = log.afterCrash(record);
     const observedMachine = machine.afterCrash(record);
     const starting = RaftNode.start({
       id,

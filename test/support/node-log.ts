@@ -46,8 +46,4 @@ export class MemoryLog extends PlainLog {
   afterCrash(record?: (event: string) => void): MemoryLog {
     return new MemoryLog(this.clock, { recoverFrom: this, record });
   }
-
-  observed(record: (event: string) => void): MemoryLog {
-    return this.afterCrash(record);
-  }
 }

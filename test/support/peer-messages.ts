@@ -1,7 +1,7 @@
 // What a node under test hears from its peers, and what it says to them, when a scenario plays the peers itself.
 
 import { type Message, MessageType, type NodeId, newMessage } from "../../src/core/index.js";
-import type { TestNode } from "./test-node.js";
+import { TestNode, type TestNodeOptions } from "./test-node.js";
 
 type Fields = Parameters<typeof newMessage>[2];
 
@@ -18,6 +18,19 @@ export function fromPeer(
 /** The peer holds the log up to `index`. */
 export function ack(node: TestNode, peer: NodeId | number, index: bigint, fields?: Fields): Message {
   return fromPeer(node, peer, MessageType.MsgAppendResponse, { index, ...fields });
+}
+
+/** Returns node 1 as a leader whose first entry the peers `acknowledging` have acknowledged. */
+export function leaderOf(
+  voters: readonly NodeId[],
+  config: TestNodeOptions["config"] = {},
+  acknowledging: readonly NodeId[] = voters.filter((id) => id !== 1n),
+): TestNode {
+  const leader = new TestNode(1n, { voters, config }).forceLeader();
+  leader.takeMessages();
+  for (const peer of acknowledging) leader.step(ack(leader, peer, 1n));
+  leader.takeMessages();
+  return leader;
 }
 
 /** The peer lacks the entry at `index`; the logs may agree at `hint`. */

@@ -10,19 +10,9 @@ import {
   type Message,
   MessageType,
 } from "../../src/core/index.js";
+import { Random } from "../../src/testing/time/random.js";
 import { type NodeFactory, StormGroup, type StormNode } from "./storm-group.js";
 import { bytes } from "./test-node.js";
-
-/** A small, fast generator with a full 32-bit state: mulberry32. */
-export function randomFrom(seed: number): () => number {
-  let state = seed >>> 0;
-  return () => {
-    state = (state + 0x6d2b79f5) >>> 0;
-    let mixed = Math.imul(state ^ (state >>> 15), state | 1);
-    mixed ^= mixed + Math.imul(mixed ^ (mixed >>> 7), mixed | 61);
-    return ((mixed ^ (mixed >>> 14)) >>> 0) / 2 ** 32;
-  };
-}
 
 export interface StormOptions {
   readonly seed: number;
@@ -32,7 +22,7 @@ export interface StormOptions {
 }
 
 export class Storm {
-  readonly #random: () => number;
+  readonly #random: Random;
   readonly #group: StormGroup;
   #proposals = 0;
   #readCount = 0;
@@ -41,26 +31,26 @@ export class Storm {
 
   constructor({ seed, createNode }: StormOptions) {
     this.#seed = seed;
-    this.#random = randomFrom(seed);
-    this.#lossy = this.#random() * 0.2;
+    this.#random = new Random(seed);
+    this.#lossy = this.#random.float() * 0.2;
     const shared: Partial<ConfigInput> = {
-      preVote: this.#chance(0.7),
-      checkQuorum: this.#chance(0.7),
-      batchAppend: this.#chance(0.5),
-      skipBcastCommit: this.#chance(0.3),
-      maxInflightMsgs: 1 + this.#below(8),
-      maxSizePerMsg: this.#chance(0.3) ? 0 : 256,
-      maxInflightBytes: this.#chance(0.5) ? 512 : Number.POSITIVE_INFINITY,
-      maxUncommittedSize: this.#chance(0.5) ? 512 : Number.POSITIVE_INFINITY,
-      maxCommittedSizePerReady: this.#chance(0.5) ? 64 : Number.POSITIVE_INFINITY,
-      stepDownOnRemoval: this.#chance(0.8),
+      preVote: this.#random.chance(0.7),
+      checkQuorum: this.#random.chance(0.7),
+      batchAppend: this.#random.chance(0.5),
+      skipBcastCommit: this.#random.chance(0.3),
+      maxInflightMsgs: 1 + this.#random.int(0, 8),
+      maxSizePerMsg: this.#random.chance(0.3) ? 0 : 256,
+      maxInflightBytes: this.#random.chance(0.5) ? 512 : Number.POSITIVE_INFINITY,
+      maxUncommittedSize: this.#random.chance(0.5) ? 512 : Number.POSITIVE_INFINITY,
+      maxCommittedSizePerReady: this.#random.chance(0.5) ? 64 : Number.POSITIVE_INFINITY,
+      stepDownOnRemoval: this.#random.chance(0.8),
     };
     this.#group = new StormGroup(
       (id) => ({
         ...shared,
         id,
-        priority: this.#chance(0.2) ? BigInt(this.#below(3)) : 0n,
-        randomInt: (min, max) => min + Math.floor(this.#random() * (max - min)),
+        priority: this.#random.chance(0.2) ? BigInt(this.#random.int(0, 3)) : 0n,
+        randomInt: (min, max) => this.#random.int(min, max),
       }),
       createNode,
     );
@@ -108,7 +98,7 @@ export class Storm {
 
   #event(): void {
     const group = this.#group;
-    const draw = this.#random();
+    const draw = this.#random.float();
     const node = this.#anyNode();
     if (draw < 0.3) group.on(node, () => node.node.tick());
     else if (draw < 0.72) this.#deliverOne();
@@ -124,21 +114,21 @@ export class Storm {
     else if (draw < 0.993) group.on(node, () => node.node.requestSnapshot());
     else if (draw < 0.996) group.on(node, () => node.node.forgetLeader());
     else group.on(node, () => node.node.campaign());
-    if (this.#chance(0.5)) this.#work(node);
+    if (this.#random.chance(0.5)) this.#work(node);
   }
 
   #deliverOne(): void {
     const { wire } = this.#group;
     if (wire.length === 0) return;
     // Mostly in order, sometimes not.
-    const position = this.#chance(0.8) ? 0 : this.#below(wire.length);
+    const position = this.#random.chance(0.8) ? 0 : this.#random.int(0, wire.length);
     const [message] = wire.splice(position, 1);
     if (message === undefined) return;
-    if (this.#chance(this.#lossy)) {
+    if (this.#random.chance(this.#lossy)) {
       this.#lose(message);
       return;
     }
-    if (this.#chance(0.05)) wire.push(message);
+    if (this.#random.chance(0.05)) wire.push(message);
     this.#group.deliver(message);
   }
 
@@ -150,40 +140,46 @@ export class Storm {
   #work(node: StormNode): void {
     const group = this.#group;
     if (node.node.hasReady()) group.takeReady(node);
-    if (node.inProgress.length > 0 && this.#chance(0.7)) {
-      group.persist(node, 1 + this.#below(node.inProgress.length));
+    if (node.inProgress.length > 0 && this.#random.chance(0.7)) {
+      group.persist(node, 1 + this.#random.int(0, node.inProgress.length));
     }
-    while (node.toApply.length > 0 && this.#chance(0.8)) group.applyOne(node);
+    while (node.toApply.length > 0 && this.#random.chance(0.8)) group.applyOne(node);
   }
 
   #propose(): void {
     const node = this.#anyNode();
     this.#proposals += 1;
-    const data = bytes(`p${this.#proposals}${"x".repeat(this.#below(60))}`);
+    const data = bytes(`p${this.#proposals}${"x".repeat(this.#random.int(0, 60))}`);
     this.#group.on(node, () => node.node.propose(new Uint8Array(), data));
   }
 
   #read(node: StormNode): void {
     // Now and then a context that is in use or was used: it must not confirm the wrong read.
     this.#readCount += 1;
-    const name = this.#chance(0.2) ? `r${this.#below(this.#readCount)}` : `r${this.#readCount}`;
+    const name = this.#random.chance(0.2)
+      ? `r${this.#random.int(0, this.#readCount)}`
+      : `r${this.#readCount}`;
     this.#group.read(node, name);
   }
 
   #changeMembership(): void {
-    const changes = Array.from({ length: 1 + this.#below(3) }, () => ({
+    const changes = Array.from({ length: 1 + this.#random.int(0, 3) }, () => ({
       $typeName: "eraftpb.ConfChangeSingle" as const,
-      type: [ConfChangeType.AddNode, ConfChangeType.AddLearnerNode, ConfChangeType.RemoveNode][
-        this.#below(3)
-      ] as ConfChangeType,
-      nodeId: BigInt(1 + this.#below(5)),
+      type: this.#random.pick([
+        ConfChangeType.AddNode,
+        ConfChangeType.AddLearnerNode,
+        ConfChangeType.RemoveNode,
+      ]),
+      nodeId: BigInt(1 + this.#random.int(0, 5)),
     }));
-    const leave = this.#chance(0.3);
+    const leave = this.#random.chance(0.3);
     const change: ConfChangeV2 = {
       $typeName: "eraftpb.ConfChangeV2",
-      transition: [ConfChangeTransition.Auto, ConfChangeTransition.Implicit, ConfChangeTransition.Explicit][
-        this.#below(3)
-      ] as ConfChangeTransition,
+      transition: this.#random.pick([
+        ConfChangeTransition.Auto,
+        ConfChangeTransition.Implicit,
+        ConfChangeTransition.Explicit,
+      ]),
       changes: leave ? [] : changes,
       context: new Uint8Array(),
     };
@@ -193,26 +189,16 @@ export class Storm {
 
   #partition(): void {
     const { blocked } = this.#group;
-    if (this.#chance(0.5)) {
+    if (this.#random.chance(0.5)) {
       blocked.clear();
       return;
     }
     const [one, other] = [this.#anyNode().id, this.#anyNode().id];
     blocked.add(`${one}>${other}`);
-    if (this.#chance(0.7)) blocked.add(`${other}>${one}`);
+    if (this.#random.chance(0.7)) blocked.add(`${other}>${one}`);
   }
 
   #anyNode(): StormNode {
-    const node = this.#group.nodes.get(BigInt(1 + this.#below(this.#group.nodes.size)));
-    if (node === undefined) throw new Error("a drawn node does not exist");
-    return node;
-  }
-
-  #below(limit: number): number {
-    return Math.floor(this.#random() * limit);
-  }
-
-  #chance(probability: number): boolean {
-    return this.#random() < probability;
+    return this.#random.pick([...this.#group.nodes.values()]);
   }
 }

@@ -5,18 +5,10 @@ import { describe, expect, test } from "vitest";
 import { type Message, MessageType, newMessage, newNormalEntry } from "../../../src/core/index.js";
 import { changeV1 } from "../../support/conf-changes.js";
 import { Network } from "../../support/network.js";
-import { ack, heartbeatResponse, ofType } from "../../support/peer-messages.js";
+import { ack, heartbeatResponse, leaderOf, ofType } from "../../support/peer-messages.js";
 import { bytes, TestNode, text } from "../../support/test-node.js";
 
 const VOTERS = [1n, 2n, 3n];
-
-/** Node 1, leading, with its first entry committed by the answer of peer 2. */
-function leaderOf(voters: readonly bigint[]): TestNode {
-  const leader = new TestNode(1n, { voters }).forceLeader();
-  for (const peer of voters.filter((id) => id !== 1n)) leader.step(ack(leader, peer, 1n));
-  leader.takeMessages();
-  return leader;
-}
 
 function read(leader: TestNode, context: string): Message[] {
   leader.act((raw) => raw.readIndex(bytes(context)));

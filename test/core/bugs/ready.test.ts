@@ -14,22 +14,13 @@ import {
   type Ready,
 } from "../../../src/core/index.js";
 import { changeV1 } from "../../support/conf-changes.js";
-import { ack, fromPeer, ofType } from "../../support/peer-messages.js";
-import { bytes, snapshotOf, TestNode, type TestNodeOptions } from "../../support/test-node.js";
+import { ack, fromPeer, leaderOf, ofType } from "../../support/peer-messages.js";
+import { bytes, snapshotOf, TestNode } from "../../support/test-node.js";
 
 const VOTERS = [1n, 2n, 3n];
 
 function indexes(entries: readonly Entry[]): bigint[] {
   return entries.map(({ index }) => index);
-}
-
-/** Node 1, leading with its first entry stored and committed. */
-function leaderOf(voters: readonly bigint[], config: TestNodeOptions["config"] = {}): TestNode {
-  const leader = new TestNode(1n, { voters, config }).forceLeader();
-  leader.takeMessages();
-  for (const peer of voters.filter((id) => id !== 1n)) leader.step(ack(leader, peer, 1n));
-  leader.takeMessages();
-  return leader;
 }
 
 /** What is ready goes to the storage, but its disk has not answered. */

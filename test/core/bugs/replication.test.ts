@@ -11,26 +11,17 @@ import {
 } from "../../../src/core/index.js";
 import { entriesAt } from "../../support/entries.js";
 import { Network } from "../../support/network.js";
-import { ack, heartbeatResponse, ofType, rejection } from "../../support/peer-messages.js";
-import { TestNode, type TestNodeOptions } from "../../support/test-node.js";
+import { ack, heartbeatResponse, leaderOf, ofType, rejection } from "../../support/peer-messages.js";
+import { TestNode } from "../../support/test-node.js";
 
 const VOTERS = [1n, 2n, 3n];
-
-/** Node 1, leading; peer 2 has its first entry, and with it that entry is committed. */
-function leaderOf(voters: readonly bigint[], config: TestNodeOptions["config"] = {}): TestNode {
-  const leader = new TestNode(1n, { voters, config }).forceLeader();
-  leader.takeMessages();
-  leader.step(ack(leader, 2, 1n));
-  leader.takeMessages();
-  return leader;
-}
 
 function appendsTo(peer: bigint, messages: readonly Message[]): Message[] {
   return ofType(messages, MessageType.MsgAppend).filter(({ to }) => to === peer);
 }
 
 test("a caught-up peer that was reported unreachable replicates again after its next heartbeat", () => {
-  const leader = leaderOf(VOTERS);
+  const leader = leaderOf(VOTERS, {}, [2n]);
   leader.act((raw) => raw.reportUnreachable(2n));
   expect(leader.progress(2).state).toBe("Probe");
   leader.step(heartbeatResponse(leader, 2));
@@ -40,7 +31,7 @@ test("a caught-up peer that was reported unreachable replicates again after its 
 });
 
 test("the heartbeats of a peer that takes nothing in draw no more entries into its full window", () => {
-  const leader = leaderOf([1n, 2n], { maxInflightMsgs: 2 });
+  const leader = leaderOf([1n, 2n], { maxInflightMsgs: 2 }, [2n]);
   for (let count = 0; count < 6; count += 1) leader.propose("x");
   expect(appendsTo(2n, leader.takeMessages()).filter(({ entries }) => entries.length > 0)).toHaveLength(2);
   for (let beat = 0; beat < 20; beat += 1) {
@@ -78,7 +69,7 @@ describe("a term that is not known", () => {
   });
 
   test("before the next append because that was compacted makes the leader send a snapshot", () => {
-    const leader = leaderOf(VOTERS, { maxInflightMsgs: 1 });
+    const leader = leaderOf(VOTERS, { maxInflightMsgs: 1 }, [2n]);
     for (let count = 0; count < 4; count += 1) leader.propose("x");
     leader.takeMessages();
     leader.step(ack(leader, 3, 5n));
@@ -94,7 +85,7 @@ describe("a term that is not known", () => {
 
 describe("the next entry for a peer", () => {
   test("stays behind what it is known to have, however late a refusal comes", () => {
-    const leader = leaderOf([1n, 2n]);
+    const leader = leaderOf([1n, 2n], {}, [2n]);
     leader.propose("x");
     leader.takeMessages();
     leader.step(ack(leader, 2, 2n));
@@ -104,7 +95,7 @@ describe("the next entry for a peer", () => {
   });
 
   test("is behind the snapshot while one is on its way", () => {
-    const leader = leaderOf(VOTERS);
+    const leader = leaderOf(VOTERS, {}, [2n]);
     leader.storage.compact(1n);
     leader.progress(3).recentActive = true;
     leader.step(rejection(leader, 3, 1n, 0n));

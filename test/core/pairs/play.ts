@@ -8,7 +8,7 @@ import {
   MessageType,
   type NodeId,
 } from "../../../src/core/index.js";
-import { randomFrom } from "../../support/storm.js";
+import { Random } from "../../../src/testing/time/random.js";
 import { StormGroup, type StormNode } from "../../support/storm-group.js";
 import { bytes } from "../../support/test-node.js";
 
@@ -39,19 +39,19 @@ export class Play {
 
   /** Node 1 leads, and has committed something. */
   constructor(readonly seed: number) {
-    const random = randomFrom(seed);
+    const random = new Random(seed);
     this.config = CONFIGS[seed % CONFIGS.length] ?? {};
     const shared = {
       electionTick: ELECTION_TICKS,
       // Where they are short, another leader is elected as soon as can be.
-      maxElectionTick: ELECTION_TICKS + (random() < 0.5 ? 2 : ELECTION_TICKS),
-      maxInflightMsgs: [1, 2, 256][Math.floor(random() * 3)] ?? 1,
+      maxElectionTick: ELECTION_TICKS + (random.chance(0.5) ? 2 : ELECTION_TICKS),
+      maxInflightMsgs: random.pick([1, 2, 256]),
       ...this.config,
     };
     this.group = new StormGroup((id) => ({
       ...shared,
       id,
-      randomInt: (min, max) => min + Math.floor(random() * (max - min)),
+      randomInt: (min, max) => random.int(min, max),
     }));
     this.act(this.node(1n), ({ node }) => node.campaign());
     this.propose();

@@ -3,14 +3,11 @@
 
 import { describe, expect, test } from "vitest";
 import { MessageType, newMessage } from "../../../src/core/index.js";
+import { nodeIds } from "../../../src/testing/arguments.js";
 import { TestNode, type TestNodeOptions } from "../../support/test-node.js";
 
 const VOTERS = [1n, 2n, 3n];
 const ELECTION_TICK = 10;
-
-function votersOf(size: number): bigint[] {
-  return Array.from({ length: size }, (_, position) => BigInt(position + 1));
-}
 
 /** A source of chance that always gives the same sequence. */
 function chance(seed: number): (min: number, max: number) => number {
@@ -79,7 +76,7 @@ describe("§5.2 an election", () => {
   ])(
     "among $size with votes of $granted against $refused makes a $role",
     ({ size, granted, refused, role }) => {
-      const node = new TestNode(1n, { voters: votersOf(size) }).forceCandidate();
+      const node = new TestNode(1n, { voters: nodeIds(size) }).forceCandidate();
       for (const from of [...granted, ...refused]) {
         const reject = refused.includes(from);
         node.step(newMessage(MessageType.MsgRequestVoteResponse, 1n, { from, term: 1n, reject }));
@@ -148,8 +145,8 @@ describe("§5.2 election timeouts", () => {
 
   // Five independent draws from ten values share their smallest one in about a quarter of all cases.
   test.each(["follower", "candidate"])("of five %ss seldom end in the same tick", (role) => {
-    const nodes = votersOf(5).map(
-      (id) => new TestNode(id, { voters: votersOf(5), config: { randomInt: chance(Number(id)) } }),
+    const nodes = nodeIds(5).map(
+      (id) => new TestNode(id, { voters: nodeIds(5), config: { randomInt: chance(Number(id)) } }),
     );
     let conflicts = 0;
     for (let round = 0; round < 500; round += 1) {

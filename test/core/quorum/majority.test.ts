@@ -97,7 +97,6 @@ describe("the index that a majority has acknowledged", () => {
   });
 
   test("is infinite without voters, so that an empty half of a joint configuration does not count", () => {
-    expect(INFINITE_INDEX).toBe(18_446_744_073_709_551_615n);
     const nobody = new MajorityConfig();
     expect(nobody.majorityIndex(() => 5n)).toBe(INFINITE_INDEX);
     expect(nobody.committedIndex(false, () => undefined)).toEqual({

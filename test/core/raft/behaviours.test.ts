@@ -4,7 +4,6 @@ import { describe, expect, test } from "vitest";
 import {
   InvariantViolation,
   MemoryStorage,
-  type Message,
   MessageType,
   newConfState,
   newHardState,
@@ -12,27 +11,15 @@ import {
 } from "../../../src/core/index.js";
 import { send } from "../../../src/core/raft/outbox.js";
 import { change, changeV1 } from "../../support/conf-changes.js";
-import { ack, fromPeer, heartbeatResponse, ofType } from "../../support/peer-messages.js";
-import { bytes, snapshotOf, TestNode, type TestNodeOptions, text } from "../../support/test-node.js";
+import { ack, fromPeer, heartbeatResponse, leaderOf, ofType } from "../../support/peer-messages.js";
+import { bytes, snapshotOf, TestNode, text } from "../../support/test-node.js";
+import { typesOf } from "../raw-node/support.js";
 
 const VOTERS = [1n, 2n, 3n];
 
-/** Node 1, leading; peer 2 has its first entry, and with it that entry is committed. */
-function leaderOf(voters: readonly bigint[], config: TestNodeOptions["config"] = {}): TestNode {
-  const leader = new TestNode(1n, { voters, config }).forceLeader();
-  leader.takeMessages();
-  leader.step(ack(leader, 2, 1n));
-  leader.takeMessages();
-  return leader;
-}
-
-function types(messages: readonly Message[]): string[] {
-  return messages.map(({ msgType }) => MessageType[msgType]);
-}
-
 describe("when a leader's election timeout has passed", () => {
   test("and nobody has spoken, it steps down first: no transfer is aborted, no heartbeat goes out", () => {
-    const leader = leaderOf(VOTERS, { checkQuorum: true, heartbeatTick: 9 });
+    const leader = leaderOf(VOTERS, { checkQuorum: true, heartbeatTick: 9 }, [2n]);
     leader.tick(10);
     leader.act((raw) => raw.transferLeader(2n));
     leader.tick(9);
@@ -44,7 +31,7 @@ describe("when a leader's election timeout has passed", () => {
   });
 
   test("and a quorum has spoken, it gives a transfer up and goes on with its heartbeats in the same tick", () => {
-    const leader = leaderOf(VOTERS, { checkQuorum: true });
+    const leader = leaderOf(VOTERS, { checkQuorum: true }, [2n]);
     leader.act((raw) => raw.transferLeader(2n));
     leader.tick(9);
     leader.step(heartbeatResponse(leader, 2));
@@ -52,7 +39,7 @@ describe("when a leader's election timeout has passed", () => {
     leader.trace.length = 0;
     leader.tick();
     expect(leader.trace).toEqual([{ type: "transferAborted", to: 2n }]);
-    expect(types(leader.takeMessages())).toEqual(["MsgHeartbeat", "MsgHeartbeat"]);
+    expect(typesOf(leader.takeMessages())).toEqual(["MsgHeartbeat", "MsgHeartbeat"]);
   });
 });
 
@@ -92,7 +79,7 @@ test("a joint configuration is left even if its entry counts as applied before i
 
 describe("a new peer", () => {
   test("is probed from the leader's last entry on, so that its first refusal tells where it stands", () => {
-    const leader = leaderOf(VOTERS);
+    const leader = leaderOf(VOTERS, {}, [2n]);
     leader.propose("x");
     leader.act((raw) => raw.applyConfChange(changeV1("v4")));
     expect(leader.progress(4)).toMatchObject({ nextIdx: 2n, matched: 0n, recentActive: true });
@@ -114,13 +101,13 @@ describe("a new peer", () => {
     leader.takeMessages();
     storage.compact(6n);
     leader.act((raw) => raw.applyConfChange(changeV1("v4")));
-    expect(types(leader.takeMessages().filter(({ to }) => to === 4n))).toEqual(["MsgSnapshot"]);
+    expect(typesOf(leader.takeMessages().filter(({ to }) => to === 4n))).toEqual(["MsgSnapshot"]);
   });
 });
 
 describe("an acknowledgement", () => {
   test("that commits something is answered by the broadcast, once", () => {
-    const leader = leaderOf(VOTERS);
+    const leader = leaderOf(VOTERS, {}, [2n]);
     leader.step(ack(leader, 3, 1n));
     leader.propose("x");
     leader.takeMessages();
@@ -133,7 +120,7 @@ describe("an acknowledgement", () => {
   });
 
   test("of a paused peer that commits nothing brings it one append, then all that its window takes", () => {
-    const leader = leaderOf([1n, 2n, 3n], { maxSizePerMsg: 0, maxInflightMsgs: 3 });
+    const leader = leaderOf([1n, 2n, 3n], { maxSizePerMsg: 0, maxInflightMsgs: 3 }, [2n]);
     for (let count = 0; count < 6; count += 1) leader.propose("x");
     leader.takeMessages();
     leader.step(ack(leader, 2, 7n));
@@ -150,7 +137,7 @@ describe("an acknowledgement", () => {
 });
 
 test("waiting for entries to be fetched does not pause a peer", () => {
-  const leader = leaderOf(VOTERS);
+  const leader = leaderOf(VOTERS, {}, [2n]);
   leader.act((raw) => raw.reportUnreachable(2n));
   leader.propose("x");
   leader.settle();
@@ -174,7 +161,7 @@ test("a follower that asks for a snapshot takes the commit index of a heartbeat,
 });
 
 test("a read may have an empty context, which in raft-rs waits for ever", () => {
-  const leader = leaderOf(VOTERS);
+  const leader = leaderOf(VOTERS, {}, [2n]);
   leader.act((raw) => raw.readIndex(new Uint8Array()));
   const [heartbeat] = ofType(leader.takeMessages(), MessageType.MsgHeartbeat);
   leader.step(heartbeatResponse(leader, 2, { context: heartbeat?.context ?? new Uint8Array() }));
@@ -184,7 +171,7 @@ test("a read may have an empty context, which in raft-rs waits for ever", () => 
 
 describe("reads that are confirmed together", () => {
   test("are answered each with the commit index of its own time", () => {
-    const leader = leaderOf(VOTERS);
+    const leader = leaderOf(VOTERS, {}, [2n]);
     leader.act((raw) => raw.readIndex(bytes("first")));
     leader.propose("x");
     leader.takeMessages();

@@ -324,6 +324,14 @@ test("in any order of calls a window holds what a plain array would", () => {
               inflights.add(last, step.bytes);
               model.push({ index: last, bytes: step.bytes });
               break;
+            case "growLast": {
+              const grown = model.pop();
+              if (grown === undefined) break;
+              last += step.step;
+              inflights.growLast(last, step.bytes);
+              model.push({ index: last, bytes: grown.bytes + step.bytes });
+              break;
+            }
             case "freeTo":
               inflights.freeTo(last - step.back);
               model = model.filter((message) => message.index > last - step.back);

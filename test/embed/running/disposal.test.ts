@@ -76,11 +76,12 @@ test("processes, their groups and their clients", async () => {
 });
 
 test("close ends a lease, a lock, a placement center and a node", async () => {
-  const members = [{ id: 1, address: "127.0.0.1:1" }];
-  const options = { id: 1, clusterId: "close", dataDir: temporaryFolder(), listen: "127.0.0.1:0", members };
+  const members = await addressesFor(1);
+  const listen = members[0]?.address ?? "";
+  const options = { id: 1, clusterId: "close", dataDir: temporaryFolder(), listen, members };
   await using center = await startPlacementCenter(options);
   await using client = new PlacementClient({
-    endpoints: `127.0.0.1:${center.address.port}`,
+    endpoints: listen,
     deadlineMs: 60_000,
   });
   for (const held of [await client.grantLease({ ttlMs: 60_000 }), await client.lock("name")]) {

@@ -2,14 +2,12 @@
 // what was acknowledged is found again. Real files and ports; a state machine of a few lines stands for an embedder's.
 
 import { spawnSync } from "node:child_process";
-import { existsSync, mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from "node:fs";
+import { existsSync, mkdirSync, readdirSync, writeFileSync } from "node:fs";
 import { createServer } from "node:net";
-import { tmpdir } from "node:os";
 import { basename, join } from "node:path";
 import { build } from "esbuild";
-import { describe, expect, onTestFinished, test } from "vitest";
+import { describe, expect, test } from "vitest";
 import type { EmbedOptions } from "../../../src/embed/embed-options.js";
-import { embedRaftNode } from "../../../src/embed/embed-raft-node.js";
 import { EventLoopDelay } from "../../../src/embed/host/monitoring/event-loop-delay.js";
 import type { Command } from "../../../src/node/ports.js";
 import type { RaftNode } from "../../../src/node/raft-node.js";
@@ -20,28 +18,7 @@ import { freePorts } from "../../placement/cluster.js";
 import { PROJECT_ROOT } from "../../support/source-files.js";
 import { Tally } from "../../support/tally.js";
 import { TextStateMachine } from "../../support/text-state-machine.js";
-
-function temporaryFolder(): string {
-  const dir = mkdtempSync(join(tmpdir(), "raft-node-embed-"));
-  onTestFinished(() => rmSync(dir, { recursive: true, force: true }));
-  return dir;
-}
-
-async function embed(options: Partial<EmbedOptions<TextStateMachine>> & { readonly dataDir: string }) {
-  const embedded = await embedRaftNode({
-    id: 1n,
-    clusterId: "embedders",
-    listen: { host: "127.0.0.1", port: 0 },
-    members: [{ id: 1n, address: "127.0.0.1:7001" }],
-    stateMachine: async () => new TextStateMachine(),
-    tickIntervalMs: 20,
-    // A busy machine is no failure.
-    nodeLimits: { defaultDeadlineMs: 60_000 },
-    ...options,
-  });
-  onTestFinished(() => embedded.close());
-  return embedded;
-}
+import { embed, temporaryFolder } from "../host.js";
 
 async function say(embedded: Awaited<ReturnType<typeof embed>>, word: string): Promise<string> {
   await embedded.node.leaderKnown();

@@ -1,8 +1,6 @@
 // What a node finds on its disk when it comes back: that it was removed, or that its state is gone and has to be rebuilt.
 // Real LMDB files, real HTTP/2 between nodes in one process.
 
-import { mkdtempSync, rmSync } from "node:fs";
-import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { createClient } from "@connectrpc/connect";
 import { expect, onTestFinished, test } from "vitest";
@@ -13,12 +11,7 @@ import { NodeRemoved } from "../../../src/node/errors.js";
 import { freePorts } from "../../placement/cluster.js";
 import { onceAllAnswer, refusalOf, transportTo } from "../../services/nodes.js";
 import { TextStateMachine } from "../../support/text-state-machine.js";
-
-function temporaryFolder(): string {
-  const dir = mkdtempSync(join(tmpdir(), "raft-node-recovery-"));
-  onTestFinished(() => rmSync(dir, { recursive: true, force: true }));
-  return dir;
-}
+import { temporaryFolder } from "../host.js";
 
 async function embed(
   id: bigint,

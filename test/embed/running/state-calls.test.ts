@@ -10,7 +10,6 @@ import { embedRaftNode } from "../../../src/embed/embed-raft-node.js";
 import type { EmbeddedNode } from "../../../src/embed/embedded-node.js";
 import { StateCalls } from "../../../src/embed/group/state-calls.js";
 import { PlacementCenterService } from "../../../src/gen/service_pb.js";
-import { RaftNodeError } from "../../../src/node/errors.js";
 import { MemoryStateMachine } from "../../../src/node/memory-state-machine.js";
 import { createToken, tokenLines } from "../../../src/services/access/access-tokens.js";
 import { LeaderCalls } from "../../../src/services/leader/leader-calls.js";
@@ -23,20 +22,11 @@ import {
   temporaryFolder,
   transportTo,
 } from "../../services/nodes.js";
-import { Group } from "../../support/node-harness.js";
+import { errorOf, Group } from "../../support/node-harness.js";
 import { Tally } from "../../support/tally.js";
 import type { TextStateMachine } from "../../support/text-state-machine.js";
 
 const deadlineMs = 20_000;
-
-async function errorOf(call: Promise<unknown>): Promise<RaftNodeError> {
-  const error = await call.then(
-    () => undefined,
-    (failure: unknown) => failure,
-  );
-  if (error instanceof RaftNodeError) return error;
-  throw new Error(`no RaftNodeError, but ${String(error)}`);
-}
 
 function followersOf(
   nodes: readonly EmbeddedNode<TextStateMachine>[],

@@ -2,17 +2,14 @@
 // replaced while a node runs, and the refusal to leave this machine in the clear. Certificates are made by the test.
 
 import { once } from "node:events";
-import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { writeFileSync } from "node:fs";
 import { request } from "node:https";
-import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { connect } from "node:tls";
 import { create } from "@bufbuild/protobuf";
 import { Code, ConnectError, createClient } from "@connectrpc/connect";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { ExpiryWarnings } from "../../../src/embed/certificate-expiry.js";
-import type { EmbedOptions } from "../../../src/embed/embed-options.js";
-import { embedRaftNode } from "../../../src/embed/embed-raft-node.js";
 import { clientsAddressAt } from "../../../src/embed/host/addresses.js";
 import { ConnectDialer } from "../../../src/embed/peer-dialer.js";
 import { Certificates, requireLoopback, TlsConfigInvalid, type TlsOptions } from "../../../src/embed/tls.js";
@@ -24,18 +21,12 @@ import {
 import { PlacementClient } from "../../../src/placement/client/client.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { freePorts, TestCluster } from "../../placement/cluster.js";
-import { TextStateMachine } from "../../support/text-state-machine.js";
 import { createAuthority, type Identity } from "../../transport/support/certificates.js";
 import { RecordingLogger } from "../../transport/support/doubles.js";
+import { embed, temporaryFolder } from "../host.js";
 
 const authority = createAuthority("the cluster's authority");
 const otherAuthority = createAuthority("another authority");
-
-function temporaryFolder(): string {
-  const dir = mkdtempSync(join(tmpdir(), "raft-node-tls-"));
-  onTestFinished(() => rmSync(dir, { recursive: true, force: true }));
-  return dir;
-}
 
 /** The files of one node; `write` replaces them. */
 function identityFiles(dir: string, identity: Identity) {
@@ -51,21 +42,6 @@ function identityFiles(dir: string, identity: Identity) {
   };
   write(identity);
   return { files, write };
-}
-
-async function embed(options: Partial<EmbedOptions<TextStateMachine>> = {}) {
-  const embedded = await embedRaftNode({
-    dataDir: temporaryFolder(),
-    id: 1n,
-    clusterId: "embedders",
-    listen: { host: "127.0.0.1", port: 0 },
-    members: [{ id: 1n, address: "127.0.0.1:7001" }],
-    stateMachine: async () => new TextStateMachine(),
-    tickIntervalMs: 20,
-    ...options,
-  });
-  onTestFinished(() => embedded.close());
-  return embedded;
 }
 
 /** Asks a node over a new connection who it is: its cluster's name, or why not. */

@@ -7,9 +7,7 @@ import { MessageType } from "../../../src/gen/eraftpb_pb.js";
 import type { ProposeResult } from "../../../src/node/requests/proposals.js";
 import { addressOf, ELECTION_MS, Group, type Station } from "../../support/node-harness.js";
 import { bytesOf } from "../../support/node-machine.js";
-import { answerOf, holdDisk, settledGroup } from "../support.js";
-
-const IDS = [1n, 2n, 3n];
+import { answerOf, holdDisk, holdMachine, settledGroup } from "../support.js";
 
 async function ledGroup() {
   const settled = await settledGroup();
@@ -129,10 +127,7 @@ test("heartbeats are answered although the disk stands still", async () => {
 
 test("a slow state machine holds up neither the disk nor the others", async () => {
   const { group, leader } = await ledGroup();
-  let open = () => {};
-  leader.machine.gate = new Promise((resolve) => {
-    open = resolve;
-  });
+  const open = holdMachine(leader);
   const answers = ["a", "b", "c"].map((text) => leader.node.propose(bytesOf(text)));
   await group.clock.settle();
   const more = leader.node.propose(bytesOf("d"));
@@ -150,10 +145,7 @@ test("a slow state machine holds up neither the disk nor the others", async () =
 
 test("what was committed while the state machine was busy is applied in one batch", async () => {
   const { group, leader } = await ledGroup();
-  let open = () => {};
-  leader.machine.gate = new Promise((resolve) => {
-    open = resolve;
-  });
+  const open = holdMachine(leader);
   const first = leader.node.propose(bytesOf("first"));
   await group.clock.settle();
   const rest: Promise<unknown>[] = [];
@@ -235,10 +227,9 @@ test("an acknowledgement does not wait for a commit index that may be written la
 });
 
 test("a node whose disk stands still turns messages away instead of piling them up, and catches up later", async () => {
-  const group = await Group.led(IDS, { limits: { maxReadysInFlight: 2, inboxCapacityMessages: 5 } });
-  const leader = group.leader();
-  const follower = group.stations.find(({ node }) => !node.isLeader);
-  if (leader === undefined || follower === undefined) throw new Error("no group");
+  const { group, leader, follower } = await settledGroup({
+    limits: { maxReadysInFlight: 2, inboxCapacityMessages: 5 },
+  });
   await group.clock.advance(300);
   follower.log.held = true;
   const texts = Array.from({ length: 20 }, (_, n) => `c${n}`);

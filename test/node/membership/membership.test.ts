@@ -14,46 +14,21 @@ import { NodeRemoved, type RaftNodeError } from "../../../src/node/errors.js";
 import type { Membership } from "../../../src/node/membership/membership.js";
 import type { MembershipOptions } from "../../../src/node/membership/membership-change.js";
 import type { RaftNode } from "../../../src/node/raft-node.js";
-import { addressOf, ELECTION_MS, errorOf, Group, type Station } from "../../support/node-harness.js";
+import { addressOf, ELECTION_MS, errorOf, Group } from "../../support/node-harness.js";
 import { bytesOf } from "../../support/node-machine.js";
+import { answerOf, holdMachine, refusalOf, settledGroup } from "../support.js";
 
 const IDS = [1n, 2n, 3n];
 
-async function refusalOf(group: Group, promise: Promise<unknown>): Promise<RaftNodeError> {
-  const error = errorOf(promise);
-  await group.settled(error);
-  return error;
-}
-
-async function done(group: Group, change: Promise<Membership>): Promise<Membership> {
-  await group.settled(change);
-  return change;
-}
-
-async function ledGroup(ids: readonly bigint[] = IDS) {
-  const group = await Group.led(ids);
-  await group.clock.advance(300);
-  const leader = group.leader();
-  if (leader === undefined) throw new Error("no leader");
-  const followers = group.stations.filter(({ node }) => !node.isLeader);
-  return { group, leader, followers };
-}
-
-function first(stations: readonly Station[]): Station {
-  const [station] = stations;
-  if (station === undefined) throw new Error("there is none");
-  return station;
-}
-
 test("a blank node is added as a learner, catches up by a snapshot, is promoted and leads", async () => {
-  const { group, leader } = await ledGroup();
+  const { group, leader } = await settledGroup();
   for (const text of ["a", "b", "c"]) await group.propose(leader.id, text);
   const blank = await group.add(4n);
   expect(blank.node.status()).toMatchObject({ role: "follower", member: false, promotable: false });
   const roles: string[] = [];
   blank.node.on("role", ({ role }) => roles.push(role));
 
-  const added = await done(group, leader.node.addLearner(4n, addressOf(4n)));
+  const added = await answerOf(group, leader.node.addLearner(4n, addressOf(4n)));
   expect(added.learners).toEqual([4n]);
   expect(added.addresses.get(4n)).toBe(addressOf(4n));
   await group.clock.advance(ELECTION_MS);
@@ -62,7 +37,7 @@ test("a blank node is added as a learner, catches up by a snapshot, is promoted 
   expect(blank.node.status()).toMatchObject({ role: "learner", member: true });
   expect(blank.node.membership.addresses.get(leader.id)).toBe(addressOf(leader.id));
 
-  const promoted = await done(group, leader.node.promote(4n));
+  const promoted = await answerOf(group, leader.node.promote(4n));
   expect(promoted.voters).toEqual([1n, 2n, 3n, 4n]);
   await group.clock.advance(300);
   const moved = leader.node.transferLeadership(4n);
@@ -75,8 +50,8 @@ test("a blank node is added as a learner, catches up by a snapshot, is promoted 
 });
 
 test("a leader that has just been elected does not refuse a change, but waits until it may take one", async () => {
-  const { group, leader, followers } = await ledGroup();
-  const next = first(followers);
+  const { group, leader, follower } = await settledGroup();
+  const next = follower;
   let change: Promise<Membership> | undefined;
   next.node.on("role", ({ role }) => {
     if (role === "leader") change = next.node.addLearner(9n, addressOf(9n), { deadlineMs: 5_000 });
@@ -86,7 +61,7 @@ test("a leader that has just been elected does not refuse a change, but waits un
   const transfer = leader.node.transferLeadership(next.id);
   await group.settled(Promise.all([write, transfer]));
   if (change === undefined) throw new Error("it never led");
-  expect((await done(group, change)).learners).toEqual([9n]);
+  expect((await answerOf(group, change)).learners).toEqual([9n]);
   await group.stop();
 });
 
@@ -104,11 +79,11 @@ test("what is wrong with a change is said at once, also by a leader that may not
 });
 
 test("a removed node learns of it, stays up and disturbs nobody", async () => {
-  const { group, leader, followers } = await ledGroup();
-  const gone = first(followers);
+  const { group, leader, follower } = await settledGroup();
+  const gone = follower;
   const told: boolean[] = [];
   gone.node.on("membership", ({ removed }) => told.push(removed));
-  const after = await done(group, leader.node.removeNode(gone.id));
+  const after = await answerOf(group, leader.node.removeNode(gone.id));
   expect(after.voters).not.toContain(gone.id);
   expect(after.addresses.has(gone.id)).toBe(false);
   await group.clock.advance(5 * ELECTION_MS);
@@ -122,8 +97,8 @@ test("a removed node learns of it, stays up and disturbs nobody", async () => {
 });
 
 test("a leader that removes itself steps down and the others go on", async () => {
-  const { group, leader, followers } = await ledGroup();
-  await done(group, leader.node.removeNode(leader.id));
+  const { group, leader, followers } = await settledGroup();
+  await answerOf(group, leader.node.removeNode(leader.id));
   await group.clock.advance(4 * ELECTION_MS);
   expect(leader.node.isLeader).toBe(false);
   const next = group.stations.find(({ node }) => node.isLeader);
@@ -154,10 +129,7 @@ test.each(Object.entries(CHANGES))(
       const group = await Group.led(IDS, { limits: { defaultDeadlineMs } });
       await group.clock.advance(300);
       const { machine, node } = group.at(2n);
-      let open = () => {};
-      machine.gate = new Promise((resolve) => {
-        open = resolve;
-      });
+      const open = holdMachine({ machine });
       await group.settled(group.node(1n).transferLeadership(2n));
       const begunMs = group.clock.nowMs();
       const ended = errorOf(change(node, options)).then(({ code }) => [code, group.clock.nowMs() - begunMs]);
@@ -174,16 +146,16 @@ test.each(Object.entries(CHANGES))(
 );
 
 test("several steps at once go through joint consensus, and the answer comes when it has been left", async () => {
-  const { group, leader, followers } = await ledGroup();
-  const gone = first(followers);
+  const { group, leader, follower } = await settledGroup();
+  const gone = follower;
   await group.add(4n);
   const kinds: string[] = [];
   leader.node.on("membership", ({ membership }) =>
     kinds.push(membership.votersOutgoing.length > 0 ? "joint" : "simple"),
   );
-  await done(group, leader.node.addLearner(4n, addressOf(4n)));
+  await answerOf(group, leader.node.addLearner(4n, addressOf(4n)));
   await group.clock.advance(ELECTION_MS);
-  const after = await done(
+  const after = await answerOf(
     group,
     leader.node.changeMembership([
       { type: "promote", id: 4n },
@@ -233,21 +205,22 @@ test("a change in the log of a node that is then brought up by a snapshot is in 
 });
 
 test("a second change while one is pending is refused and changes nothing", async () => {
-  const { group, leader } = await ledGroup();
+  const { group, leader } = await settledGroup();
   const one = leader.node.addLearner(4n, addressOf(4n));
   const two = refusalOf(group, leader.node.addLearner(5n, addressOf(5n)));
   expect((await two).code).toBe("membershipRefused");
   expect((await two).message).toContain("another change is pending");
   expect((await one).learners).toEqual([4n]);
   // When the answer is there, the next one is welcome.
-  expect((await done(group, leader.node.addLearner(5n, addressOf(5n)))).learners).toEqual([4n, 5n]);
+  expect((await answerOf(group, leader.node.addLearner(5n, addressOf(5n)))).learners).toEqual([4n, 5n]);
   await group.stop();
 });
 
 test("a change is refused when another one is applied between its check and its proposal", async () => {
-  const { group, leader } = await ledGroup([1n]);
+  const group = await Group.led([1n]);
+  const leader = group.at(1n);
   const { node, log } = leader;
-  await done(group, node.addLearner(4n, addressOf(4n)));
+  await answerOf(group, node.addLearner(4n, addressOf(4n)));
   log.held = true;
   const removed = node.removeNode(4n);
   await group.clock.settle();
@@ -266,7 +239,8 @@ test("a change is refused when another one is applied between its check and its 
 });
 
 test("a listener that hears of a membership may change it at once", async () => {
-  const { group, leader } = await ledGroup([1n]);
+  const group = await Group.led([1n]);
+  const leader = group.at(1n);
   const { node } = leader;
   const next = new Promise<Membership>((resolve) => {
     const cancel = node.on("membership", () => {
@@ -274,13 +248,13 @@ test("a listener that hears of a membership may change it at once", async () => 
       resolve(node.addLearner(5n, addressOf(5n)));
     });
   });
-  await done(group, node.addLearner(4n, addressOf(4n)));
-  expect((await done(group, next)).learners).toEqual([4n, 5n]);
+  await answerOf(group, node.addLearner(4n, addressOf(4n)));
+  expect((await answerOf(group, next)).learners).toEqual([4n, 5n]);
   await group.stop();
 });
 
 test("changes that make no sense are refused before they reach the log", async () => {
-  const { group, leader, followers } = await ledGroup();
+  const { group, leader, follower } = await settledGroup();
   const { node } = leader;
   const lastIndex = node.status().lastIndex;
   const cases: readonly (readonly [string, () => Promise<unknown>])[] = [
@@ -324,39 +298,39 @@ test("changes that make no sense are refused before they reach the log", async (
     expect(error.message).toContain(why);
     expect(["membershipRefused", "invalidArgument"]).toContain(error.code);
   }
-  const elsewhere = await refusalOf(group, first(followers).node.addLearner(4n, "d:1"));
+  const elsewhere = await refusalOf(group, follower.node.addLearner(4n, "d:1"));
   expect([elsewhere.code, elsewhere.leaderHint]).toEqual(["notLeader", leader.id]);
   expect(node.status().lastIndex).toBe(lastIndex);
   await group.stop();
 });
 
 test("adding and promoting a node again, as after an answer that was lost, changes nothing", async () => {
-  const { group, leader } = await ledGroup();
+  const { group, leader } = await settledGroup();
   const { node } = leader;
-  const added = await done(group, node.addLearner(4n, addressOf(4n)));
-  expect(await done(group, node.addLearner(4n, addressOf(4n)))).toEqual(added);
+  const added = await answerOf(group, node.addLearner(4n, addressOf(4n)));
+  expect(await answerOf(group, node.addLearner(4n, addressOf(4n)))).toEqual(added);
   expect((await refusalOf(group, node.addLearner(4n, "elsewhere:1"))).message).toContain(
     "is already a member",
   );
-  const promoted = await done(group, node.promote(4n, { force: true }));
+  const promoted = await answerOf(group, node.promote(4n, { force: true }));
   const { lastIndex } = node.status();
-  expect(await done(group, node.promote(4n))).toEqual(promoted);
+  expect(await answerOf(group, node.promote(4n))).toEqual(promoted);
   expect(node.status().lastIndex).toBe(lastIndex);
   await group.stop();
 });
 
 test("ids may be numbers", async () => {
-  const { group, leader, followers } = await ledGroup();
+  const { group, leader, follower } = await settledGroup();
   const { node } = leader;
   await group.add(4n);
-  expect((await done(group, node.addLearner(4, addressOf(4n)))).learners).toEqual([4n]);
+  expect((await answerOf(group, node.addLearner(4, addressOf(4n)))).learners).toEqual([4n]);
   await group.clock.advance(ELECTION_MS);
-  expect((await done(group, node.promote(4))).voters).toEqual([1n, 2n, 3n, 4n]);
-  expect((await done(group, node.updateAddress(4, "d:1"))).addresses.get(4n)).toBe("d:1");
-  expect((await done(group, node.removeNode(4))).voters).toEqual([1n, 2n, 3n]);
+  expect((await answerOf(group, node.promote(4))).voters).toEqual([1n, 2n, 3n, 4n]);
+  expect((await answerOf(group, node.updateAddress(4, "d:1"))).addresses.get(4n)).toBe("d:1");
+  expect((await answerOf(group, node.removeNode(4))).voters).toEqual([1n, 2n, 3n]);
   const target = [1, 2, 3].map((id) => ({ id }));
-  expect((await done(group, node.changeMembershipTo(target))).voters).toEqual([1n, 2n, 3n]);
-  const { id } = first(followers);
+  expect((await answerOf(group, node.changeMembershipTo(target))).voters).toEqual([1n, 2n, 3n]);
+  const { id } = follower;
   const transferred = node.transferLeadership(Number(id));
   await group.settled(transferred);
   expect(await transferred).toBe(id);
@@ -364,43 +338,44 @@ test("ids may be numbers", async () => {
 });
 
 test("a learner that lags is promoted only by force", async () => {
-  const { group, leader } = await ledGroup();
-  await done(group, leader.node.addLearner(4n, addressOf(4n)));
+  const { group, leader } = await settledGroup();
+  await answerOf(group, leader.node.addLearner(4n, addressOf(4n)));
   const error = await refusalOf(group, leader.node.promote(4n));
   expect(error.code).toBe("membershipRefused");
   expect(error.message).toContain("has not caught up");
-  const forced = await done(group, leader.node.promote(4n, { force: true }));
+  const forced = await answerOf(group, leader.node.promote(4n, { force: true }));
   expect(forced.voters).toEqual([1n, 2n, 3n, 4n]);
   await group.stop();
 });
 
 test("a removal that leaves too few answering voters needs force", async () => {
-  const { group, leader, followers } = await ledGroup();
+  const { group, leader, followers } = await settledGroup();
   const [up, down] = followers;
   if (up === undefined || down === undefined) throw new Error("too few");
   group.network.isolate(down.id);
   await group.clock.advance(2 * ELECTION_MS);
   const error = await refusalOf(group, leader.node.removeNode(up.id));
   expect(error.message).toContain("only 1 of the 2 voters");
-  expect((await done(group, leader.node.removeNode(down.id))).voters).toHaveLength(2);
+  expect((await answerOf(group, leader.node.removeNode(down.id))).voters).toHaveLength(2);
   await group.stop();
 });
 
 test("a voter that nobody has heard of is not added to a group of one without force", async () => {
-  const { group, leader } = await ledGroup([1n]);
+  const group = await Group.led([1n]);
+  const leader = group.at(1n);
   const add = { type: "addVoter", id: 2n, address: addressOf(2n) } as const;
   const error = await refusalOf(group, leader.node.changeMembership([add]));
   expect(error.message).toContain("add new ones as learners");
   await group.add(2n);
-  const forced = await done(group, leader.node.changeMembership([add], { force: true }));
+  const forced = await answerOf(group, leader.node.changeMembership([add], { force: true }));
   expect(forced.voters).toEqual([1n, 2n]);
   await group.stop();
 });
 
 test("a member's new address reaches everybody", async () => {
-  const { group, leader, followers } = await ledGroup();
-  const moved = first(followers);
-  await done(group, leader.node.updateAddress(moved.id, "elsewhere:1"));
+  const { group, leader, follower } = await settledGroup();
+  const moved = follower;
+  await answerOf(group, leader.node.updateAddress(moved.id, "elsewhere:1"));
   await group.clock.advance(300);
   for (const { id, node } of group.stations) {
     expect(node.membership.addresses.get(moved.id)).toBe("elsewhere:1");
@@ -411,7 +386,7 @@ test("a member's new address reaches everybody", async () => {
 });
 
 test("an encoded change is proposed as it is and answered with the membership after it", async () => {
-  const { group, leader } = await ledGroup();
+  const { group, leader } = await settledGroup();
   const change = create(ConfChangeV2Schema, {
     transition: ConfChangeTransition.Auto,
     changes: [{ type: ConfChangeType.AddLearnerNode, nodeId: 9n }],
@@ -426,27 +401,27 @@ test("an encoded change is proposed as it is and answered with the membership af
 });
 
 test("a change that does not fit when it is applied is refused, and the group goes on", async () => {
-  const { group, leader } = await ledGroup();
+  const { group, leader } = await settledGroup();
   // Two voters at once in one simple step: the core cannot carry that out.
   const change = create(ConfChangeV2Schema, {
     transition: ConfChangeTransition.Auto,
     changes: [{ type: ConfChangeType.RemoveNode, nodeId: 1n }],
   });
-  const single = await ledGroup([1n]);
+  const single = await Group.led([1n]);
   const error = await refusalOf(
-    single.group,
-    single.leader.node.proposeConfChange(toBinary(ConfChangeV2Schema, change)),
+    single,
+    single.node(1n).proposeConfChange(toBinary(ConfChangeV2Schema, change)),
   );
   expect(error.code).toBe("membershipRefused");
-  expect(single.leader.node.status().state).toBe("running");
-  expect(await single.group.propose(1n, "x")).toMatch(/^x@/);
-  await single.group.stop();
+  expect(single.node(1n).status().state).toBe("running");
+  expect(await single.propose(1n, "x")).toMatch(/^x@/);
+  await single.stop();
   await group.stop();
   expect(leader.node.status().state).toBe("stopped");
 });
 
 test("while a joint configuration is to be left by hand, other changes are refused", async () => {
-  const { group, leader } = await ledGroup();
+  const { group, leader } = await settledGroup();
   const propose = async (change: MessageInitShape<typeof ConfChangeV2Schema>) => {
     const answer = leader.node.proposeConfChange(
       toBinary(ConfChangeV2Schema, create(ConfChangeV2Schema, change)),
@@ -465,30 +440,30 @@ test("while a joint configuration is to be left by hand, other changes are refus
     "another change is pending: joint consensus is in progress",
   ]);
   expect((await propose({})).votersOutgoing).toEqual([]);
-  expect((await done(group, leader.node.addLearner(5n, addressOf(5n)))).learners).toEqual([4n, 5n]);
+  expect((await answerOf(group, leader.node.addLearner(5n, addressOf(5n)))).learners).toEqual([4n, 5n]);
   await group.stop();
 });
 
 test("a removed node is rejected, until it is added again; strangers are not", async () => {
-  const { group, leader, followers } = await ledGroup();
-  const gone = first(followers);
+  const { group, leader, follower } = await settledGroup();
+  const gone = follower;
   const door = group.network.inboxOf(leader.id);
   expect(
     [gone.id, 9n, leader.id].filter((id) => door.admits(id)),
     "admitted",
   ).toEqual([gone.id, 9n]);
-  await done(group, leader.node.removeNode(gone.id));
+  await answerOf(group, leader.node.removeNode(gone.id));
   expect(door.admits(gone.id)).toBe(false);
-  await done(group, leader.node.addLearner(gone.id, addressOf(gone.id)));
+  await answerOf(group, leader.node.addLearner(gone.id, addressOf(gone.id)));
   expect(door.admits(gone.id)).toBe(true);
   await group.stop();
   expect(door.admits(9n)).toBe(false);
 });
 
 test("a removed node that still runs refuses calls and says why, until it is added again", async () => {
-  const { group, leader, followers } = await ledGroup();
-  const gone = first(followers);
-  await done(group, leader.node.removeNode(gone.id));
+  const { group, leader, follower } = await settledGroup();
+  const gone = follower;
+  await answerOf(group, leader.node.removeNode(gone.id));
   await group.clock.advance(300);
   expect(gone.warnings).toContain(
     "this node was removed from its group: stop it, unless it has other groups",
@@ -500,7 +475,7 @@ test("a removed node that still runs refuses calls and says why, until it is add
       "this node was removed from its group and no longer participates; nothing was done; use another node",
     ]);
   }
-  await done(group, leader.node.addLearner(gone.id, addressOf(gone.id)));
+  await answerOf(group, leader.node.addLearner(gone.id, addressOf(gone.id)));
   await group.clock.advance(ELECTION_MS);
   const read = gone.node.readIndex();
   await group.settled(read);
@@ -509,11 +484,11 @@ test("a removed node that still runs refuses calls and says why, until it is add
 });
 
 test("what waits on a node when it is removed ends at once, and its own removal is answered", async () => {
-  const { group, leader, followers } = await ledGroup();
-  const gone = first(followers);
+  const { group, leader, follower } = await settledGroup();
+  const gone = follower;
   group.network.filter = ({ msgType }) => msgType !== MessageType.MsgReadIndex;
   const read = errorOf(gone.node.readIndex({ deadlineMs: 60_000 }));
-  await done(group, leader.node.removeNode(gone.id));
+  await answerOf(group, leader.node.removeNode(gone.id));
   await group.settled(read, 3);
   expect([(await read).code, (await read).message]).toEqual([
     "notMember",
@@ -537,15 +512,15 @@ test("what waits on a node when it is removed ends at once, and its own removal 
 });
 
 test("a node that was removed while it was away, and is added again, is a member also while nobody leads", async () => {
-  const { group, leader, followers } = await ledGroup();
-  const gone = group.crash(first(followers).id);
-  await done(group, leader.node.removeNode(gone.id));
+  const { group, leader, follower } = await settledGroup();
+  const gone = group.crash(follower.id);
+  await answerOf(group, leader.node.removeNode(gone.id));
   const { node } = await group.restart(gone);
   await group.clock.advance(3 * ELECTION_MS);
   expect((await errorOf(node.readIndex())).code).toBe("notMember");
-  await done(group, leader.node.addLearner(gone.id, addressOf(gone.id)));
+  await answerOf(group, leader.node.addLearner(gone.id, addressOf(gone.id)));
   await group.clock.advance(ELECTION_MS);
-  await done(group, leader.node.promote(gone.id));
+  await answerOf(group, leader.node.promote(gone.id));
   group.network.isolate(gone.id);
   await group.clock.advance(3 * ELECTION_MS);
   expect([node.leaderId, node.isMember]).toEqual([undefined, true]);
@@ -553,9 +528,9 @@ test("a node that was removed while it was away, and is added again, is a member
 });
 
 test("a removed node remembers it over a restart and a crash, and refuses to start with a sentence", async () => {
-  const { group, leader, followers } = await ledGroup();
-  const gone = first(followers);
-  await done(group, leader.node.removeNode(gone.id));
+  const { group, leader, follower } = await settledGroup();
+  const gone = follower;
+  await answerOf(group, leader.node.removeNode(gone.id));
   await group.clock.advance(300);
   const crashed = group.crash(gone.id);
   const error: unknown = await group.restart(crashed).catch((failure: unknown) => failure);
@@ -568,10 +543,10 @@ test("a removed node remembers it over a restart and a crash, and refuses to sta
 });
 
 test("a node that waits to be added, and one that crashes while it joins, are not taken for removed", async () => {
-  const { group, leader } = await ledGroup();
+  const { group, leader } = await settledGroup();
   await group.add(4n);
   await group.restart(group.crash(4n));
-  await done(group, leader.node.addLearner(4n, addressOf(4n)));
+  await answerOf(group, leader.node.addLearner(4n, addressOf(4n)));
   await group.clock.advance(ELECTION_MS);
   const again = await group.restart(group.crash(4n));
   await group.clock.advance(ELECTION_MS);

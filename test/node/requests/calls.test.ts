@@ -15,6 +15,7 @@ import { kept } from "../../support/garbage.js";
 import { addressOf, codeOf, ELECTION_MS, errorOf, Group, type Station } from "../../support/node-harness.js";
 import { TestLiveness } from "../../support/node-liveness.js";
 import { bytesOf } from "../../support/node-machine.js";
+import { gateOf } from "../support.js";
 
 const VOTERS = [1n, 2n, 3n];
 /** Members in name only, so that there is somebody to add, promote and remove. */
@@ -59,10 +60,7 @@ const noLeader: Obstacle = async ({ group, follower }) => {
 
 const noState: Obstacle = async ({ leader: { machine } }) => {
   const snapshot = machine.snapshot.bind(machine);
-  let open = () => {};
-  const gate = new Promise<void>((resolve) => {
-    open = resolve;
-  });
+  const [open, gate] = gateOf();
   machine.snapshot = () => gate.then(snapshot);
   return () => open();
 };

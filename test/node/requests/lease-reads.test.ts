@@ -9,18 +9,10 @@ import type { RaftNode } from "../../../src/node/raft-node.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { ELECTION_MS, errorOf, Group, TICK_MS } from "../../support/node-harness.js";
 import { bytesOf } from "../../support/node-machine.js";
+import { holdMachine, settledGroup } from "../support.js";
 
 const IDS = [1n, 2n, 3n];
 const LEASE_MS = 5 * TICK_MS;
-
-async function leasedGroup(leaseReads = true) {
-  const group = await Group.led(IDS, { leaseReads });
-  await group.clock.advance(300);
-  const leader = group.leader();
-  const [follower, other] = group.stations.filter(({ node }) => !node.isLeader);
-  if (leader === undefined || follower === undefined || other === undefined) throw new Error("no group");
-  return { group, leader, follower, other };
-}
 
 /** Whether a read by lease is served without any time passing and without a message. */
 async function servedAtOnce(group: Group, node: RaftNode): Promise<boolean> {
@@ -37,7 +29,7 @@ async function read(group: Group, node: RaftNode): Promise<void> {
 }
 
 test("after one round the leader answers by its lease, for as long as that lasts", async () => {
-  const { group, leader } = await leasedGroup();
+  const { group, leader } = await settledGroup({ leaseReads: true });
   expect(await servedAtOnce(group, leader.node)).toBe(false);
   await read(group, leader.node);
   expect(await servedAtOnce(group, leader.node)).toBe(true);
@@ -49,7 +41,7 @@ test("after one round the leader answers by its lease, for as long as that lasts
 });
 
 test("a lease counts from when its round was asked, not from when that was answered", async () => {
-  const { group, leader } = await leasedGroup();
+  const { group, leader } = await settledGroup({ leaseReads: true });
   const late: Message[] = [];
   group.network.filter = (message) => {
     if (message.msgType !== MessageType.MsgHeartbeatResponse) return true;
@@ -69,12 +61,12 @@ test("a lease counts from when its round was asked, not from when that was answe
 });
 
 test("without leases enabled, on a follower, and for reads that do not ask for it, a round is asked", async () => {
-  const plain = await leasedGroup(false);
+  const plain = await settledGroup();
   await read(plain.group, plain.leader.node);
   expect(await servedAtOnce(plain.group, plain.leader.node)).toBe(false);
   await plain.group.stop();
 
-  const { group, leader, follower } = await leasedGroup();
+  const { group, leader, follower } = await settledGroup({ leaseReads: true });
   await read(group, leader.node);
   await read(group, follower.node);
   expect(await servedAtOnce(group, follower.node)).toBe(false);
@@ -86,7 +78,7 @@ test("without leases enabled, on a follower, and for reads that do not ask for i
 
 test("a leader that is cut off stops answering before anybody else can lead", async () => {
   for (let offset = 0; offset < TICK_MS; offset += 20) {
-    const { group, leader } = await leasedGroup();
+    const { group, leader } = await settledGroup({ leaseReads: true });
     await group.clock.advance(offset);
     await read(group, leader.node);
     expect(await servedAtOnce(group, leader.node)).toBe(true);
@@ -111,7 +103,7 @@ test("a leader that is cut off stops answering before anybody else can lead", as
 
 /** The lease of a leader whose follower is restarted while a rival campaigns `ticks` after it was cut off. */
 async function restartUnderLease(ticks: number): Promise<{ readonly withheld: number }> {
-  const { group, leader, follower } = await leasedGroup();
+  const { group, leader, follower } = await settledGroup({ leaseReads: true });
   // A second term, so that the restart is not the first start of a group.
   const moving = leader.node.transferLeadership(follower.id);
   await group.settled(moving);
@@ -145,7 +137,7 @@ test("a follower that was restarted in between does not help to break a lease th
 test.each(["leader", "follower"] as const)(
   "a leader that transfers leadership has no lease any more, even if the transfer fails: the %s was asked for it",
   async (asked) => {
-    const { group, other, ...stations } = await leasedGroup();
+    const { group, other, ...stations } = await settledGroup({ leaseReads: true });
     const { leader } = stations;
     await read(group, leader.node);
     group.network.filter = ({ msgType }) => msgType !== MessageType.MsgTimeoutNow;
@@ -163,7 +155,7 @@ test.each(["leader", "follower"] as const)(
 );
 
 test("a leader that is elected again has no lease of the time before, and another after its next round", async () => {
-  const { group, leader, follower } = await leasedGroup();
+  const { group, leader, follower } = await settledGroup({ leaseReads: true });
   await read(group, leader.node);
   expect(await servedAtOnce(group, leader.node)).toBe(true);
   for (const [from, to] of [
@@ -180,7 +172,7 @@ test("a leader that is elected again has no lease of the time before, and anothe
 });
 
 test("a change of members ends a lease; the next round begins another", async () => {
-  const { group, leader } = await leasedGroup();
+  const { group, leader } = await settledGroup({ leaseReads: true });
   await read(group, leader.node);
   const adding = leader.node.addLearner(4n, "node-4:7000");
   await group.settled(adding);
@@ -192,7 +184,7 @@ test("a change of members ends a lease; the next round begins another", async ()
 });
 
 test("a bounded staleness is kept on any node: vouched for recently enough, or asked, or refused", async () => {
-  const { group, leader, follower } = await leasedGroup(false);
+  const { group, leader, follower } = await settledGroup();
   await read(group, follower.node);
   group.network.filter = ({ from, to }) => from !== follower.id && to !== follower.id;
   await group.clock.advance(500);
@@ -214,11 +206,8 @@ test("a bounded staleness is kept on any node: vouched for recently enough, or a
 });
 
 test("a bounded staleness is kept on a node that is slow to apply, whatever the leader vouches for meanwhile", async () => {
-  const { group, leader, follower } = await leasedGroup(false);
-  let open = () => {};
-  follower.machine.gate = new Promise((resolve) => {
-    open = resolve;
-  });
+  const { group, leader, follower } = await settledGroup();
+  const open = holdMachine(follower);
   await group.propose(leader.id, "x");
   await group.clock.advance(500);
   const seen: Promise<string[]>[] = [];
@@ -234,7 +223,7 @@ test("a bounded staleness is kept on a node that is slow to apply, whatever the 
 });
 
 test("a lease is over after a standstill that is longer, whatever the ticks say that were counted", async () => {
-  const { group, leader } = await leasedGroup();
+  const { group, leader } = await settledGroup({ leaseReads: true });
   await read(group, leader.node);
   await group.clock.stall(LEASE_MS - TICK_MS);
   expect(await servedAtOnce(group, leader.node)).toBe(true);
@@ -275,12 +264,9 @@ test("a follower that stood still twice does not vote before the lease that it g
 });
 
 test("a read by lease sees what a follower has acknowledged or shown already", async () => {
-  const { group, leader, follower } = await leasedGroup();
+  const { group, leader, follower } = await settledGroup({ leaseReads: true });
   await read(group, leader.node);
-  let open = () => {};
-  leader.machine.gate = new Promise((resolve) => {
-    open = resolve;
-  });
+  const open = holdMachine(leader);
   const write = leader.node.propose(bytesOf("x"), { deadlineMs: 60_000 });
   await group.clock.advance(TICK_MS);
   // Committed, applied by the follower, and not yet by the leader.
@@ -328,7 +314,7 @@ test("a lease is had also where the state machine never gets as far as the last 
 });
 
 test("a read that does not ask for the lease costs a round, whatever else it says", async () => {
-  const { group, leader } = await leasedGroup();
+  const { group, leader } = await settledGroup({ leaseReads: true });
   await read(group, leader.node);
   await group.settled(leader.node.readIndex({ deadlineMs: 1_000 }));
   expect(leader.node.metrics.counters).toMatchObject({ readRounds: 2, readsWithoutRound: 0 });
@@ -336,12 +322,9 @@ test("a read that does not ask for the lease costs a round, whatever else it say
 });
 
 test("a read by lease that waits for the state machine needs no round either", async () => {
-  const { group, leader } = await leasedGroup();
+  const { group, leader } = await settledGroup({ leaseReads: true });
   await read(group, leader.node);
-  let open = () => {};
-  leader.machine.gate = new Promise((resolve) => {
-    open = resolve;
-  });
+  const open = holdMachine(leader);
   const written = leader.node.propose(bytesOf("x"));
   await group.clock.settle();
   const answer = leader.node.readIndex({ lease: true });
@@ -354,7 +337,7 @@ test("a read by lease that waits for the state machine needs no round either", a
 });
 
 test("without leases, a follower that was restarted votes at once", async () => {
-  const { group, leader, follower, other } = await leasedGroup(false);
+  const { group, leader, follower, other } = await settledGroup();
   await group.restart(group.crash(follower.id));
   await group.clock.advance(TICK_MS);
   const votes: Message[] = [];

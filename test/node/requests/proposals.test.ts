@@ -371,10 +371,7 @@ test("commands are refused with their reason while too much is uncommitted", asy
 });
 
 test("commands that are refused while leadership is transferred may be sent again", async () => {
-  const group = await Group.led(IDS);
-  const leader = group.leader();
-  const follower = group.stations.find(({ node }) => !node.isLeader);
-  if (leader === undefined || follower === undefined) throw new Error("no group");
+  const { group, leader, follower } = await settledGroup();
   group.network.filter = () => false;
   const transfer = codeOf(leader.node.transferLeadership(follower.id, { deadlineMs: 300 }));
   await group.clock.settle();

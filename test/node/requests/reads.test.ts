@@ -7,17 +7,9 @@ import type { RaftNodeError } from "../../../src/node/errors.js";
 import { kept } from "../../support/garbage.js";
 import { ELECTION_MS, errorOf, Group, type Station, TICK_MS } from "../../support/node-harness.js";
 import { bytesOf } from "../../support/node-machine.js";
+import { holdMachine, settledGroup } from "../support.js";
 
 const IDS = [1n, 2n, 3n];
-
-async function ledGroup() {
-  const group = await Group.led(IDS);
-  await group.clock.advance(300);
-  const leader = group.leader();
-  const [follower, other] = group.stations.filter(({ node }) => !node.isLeader);
-  if (leader === undefined || follower === undefined || other === undefined) throw new Error("no group");
-  return { group, leader, follower, other };
-}
 
 async function read(group: Group, { node }: Station): Promise<bigint> {
   const answer = node.readIndex();
@@ -26,7 +18,7 @@ async function read(group: Group, { node }: Station): Promise<bigint> {
 }
 
 test("a read on the leader and on a follower shows what was acknowledged before", async () => {
-  const { group, leader, follower } = await ledGroup();
+  const { group, leader, follower } = await settledGroup();
   const answer = leader.node.propose(bytesOf("x"));
   await group.settled(answer);
   const { index } = await answer;
@@ -37,11 +29,8 @@ test("a read on the leader and on a follower shows what was acknowledged before"
 });
 
 test("a read waits until the state machine here has applied its index", async () => {
-  const { group, leader, follower } = await ledGroup();
-  let open = () => {};
-  follower.machine.gate = new Promise((resolve) => {
-    open = resolve;
-  });
+  const { group, leader, follower } = await settledGroup();
+  const open = holdMachine(follower);
   await group.propose(leader.id, "x");
   let served = false;
   const answer = follower.node.readIndex().then(() => {
@@ -57,7 +46,7 @@ test("a read waits until the state machine here has applied its index", async ()
 });
 
 test("a read does not wait until what is applied is durable", async () => {
-  const { group, leader } = await ledGroup();
+  const { group, leader } = await settledGroup();
   leader.machine.lazy = true;
   await group.propose(leader.id, "x");
   expect(await read(group, leader)).toBe(leader.machine.appliedIndex);
@@ -65,7 +54,7 @@ test("a read does not wait until what is applied is durable", async () => {
 });
 
 test("reads that come together, and while a round is under way, share rounds", async () => {
-  const { group, leader } = await ledGroup();
+  const { group, leader } = await settledGroup();
   const first = Array.from({ length: 50 }, () => leader.node.readIndex());
   await Promise.resolve();
   await group.settled(Promise.all(first));
@@ -87,7 +76,7 @@ test("reads that come together, and while a round is under way, share rounds", a
 });
 
 test("reads that wait for the round of others to end are asked for as soon as it has", async () => {
-  const { group, leader } = await ledGroup();
+  const { group, leader } = await settledGroup();
   const late: Message[] = [];
   group.network.filter = (message) => {
     if (message.msgType !== MessageType.MsgHeartbeatResponse) return true;
@@ -108,7 +97,7 @@ test("reads that wait for the round of others to end are asked for as soon as it
 });
 
 test("rapid reads are confirmed by one follower, and by the other when that one falls silent", async () => {
-  const { group, leader } = await ledGroup();
+  const { group, leader } = await settledGroup();
   let receivers: bigint[] = [];
   let silent: bigint | undefined;
   group.network.filter = ({ msgType, to }) => {
@@ -135,7 +124,7 @@ test("rapid reads are confirmed by one follower, and by the other when that one 
 });
 
 test("a read whose answer was lost on the network is asked again", async () => {
-  const { group, follower } = await ledGroup();
+  const { group, follower } = await settledGroup();
   let lost = 0;
   group.network.filter = (message) => {
     if (message.msgType !== MessageType.MsgReadIndexResp || lost > 0) return true;
@@ -151,7 +140,7 @@ test("a read whose answer was lost on the network is asked again", async () => {
 });
 
 test("a late answer to the first asking does not vouch for reads that came after it", async () => {
-  const { group, leader, follower } = await ledGroup();
+  const { group, leader, follower } = await settledGroup();
   const contexts = new Set<string>();
   group.network.filter = (message) => {
     if (message.msgType !== MessageType.MsgReadIndex) return true;
@@ -169,7 +158,7 @@ test("a late answer to the first asking does not vouch for reads that came after
 });
 
 test("a late answer to a read of before a restart does not vouch for one after it", async () => {
-  const { group, leader, follower } = await ledGroup();
+  const { group, leader, follower } = await settledGroup();
   const late: Message[] = [];
   group.network.filter = (message) => {
     if (message.msgType !== MessageType.MsgReadIndexResp) return true;
@@ -194,7 +183,7 @@ test("a late answer to a read of before a restart does not vouch for one after i
 });
 
 test("reads that wait when the leader dies are served by the next one, in whichever round they are", async () => {
-  const { group, leader, follower } = await ledGroup();
+  const { group, leader, follower } = await settledGroup();
   group.network.isolate(leader.id);
   const answers: Promise<unknown>[] = [];
   for (let round = 0; round < 3; round += 1) {
@@ -209,7 +198,7 @@ test("reads that wait when the leader dies are served by the next one, in whiche
 });
 
 test("a leader that is cut off serves no read, and ends those that wait as soon as it knows", async () => {
-  const { group, leader, other } = await ledGroup();
+  const { group, leader, other } = await settledGroup();
   group.network.isolate(leader.id);
   const stale: Promise<RaftNodeError>[] = [];
   // Some of them wait for the round of others to end.
@@ -233,7 +222,7 @@ test("a leader that is cut off serves no read, and ends those that wait as soon 
 });
 
 test("a leader's own read under way when it transfers leadership is served by its successor", async () => {
-  const { group, leader, other } = await ledGroup();
+  const { group, leader, other } = await settledGroup();
   group.network.filter = ({ msgType }) => msgType !== MessageType.MsgHeartbeatResponse;
   const answer = leader.node.readIndex({ deadlineMs: 20 * ELECTION_MS });
   await group.clock.settle();
@@ -260,11 +249,8 @@ test("a read without any leader ends with noLeader at its deadline", async () =>
 });
 
 test("a read that is confirmed and not applied in time says so", async () => {
-  const { group, leader, follower } = await ledGroup();
-  let open = () => {};
-  follower.machine.gate = new Promise((resolve) => {
-    open = resolve;
-  });
+  const { group, leader, follower } = await settledGroup();
+  const open = holdMachine(follower);
   await group.propose(leader.id, "x");
   const error = errorOf(follower.node.readIndex({ deadlineMs: 300 }));
   await group.clock.advance(400);
@@ -287,10 +273,7 @@ test("reads that wait for the state machine count in the limit", async () => {
   const group = await Group.led(IDS, { limits: { maxPendingReads: 2 } });
   const leader = group.leader();
   if (leader === undefined) throw new Error("somebody was elected");
-  let open = (): void => {};
-  leader.machine.gate = new Promise((resolve) => {
-    open = resolve;
-  });
+  const open = holdMachine(leader);
   const write = leader.node.propose(bytesOf("x"));
   await group.clock.advance(100);
   const served = [leader.node.readIndex()];
@@ -327,7 +310,7 @@ test("reads that come and go while the disk stands still are not kept", async ()
 });
 
 test("a caller's signal ends a read", async () => {
-  const { group, follower } = await ledGroup();
+  const { group, follower } = await settledGroup();
   const caller = new AbortController();
   const error = errorOf(follower.node.readIndex({ signal: caller.signal }));
   caller.abort();
@@ -337,7 +320,7 @@ test("a caller's signal ends a read", async () => {
 });
 
 test("a new leader serves reads only with what its predecessor acknowledged", async () => {
-  const { group, leader, follower } = await ledGroup();
+  const { group, leader, follower } = await settledGroup();
   await group.propose(leader.id, "acknowledged");
   group.network.isolate(leader.id);
   await group.clock.advance(3 * ELECTION_MS);
@@ -349,7 +332,7 @@ test("a new leader serves reads only with what its predecessor acknowledged", as
 });
 
 test("a read that waits without a leader is asked as soon as there is one", async () => {
-  const { group, leader, follower } = await ledGroup();
+  const { group, leader, follower } = await settledGroup();
   group.network.isolate(leader.id);
   await group.clock.advance(100);
   let servedMs: number | undefined;
@@ -369,7 +352,7 @@ test("a read that waits without a leader is asked as soon as there is one", asyn
 });
 
 test("a read under way when leadership moves is asked again at once", async () => {
-  const { group, leader, follower, other } = await ledGroup();
+  const { group, leader, follower, other } = await settledGroup();
   group.network.filter = ({ msgType }) => msgType !== MessageType.MsgReadIndexResp;
   const answer = follower.node.readIndex({ deadlineMs: 20 * ELECTION_MS });
   await group.clock.settle();
@@ -383,7 +366,7 @@ test("a read under way when leadership moves is asked again at once", async () =
 });
 
 test("a read that no leader confirms says which leader that was", async () => {
-  const { group, leader, follower } = await ledGroup();
+  const { group, leader, follower } = await settledGroup();
   group.network.filter = ({ msgType }) => msgType !== MessageType.MsgReadIndex;
   const failed = errorOf(follower.node.readIndex({ deadlineMs: TICK_MS }));
   await group.settled(failed);
@@ -392,7 +375,7 @@ test("a read that no leader confirms says which leader that was", async () => {
 });
 
 test("a read that is given up takes none with it that wait for the same round", async () => {
-  const { group, leader } = await ledGroup();
+  const { group, leader } = await settledGroup();
   const leaving = new AbortController();
   const given = Array.from({ length: 5 }, () => errorOf(leader.node.readIndex({ signal: leaving.signal })));
   const staying = leader.node.readIndex();

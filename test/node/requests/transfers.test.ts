@@ -2,42 +2,14 @@
 
 import { expect, test } from "vitest";
 import { MessageType } from "../../../src/gen/eraftpb_pb.js";
-import type { RaftNodeError } from "../../../src/node/errors.js";
-import type { Membership } from "../../../src/node/membership/membership.js";
 import type { MembershipStep } from "../../../src/node/membership/membership-change.js";
-import { addressOf, ELECTION_MS, errorOf, Group, type Station, TICK_MS } from "../../support/node-harness.js";
-import { answerOf, settledGroup } from "../support.js";
+import { addressOf, ELECTION_MS, errorOf, Group, TICK_MS } from "../../support/node-harness.js";
+import { answerOf, refusalOf, settledGroup } from "../support.js";
 
 const IDS = [1n, 2n, 3n];
 
-async function refusalOf(group: Group, promise: Promise<unknown>): Promise<RaftNodeError> {
-  const error = errorOf(promise);
-  await group.settled(error);
-  return error;
-}
-
-async function done(group: Group, change: Promise<Membership>): Promise<Membership> {
-  await group.settled(change);
-  return change;
-}
-
-async function ledGroup() {
-  const group = await Group.led(IDS);
-  await group.clock.advance(300);
-  const leader = group.leader();
-  if (leader === undefined) throw new Error("no leader");
-  const followers = group.stations.filter(({ node }) => !node.isLeader);
-  return { group, leader, followers };
-}
-
-function first(stations: readonly Station[]): Station {
-  const [station] = stations;
-  if (station === undefined) throw new Error("there is none");
-  return station;
-}
-
 test("a leader that is to be removed transfers leadership first if asked to, and the next one removes it without an election timeout", async () => {
-  const { group, leader } = await ledGroup();
+  const { group, leader } = await settledGroup();
   const begunMs = group.clock.nowMs();
   // What would be refused does not change who leads.
   const nonsense = leader.node.changeMembership([], { handOver: true });
@@ -47,7 +19,10 @@ test("a leader that is to be removed transfers leadership first if asked to, and
   const next = group.leader();
   expect([refusal.code, refusal.leaderHint]).toEqual(["notLeader", next?.id]);
   expect(next?.id).not.toBe(leader.id);
-  const membership = await done(group, group.node(next?.id ?? 0n).removeNode(leader.id, { handOver: true }));
+  const membership = await answerOf(
+    group,
+    group.node(next?.id ?? 0n).removeNode(leader.id, { handOver: true }),
+  );
   expect(membership.voters).not.toContain(leader.id);
   expect(await group.propose(next?.id ?? 0n, "x")).toMatch(/^x@/);
   expect(group.clock.nowMs() - begunMs).toBeLessThan(ELECTION_MS);
@@ -59,8 +34,8 @@ test.each<readonly [string, (self: bigint, other: bigint) => readonly Membership
   ["is demoted", (id) => [{ type: "demote", id }]],
   ["is removed with another", (...ids) => ids.map((id) => ({ type: "remove", id }))],
 ])("a leader that %s transfers leadership to a voter that stays", async (_, stepsFor) => {
-  const { group, leader, followers } = await ledGroup();
-  const steps = stepsFor(leader.id, first(followers).id);
+  const { group, leader, follower } = await settledGroup();
+  const steps = stepsFor(leader.id, follower.id);
   const refusal = await refusalOf(group, leader.node.changeMembership(steps, { handOver: true }));
   const next = group.leader()?.id;
   expect([refusal.code, refusal.leaderHint]).toEqual(["notLeader", next]);
@@ -69,7 +44,7 @@ test.each<readonly [string, (self: bigint, other: bigint) => readonly Membership
 });
 
 test("a leader that is to be removed tries to transfer leadership for no longer than its caller waits, and then stays", async () => {
-  const { group, leader } = await ledGroup();
+  const { group, leader } = await settledGroup();
   group.network.filter = ({ msgType }) => msgType !== MessageType.MsgTimeoutNow;
   const removed = errorOf(leader.node.removeNode(leader.id, { handOver: true, deadlineMs: 2 * TICK_MS }));
   await group.clock.advance(2 * TICK_MS);
@@ -80,7 +55,7 @@ test("a leader that is to be removed tries to transfer leadership for no longer 
 });
 
 test("leadership is not transferred to a node that is still starting, and writes go on while it does", async () => {
-  const { group, leader, followers } = await ledGroup();
+  const { group, leader, followers } = await settledGroup();
   const [starting, other] = followers;
   if (starting === undefined || other === undefined) throw new Error("there are two followers");
   await group.propose(leader.id, "before");
@@ -105,7 +80,7 @@ test("leadership is not transferred to a node that is still starting, and writes
 });
 
 test("leadership moves to the named voter, or to the one with most of the log", async () => {
-  const { group, leader, followers } = await ledGroup();
+  const { group, leader, followers } = await settledGroup();
   const [near, far] = followers;
   if (near === undefined || far === undefined) throw new Error("too few");
   group.network.isolate(far.id);
@@ -124,7 +99,7 @@ test("leadership moves to the named voter, or to the one with most of the log", 
 });
 
 test("leadership is not transferred to non-members, nor to two nodes at once", async () => {
-  const { group, leader, followers } = await ledGroup();
+  const { group, leader, followers } = await settledGroup();
   const [one, two] = followers;
   if (one === undefined || two === undefined) throw new Error("too few");
   expect((await refusalOf(group, leader.node.transferLeadership(9n))).code).toBe("invalidArgument");
@@ -143,8 +118,8 @@ test("leadership is not transferred to non-members, nor to two nodes at once", a
 });
 
 test("a transfer that raft gave up is asked for again until the deadline", async () => {
-  const { group, leader, followers } = await ledGroup();
-  const target = first(followers);
+  const { group, leader, follower } = await settledGroup();
+  const target = follower;
   group.network.filter = ({ msgType }) => msgType !== MessageType.MsgTimeoutNow;
   const moved = leader.node.transferLeadership(target.id);
   await group.clock.advance(1.05 * ELECTION_MS);
@@ -156,8 +131,8 @@ test("a transfer that raft gave up is asked for again until the deadline", async
 });
 
 test("a transfer that several wait for goes on when one of them gives it up", async () => {
-  const { group, leader, followers } = await ledGroup();
-  const { id } = first(followers);
+  const { group, leader, follower } = await settledGroup();
+  const { id } = follower;
   group.network.filter = ({ msgType }) => msgType !== MessageType.MsgTimeoutNow;
   const impatient = new AbortController();
   const given = errorOf(leader.node.transferLeadership(id, { signal: impatient.signal }));
@@ -174,8 +149,8 @@ test("a transfer that several wait for goes on when one of them gives it up", as
 });
 
 test("a transfer that was given up does not happen when its target comes back", async () => {
-  const { group, leader, followers } = await ledGroup();
-  const target = first(followers);
+  const { group, leader, follower } = await settledGroup();
+  const target = follower;
   group.network.isolate(target.id);
   const late = refusalOf(group, leader.node.transferLeadership(target.id, { deadlineMs: ELECTION_MS }));
   expect((await late).code).toBe("deadlineExceeded");
@@ -189,7 +164,7 @@ test("a transfer that was given up does not happen when its target comes back", 
 test.each([0, 1])(
   "a leader that is stopped while it hands over does so to whom was named: %i",
   async (nth) => {
-    const { group, leader, followers } = await ledGroup();
+    const { group, leader, followers } = await settledGroup();
     const id = followers[nth]?.id ?? 0n;
     const named = leader.node.transferLeadership(id);
     const stopped = leader.node.stop();
@@ -208,7 +183,7 @@ test.each<readonly [string, (group: Group, id: bigint) => unknown, number]>([
   async (_, lose, forMs) => {
     const group = await Group.led([...IDS, 4n, 5n]);
     const leader = await group.elect();
-    const { id } = first(group.stations.filter((station) => station !== leader));
+    const id = (leader.id % 3n) + 1n;
     lose(group, id);
     await group.clock.advance(forMs);
     const ask = () => errorOf(leader.node.transferLeadership(id, { deadlineMs: 60_000 }));
@@ -227,7 +202,7 @@ test.each<readonly [string, (group: Group, id: bigint) => unknown, number]>([
 test("a leader that is stopped has nobody but whom was named: who waits for that goes on waiting", async () => {
   const group = await Group.led([1n, 2n]);
   const leader = await group.elect();
-  const { id } = first(group.stations.filter((station) => station !== leader));
+  const id = (leader.id % 3n) + 1n;
   const crashed = group.crash(id);
   await group.clock.advance(2 * TICK_MS);
   const named = leader.node.transferLeadership(id);
@@ -240,7 +215,7 @@ test("a leader that is stopped has nobody but whom was named: who waits for that
 });
 
 test("who is about to go is not handed leadership, and is again when it leads after all", async () => {
-  const { group, leader, followers } = await ledGroup();
+  const { group, leader, followers } = await settledGroup();
   const [near, far] = followers;
   if (near === undefined || far === undefined) throw new Error("too few");
   for (const { node } of [near, leader]) {

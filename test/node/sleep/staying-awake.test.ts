@@ -12,6 +12,7 @@ import {
 import { addressOf, ELECTION_MS, Group, type Station, TICK_MS } from "../../support/node-harness.js";
 import { TestLiveness } from "../../support/node-liveness.js";
 import { bytesOf } from "../../support/node-machine.js";
+import { gateOf, holdMachine } from "../support.js";
 
 const QUIET_MS = 2 * ELECTION_MS;
 
@@ -40,10 +41,7 @@ const OBSTACLES: Readonly<Record<string, (station: Station, group: Group) => () 
     };
   },
   "has not applied an entry": ({ machine }) => {
-    let open = () => {};
-    machine.gate = new Promise((resolve) => {
-      open = resolve;
-    });
+    const open = holdMachine({ machine });
     return open;
   },
   "has not got an entry through": ({ id }, { network }) => {
@@ -52,10 +50,8 @@ const OBSTACLES: Readonly<Record<string, (station: Station, group: Group) => () 
     return () => network.heal();
   },
   "has a caller who waits for a snapshot": ({ node, snapshots }) => {
-    let open = () => {};
-    snapshots.gate = new Promise((resolve) => {
-      open = resolve;
-    });
+    const [open, gate] = gateOf();
+    snapshots.gate = gate;
     void node.takeSnapshot({ deadlineMs: 60_000 });
     return open;
   },

@@ -11,6 +11,7 @@ import {
   type TestOptions,
 } from "../../support/node-harness.js";
 import { NotebookMachine } from "../../support/node-machine.js";
+import { gateOf } from "../support.js";
 
 const ALWAYS: TestOptions = { compaction: { afterEntries: 8, keepEntries: 2, snapshots: "always" } };
 
@@ -26,10 +27,8 @@ const snapshotsOf = ({ node }: Station) => node.metrics.counters.snapshotsCreate
 test("the log is compacted only up to a snapshot, which is made when it is time to compact", async () => {
   const group = await Group.led([1n], ALWAYS);
   const only = group.at(1n);
-  let open = () => {};
-  only.snapshots.gate = new Promise((resolve) => {
-    open = resolve;
-  });
+  const [open, gate] = gateOf();
+  only.snapshots.gate = gate;
   await proposeMany(group, 30);
   expect(firstIndexOf(only)).toBe(2n);
   open();

@@ -2,7 +2,7 @@
 
 import { expect, test, vi } from "vitest";
 import { errorOf, Group, type Station, TICK_MS } from "../../support/node-harness.js";
-import { holdDisk } from "../support.js";
+import { gateOf, holdDisk } from "../support.js";
 
 /** One voter with some commands in its log. */
 async function writtenTo() {
@@ -100,10 +100,8 @@ test("a compaction that the disk fails ends the node", async () => {
 
 test("a node that stops closes nothing while a snapshot is being written, and begins no other", async () => {
   const { group, node, log, machine, snapshots } = await writtenTo();
-  let open = () => {};
-  snapshots.gate = new Promise((resolve) => {
-    open = resolve;
-  });
+  const [open, gate] = gateOf();
+  snapshots.gate = gate;
   const first = errorOf(node.takeSnapshot());
   await group.clock.settle();
   const second = errorOf(node.takeSnapshot());

@@ -10,6 +10,7 @@ import {
   Group,
   type Station,
 } from "../../support/node-harness.js";
+import { gateOf } from "../support.js";
 
 /** Node 1 leads. Node 2, the first to miss it, restores a snapshot until `finish` is called; its log has everything. */
 async function groupWithRestoring() {
@@ -151,10 +152,7 @@ test("a node that stops while it opens a snapshot closes it again", async () => 
   const group = await Group.led([1n]);
   await group.propose(1n, "x");
   const { node, snapshots } = await group.add(2n);
-  let letGo = () => {};
-  const held = new Promise<void>((resolve) => {
-    letGo = resolve;
-  });
+  const [letGo, held] = gateOf();
   const openRead = snapshots.openRead.bind(snapshots);
   snapshots.openRead = async (snapshotId) => {
     const body = await openRead(snapshotId);

@@ -13,18 +13,10 @@ import {
 } from "../../support/node-harness.js";
 import { MemoryLog } from "../../support/node-log.js";
 import { bytesOf, NotebookMachine } from "../../support/node-machine.js";
+import { gateOf, settledGroup } from "../support.js";
 
 const IDS = [1n, 2n, 3n];
 const SMALL_LOG = { compaction: { afterEntries: 4, keepEntries: 2 } };
-
-async function ledGroup(options = {}) {
-  const group = await Group.led(IDS, options);
-  await group.clock.advance(300);
-  const leader = group.leader();
-  const [follower, other] = group.stations.filter(({ node }) => !node.isLeader);
-  if (leader === undefined || follower === undefined || other === undefined) throw new Error("no group");
-  return { group, leader, follower, other };
-}
 
 async function proposeMany(group: Group, leader: Station, count: number, prefix = "c"): Promise<string[]> {
   const texts = Array.from({ length: count }, (_, n) => `${prefix}${n}`);
@@ -33,7 +25,7 @@ async function proposeMany(group: Group, leader: Station, count: number, prefix 
 }
 
 test("the log is compacted behind what the state machine holds durably, and keeps its tail", async () => {
-  const { group, leader } = await ledGroup(SMALL_LOG);
+  const { group, leader } = await settledGroup(SMALL_LOG);
   await proposeMany(group, leader, 20);
   await group.clock.advance(300);
   for (const { node } of group.stations) {
@@ -45,7 +37,7 @@ test("the log is compacted behind what the state machine holds durably, and keep
 });
 
 test("the log is not compacted beyond what the state machine would keep in a crash", async () => {
-  const { group, leader } = await ledGroup(SMALL_LOG);
+  const { group, leader } = await settledGroup(SMALL_LOG);
   leader.machine.lazy = true;
   const kept = leader.machine.durableIndex;
   await proposeMany(group, leader, 20);
@@ -54,7 +46,7 @@ test("the log is not compacted beyond what the state machine would keep in a cra
 });
 
 test("a node that fell behind the leader's log is brought up by a snapshot and goes on with the log", async () => {
-  const { group, leader, follower } = await ledGroup(SMALL_LOG);
+  const { group, leader, follower } = await settledGroup(SMALL_LOG);
   const installed: bigint[] = [];
   follower.node.on("snapshot", ({ kind, index }) => {
     if (kind === "installed") installed.push(index);
@@ -74,13 +66,11 @@ test("a node that fell behind the leader's log is brought up by a snapshot and g
 });
 
 test("a snapshot's body is in place before the log is replaced, and the state is replaced after it", async () => {
-  const { group, leader, follower } = await ledGroup(SMALL_LOG);
+  const { group, leader, follower } = await settledGroup(SMALL_LOG);
   group.network.isolate(follower.id);
   await proposeMany(group, leader, 20);
-  let open = () => {};
-  follower.snapshots.gate = new Promise((resolve) => {
-    open = resolve;
-  });
+  const [open, gate] = gateOf();
+  follower.snapshots.gate = gate;
   follower.events.length = 0;
   group.network.heal();
   await group.clock.advance(3 * ELECTION_MS);
@@ -97,7 +87,7 @@ test("a snapshot's body is in place before the log is replaced, and the state is
 });
 
 test("a snapshot for a node that joins names it as a member", async () => {
-  const { group, leader } = await ledGroup(SMALL_LOG);
+  const { group, leader } = await settledGroup(SMALL_LOG);
   await proposeMany(group, leader, 10);
   const created: bigint[] = [];
   leader.node.on("snapshot", ({ index }) => created.push(index));
@@ -120,7 +110,7 @@ test("a snapshot for a node that joins names it as a member", async () => {
 });
 
 test("a snapshot that cannot be made is tried again, and the node lives on", async () => {
-  const { group, leader } = await ledGroup(SMALL_LOG);
+  const { group, leader } = await settledGroup(SMALL_LOG);
   await proposeMany(group, leader, 10);
   const snapshot = leader.machine.snapshot.bind(leader.machine);
   let failures = 0;
@@ -141,7 +131,7 @@ test("a snapshot that cannot be made is tried again, and the node lives on", asy
 });
 
 test("a follower may ask for a snapshot in place of the log, again and again", async () => {
-  const { group, leader, follower } = await ledGroup();
+  const { group, leader, follower } = await settledGroup();
   for (const [before, commands] of [3, 0, 2].entries()) {
     await proposeMany(group, leader, commands);
     await group.clock.advance(300);
@@ -159,7 +149,7 @@ test("a follower may ask for a snapshot in place of the log, again and again", a
 });
 
 test("a node that crashed goes on from what was durable and applies the rest again", async () => {
-  const { group, leader, follower } = await ledGroup();
+  const { group, leader, follower } = await settledGroup();
   const texts = await proposeMany(group, leader, 3);
   await group.clock.advance(300);
   follower.machine.lazy = true;
@@ -175,7 +165,7 @@ test("a node that crashed goes on from what was durable and applies the rest aga
 });
 
 test("every acknowledged command survives the crash of the whole group", async () => {
-  const { group, leader } = await ledGroup();
+  const { group, leader } = await settledGroup();
   const texts = await proposeMany(group, leader, 5);
   for (const { machine } of group.stations) machine.lazy = true;
   texts.push(...(await proposeMany(group, leader, 5, "more")));
@@ -189,7 +179,7 @@ test("every acknowledged command survives the crash of the whole group", async (
 });
 
 test("membership changes that were in force before a crash are not applied a second time", async () => {
-  const { group, leader } = await ledGroup();
+  const { group, leader } = await settledGroup();
   await group.add(4n);
   for (const { machine } of group.stations) machine.lazy = true;
   const added = leader.node.addLearner(4n, addressOf(4n));
@@ -214,7 +204,7 @@ test("membership changes that were in force before a crash are not applied a sec
 });
 
 test("a crash while a snapshot is taken over leaves a node that takes it over when it starts", async () => {
-  const { group, leader, follower } = await ledGroup(SMALL_LOG);
+  const { group, leader, follower } = await settledGroup(SMALL_LOG);
   const texts = await proposeMany(group, leader, 20);
   const behind = group.crash(follower.id);
   texts.push(...(await proposeMany(group, leader, 20, "d")));
@@ -232,7 +222,7 @@ test("a crash while a snapshot is taken over leaves a node that takes it over wh
 });
 
 test("a state that a snapshot brought ahead of the log takes the log along", async () => {
-  const { group, leader, follower } = await ledGroup(SMALL_LOG);
+  const { group, leader, follower } = await settledGroup(SMALL_LOG);
   await proposeMany(group, leader, 20);
   await group.clock.advance(300);
   const blank = await group.add(4n);
@@ -319,7 +309,7 @@ test.each([
 ])(
   "a membership change behind a busy state machine is not put on top of a newer snapshot's%s",
   async (_, hold) => {
-    const { group, leader, follower } = await ledGroup(SMALL_LOG);
+    const { group, leader, follower } = await settledGroup(SMALL_LOG);
     const [open, gate] = gateOf();
     const [install, installed] = gateOf();
     follower.machine.gate = gate;
@@ -350,7 +340,7 @@ test.each([
 );
 
 test("a snapshot that waits behind a busy state machine gives way to a newer one, whose coming removes its body", async () => {
-  const { group, leader, follower } = await ledGroup(SMALL_LOG);
+  const { group, leader, follower } = await settledGroup(SMALL_LOG);
   const [open, gate] = gateOf();
   follower.machine.gate = gate;
   await group.propose(leader.id, "holds the follower up");
@@ -379,7 +369,7 @@ test("a snapshot that waits behind a busy state machine gives way to a newer one
 });
 
 test("a snapshot whose body is empty is taken over like any other", async () => {
-  const { group, leader } = await ledGroup();
+  const { group, leader } = await settledGroup();
   for (const { machine } of group.stations) {
     machine.snapshot = async () => ({
       appliedIndex: machine.appliedIndex,
@@ -403,7 +393,7 @@ test("a snapshot whose body is empty is taken over like any other", async () => 
 });
 
 test("a state that is ahead of the commit index that survived a crash sees no command twice", async () => {
-  const { group, leader, follower } = await ledGroup();
+  const { group, leader, follower } = await settledGroup();
   follower.log.held = true;
   await group.propose(leader.id, "x");
   follower.log.release(1);
@@ -425,7 +415,7 @@ test("a state that is ahead of the commit index that survived a crash sees no co
 });
 
 test("one snapshot is made at a time, however often it is asked for", async () => {
-  const { group, leader } = await ledGroup(SMALL_LOG);
+  const { group, leader } = await settledGroup(SMALL_LOG);
   await proposeMany(group, leader, 10);
   let made = 0;
   const snapshot = leader.machine.snapshot.bind(leader.machine);
@@ -433,10 +423,8 @@ test("one snapshot is made at a time, however often it is asked for", async () =
     made += 1;
     return snapshot();
   };
-  let open = () => {};
-  leader.snapshots.gate = new Promise((resolve) => {
-    open = resolve;
-  });
+  const [open, gate] = gateOf();
+  leader.snapshots.gate = gate;
   const blank = await group.add(4n);
   const added = leader.node.addLearner(4n, addressOf(4n));
   await group.settled(added);
@@ -449,12 +437,10 @@ test("one snapshot is made at a time, however often it is asked for", async () =
 });
 
 test("a snapshot that is asked for holds all that was written before, also when another is being written", async () => {
-  const { group, leader } = await ledGroup(SMALL_LOG);
+  const { group, leader } = await settledGroup(SMALL_LOG);
   await proposeMany(group, leader, 10);
-  let open = () => {};
-  leader.snapshots.gate = new Promise((resolve) => {
-    open = resolve;
-  });
+  const [open, gate] = gateOf();
+  leader.snapshots.gate = gate;
   const first = leader.node.takeSnapshot();
   await group.clock.settle();
   const taken = [first];
@@ -476,7 +462,7 @@ test("a snapshot that is asked for holds all that was written before, also when 
 });
 
 test("a snapshot that waits behind a busy state machine until the log has moved on is given up, and lets go of the state", async () => {
-  const { group, leader, follower } = await ledGroup(SMALL_LOG);
+  const { group, leader, follower } = await settledGroup(SMALL_LOG);
   const [open, gate] = gateOf();
   follower.machine.gate = gate;
   await group.propose(leader.id, "holds the follower up");
@@ -525,7 +511,7 @@ test.each([
 });
 
 test("a peer that is brought up while commands pour in needs one snapshot: the log behind it is kept", async () => {
-  const { group, leader, follower } = await ledGroup(SMALL_LOG);
+  const { group, leader, follower } = await settledGroup(SMALL_LOG);
   group.network.isolate(follower.id);
   await proposeMany(group, leader, 20);
   const [open, gate] = gateOf();
@@ -565,7 +551,9 @@ test.each([
   ["that takes too long", { maxRetainedEntries: 10 }, () => {}],
   ["that takes too long by the limit's old name", { maxHeldEntries: 10 }, () => {}],
 ])("the log is not kept for a peer %s", async (_, limit, happen) => {
-  const { group, leader, follower } = await ledGroup({ compaction: { ...SMALL_LOG.compaction, ...limit } });
+  const { group, leader, follower } = await settledGroup({
+    compaction: { ...SMALL_LOG.compaction, ...limit },
+  });
   group.network.isolate(follower.id);
   await proposeMany(group, leader, 20);
   const deliver = holdDelivery(leader);
@@ -589,12 +577,4 @@ function holdDelivery({ snapshots }: Station): () => void {
     return openRead(snapshotId);
   };
   return open;
-}
-
-function gateOf(): [() => void, Promise<void>] {
-  let open = () => {};
-  const gate = new Promise<void>((resolve) => {
-    open = resolve;
-  });
-  return [open, gate];
 }

@@ -3,19 +3,10 @@
 
 import { describe, expect, test } from "vitest";
 import { type Message, MessageType } from "../../../../src/core/index.js";
-import { ack, heartbeatResponse, ofType, rejection } from "../../../support/peer-messages.js";
-import { TestNode, type TestNodeOptions } from "../../../support/test-node.js";
+import { ack, heartbeatResponse, leaderOf, ofType, rejection } from "../../../support/peer-messages.js";
+import { TestNode } from "../../../support/test-node.js";
 
 const WINDOW = 256;
-
-/** Node 1 leading peers that have acknowledged its first entry and are streamed to. */
-function leaderOf(voters: readonly bigint[], config: TestNodeOptions["config"] = {}): TestNode {
-  const leader = new TestNode(1n, { voters, config }).forceLeader();
-  leader.takeMessages();
-  for (const id of voters) if (id !== 1n) leader.step(ack(leader, id, 1n));
-  leader.takeMessages();
-  return leader;
-}
 
 const appendsOf = (leader: TestNode): Message[] => ofType(leader.takeMessages(), MessageType.MsgAppend);
 
