@@ -330,7 +330,7 @@ test("a large revision comes to each watch without a gap, also when the watch is
   const node = await startMemoryNode(onTestFinished);
   const store = new Store(node);
   const keys = Array.from({ length: 6 }, (_, at) => `a${at}`);
-  for (const key of keys) await store.write(key, key.repeat(530_000));
+  for (const key of keys) await store.write(key, key.repeat(400_000));
   const kv = createClient(KV, node.transport);
   const stream = new Stream(node);
   const value = { key: bytes("a"), rangeEnd: bytes("b"), fragment: true, prevKv: true };

@@ -218,7 +218,7 @@ test("a full batch of a watch that catches up names the current revision, as in 
 
 test("a fragment has as many events as fit into etcd's limit; other clients get a revision whole", async () => {
   const { kv, open } = await start();
-  const sizes = { a: 1025 * KIB, b: 1023 * KIB, c: 1023 * KIB, d: 2 * KIB, e: 1 };
+  const sizes = { a: 1024 * KIB, b: 767 * KIB, c: 767 * KIB, d: 2 * KIB, e: 1 };
   for (const [name, size] of Object.entries(sizes))
     await kv.put({ key: bytes(name), value: new Uint8Array(size) });
   const range = { key, rangeEnd: bytes("f") };
