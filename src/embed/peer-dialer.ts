@@ -14,7 +14,7 @@ import { callByExchange, encodeInput } from "../rpc/exchange/exchange-transport.
 import { maxRequestBytes, type TransportLimits, transportLimits } from "../rpc/limits.js";
 import { Http2Session } from "../rpc/sessions/http2-session.js";
 import { SessionPool } from "../rpc/sessions/session-pool.js";
-import type { StreamSource } from "../rpc/sessions/stream-response.js";
+import type { StreamSource } from "../rpc/sessions/stream-source.js";
 import {
   classifyFailure,
   DeadlineBeforeSending,

@@ -8,7 +8,7 @@ import { CallErrorSchema } from "../../gen/service_pb.js";
 import type { Clock } from "../../node/ports.js";
 import { RingMap } from "../../util/ring-map.js";
 import { messageOf } from "../../util/thrown.js";
-import { NGHTTP2_CANCEL, noResponse, type StreamSource } from "../sessions/stream-response.js";
+import { NGHTTP2_CANCEL, noResponse, type StreamSource } from "../sessions/stream-source.js";
 import { TransportError } from "../transport-errors.js";
 import { connectErrorOf } from "../wire/call-error.js";
 import { FrameReader } from "../wire/message-frames.js";

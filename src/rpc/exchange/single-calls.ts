@@ -1,20 +1,16 @@
-// Sends unary calls to a peer that serves no exchange, each on its own stream. Whether the peer speaks gRPC or Connect is detected
-// once per connection.
+// Sends unary calls to a peer that serves no exchange, with the transports of connect-node. Whether the peer speaks gRPC or Connect is
+// detected once per connection.
 
-import type { IncomingHttpHeaders } from "node:http2";
+import type { ClientHttp2Stream, IncomingHttpHeaders, IncomingHttpStatusHeader } from "node:http2";
+import { type DescMethodUnary, fromBinary, toBinary } from "@bufbuild/protobuf";
+import { EmptySchema } from "@bufbuild/protobuf/wkt";
 import { Code, ConnectError } from "@connectrpc/connect";
-import { errorFromJsonBytes } from "@connectrpc/connect/protocol-connect";
-import { codeFromHttpStatus, findTrailerError } from "@connectrpc/connect/protocol-grpc";
+import { createConnectTransport, createGrpcTransport } from "@connectrpc/connect-node";
+import { CallService } from "../../gen/service_pb.js";
 import type { Clock } from "../../node/ports.js";
 import { type Backoff, fullBackoffMs } from "../../util/backoff.js";
-import {
-  NGHTTP2_CANCEL,
-  responseOn,
-  type StreamResponse,
-  type StreamSource,
-} from "../sessions/stream-response.js";
+import { noResponse, type StreamSource } from "../sessions/stream-source.js";
 import { TransportError } from "../transport-errors.js";
-import { FRAME_PREFIX_BYTES, FrameReader, writeFramePrefix } from "../wire/message-frames.js";
 import type { OutgoingCall } from "./exchange-codec.js";
 
 export interface SingleCallsOptions {
@@ -30,7 +26,19 @@ export interface SingleCall extends OutgoingCall {
   onAbandoned: (timedOut: boolean) => void;
 }
 
-type Protocol = "grpc" | "connect";
+type Protocol = keyof typeof TRANSPORTS;
+type ResponseHead = IncomingHttpHeaders & IncomingHttpStatusHeader;
+
+const TRANSPORTS = { grpc: createGrpcTransport, connect: createConnectTransport };
+/** The session determines the address, and the call the path. */
+const ANY_ORIGIN = "http://peer.invalid";
+/** Calls are already encoded. They pass through unchanged as the unknown fields of an empty message. */
+const ANY_METHOD: DescMethodUnary<typeof EmptySchema, typeof EmptySchema> = {
+  ...CallService.method.exchange,
+  methodKind: "unary",
+  input: EmptySchema,
+  output: EmptySchema,
+};
 
 /**
  * When an exchange is tried again on the same connection: soon after a transient refusal, and eventually after any. A connection to a
@@ -83,52 +91,67 @@ export class SingleCalls {
   async call(call: SingleCall): Promise<Uint8Array> {
     const first = this.#protocol;
     const response = await this.#send(call, first);
-    if (isSupported(response, first)) return readResponse(response, first);
+    if (typeof response !== "number") return response;
     const other = first === "grpc" ? "connect" : "grpc";
     const second = await this.#send(call, other);
-    if (!isSupported(second, other)) throw unsupportedProtocol(second.status);
-    this.#protocol = other;
-    return readResponse(second, other);
+    if (typeof second === "number") throw unsupportedProtocol(second);
+    return second;
   }
 
-  async #send(call: SingleCall, protocol: Protocol): Promise<StreamResponse> {
-    const { source, maxResponseBytes } = this.#options;
-    const { path, headers, body, timeoutMs } = call;
-    const stream = await source.request("POST", path, { ...headers, ...HEADERS[protocol](timeoutMs) });
-    const abandon = (): void => stream.close(NGHTTP2_CANCEL);
-    call.onAbandoned = abandon;
-    const response = responseOn(source, stream, maxResponseBytes + FRAME_PREFIX_BYTES);
-    // `close` would end the request first, and an empty request is a valid message.
-    if (call.isOver) stream.destroy();
-    else {
-      stream.cork();
-      if (protocol === "grpc") {
-        const prefix = Buffer.alloc(FRAME_PREFIX_BYTES);
-        writeFramePrefix(prefix, body.length);
-        stream.write(prefix);
-      }
-      stream.end(body);
-      stream.uncork();
+  /** Resolves with the response, or with the HTTP status if the peer does not know the protocol. */
+  async #send(call: SingleCall, protocol: Protocol): Promise<Uint8Array | number> {
+    const { source, maxResponseBytes: readMaxBytes } = this.#options;
+    const controller = new AbortController();
+    let stream: ClientHttp2Stream | undefined;
+    let head: ResponseHead | undefined;
+    call.onAbandoned = () => {
+      // connect-node would end the request before it cancels it, and an empty request is a valid message.
+      if (stream?.writableEnded === false) stream.destroy();
+      controller.abort();
+    };
+    const request: StreamSource["request"] = async (method, _, headers) => {
+      stream = await source.request(method, call.path, { ...headers, ...timeoutHeader(call, protocol) });
+      stream.once("response", (received) => {
+        head = received;
+        if (isSupported(received, protocol)) this.#protocol = protocol;
+        else controller.abort();
+      });
+      if (call.isOver) call.onAbandoned(false);
+      return stream;
+    };
+    const notifyResponseByteRead = (read: ClientHttp2Stream): void => source.notifyResponseByteRead(read);
+    const transport = TRANSPORTS[protocol]({
+      baseUrl: ANY_ORIGIN,
+      httpVersion: "2",
+      sessionManager: { authority: ANY_ORIGIN, request, notifyResponseByteRead },
+      acceptCompression: [],
+      readMaxBytes,
+    });
+    try {
+      const input = fromBinary(EmptySchema, call.body);
+      const { message } = await transport.unary(ANY_METHOD, controller.signal, 0, call.headers, input);
+      // A Connect response has no end marker.
+      if (stream?.rstCode) throw noResponse(stream);
+      return toBinary(EmptySchema, message);
+    } catch (error) {
+      if (stream === undefined) throw ConnectError.from(error).cause ?? error;
+      if (head !== undefined && !isSupported(head, protocol)) return head[":status"] ?? 0;
+      if (head === undefined) throw noResponse(stream);
+      // connect-es reports an incomplete response with this code.
+      const { code, details, rawMessage } = ConnectError.from(error);
+      throw code === Code.Internal && details.length === 0
+        ? new TransportError("reset", rawMessage, error)
+        : error;
     }
-    return await response;
   }
 }
 
-/** `grpc-timeout` allows eight digits. */
-const MAX_GRPC_TIMEOUT_MS = 99_999_999;
-
-const HEADERS: Readonly<Record<Protocol, (timeoutMs: number) => Record<string, string>>> = {
-  grpc: (timeoutMs) => ({
-    "content-type": "application/grpc+proto",
-    te: "trailers",
-    ...(timeoutMs > 0 && { "grpc-timeout": `${Math.min(timeoutMs, MAX_GRPC_TIMEOUT_MS)}m` }),
-  }),
-  connect: (timeoutMs) => ({
-    "content-type": "application/proto",
-    "connect-protocol-version": "1",
-    ...(timeoutMs > 0 && { "connect-timeout-ms": String(timeoutMs) }),
-  }),
-};
+/** The call has its own timer, so the transport gets no timeout. `grpc-timeout` allows eight digits. */
+function timeoutHeader({ timeoutMs }: SingleCall, protocol: Protocol): Record<string, string> {
+  if (timeoutMs === 0) return {};
+  if (protocol === "connect") return { "connect-timeout-ms": String(timeoutMs) };
+  return { "grpc-timeout": `${Math.min(timeoutMs, 99_999_999)}m` };
+}
 
 /** Detects an overloaded server, or one that is down behind its proxy. This call may have started, and the next may succeed. */
 function isTransient(status: number): boolean {
@@ -136,9 +159,11 @@ function isTransient(status: number): boolean {
 }
 
 /** Returns false if the server does not know the protocol, and has therefore done nothing. */
-function isSupported({ status, headers }: StreamResponse, protocol: Protocol): boolean {
+function isSupported(
+  { ":status": status = 0, "content-type": type = "" }: ResponseHead,
+  protocol: Protocol,
+): boolean {
   if (isTransient(status)) return true;
-  const type = headers["content-type"] ?? "";
   if (protocol === "grpc") return status === 200 && /^application\/grpc($|[+;])/.test(type);
   return (
     /^application\/(proto|json)($|;)/.test(type) && (status === 200) === type.startsWith("application/proto")
@@ -148,41 +173,4 @@ function isSupported({ status, headers }: StreamResponse, protocol: Protocol): b
 function unsupportedProtocol(status: number): ConnectError {
   const problem = `the peer responded with HTTP ${status}: is its address that of a raft-node --listen, or of a gRPC server?`;
   return new ConnectError(problem, Code.Unknown);
-}
-
-function readResponse(response: StreamResponse, protocol: Protocol): Uint8Array {
-  const { status, body, isWhole } = response;
-  if (!isWhole) throw new TransportError("killed", "the response was truncated");
-  if (protocol === "grpc" && status === 200) return readGrpcResponse(response);
-  if (status === 200) return body;
-  const fallback = new ConnectError(`the peer responded with HTTP ${status}`, codeFromHttpStatus(status));
-  throw errorFromJsonBytes(body, undefined, fallback);
-}
-
-function readGrpcResponse({ headers, trailers, body }: StreamResponse): Uint8Array {
-  const grpcStatus = "grpc-status" in headers ? headers : trailers;
-  if (grpcStatus["grpc-status"] === undefined)
-    throw new TransportError("killed", "the response has no gRPC status");
-  const error = errorOf(grpcStatus);
-  if (error !== undefined) throw error;
-  const [message] = new FrameReader(body.length).push(body);
-  if (message === undefined || message.flags !== 0) {
-    throw new TransportError("rejected", "the response is not a gRPC message");
-  }
-  return message.body;
-}
-
-function errorOf(grpcStatus: IncomingHttpHeaders): ConnectError | undefined {
-  const status = new Headers();
-  for (const name of ["grpc-status", "grpc-message", "grpc-status-details-bin"]) {
-    const value = grpcStatus[name];
-    if (typeof value === "string") status.set(name, value);
-  }
-  try {
-    return findTrailerError(status);
-  } catch {
-    // The server has escaped the message or the details differently.
-    const code = Number(grpcStatus["grpc-status"]);
-    return new ConnectError(status.get("grpc-message") ?? "", code in Code ? code : Code.Unknown);
-  }
 }

@@ -1,13 +1,14 @@
 // A binary client-streaming call of the Connect protocol, directly on an HTTP/2 stream. Large chunks are written without copying.
-// connect-node's client copies each one twice, and V8 collects that off-heap garbage late, which would cause most of the memory
-// growth of a node that sends a snapshot.
+// connect-node's client copies each one several times, which takes three times the CPU, and V8 collects the copies late, which
+// would cause most of the memory growth of a node that sends a snapshot.
 
 import type { ClientHttp2Stream, OutgoingHttpHeaders } from "node:http2";
 import { Code, ConnectError } from "@connectrpc/connect";
 import { endStreamFlag, endStreamFromJson, errorFromJsonBytes } from "@connectrpc/connect/protocol-connect";
-import { NGHTTP2_CANCEL, responseOn, type StreamSource } from "../../rpc/sessions/stream-response.js";
+import { NGHTTP2_CANCEL, noResponse, type StreamSource } from "../../rpc/sessions/stream-source.js";
 import { describeError, TransportError } from "../../rpc/transport-errors.js";
 import { FRAME_PREFIX_BYTES, FrameReader, writeFramePrefix } from "../../rpc/wire/message-frames.js";
+import { Pieces } from "../../rpc/wire/pieces.js";
 
 export interface UploadOptions {
   readonly path: string;
@@ -15,6 +16,12 @@ export interface UploadOptions {
   readonly maxResponseBytes: number;
   /** Cancels the call, which then throws the signal's reason. */
   readonly signal: AbortSignal;
+}
+
+interface UploadResponse {
+  readonly status: number;
+  readonly contentType: string;
+  readonly body: Buffer;
 }
 
 /** One encoded message, as parts that are concatenated on the wire. */
@@ -41,14 +48,13 @@ export async function upload(
   if (signal.aborted) abort();
   const answer = responseOn(source, stream, maxResponseBytes);
   try {
-    const {
-      status,
-      headers: said,
-      body,
-    } = await Promise.race([answer, sendAll(stream, messages).then(() => answer)]);
+    const { status, contentType, body } = await Promise.race([
+      answer,
+      sendAll(stream, messages).then(() => answer),
+    ]);
     if (status !== 200) throw errorOfResponse(status, body);
     // A gRPC server reports an unknown path and content type with status 200.
-    if (said["content-type"]?.startsWith("application/grpc") === true) throw notServed("gRPC alone");
+    if (contentType.startsWith("application/grpc")) throw notServed("gRPC alone");
     return messageIn(body);
   } catch (error) {
     throw signal.aborted ? signal.reason : error;
@@ -56,6 +62,30 @@ export async function upload(
     signal.removeEventListener("abort", abort);
     if (!stream.closed) stream.close(NGHTTP2_CANCEL);
   }
+}
+
+/** @throws TransportError if the response is too large or missing */
+function responseOn(
+  source: StreamSource,
+  stream: ClientHttp2Stream,
+  maxBytes: number,
+): Promise<UploadResponse> {
+  return new Promise((resolve, reject) => {
+    const pieces = new Pieces();
+    // The `close` handler reports the failure.
+    stream.on("error", () => undefined);
+    stream.on("close", () => reject(noResponse(stream)));
+    stream.on("data", (piece: Buffer) => {
+      pieces.add(piece);
+      if (pieces.length <= maxBytes) return;
+      reject(new TransportError("tooLarge", `the response exceeds ${maxBytes} bytes`));
+      stream.close(NGHTTP2_CANCEL);
+    });
+    stream.on("response", ({ ":status": status = 0, "content-type": contentType = "" }) => {
+      source.notifyResponseByteRead(stream);
+      stream.on("end", () => resolve({ status, contentType, body: pieces.take() }));
+    });
+  });
 }
 
 /** Resolves when everything is written or the stream has ended. Rejects only if `messages` throws. */
@@ -88,11 +118,9 @@ async function sendAll(stream: ClientHttp2Stream, messages: AsyncIterable<Messag
  * Returns the single message of the response.
  * @throws ConnectError if the peer ended the call with an error
  */
-function messageIn(body: Uint8Array): Uint8Array {
+function messageIn(body: Buffer): Uint8Array {
   let message: Uint8Array | undefined;
-  for (const frame of new FrameReader(body.length).push(
-    Buffer.from(body.buffer, body.byteOffset, body.length),
-  )) {
+  for (const frame of new FrameReader(body.length).push(body)) {
     if ((frame.flags & endStreamFlag) === 0) {
       message = frame.body;
       continue;

@@ -14,14 +14,15 @@ import {
 } from "../../../src/rpc/exchange/exchange-codec.js";
 import { PendingCall, type UnaryCall } from "../../../src/rpc/exchange/pending-call.js";
 import { SingleCalls } from "../../../src/rpc/exchange/single-calls.js";
-import { NGHTTP2_CANCEL } from "../../../src/rpc/sessions/stream-response.js";
+import { NGHTTP2_CANCEL } from "../../../src/rpc/sessions/stream-source.js";
 import { DeadlineBeforeSending } from "../../../src/rpc/transport-errors.js";
 import { FrameReader, writeFramePrefix } from "../../../src/rpc/wire/message-frames.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { HeldPeer, type HeldStream } from "../support/held-peer.js";
 
 const TYPE = "application/connect+proto";
-const LARGE = { body: new Uint8Array(MAX_SHARED_BYTES) };
+/** A valid message, which consists of one field with the value 8 many times. */
+const LARGE = { body: new Uint8Array(MAX_SHARED_BYTES).fill(8) };
 
 function open(options: Partial<ExchangeClientOptions> = {}) {
   const [peer, clock] = [new HeldPeer(), new ManualClock()];

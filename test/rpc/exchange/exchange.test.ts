@@ -31,7 +31,7 @@ import type { UnaryCall } from "../../../src/rpc/exchange/pending-call.js";
 import { DEFAULT_TRANSPORT_LIMITS } from "../../../src/rpc/limits.js";
 import { type Http2Listener, listenHttp2 } from "../../../src/rpc/listeners/http2-server.js";
 import { Http2Session } from "../../../src/rpc/sessions/http2-session.js";
-import type { StreamSource } from "../../../src/rpc/sessions/stream-response.js";
+import type { StreamSource } from "../../../src/rpc/sessions/stream-source.js";
 import { classifyFailure } from "../../../src/rpc/transport-errors.js";
 import { FRAME_PREFIX_BYTES, type Frame, FrameReader } from "../../../src/rpc/wire/message-frames.js";
 import { propertyRuns } from "../../support/property.js";

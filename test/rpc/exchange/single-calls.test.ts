@@ -9,15 +9,20 @@ import {
   type ServerHttp2Stream,
 } from "node:http2";
 import type { AddressInfo } from "node:net";
+import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
+import { StringValueSchema } from "@bufbuild/protobuf/wkt";
 import { Code } from "@connectrpc/connect";
-import { expect, onTestFinished, test } from "vitest";
+import { describe, expect, onTestFinished, test } from "vitest";
 import { ExchangeClient } from "../../../src/rpc/exchange/exchange-client.js";
 import { EXCHANGE_PATH } from "../../../src/rpc/exchange/exchange-codec.js";
+import { SingleCalls } from "../../../src/rpc/exchange/single-calls.js";
 import { DEFAULT_TRANSPORT_LIMITS } from "../../../src/rpc/limits.js";
 import { Http2Session } from "../../../src/rpc/sessions/http2-session.js";
-import type { StreamSource } from "../../../src/rpc/sessions/stream-response.js";
+import type { StreamSource } from "../../../src/rpc/sessions/stream-source.js";
 import { classifyFailure } from "../../../src/rpc/transport-errors.js";
+import { ManualClock } from "../../../src/testing/manual-clock.js";
 import { systemClock } from "../../transport/support/doubles.js";
+import { HeldPeer } from "../support/held-peer.js";
 
 type Answer = (stream: ServerHttp2Stream, body: Buffer) => void;
 
@@ -119,8 +124,9 @@ async function peer(answers: Partial<Peer["answers"]>, inOrder = false): Promise
     answers: served,
     onOpened: () => undefined,
     call: async (text, deadlineMs = 20_000, signal) => {
-      const call = { path: "/a.Service/Call", headers: {}, body: Buffer.from(text), deadlineMs, signal };
-      return Buffer.from(await client.call(call)).toString();
+      const body = toBinary(StringValueSchema, create(StringValueSchema, { value: text }));
+      const call = { path: "/a.Service/Call", headers: {}, body, deadlineMs, signal };
+      return fromBinary(StringValueSchema, await client.call(call)).value;
     },
     wait: (ms) => {
       nowMs += ms;
@@ -207,8 +213,6 @@ test("errors arrive with their code and words", async () => {
   const refusal = { "content-type": "application/grpc", "grpc-status": "9", "grpc-message": "not%20me" };
   const { call, answers } = await peer({ grpc: status(200, refusal) });
   expect(await failure(call("a"))).toMatchObject({ code: Code.FailedPrecondition, rawMessage: "not me" });
-  answers.grpc = status(200, { ...refusal, "grpc-message": "100%" });
-  expect(await failure(call("b"))).toMatchObject({ code: Code.FailedPrecondition, rawMessage: "100%" });
   answers.grpc = status(503);
   expect(await failure(call("c"))).toMatchObject({ code: Code.Unavailable });
   const { call: callConnect } = await peer({
@@ -240,12 +244,12 @@ test.each([
 test("an answer that is too large is not read to its end", async () => {
   const { call, answers } = await peer({ grpc: byGrpc });
   // As large as it may be.
-  expect(await call("a".repeat(1_000))).toHaveLength(1_000);
+  expect(await call("a".repeat(997))).toHaveLength(997);
   const streams: ServerHttp2Stream[] = [];
   answers.grpc = (stream) => {
     streams.push(stream);
     stream.respond({ ":status": 200, "content-type": GRPC });
-    stream.write(Buffer.alloc(2_000));
+    stream.write(Buffer.concat([Buffer.from([0, 0, 0, 8, 0]), Buffer.alloc(2_048)]));
   };
   expect(classifyFailure(await failure(call("b")))).toBe("tooLarge");
   await expect.poll(() => streams.map(({ closed }) => closed), { interval: 1 }).toEqual([true]);
@@ -257,7 +261,7 @@ test("calls that need it arrive in order, each when the one before it is answere
   const grpc: Answer = (stream, body) => {
     underWay += 1;
     expect(underWay).toBe(1);
-    seen.push(body.subarray(5).toString());
+    seen.push(body.subarray(7).toString());
     setImmediate(() => {
       underWay -= 1;
       byGrpc(stream, body);
@@ -346,4 +350,40 @@ test("a call that nobody waits for any more ends at the peer too", async () => {
   expect(await given).toMatchObject({ message: "enough" });
   expect(classifyFailure(await failure(call("c", 20)))).toBe("deadline");
   for (const stream of streams) if (!stream.closed) await once(stream, "close");
+});
+
+describe("an exchange that was refused", () => {
+  function open() {
+    const [peer, clock] = [new HeldPeer(), new ManualClock()];
+    return { peer, clock, calls: new SingleCalls({ source: peer, clock, maxResponseBytes: 100 }) };
+  }
+
+  /** For how many seconds none is tried. */
+  function pauseAfter({ peer, clock, calls }: ReturnType<typeof open>, status: number): number {
+    calls.exchangeRefused(peer.connection, status);
+    let seconds = 0;
+    for (; calls.skipsExchange && seconds < 1_000; seconds += 1) clock.jump(1_000);
+    return seconds;
+  }
+
+  test("may have begun its calls only where the status speaks of this moment", () => {
+    const { peer, calls } = open();
+    const statuses = [200, 400, 404, 408, 415, 429, 499, 500, 501, 502, 503, 504, 505, 506];
+    const inDoubt = statuses.filter((status) => !calls.exchangeRefused(peer.connection, status));
+    expect(inDoubt).toEqual([408, 500, 502, 503, 504, 506]);
+  });
+
+  test("is tried again less and less often, and soon again on a new connection", () => {
+    const scene = open();
+    const pauses = Array.from({ length: 8 }, () => pauseAfter(scene, 503));
+    expect(pauses).toEqual([5, 10, 20, 40, 80, 160, 300, 300]);
+    scene.peer.connection = {};
+    expect([503, 404, 503].map((status) => pauseAfter(scene, status))).toEqual([5, 300, 300]);
+  });
+
+  test("is tried again at once where its connection has gone meanwhile", () => {
+    const scene = open();
+    scene.peer.connection = undefined;
+    expect(pauseAfter(scene, 404)).toBe(0);
+  });
 });

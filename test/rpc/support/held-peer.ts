@@ -2,7 +2,7 @@
 
 import type { ClientHttp2Stream, IncomingHttpHeaders, OutgoingHttpHeaders } from "node:http2";
 import { Duplex } from "node:stream";
-import type { StreamSource } from "../../../src/rpc/sessions/stream-response.js";
+import type { StreamSource } from "../../../src/rpc/sessions/stream-source.js";
 
 export class HeldStream extends Duplex {
   /** With which it was reset, by either side. */
