@@ -14,9 +14,9 @@ import {
 import { systemClock } from "../src/node/loop/system-clock.js";
 import { SILENT } from "../src/node/options.js";
 import { ExchangeClient } from "../src/rpc/exchange/exchange-client.js";
-import { DEFAULT_TRANSPORT_LIMITS } from "../src/rpc/limits.js";
-import { listenHttp2 } from "../src/rpc/listeners/http2-server.js";
 import { Http2Session } from "../src/rpc/sessions/http2-session.js";
+import { DEFAULT_TRANSPORT_LIMITS } from "../src/transport/limits.js";
+import { listenHttp2 } from "../src/transport/listeners.js";
 import { SEND_RAFT_MESSAGE_PATH } from "../src/transport/peers/envelope-calls.js";
 import type { Benchmark, Options, Report } from "./report.js";
 

@@ -183,19 +183,10 @@ export { type PlacementCenter, startPlacementCenter } from "./placement/server.j
 export type { StoreContents } from "./placement/store-backup.js";
 export type { NodeHandler } from "./rpc/adapters/pages.js";
 export type { CallGuard } from "./rpc/calls/call-guard.js";
-export type { Routes, RoutesOfGroup } from "./rpc/calls/routing.js";
-export type { TransportLimits } from "./rpc/limits.js";
-export {
-  type Http1Listener,
-  type Http1ServerOptions,
-  listenHttp1,
-  type SharedPortHttp1,
-} from "./rpc/listeners/http1-server.js";
-export {
-  type Http2Listener,
-  type Http2ServerOptions,
-  listenHttp2,
-} from "./rpc/listeners/http2-server.js";
+export type { Routes } from "./rpc/calls/routing.js";
+export type { RpcLimits } from "./rpc/limits.js";
+export type { Http1Listener, SharedPortHttp1 } from "./rpc/listeners/http1-server.js";
+export type { Http2Listener } from "./rpc/listeners/http2-server.js";
 export { ListenError } from "./rpc/listeners/listen.js";
 export type { Listener } from "./rpc/listeners/listener.js";
 export type { MemoryBudget } from "./rpc/memory-budget.js";
@@ -269,6 +260,14 @@ export {
   type ConnectTransportOptions,
   createConnectTransport,
 } from "./transport/connect-transport.js";
+export type { RoutesOfGroup } from "./transport/group-routing.js";
+export type { TransportLimits } from "./transport/limits.js";
+export {
+  type Http1ServerOptions,
+  type Http2ServerOptions,
+  listenHttp1,
+  listenHttp2,
+} from "./transport/listeners.js";
 export type { InboundConnection } from "./transport/liveness/crash-detector.js";
 export { type RaftServiceOptions, raftRoutes } from "./transport/raft-service.js";
 export {

@@ -14,10 +14,10 @@ import {
   raftConfig,
 } from "../node/options.js";
 import type { CompactionOptions } from "../node/snapshots/snapshotting.js";
-import { type TransportLimits, transportLimits } from "../rpc/limits.js";
 import { addressProblem, formatAddress, type HostAndPort, splitAddress } from "../services/address.js";
 import { FORWARDING } from "../services/leader/forwarding.js";
 import { completeSpaceLimits, type SpaceLimits } from "../storage/space-guard.js";
+import { type TransportLimits, transportLimits } from "../transport/limits.js";
 import { canonicalAddress } from "../util/same-address.js";
 
 /** An id, as a bigint or safe integer. Node ids start at 1, and group ids at 0. */

@@ -1,29 +1,7 @@
-// The limits and timeouts of the network layer, with their defaults.
+// The limits and timeouts of connections and calls, with their defaults.
 
-import { defined } from "../core/defined.js";
-
-/** Sizes are in bytes and times in milliseconds. All other limits are counts. */
-export interface TransportLimits {
-  /** Maximum size of one encoded Raft message, sent or received. */
-  readonly maxMessageBytes: number;
-  /** An envelope is sent when it reaches this size. A larger message is sent alone. */
-  readonly maxEnvelopeBytes: number;
-  readonly maxEnvelopeMessages: number;
-  /** Maximum unacknowledged envelopes to one peer. Appends and other messages each have this limit. */
-  readonly maxEnvelopesInFlight: number;
-  /** How long messages wait for the response to an earlier envelope before they are sent anyway. */
-  readonly envelopeSpacingMs: number;
-  /**
-   * Maximum size of one group's appends and forwarded proposals that are queued for a peer. More are dropped, and the peer is reported
-   * unreachable. Several groups share twice this size, and each may use as much as it leaves free.
-   */
-  readonly maxQueuedAppendBytes: number;
-  /** Maximum other messages queued for a peer, such as heartbeats and votes. The oldest are dropped. Groups share it like `maxQueuedAppendBytes`. */
-  readonly maxQueuedControlMessages: number;
-  /** Maximum queued heartbeats of one group to a peer. A newer heartbeat supersedes an older one. */
-  readonly maxQueuedHeartbeats: number;
-  /** The deadline for sending an envelope and receiving its response. */
-  readonly envelopeDeadlineMs: number;
+/** Limits of connections and calls. Sizes are in bytes and times in milliseconds. All other limits are counts. */
+export interface RpcLimits {
   /** The deadline for the TCP, TLS and HTTP/2 handshakes together. A frozen process accepts TCP but sends no settings. */
   readonly connectTimeoutMs: number;
   /** A session that has received nothing for this long sends a PING. */
@@ -52,57 +30,15 @@ export interface TransportLimits {
   /** How many calls a client may cancel at once on one HTTP/2 connection, and then `streamResetsPerSecond`. More end the connection. */
   readonly streamResetBurst: number;
   readonly streamResetsPerSecond: number;
-  /** The size of the chunks in which a snapshot is sent, at most `maxMessageBytes`. */
-  readonly snapshotChunkBytes: number;
-  readonly maxSnapshotBytes: number;
-  /** Maximum concurrent snapshot transfers across all groups. Snapshots up to 1 MiB have a separate limit of the same size. */
-  readonly maxSnapshotSends: number;
-  /** Like `maxSnapshotSends`, for snapshots that this process receives. */
-  readonly maxSnapshotReceives: number;
-  /** A snapshot transfer that makes no progress for this long is cancelled. The received part is kept, so that it can resume. */
-  readonly snapshotStallMs: number;
-  /** Maximum total rate of outgoing snapshots. Infinity means no limit. */
-  readonly maxSnapshotBytesPerSecond: number;
-  /** Maximum addresses that are remembered for nodes outside the membership. */
-  readonly maxLearnedAddresses: number;
   /** Each kind of failure is logged at most once in this time for each peer. */
   readonly logIntervalMs: number;
   /** How long `close()` waits for calls in flight. */
   readonly closeGraceMs: number;
-  /** @deprecated Use `maxCallMemoryBytes`, which defaults to the sum of this (128 MiB) and `maxResponseBufferBytes` if either is set. */
-  readonly maxRequestBufferBytes?: number;
-  /** @deprecated Use `maxCallMemoryBytes`, which defaults to the sum of this (512 MiB) and `maxRequestBufferBytes` if either is set. */
-  readonly maxResponseBufferBytes?: number;
-  /** @deprecated the old name of `maxRequestBufferBytes` */
-  readonly maxArrivingBytes?: number;
-  /** @deprecated the old name of `maxResponseBufferBytes` */
-  readonly maxUnreadBytes?: number;
-  /** @deprecated the old name of `handshakeTimeoutMs` */
-  readonly newcomerMs?: number;
-  /** @deprecated the old name of `maxPendingHandshakes` */
-  readonly maxNewcomers?: number;
 }
 
-const NEW_NAMES = {
-  maxArrivingBytes: "maxRequestBufferBytes",
-  maxUnreadBytes: "maxResponseBufferBytes",
-  newcomerMs: "handshakeTimeoutMs",
-  maxNewcomers: "maxPendingHandshakes",
-} as const;
+const MiB = 1024 * 1024;
 
-const KiB = 1024;
-const MiB = 1024 * KiB;
-
-export const DEFAULT_TRANSPORT_LIMITS: TransportLimits = Object.freeze({
-  maxMessageBytes: 16 * MiB,
-  maxEnvelopeBytes: 256 * KiB,
-  maxEnvelopeMessages: 1024,
-  maxEnvelopesInFlight: 32,
-  envelopeSpacingMs: 2,
-  maxQueuedAppendBytes: 32 * MiB,
-  maxQueuedControlMessages: 4096,
-  maxQueuedHeartbeats: 4,
-  envelopeDeadlineMs: 5_000,
+export const DEFAULT_RPC_LIMITS: RpcLimits = Object.freeze({
   connectTimeoutMs: 1_000,
   pingIntervalMs: 1_000,
   pingTimeoutMs: 1_500,
@@ -119,63 +55,9 @@ export const DEFAULT_TRANSPORT_LIMITS: TransportLimits = Object.freeze({
   idleConnectionMs: 75_000,
   streamResetBurst: 10_000,
   streamResetsPerSecond: 1_000,
-  snapshotChunkBytes: 256 * KiB,
-  maxSnapshotBytes: 1024 * 1024 * MiB,
-  maxSnapshotSends: 2,
-  maxSnapshotReceives: 2,
-  snapshotStallMs: 15_000,
-  maxSnapshotBytesPerSecond: Number.POSITIVE_INFINITY,
-  maxLearnedAddresses: 64,
   logIntervalMs: 10_000,
   closeGraceMs: 1_000,
 });
 
 /** The largest value of a timer or an HTTP/2 setting. Node fires a timer with a longer delay at once. */
 export const MAX_31_BITS = 0x7fff_ffff;
-const OF_HTTP2: ReadonlySet<string> = new Set([
-  "streamWindowBytes",
-  "sessionWindowBytes",
-  "maxConcurrentStreams",
-  "streamResetsPerSecond",
-]);
-
-/**
- * Returns the defaults with the given changes. Times and HTTP/2 limits are capped at 2^31 - 1.
- * @throws RangeError if a limit is not a positive number, or two limits contradict each other
- */
-export function transportLimits(changes: Partial<TransportLimits> = {}): TransportLimits {
-  const given = defined(changes);
-  const byOldNames = Object.entries(given).flatMap(([name, value]) =>
-    isOldName(name) ? [[NEW_NAMES[name], value] as const] : [],
-  );
-  const renamed: Partial<TransportLimits> = { ...Object.fromEntries(byOldNames), ...given };
-  const limits = { ...DEFAULT_TRANSPORT_LIMITS, ...renamed };
-  for (const [name, value] of Object.entries(limits)) {
-    if (typeof value !== "number" || !(value > 0)) {
-      throw new RangeError(`transport limit ${name} must be a number above 0, not ${String(value)}`);
-    }
-  }
-  const { maxRequestBufferBytes: requests, maxResponseBufferBytes: responses } = renamed;
-  if (renamed.maxCallMemoryBytes === undefined && (requests ?? responses) !== undefined) {
-    limits.maxCallMemoryBytes = (requests ?? 128 * MiB) + (responses ?? 512 * MiB);
-  }
-  if (limits.maxEnvelopeBytes > limits.maxMessageBytes) {
-    throw new RangeError(
-      `transport limit maxEnvelopeBytes (${limits.maxEnvelopeBytes}) must not exceed maxMessageBytes ` +
-        `(${limits.maxMessageBytes}): raise maxMessageBytes`,
-    );
-  }
-  const cut = Object.entries(limits)
-    .filter(([name, value]) => value > MAX_31_BITS && (name.endsWith("Ms") || OF_HTTP2.has(name)))
-    .map(([name]) => [name, MAX_31_BITS] as const);
-  return { ...limits, ...Object.fromEntries(cut) };
-}
-
-function isOldName(name: string): name is keyof typeof NEW_NAMES {
-  return Object.hasOwn(NEW_NAMES, name);
-}
-
-/** Returns the size limit of a request: the largest message, a full envelope, and their framing. */
-export function maxRequestBytes(limits: TransportLimits): number {
-  return Math.min(limits.maxMessageBytes + limits.maxEnvelopeBytes + 16 * KiB, MAX_31_BITS);
-}

@@ -10,7 +10,7 @@
 // | `frozen` | no PING response, or no HTTP/2 settings after connecting | unknown | session destroyed, back off |
 // | `deadline` | no response in time on a live session | unknown | session kept |
 // | `tooLarge` | a size limit of either side is exceeded | no | logged: limits differ between nodes |
-// | `busy` | the peer's inbox or its snapshot slots are full | no | Raft retries |
+// | `busy` | the peer has no capacity now | no | the caller retries later |
 // | `rejected` | the peer responded with another error | no | logged with its message |
 // | `stopped` | this transport is closing, or the peer left the membership | unknown | nothing |
 

@@ -11,8 +11,8 @@ import {
   type WriteResponse,
 } from "../gen/service_pb.js";
 import type { PeerInbox } from "../node/ports.js";
-import { maxRequestBytes, type TransportLimits, transportLimits } from "../rpc/limits.js";
 import { describeError } from "../rpc/transport-errors.js";
+import { maxRequestBytes, type TransportLimits, transportLimits } from "./limits.js";
 import { SenderChecks, type SenderChecksOptions } from "./peers/sender-checks.js";
 import { ReceivedMetrics } from "./transport-metrics.js";
 

@@ -1,10 +1,9 @@
 // The headers by which the nodes of a cluster identify each other.
 
 import type { GroupId, NodeId } from "../core/types.js";
-import { GROUP_HEADER, parseGroupId } from "../rpc/calls/group-header.js";
 
-export { GROUP_HEADER, parseGroupId };
-
+/** Names the group of a call, in decimal. Without it, the call is for group 0. */
+export const GROUP_HEADER = "raft-group";
 export const CLUSTER_HEADER = "raft-cluster-id";
 export const FROM_HEADER = "raft-from";
 /** Changes with every start of a process. A new value means that the old sessions with it are dead. */
@@ -62,4 +61,11 @@ export function addressProblem(text: string): string | undefined {
   return isAddress(text)
     ? undefined
     : `${JSON.stringify(text)} is not host:port, as in 127.0.0.1:7001 or [::1]:7001`;
+}
+
+/** Parses a decimal id below 2^64. Returns undefined for anything else. */
+export function parseGroupId(text: string): GroupId | undefined {
+  if (!/^(0|[1-9][0-9]{0,19})$/.test(text)) return undefined;
+  const id = BigInt(text);
+  return id < 2n ** 64n ? id : undefined;
 }

@@ -13,8 +13,8 @@ import {
   SendRaftMessageResponseSchema,
 } from "../gen/service_pb.js";
 import type { Clock, Logger } from "../node/ports.js";
-import { maxRequestBytes, type TransportLimits, transportLimits } from "../rpc/limits.js";
 import { withEncoder } from "../rpc/protocols/shared-encoding.js";
+import { maxRequestBytes, type TransportLimits, transportLimits } from "./limits.js";
 import type { Sender } from "./peers/admission.js";
 import { requireMember } from "./peers/admission.js";
 import { groupRejection } from "./peers/group-rejections.js";

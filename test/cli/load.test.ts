@@ -7,8 +7,8 @@ import { writeLoadKeys } from "../../src/cli/load/load-keys.js";
 import { KvService } from "../../src/gen/service_pb.js";
 import { SILENT } from "../../src/node/options.js";
 import { PlacementClient } from "../../src/placement/client/client.js";
-import { transportLimits } from "../../src/rpc/limits.js";
-import { listenHttp2 } from "../../src/rpc/listeners/http2-server.js";
+import { transportLimits } from "../../src/transport/limits.js";
+import { listenHttp2 } from "../../src/transport/listeners.js";
 import { soon } from "../placement/memory-node.js";
 import { runInProcess } from "./recorded-output.js";
 

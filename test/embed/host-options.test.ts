@@ -15,10 +15,10 @@ import { MAX_DELAY_MS, systemClock } from "../../src/node/loop/system-clock.js";
 import { type RaftNodeOptions, SILENT } from "../../src/node/options.js";
 import { RaftNode } from "../../src/node/raft-node.js";
 import { type Connection, connectionKey } from "../../src/rpc/calls/connection.js";
-import { listenHttp2 } from "../../src/rpc/listeners/http2-server.js";
 import { callUnary } from "../../src/services/unary.js";
 import { BYTES_BETWEEN_CHECKS } from "../../src/storage/snapshots/snapshot-file.js";
 import { SnapshotFiles } from "../../src/storage/snapshots/snapshot-files.js";
+import { listenHttp2 } from "../../src/transport/listeners.js";
 import { TextStateMachine } from "../support/text-state-machine.js";
 import { begin, SELF, start, temporaryFolder } from "./host.js";
 

@@ -9,9 +9,9 @@ import { ErrorDetail_Outcome, ErrorDetailSchema, KvService } from "../../src/gen
 import { SILENT } from "../../src/node/options.js";
 import { PlacementClient, type PlacementClientOptions } from "../../src/placement/client/client.js";
 import { PlacementError } from "../../src/placement/client/error.js";
-import { transportLimits } from "../../src/rpc/limits.js";
-import { listenHttp2 } from "../../src/rpc/listeners/http2-server.js";
 import { ERROR_TABLE, type ErrorReason } from "../../src/services/connect-errors.js";
+import { transportLimits } from "../../src/transport/limits.js";
+import { listenHttp2 } from "../../src/transport/listeners.js";
 import { inSimulatedTime } from "../support/simulated-time.js";
 import { createAuthority, type Identity } from "../transport/support/certificates.js";
 import { freePorts, TestCluster } from "./cluster.js";

@@ -7,8 +7,8 @@ import { expect, onTestFinished, test } from "vitest";
 import { KvService } from "../../src/gen/service_pb.js";
 import { SILENT } from "../../src/node/options.js";
 import { PlacementClient } from "../../src/placement/client/client.js";
-import { DEFAULT_TRANSPORT_LIMITS, transportLimits } from "../../src/rpc/limits.js";
-import { listenHttp2 } from "../../src/rpc/listeners/http2-server.js";
+import { DEFAULT_TRANSPORT_LIMITS, transportLimits } from "../../src/transport/limits.js";
+import { listenHttp2 } from "../../src/transport/listeners.js";
 
 /** Answers watches when `admit` lets it, and holds them until it is closed. */
 async function watchedServer(maxConcurrentStreams: number, admit: () => Promise<void> = async () => {}) {

@@ -15,8 +15,8 @@ import { TxnRequestSchema } from "../../src/gen/etcd/rpc_pb.js";
 import { KvService } from "../../src/gen/service_pb.js";
 import { EXCHANGE_PATH, encodeRequest } from "../../src/rpc/exchange/exchange-codec.js";
 import { encodeTrailers } from "../../src/rpc/http2/header-encoder.js";
-import { listenHttp2 } from "../../src/rpc/listeners/http2-server.js";
 import { framed } from "../../src/rpc/wire/message-frames.js";
+import { listenHttp2 } from "../../src/transport/listeners.js";
 import { RecordingLogger } from "../transport/support/doubles.js";
 import { END_HEADERS, END_STREAM, frame, PREFACE, SETTINGS, Type } from "./http2/raw-client.js";
 

@@ -8,10 +8,10 @@ import { RaftClientService, ReadConsistency } from "../../src/gen/service_pb.js"
 import { systemClock } from "../../src/node/loop/system-clock.js";
 import { MemoryStateMachine } from "../../src/node/memory-state-machine.js";
 import { SILENT } from "../../src/node/options.js";
-import { listenHttp2 } from "../../src/rpc/listeners/http2-server.js";
 import { clientRoutes } from "../../src/services/client-service.js";
 import { errorDetail } from "../../src/services/connect-errors.js";
 import { LeaderCalls } from "../../src/services/leader/leader-calls.js";
+import { listenHttp2 } from "../../src/transport/listeners.js";
 import { Tally } from "../support/tally.js";
 import { addressesFor, startNode } from "./nodes.js";
 

@@ -21,7 +21,6 @@ import { ServerReflection as Alpha } from "../../src/gen/grpc/reflection/v1alpha
 import { KvService, RaftMetricsService } from "../../src/gen/service_pb.js";
 import type { NodeEvents } from "../../src/node/events.js";
 import { SILENT } from "../../src/node/options.js";
-import { listenHttp2 } from "../../src/rpc/listeners/http2-server.js";
 import { errorDetail } from "../../src/services/connect-errors.js";
 import { LeaderCalls } from "../../src/services/leader/leader-calls.js";
 import { healthRoutes } from "../../src/services/monitoring/health-service.js";
@@ -29,6 +28,7 @@ import { metricsRoutes } from "../../src/services/monitoring/metrics-service.js"
 import { Readiness } from "../../src/services/monitoring/readiness.js";
 import { reflectionRoutes } from "../../src/services/reflection-service.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";
+import { listenHttp2 } from "../../src/transport/listeners.js";
 import { kept } from "../support/garbage.js";
 import { nodeStatus } from "../support/node-status.js";
 

@@ -9,11 +9,11 @@ import { describe, expect, onTestFinished, test } from "vitest";
 import { ConnectDialer } from "../../src/embed/peer-dialer.js";
 import { RaftAdminService, RaftMetricsService } from "../../src/gen/service_pb.js";
 import { SILENT } from "../../src/node/options.js";
-import { listenHttp2 } from "../../src/rpc/listeners/http2-server.js";
 import { adminRoutes } from "../../src/services/admin-service.js";
 import { SnapshotDownloads } from "../../src/services/snapshot-download.js";
 import { crc32 } from "../../src/storage/checksum.js";
 import { ManualClock } from "../../src/testing/manual-clock.js";
+import { listenHttp2 } from "../../src/transport/listeners.js";
 import {
   addressesFor,
   allSay,

@@ -2,11 +2,11 @@
 
 import type { NodeId } from "../../core/types.js";
 import type { Logger } from "../../node/ports.js";
-import type { TransportLimits } from "../../rpc/limits.js";
 import type { ListenTarget } from "../../rpc/listeners/listen.js";
 import type { HostAndPort } from "../../services/address.js";
 import type { LogLevelControl } from "../../services/admin-service.js";
 import type { LmdbStorageOptions } from "../../storage/lmdb-storage.js";
+import type { TransportLimits } from "../../transport/limits.js";
 import type { AccessOptions } from "../access.js";
 import type { AddressOption, IdOption } from "../node-options.js";
 import type { TlsOptions } from "../tls.js";

@@ -2,12 +2,14 @@
 
 import { MAX_DELAY_MS } from "../../node/loop/system-clock.js";
 import type { NodeHandler } from "../../rpc/adapters/pages.js";
-import type { Routes, RoutesOfGroup } from "../../rpc/calls/routing.js";
-import { maxRequestBytes, transportLimits } from "../../rpc/limits.js";
-import { type Http1Listener, http1OnSharedPort, listenHttp1 } from "../../rpc/listeners/http1-server.js";
-import { type Http2Listener, listenHttp2 } from "../../rpc/listeners/http2-server.js";
+import type { Routes } from "../../rpc/calls/routing.js";
+import type { Http1Listener } from "../../rpc/listeners/http1-server.js";
+import type { Http2Listener } from "../../rpc/listeners/http2-server.js";
 import type { GatewayPaths } from "../../rpc/protocols/json-gateway.js";
 import type { HostAndPort } from "../../services/address.js";
+import type { RoutesOfGroup } from "../../transport/group-routing.js";
+import { maxRequestBytes, transportLimits } from "../../transport/limits.js";
+import { http1OnSharedPort, listenHttp1, listenHttp2 } from "../../transport/listeners.js";
 import type { RunningProcess } from "../embedded-node.js";
 import { probesOnly } from "../http/operator-http.js";
 import { type WebFiles, webFileHandler } from "../http/web-files.js";

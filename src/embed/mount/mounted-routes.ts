@@ -21,10 +21,11 @@ import { compressionBrotli, compressionGzip } from "@connectrpc/connect-node";
 import { CallService } from "../../gen/service_pb.js";
 import { type CallGuard, guardedCall, guardInterceptor } from "../../rpc/calls/call-guard.js";
 import { type Connection, connectionKey } from "../../rpc/calls/connection.js";
-import type { Routes, RoutesOfGroup } from "../../rpc/calls/routing.js";
-import { unknownGroup } from "../../rpc/wire/call-error.js";
+import type { Routes } from "../../rpc/calls/routing.js";
 import { ShuttingDown, toConnectError } from "../../services/connect-errors.js";
 import { eachRoute, type RouteOptions } from "../../services/each-route.js";
+import type { RoutesOfGroup } from "../../transport/group-routing.js";
+import { unknownGroup } from "../../transport/group-routing.js";
 import { GROUP_HEADER, parseGroupId } from "../../transport/headers.js";
 import type { TlsOptions } from "../tls.js";
 

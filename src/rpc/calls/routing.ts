@@ -1,19 +1,19 @@
-// Finds the route of a call by its path and, in a process with many groups, by the group that its headers name.
+// Finds the route of a call by its path and its headers.
 
 import type { IncomingHttpHeaders } from "node:http";
 import { Code, ConnectError, type ConnectRouter } from "@connectrpc/connect";
-import type { GroupId } from "../../core/types.js";
 import type { Logger } from "../../node/ports.js";
-import { unknownGroup } from "../wire/call-error.js";
 import type { CallGuard } from "./call-guard.js";
-import { GROUP_HEADER, parseGroupId } from "./group-header.js";
 import { type Route, type RouteTable, routeTable } from "./route-table.js";
 
 /** Registers services on a Connect router. */
 export type Routes = (router: ConnectRouter) => void;
 
-/** Returns the routes of a group, or undefined if it is not open here. It must return the same function while they stay the same. */
-export type RoutesOfGroup = (id: GroupId) => Routes | undefined;
+/**
+ * Returns the routes in which the path of a call is looked up, in order. The same routes must be the same function.
+ * @throws ConnectError to refuse the call
+ */
+export type SelectRoutes = (headers: IncomingHttpHeaders) => readonly Routes[];
 
 /** The settings that apply to all routes of a listener. */
 export interface CallSettings {
@@ -28,48 +28,38 @@ export interface CallSettings {
 }
 
 export interface RoutingOptions extends CallSettings {
-  /** Serves calls that name no group, or group 0. */
   readonly routes: Routes;
-  /** Serves other groups, and the paths of group 0 that `routes` lacks. Default: there are no groups. */
-  readonly routesOfGroup?: RoutesOfGroup | undefined;
+  /** Chooses the routes by the headers of each call. Default: always `routes`. */
+  readonly selectRoutes?: SelectRoutes | undefined;
 }
 
 export interface Routing extends CallSettings {
-  /** Returns undefined for an unknown path. @throws ConnectError if the headers name a group that is not open here */
+  /** Returns undefined for an unknown path. @throws the errors of `selectRoutes` */
   find(path: string, headers: IncomingHttpHeaders): Route | undefined;
 }
 
-export function buildRouting({ routes, routesOfGroup, ...settings }: RoutingOptions): Routing {
-  const own = routeTable(routes);
-  // A table is built on the first call, since there may be thousands of groups, and is collected with its group.
-  const ofGroups = new WeakMap<Routes, RouteTable>();
+export function buildRouting({
+  routes,
+  selectRoutes = () => [routes],
+  ...settings
+}: RoutingOptions): Routing {
+  // Other tables are built on their first call, since there may be thousands, and are collected with their routes.
+  const tables = new WeakMap<Routes, RouteTable>([[routes, routeTable(routes)]]);
   const find = (path: string, headers: IncomingHttpHeaders): Route | undefined => {
-    const id = groupOf(headers);
-    const route = id === 0n ? own.get(path) : undefined;
-    if (route !== undefined) return route;
-    const groupRoutes = routesOfGroup?.(id);
-    if (groupRoutes === undefined) {
-      if (id !== 0n) throw unknownGroup(id);
-      return undefined;
+    for (const selected of selectRoutes(headers)) {
+      let table = tables.get(selected);
+      if (table === undefined) {
+        table = routeTable(selected);
+        tables.set(selected, table);
+      }
+      const route = table.get(path);
+      if (route !== undefined) return route;
     }
-    let table = ofGroups.get(groupRoutes);
-    if (table === undefined) {
-      table = routeTable(groupRoutes);
-      ofGroups.set(groupRoutes, table);
-    }
-    return table.get(path);
+    return undefined;
   };
   return { ...settings, find };
 }
 
 export function unknownMethod(path: string): ConnectError {
   return new ConnectError(`unknown method ${path.slice(0, 200)}`, Code.Unimplemented);
-}
-
-function groupOf({ [GROUP_HEADER]: header }: IncomingHttpHeaders): GroupId {
-  if (header === undefined) return 0n;
-  const id = typeof header === "string" ? parseGroupId(header) : undefined;
-  if (id !== undefined) return id;
-  const problem = `the header ${GROUP_HEADER} must be a group's id in decimal, not ${JSON.stringify(header.slice(0, 40))}`;
-  throw new ConnectError(problem, Code.InvalidArgument);
 }

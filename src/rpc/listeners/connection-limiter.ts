@@ -3,11 +3,11 @@
 
 import type { Server, Socket } from "node:net";
 import type { Logger } from "../../node/ports.js";
-import type { TransportLimits } from "../limits.js";
+import type { RpcLimits } from "../limits.js";
 
 export interface ConnectionLimiterOptions {
   readonly limits: Pick<
-    TransportLimits,
+    RpcLimits,
     "handshakeTimeoutMs" | "maxPendingHandshakes" | "maxConnections" | "logIntervalMs"
   >;
   readonly logger: Logger;

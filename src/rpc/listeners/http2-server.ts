@@ -8,7 +8,7 @@ import type { Logger } from "../../node/ports.js";
 import { serveHttp2 } from "../adapters/http2-adapter.js";
 import { ServerConnection } from "../http2/server-connection.js";
 import type { ServerStream } from "../http2/server-stream.js";
-import type { TransportLimits } from "../limits.js";
+import type { RpcLimits } from "../limits.js";
 import type { MemoryBudget } from "../memory-budget.js";
 import { describeError } from "../transport-errors.js";
 import { ConnectionLimiter } from "./connection-limiter.js";
@@ -91,7 +91,7 @@ export async function listenHttp2(options: Http2ServerOptions): Promise<Http2Lis
 }
 
 interface Http2SessionsOptions {
-  readonly limits: TransportLimits;
+  readonly limits: RpcLimits;
   readonly logger: Logger;
   readonly budget: MemoryBudget;
   /** Must not throw. */

@@ -8,8 +8,8 @@ import type { Logger } from "../../node/ports.js";
 import type { NodeHandler } from "../adapters/pages.js";
 import type { CallGuard } from "../calls/call-guard.js";
 import type { Pipeline } from "../calls/pipeline.js";
-import { buildRouting, type Routes, type RoutesOfGroup } from "../calls/routing.js";
-import { MAX_31_BITS, maxRequestBytes, type TransportLimits, transportLimits } from "../limits.js";
+import { buildRouting, type Routes, type SelectRoutes } from "../calls/routing.js";
+import { MAX_31_BITS, type RpcLimits } from "../limits.js";
 import { MemoryBudget } from "../memory-budget.js";
 import type { GatewayPaths } from "../protocols/json-gateway.js";
 import type { ListenAddress, ListenTarget } from "./listen.js";
@@ -17,8 +17,8 @@ import type { ListenAddress, ListenTarget } from "./listen.js";
 /** Port 0 picks a free port, which `Listener.address` then has. */
 export interface ListenerOptions extends ListenTarget {
   readonly routes: Routes;
-  /** Serves calls that name a group in the header `raft-group`. Default: there are no groups. */
-  readonly routesOfGroup?: RoutesOfGroup | undefined;
+  /** See `RoutingOptions`. */
+  readonly selectRoutes?: SelectRoutes | undefined;
   /** Authorizes every call. Default: all are accepted. */
   readonly guard?: CallGuard | undefined;
   /** The paths of the JSON gateway. Default: none. */
@@ -26,7 +26,9 @@ export interface ListenerOptions extends ListenTarget {
   /** Serves paths that have no route, such as probes. Default: 404. */
   readonly fallback?: NodeHandler | undefined;
   readonly logger: Logger;
-  readonly limits?: Partial<TransportLimits> | undefined;
+  readonly limits: RpcLimits;
+  /** The largest request message of a route that sets no limit of its own. */
+  readonly maxRequestBytes: number;
   /** Lets several listeners share `maxCallMemoryBytes`. Default: this listener has the whole limit to itself. */
   readonly budget?: MemoryBudget | undefined;
   /** How long open calls may take to end after `close`. */
@@ -42,7 +44,7 @@ export interface Listener {
 
 /** The parts that a listener needs to serve calls. */
 export interface CallServices {
-  readonly limits: TransportLimits;
+  readonly limits: RpcLimits;
   readonly pipeline: Pipeline;
   readonly budget: MemoryBudget;
   /** Ends the calls in flight. */
@@ -52,38 +54,39 @@ export interface CallServices {
 export function callServices(options: Omit<ListenerOptions, keyof ListenTarget>): CallServices {
   const {
     routes,
-    routesOfGroup,
+    selectRoutes,
     guard,
     logger,
     gateway,
     fallback,
+    limits,
+    maxRequestBytes,
     budget = createMemoryBudget(options),
   } = options;
-  const limits = transportLimits(options.limits);
   const shutdown = new AbortController();
   // Every call in flight may listen to the signal, so many listeners are not a leak.
   setMaxListeners(0, shutdown.signal);
   const routing = buildRouting({
     routes,
-    routesOfGroup,
+    selectRoutes,
     guard,
     logger,
     shutdownSignal: shutdown.signal,
-    maxBytes: maxRequestBytes(limits),
+    maxBytes: maxRequestBytes,
     maxResponseBytes: limits.maxResponseBytes,
   });
   return { limits, pipeline: { routing, logger, gateway, fallback }, budget, shutdown };
 }
 
 export function createMemoryBudget({
-  limits: given,
+  limits,
+  maxRequestBytes,
   logger,
-}: Pick<ListenerOptions, "limits" | "logger">): MemoryBudget {
-  const limits = transportLimits(given);
+}: Pick<ListenerOptions, "limits" | "maxRequestBytes" | "logger">): MemoryBudget {
   // While the largest request is decoded, its pieces and its decoded form are both charged.
   return new MemoryBudget({
     maxBytes: limits.maxCallMemoryBytes,
-    minShareBytes: 3 * maxRequestBytes(limits),
+    minShareBytes: 3 * maxRequestBytes,
     logger,
   });
 }

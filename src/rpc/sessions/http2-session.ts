@@ -22,11 +22,11 @@ import {
 import { assertNever } from "../../core/errors.js";
 import type { Cancel, Clock } from "../../node/ports.js";
 import { backoffMs } from "../../util/backoff.js";
-import type { TransportLimits } from "../limits.js";
+import type { RpcLimits } from "../limits.js";
 import { classifyFailure, describeError, EarlierFailure, TransportError } from "../transport-errors.js";
 
 export type Http2SessionLimits = Pick<
-  TransportLimits,
+  RpcLimits,
   | "connectTimeoutMs"
   | "pingIntervalMs"
   | "pingTimeoutMs"

@@ -1,14 +1,8 @@
-// Encodes the error of a single call or group, which is sent inside an otherwise successful response.
+// Encodes the error of a single call, which is sent inside an otherwise successful response.
 
 import { create, toBinary } from "@bufbuild/protobuf";
 import { Code, ConnectError } from "@connectrpc/connect";
-import type { GroupId } from "../../core/types.js";
-import {
-  type CallError,
-  CallErrorSchema,
-  ErrorDetail_Outcome,
-  ErrorDetailSchema,
-} from "../../gen/service_pb.js";
+import { type CallError, CallErrorSchema } from "../../gen/service_pb.js";
 
 export function callErrorOf({ code, rawMessage: message, details }: ConnectError): CallError {
   return create(CallErrorSchema, {
@@ -26,19 +20,4 @@ export function connectErrorOf({ code, message, details }: CallError): ConnectEr
   const error = new ConnectError(message, code in Code ? code : Code.Unknown);
   error.details = details.map(({ type, value }) => ({ type, value }));
   return error;
-}
-
-const UNKNOWN_GROUP_REASON = "unknownGroup";
-
-/** Returns the error for a group that this process has not opened. */
-export function unknownGroup(id: GroupId): ConnectError {
-  const value = { reason: UNKNOWN_GROUP_REASON, outcome: ErrorDetail_Outcome.NOT_APPLIED };
-  return new ConnectError(`group ${id} is not open here`, Code.NotFound, undefined, [
-    { desc: ErrorDetailSchema, value },
-  ]);
-}
-
-export function isUnknownGroup(error: unknown): boolean {
-  if (!(error instanceof ConnectError) || error.code !== Code.NotFound) return false;
-  return error.findDetails(ErrorDetailSchema).some(({ reason }) => reason === UNKNOWN_GROUP_REASON);
 }

@@ -3,11 +3,11 @@
 import type { SecureClientSessionOptions } from "node:http2";
 import type { NodeId } from "../../core/types.js";
 import type { Clock, Logger } from "../../node/ports.js";
-import type { TransportLimits } from "../../rpc/limits.js";
 import { Http2Session } from "../../rpc/sessions/http2-session.js";
 import { SharedSession } from "../../rpc/sessions/shared-session.js";
 import { type FailureClass, TransportError } from "../../rpc/transport-errors.js";
 import { isAddress } from "../headers.js";
+import type { TransportLimits } from "../limits.js";
 import type { ProcessLiveness } from "../liveness/process-liveness.js";
 import { RpcMetrics } from "../transport-metrics.js";
 import { CallHeaders, type CallHeadersOptions } from "./call-headers.js";

@@ -3,7 +3,7 @@
 import type { ConnectError } from "@connectrpc/connect";
 import type { GroupId, NodeId } from "../../core/types.js";
 import { type Message, MessageType } from "../../gen/eraftpb_pb.js";
-import { unknownGroup } from "../../rpc/wire/call-error.js";
+import { unknownGroup } from "../group-routing.js";
 
 /** Opens the group if appropriate, and never rejects. It is not called again for the same group until it has finished. */
 export type OpenUnknownGroup = (id: GroupId, from: NodeId, message: Message) => void | Promise<void>;

@@ -12,10 +12,10 @@ import {
   type SnapshotHeader,
 } from "../../gen/service_pb.js";
 import type { Clock, Logger, SnapshotReceiver } from "../../node/ports.js";
-import type { TransportLimits } from "../../rpc/limits.js";
 import { StallWatch } from "../../rpc/sessions/stall-watch.js";
 import { describeError, TransportError } from "../../rpc/transport-errors.js";
 import { groupField } from "../headers.js";
+import type { TransportLimits } from "../limits.js";
 import { requireMember, type Sender } from "../peers/admission.js";
 import type { GroupTask, OpenGroup, OpenGroups } from "../peers/open-groups.js";
 import { toPeerError } from "../peers/peer-errors.js";

@@ -13,12 +13,12 @@ import {
   SnapshotChunkSchema,
 } from "../../gen/service_pb.js";
 import type { Clock, Logger, SnapshotReader, SnapshotStore } from "../../node/ports.js";
-import type { TransportLimits } from "../../rpc/limits.js";
 import type { Http2Session } from "../../rpc/sessions/http2-session.js";
 import type { SharedSession } from "../../rpc/sessions/shared-session.js";
 import { StallWatch } from "../../rpc/sessions/stall-watch.js";
 import { TransportError } from "../../rpc/transport-errors.js";
 import { groupField } from "../headers.js";
+import type { TransportLimits } from "../limits.js";
 import type { FailureLog } from "../peers/failure-log.js";
 import type { SendingGroup } from "../peers/group-queues.js";
 import type { RpcMetrics } from "../transport-metrics.js";

@@ -8,9 +8,9 @@ import { describe, expect, onTestFinished, test } from "vitest";
 import { ConnectDialer } from "../../../src/embed/peer-dialer.js";
 import { KvService } from "../../../src/gen/service_pb.js";
 import { SILENT } from "../../../src/node/options.js";
-import { transportLimits } from "../../../src/rpc/limits.js";
-import { listenHttp2 } from "../../../src/rpc/listeners/http2-server.js";
 import { callUnary } from "../../../src/services/unary.js";
+import { transportLimits } from "../../../src/transport/limits.js";
+import { listenHttp2 } from "../../../src/transport/listeners.js";
 import { freePorts } from "../../support/ports.js";
 
 test("calls go one by one to servers that serve no exchange", async () => {

@@ -13,9 +13,9 @@ import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import { ErrorDetail_Outcome, ErrorDetailSchema, KvService } from "../../../src/gen/service_pb.js";
 import { ExchangeClient } from "../../../src/rpc/exchange/exchange-client.js";
 import { callByExchange } from "../../../src/rpc/exchange/exchange-transport.js";
-import { DEFAULT_TRANSPORT_LIMITS } from "../../../src/rpc/limits.js";
-import { listenHttp2 } from "../../../src/rpc/listeners/http2-server.js";
 import { Http2Session } from "../../../src/rpc/sessions/http2-session.js";
+import { DEFAULT_TRANSPORT_LIMITS } from "../../../src/transport/limits.js";
+import { listenHttp2 } from "../../../src/transport/listeners.js";
 import { RecordingLogger, systemClock } from "../../transport/support/doubles.js";
 import { GATEWAY, openOnHttp2 } from "../support/ways.js";
 

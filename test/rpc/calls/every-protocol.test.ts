@@ -8,10 +8,10 @@ import { expect, onTestFinished, test } from "vitest";
 import { GetRequestSchema, KvService, RaftMetricsService } from "../../../src/gen/service_pb.js";
 import type { CallGuard } from "../../../src/rpc/calls/call-guard.js";
 import { ExchangeClient } from "../../../src/rpc/exchange/exchange-client.js";
-import { DEFAULT_TRANSPORT_LIMITS } from "../../../src/rpc/limits.js";
-import { listenHttp2 } from "../../../src/rpc/listeners/http2-server.js";
 import { Http2Session } from "../../../src/rpc/sessions/http2-session.js";
 import { FRAME_PREFIX_BYTES, writeFramePrefix } from "../../../src/rpc/wire/message-frames.js";
+import { DEFAULT_TRANSPORT_LIMITS } from "../../../src/transport/limits.js";
+import { listenHttp2 } from "../../../src/transport/listeners.js";
 import { RecordingLogger, systemClock } from "../../transport/support/doubles.js";
 
 const GET = "/raftnode.v1.KvService/Get";

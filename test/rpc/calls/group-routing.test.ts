@@ -14,10 +14,10 @@ import { KvService, RaftMetricsService } from "../../../src/gen/service_pb.js";
 import { buildRouting, type Routes } from "../../../src/rpc/calls/routing.js";
 import { ExchangeClient } from "../../../src/rpc/exchange/exchange-client.js";
 import { callByExchange } from "../../../src/rpc/exchange/exchange-transport.js";
-import { DEFAULT_TRANSPORT_LIMITS } from "../../../src/rpc/limits.js";
-import { http1OnSharedPort } from "../../../src/rpc/listeners/http1-server.js";
-import { listenHttp2 } from "../../../src/rpc/listeners/http2-server.js";
 import { Http2Session } from "../../../src/rpc/sessions/http2-session.js";
+import { selectByGroup } from "../../../src/transport/group-routing.js";
+import { DEFAULT_TRANSPORT_LIMITS } from "../../../src/transport/limits.js";
+import { http1OnSharedPort, listenHttp2 } from "../../../src/transport/listeners.js";
 import { propertyRuns } from "../../support/property.js";
 import { RecordingLogger, systemClock } from "../../transport/support/doubles.js";
 import { GATEWAY, openOnHttp1, openOnHttp2 } from "../support/ways.js";
@@ -133,8 +133,7 @@ describe("a unary call", () => {
 it("a group's routes have the guard and the limits of the process, whose own routes come first for group 0", async () => {
   const ofGroup = storeOf("the group's");
   const { open } = nearNode({
-    routes: storeOf("own"),
-    routesOfGroup: () => ofGroup,
+    selectRoutes: selectByGroup(storeOf("own"), () => ofGroup),
     maxBytes: 20,
     maxResponseBytes: 100,
     guard: ({ authorization }) => {
@@ -208,7 +207,10 @@ describe("whichever groups are opened and closed between calls", () => {
       const made: Routes[] = [];
       const routing = buildRouting({
         routes: () => undefined,
-        routesOfGroup: (id) => open.get(id),
+        selectRoutes: selectByGroup(
+          () => undefined,
+          (id) => open.get(id),
+        ),
         maxBytes: 1_000,
         logger: new RecordingLogger(),
         shutdownSignal: new AbortController().signal,

@@ -7,8 +7,7 @@ import { expect, onTestFinished, test, vi } from "vitest";
 import { KvService } from "../../../src/gen/service_pb.js";
 import { CallContext } from "../../../src/rpc/calls/call-context.js";
 import { connectionOf } from "../../../src/rpc/calls/connection.js";
-import { http1OnSharedPort } from "../../../src/rpc/listeners/http1-server.js";
-import { listenHttp2 } from "../../../src/rpc/listeners/http2-server.js";
+import { http1OnSharedPort, listenHttp2 } from "../../../src/transport/listeners.js";
 import { RecordingLogger } from "../../transport/support/doubles.js";
 import {
   GATEWAY,

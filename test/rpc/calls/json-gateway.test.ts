@@ -7,8 +7,7 @@ import { Code, ConnectError, type ConnectRouter, type ServiceImpl } from "@conne
 import { describe, expect, onTestFinished, test } from "vitest";
 import { Lease } from "../../../src/gen/etcd/rpc_pb.js";
 import { KvService } from "../../../src/gen/service_pb.js";
-import { http1OnSharedPort } from "../../../src/rpc/listeners/http1-server.js";
-import { listenHttp2 } from "../../../src/rpc/listeners/http2-server.js";
+import { http1OnSharedPort, listenHttp2 } from "../../../src/transport/listeners.js";
 import { RecordingLogger } from "../../transport/support/doubles.js";
 import { GATEWAY, openOnHttp1, openOnHttp2 } from "../support/ways.js";
 import { type NearNodeOptions, nearNode, settle } from "./near-node.js";

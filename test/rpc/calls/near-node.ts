@@ -6,6 +6,7 @@ import { serveHttp2 } from "../../../src/rpc/adapters/http2-adapter.js";
 import type { Pipeline } from "../../../src/rpc/calls/pipeline.js";
 import { buildRouting, type RoutingOptions } from "../../../src/rpc/calls/routing.js";
 import type { RequestHeaders } from "../../../src/rpc/http2/request-headers.js";
+import { selectByGroup } from "../../../src/transport/group-routing.js";
 import { RecordingLogger } from "../../transport/support/doubles.js";
 import { budgetOf, connectionMemory } from "../support/memory.js";
 import { nearHttp1 } from "../support/near-http1.js";
@@ -28,8 +29,10 @@ export type NearNodeOptions = Partial<RoutingOptions & Pick<Pipeline, "gateway" 
 
 export function nearNode(options: NearNodeOptions = {}) {
   const logger = new RecordingLogger();
+  const { routes = () => undefined } = options;
   const routing = buildRouting({
-    routes: () => undefined,
+    routes,
+    selectRoutes: selectByGroup(routes, undefined),
     maxBytes: 100_000,
     shutdownSignal: new AbortController().signal,
     logger,

@@ -12,9 +12,10 @@ import { EXCHANGE_PATH, encodeRequest } from "../../../src/rpc/exchange/exchange
 import { ExchangeStream } from "../../../src/rpc/exchange/exchange-server.js";
 import { ReceiveWindow } from "../../../src/rpc/http2/receive-window.js";
 import { ServerStream, type StreamConnection } from "../../../src/rpc/http2/server-stream.js";
-import { listenHttp1 } from "../../../src/rpc/listeners/http1-server.js";
 import { StallWatch } from "../../../src/rpc/sessions/stall-watch.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
+import { selectByGroup } from "../../../src/transport/group-routing.js";
+import { listenHttp1 } from "../../../src/transport/listeners.js";
 import { ProcessLiveness } from "../../../src/transport/liveness/process-liveness.js";
 import { kept } from "../../support/garbage.js";
 import { append, heartbeat, RecordingLogger } from "../../transport/support/doubles.js";
@@ -123,7 +124,10 @@ test("signals, watches and routes keep nothing of what came and went", async () 
   };
   const routing = buildRouting({
     routes: () => undefined,
-    routesOfGroup: (id) => groups.get(id),
+    selectRoutes: selectByGroup(
+      () => undefined,
+      (id) => groups.get(id),
+    ),
     maxBytes: 1_000,
     logger: new RecordingLogger(),
     shutdownSignal: outer.signal,

@@ -4,7 +4,7 @@ import { createClient } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
 import { expect, onTestFinished, test } from "vitest";
 import { Watch } from "../../../src/gen/etcd/rpc_pb.js";
-import { listenHttp2 } from "../../../src/rpc/listeners/http2-server.js";
+import { listenHttp2 } from "../../../src/transport/listeners.js";
 import { RecordingLogger } from "../../transport/support/doubles.js";
 
 /** More than the client takes before it has read. */

@@ -16,7 +16,8 @@ import {
   RaftMetricsService,
   WatchRequestSchema,
 } from "../../../src/gen/service_pb.js";
-import { type Http2Listener, listenHttp2 } from "../../../src/rpc/listeners/http2-server.js";
+import type { Http2Listener } from "../../../src/rpc/listeners/http2-server.js";
+import { listenHttp2 } from "../../../src/transport/listeners.js";
 import { RecordingLogger } from "../../transport/support/doubles.js";
 
 const MAX_BYTES = 2_000;

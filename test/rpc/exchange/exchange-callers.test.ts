@@ -13,10 +13,10 @@ import {
 import { ExchangeClient, type ExchangeClientOptions } from "../../../src/rpc/exchange/exchange-client.js";
 import { callByExchange } from "../../../src/rpc/exchange/exchange-transport.js";
 import type { UnaryCall } from "../../../src/rpc/exchange/pending-call.js";
-import { DEFAULT_TRANSPORT_LIMITS } from "../../../src/rpc/limits.js";
-import { listenHttp2 } from "../../../src/rpc/listeners/http2-server.js";
 import { Http2Session } from "../../../src/rpc/sessions/http2-session.js";
 import { TransportError } from "../../../src/rpc/transport-errors.js";
+import { DEFAULT_TRANSPORT_LIMITS } from "../../../src/transport/limits.js";
+import { listenHttp2 } from "../../../src/transport/listeners.js";
 import { RecordingLogger, systemClock } from "../../transport/support/doubles.js";
 
 /** No field can hold it. */

@@ -12,10 +12,10 @@ import type { Clock } from "../../../src/node/ports.js";
 import { failureOf } from "../../../src/placement/client/error.js";
 import { ExchangeClient } from "../../../src/rpc/exchange/exchange-client.js";
 import { EXCHANGE_PATH, encodeResponse, readRequest } from "../../../src/rpc/exchange/exchange-codec.js";
-import { DEFAULT_TRANSPORT_LIMITS } from "../../../src/rpc/limits.js";
 import { Http2Session } from "../../../src/rpc/sessions/http2-session.js";
 import { FRAME_PREFIX_BYTES, FrameReader, writeFramePrefix } from "../../../src/rpc/wire/message-frames.js";
 import { callUnary } from "../../../src/services/unary.js";
+import { DEFAULT_TRANSPORT_LIMITS } from "../../../src/transport/limits.js";
 import { systemClock } from "../../transport/support/doubles.js";
 
 /** More than travels together with others, but taken by a stream whose peer does not read. */

@@ -28,12 +28,12 @@ import {
   readResponse,
 } from "../../../src/rpc/exchange/exchange-codec.js";
 import type { UnaryCall } from "../../../src/rpc/exchange/pending-call.js";
-import { DEFAULT_TRANSPORT_LIMITS } from "../../../src/rpc/limits.js";
-import { type Http2Listener, listenHttp2 } from "../../../src/rpc/listeners/http2-server.js";
 import { Http2Session } from "../../../src/rpc/sessions/http2-session.js";
 import type { StreamSource } from "../../../src/rpc/sessions/stream-source.js";
 import { classifyFailure } from "../../../src/rpc/transport-errors.js";
 import { FRAME_PREFIX_BYTES, type Frame, FrameReader } from "../../../src/rpc/wire/message-frames.js";
+import { DEFAULT_TRANSPORT_LIMITS } from "../../../src/transport/limits.js";
+import { listenHttp2 } from "../../../src/transport/listeners.js";
 import { propertyRuns } from "../../support/property.js";
 import { RecordingLogger, systemClock } from "../../transport/support/doubles.js";
 import { connectionMemory } from "../support/memory.js";
@@ -48,7 +48,7 @@ afterEach(async () => {
 interface Pair {
   readonly exchange: ExchangeClient;
   readonly session: Http2Session;
-  readonly listener: Http2Listener;
+  readonly listener: Awaited<ReturnType<typeof listenHttp2>>;
 }
 
 type Get = (key: string, context: HandlerContext) => Promise<string> | string;

@@ -16,11 +16,11 @@ import { describe, expect, onTestFinished, test } from "vitest";
 import { ExchangeClient } from "../../../src/rpc/exchange/exchange-client.js";
 import { EXCHANGE_PATH } from "../../../src/rpc/exchange/exchange-codec.js";
 import { SingleCalls } from "../../../src/rpc/exchange/single-calls.js";
-import { DEFAULT_TRANSPORT_LIMITS } from "../../../src/rpc/limits.js";
 import { Http2Session } from "../../../src/rpc/sessions/http2-session.js";
 import type { StreamSource } from "../../../src/rpc/sessions/stream-source.js";
 import { classifyFailure } from "../../../src/rpc/transport-errors.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
+import { DEFAULT_TRANSPORT_LIMITS } from "../../../src/transport/limits.js";
 import { systemClock } from "../../transport/support/doubles.js";
 import { HeldPeer } from "../support/held-peer.js";
 

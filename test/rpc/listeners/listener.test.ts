@@ -6,10 +6,9 @@ import { connect, createServer, type Socket } from "node:net";
 import { Code } from "@connectrpc/connect";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { KvService } from "../../../src/gen/service_pb.js";
-import { MAX_31_BITS, maxRequestBytes } from "../../../src/rpc/limits.js";
-import { listenHttp1 } from "../../../src/rpc/listeners/http1-server.js";
-import { listenHttp2 } from "../../../src/rpc/listeners/http2-server.js";
+import { DEFAULT_RPC_LIMITS, MAX_31_BITS } from "../../../src/rpc/limits.js";
 import { callServices, closeServer } from "../../../src/rpc/listeners/listener.js";
+import { listenHttp1, listenHttp2 } from "../../../src/transport/listeners.js";
 import { kept } from "../../support/garbage.js";
 import { createAuthority } from "../../transport/support/certificates.js";
 import { RecordingLogger } from "../../transport/support/doubles.js";
@@ -24,10 +23,12 @@ const OPTIONS = {
   shutdownGraceMs: 20,
 };
 
-test("calls may be as large as a message with its envelope, and any number of them may wait for the end", () => {
-  const { pipeline, limits } = callServices({ ...OPTIONS, limits: { maxMessageBytes: 1_000_000 } });
-  const { routing } = pipeline;
-  expect([limits.maxMessageBytes, routing.maxBytes]).toEqual([1_000_000, maxRequestBytes(limits)]);
+test("any number of calls may listen for the shutdown without a warning", () => {
+  const { routing } = callServices({
+    ...OPTIONS,
+    limits: DEFAULT_RPC_LIMITS,
+    maxRequestBytes: 1_000,
+  }).pipeline;
   const warn = vi.spyOn(process, "emitWarning");
   onTestFinished(() => warn.mockRestore());
   for (let calls = 0; calls < 100; calls += 1) routing.shutdownSignal.addEventListener("abort", () => calls);

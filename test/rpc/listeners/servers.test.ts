@@ -9,10 +9,10 @@ import { Code, ConnectError, type ConnectRouter, createClient } from "@connectrp
 import { createConnectTransport } from "@connectrpc/connect-node";
 import { afterEach, describe, expect, it, vi } from "vitest";
 import { KvService } from "../../../src/gen/service_pb.js";
-import { listenHttp1 } from "../../../src/rpc/listeners/http1-server.js";
-import { type Http2Listener, listenHttp2 } from "../../../src/rpc/listeners/http2-server.js";
+import type { Http2Listener } from "../../../src/rpc/listeners/http2-server.js";
 import { ListenError, listenOn, reserveAddress } from "../../../src/rpc/listeners/listen.js";
 import type { Listener } from "../../../src/rpc/listeners/listener.js";
+import { listenHttp1, listenHttp2 } from "../../../src/transport/listeners.js";
 import { kept } from "../../support/garbage.js";
 import { RecordingLogger } from "../../transport/support/doubles.js";
 import { openOnHttp1, openOnHttp2 } from "../support/ways.js";

@@ -9,8 +9,7 @@ import type { ConnectRouter } from "@connectrpc/connect";
 import { afterEach, describe, expect, it } from "vitest";
 import { GetRequestSchema, KvService } from "../../../src/gen/service_pb.js";
 import { EXCHANGE_PATH, encodeRequest } from "../../../src/rpc/exchange/exchange-codec.js";
-import { http1OnSharedPort, listenHttp1 } from "../../../src/rpc/listeners/http1-server.js";
-import { listenHttp2 } from "../../../src/rpc/listeners/http2-server.js";
+import { http1OnSharedPort, listenHttp1, listenHttp2 } from "../../../src/transport/listeners.js";
 import { RecordingLogger } from "../../transport/support/doubles.js";
 import { GATEWAY, openOnHttp1, openOnHttp2, WAYS } from "../support/ways.js";
 

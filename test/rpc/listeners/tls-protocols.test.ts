@@ -3,8 +3,7 @@
 import { once } from "node:events";
 import { type ConnectionOptions, connect, type TLSSocket } from "node:tls";
 import { expect, onTestFinished, test } from "vitest";
-import { http1OnSharedPort } from "../../../src/rpc/listeners/http1-server.js";
-import { listenHttp2 } from "../../../src/rpc/listeners/http2-server.js";
+import { http1OnSharedPort, listenHttp2 } from "../../../src/transport/listeners.js";
 import { createAuthority } from "../../transport/support/certificates.js";
 import { RecordingLogger } from "../../transport/support/doubles.js";
 

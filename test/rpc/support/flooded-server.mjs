@@ -4,9 +4,7 @@ import { once } from "node:events";
 import { create } from "@bufbuild/protobuf";
 import { KV, Watch } from "../../../dist/gen/etcd/rpc_pb.js";
 import { PlacementCenterService } from "../../../dist/gen/service_pb.js";
-import { http1OnSharedPort } from "../../../dist/rpc/listeners/http1-server.js";
-import { listenHttp2 } from "../../../dist/rpc/listeners/http2-server.js";
-import { createMemoryBudget } from "../../../dist/rpc/listeners/listener.js";
+import { createMemoryBudget, http1OnSharedPort, listenHttp2 } from "../../../dist/transport/listeners.js";
 
 const { limits, messageBytes } = JSON.parse(process.argv[2]);
 const logger = { debug() {}, info() {}, warn() {}, error() {} };

@@ -3,10 +3,9 @@
 import { Server } from "node:net";
 import { vi } from "vitest";
 import type { NodeHandler } from "../../../src/rpc/adapters/pages.js";
-import type { TransportLimits } from "../../../src/rpc/limits.js";
-import { http1OnSharedPort, listenHttp1 } from "../../../src/rpc/listeners/http1-server.js";
-import { listenHttp2 } from "../../../src/rpc/listeners/http2-server.js";
 import type { Listener } from "../../../src/rpc/listeners/listener.js";
+import type { TransportLimits } from "../../../src/transport/limits.js";
+import { http1OnSharedPort, listenHttp1, listenHttp2 } from "../../../src/transport/listeners.js";
 import type { Identity } from "../../transport/support/certificates.js";
 import { RecordingLogger } from "../../transport/support/doubles.js";
 

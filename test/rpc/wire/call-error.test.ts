@@ -4,12 +4,8 @@ import { create } from "@bufbuild/protobuf";
 import { Code, ConnectError } from "@connectrpc/connect";
 import { expect, test } from "vitest";
 import { CallErrorSchema, ErrorDetail_Outcome, ErrorDetailSchema } from "../../../src/gen/service_pb.js";
-import {
-  callErrorOf,
-  connectErrorOf,
-  isUnknownGroup,
-  unknownGroup,
-} from "../../../src/rpc/wire/call-error.js";
+import { callErrorOf, connectErrorOf } from "../../../src/rpc/wire/call-error.js";
+import { isUnknownGroup, unknownGroup } from "../../../src/transport/group-routing.js";
 
 const errorOf = (code: Code, ...reasons: readonly string[]) =>
   new ConnectError(

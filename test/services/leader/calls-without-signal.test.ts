@@ -8,9 +8,9 @@ import { KvService } from "../../../src/gen/service_pb.js";
 import { RaftNodeError } from "../../../src/node/errors.js";
 import { systemClock } from "../../../src/node/loop/system-clock.js";
 import { type CallOptions, Calls } from "../../../src/node/requests/calls.js";
-import { listenHttp2 } from "../../../src/rpc/listeners/http2-server.js";
 import { errorDetail } from "../../../src/services/connect-errors.js";
 import { LeaderCalls } from "../../../src/services/leader/leader-calls.js";
+import { listenHttp2 } from "../../../src/transport/listeners.js";
 import { RecordingLogger } from "../../transport/support/doubles.js";
 
 interface Begun {

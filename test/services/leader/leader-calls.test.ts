@@ -15,7 +15,6 @@ import { RaftNodeError, type RaftNodeErrorCode } from "../../../src/node/errors.
 import type { NodeEvents } from "../../../src/node/events.js";
 import { systemClock } from "../../../src/node/loop/system-clock.js";
 import { SILENT } from "../../../src/node/options.js";
-import { listenHttp2 } from "../../../src/rpc/listeners/http2-server.js";
 import {
   ERROR_TABLE,
   errorDetail,
@@ -24,6 +23,7 @@ import {
 } from "../../../src/services/connect-errors.js";
 import { FORWARDED_HEADER, type LeaderOperation } from "../../../src/services/leader/forwarding.js";
 import { LeaderCalls, type LeaderCallsOptions } from "../../../src/services/leader/leader-calls.js";
+import { listenHttp2 } from "../../../src/transport/listeners.js";
 
 /** A node of which the test says who leads. */
 class NodeStandIn {

@@ -7,10 +7,10 @@ import { ConnectDialer } from "../../../src/embed/peer-dialer.js";
 import { KvService } from "../../../src/gen/service_pb.js";
 import { RaftNodeError } from "../../../src/node/errors.js";
 import { systemClock } from "../../../src/node/loop/system-clock.js";
-import { listenHttp2 } from "../../../src/rpc/listeners/http2-server.js";
 import { errorDetail } from "../../../src/services/connect-errors.js";
 import { LeaderCalls } from "../../../src/services/leader/leader-calls.js";
 import { callUnary } from "../../../src/services/unary.js";
+import { listenHttp2 } from "../../../src/transport/listeners.js";
 import { RecordingLogger } from "../../transport/support/doubles.js";
 
 /** A node whose Set writes "fine" and refuses everything else, or has both done by `leaderAddress`. */

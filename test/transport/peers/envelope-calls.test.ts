@@ -14,10 +14,10 @@ import {
 } from "../../../src/gen/service_pb.js";
 import { ExchangeClient } from "../../../src/rpc/exchange/exchange-client.js";
 import type { UnaryCall } from "../../../src/rpc/exchange/pending-call.js";
-import { DEFAULT_TRANSPORT_LIMITS } from "../../../src/rpc/limits.js";
 import { TransportError } from "../../../src/rpc/transport-errors.js";
-import { unknownGroup } from "../../../src/rpc/wire/call-error.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
+import { unknownGroup } from "../../../src/transport/group-routing.js";
+import { DEFAULT_TRANSPORT_LIMITS } from "../../../src/transport/limits.js";
 import { removedSender } from "../../../src/transport/peers/admission.js";
 import { EnvelopeCalls } from "../../../src/transport/peers/envelope-calls.js";
 import { FailureLog } from "../../../src/transport/peers/failure-log.js";

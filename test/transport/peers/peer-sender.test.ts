@@ -2,11 +2,15 @@
 
 import { expect, onTestFinished, test } from "vitest";
 import { type Message, MessageType } from "../../../src/gen/eraftpb_pb.js";
-import { DEFAULT_TRANSPORT_LIMITS, type TransportLimits, transportLimits } from "../../../src/rpc/limits.js";
 import { Http2Session } from "../../../src/rpc/sessions/http2-session.js";
 import { TransportError } from "../../../src/rpc/transport-errors.js";
-import { unknownGroup } from "../../../src/rpc/wire/call-error.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
+import { unknownGroup } from "../../../src/transport/group-routing.js";
+import {
+  DEFAULT_TRANSPORT_LIMITS,
+  type TransportLimits,
+  transportLimits,
+} from "../../../src/transport/limits.js";
 import { FailureLog } from "../../../src/transport/peers/failure-log.js";
 import { groupRejection } from "../../../src/transport/peers/group-rejections.js";
 import { PeerSender } from "../../../src/transport/peers/peer-sender.js";

@@ -5,7 +5,7 @@ import fc from "fast-check";
 import { expect, test } from "vitest";
 import { newMessage } from "../../../src/core/messages.js";
 import { type Message, MessageType } from "../../../src/gen/eraftpb_pb.js";
-import { isUnknownGroup } from "../../../src/rpc/wire/call-error.js";
+import { isUnknownGroup } from "../../../src/transport/group-routing.js";
 import { UnknownGroups } from "../../../src/transport/peers/unknown-groups.js";
 import { propertyRuns } from "../../support/property.js";
 

@@ -14,7 +14,7 @@ import {
 } from "../../../src/gen/service_pb.js";
 import { RaftNodeError } from "../../../src/node/errors.js";
 import type { Clock } from "../../../src/node/ports.js";
-import { listenHttp2 } from "../../../src/rpc/listeners/http2-server.js";
+import { listenHttp2 } from "../../../src/transport/listeners.js";
 import { decodeMessage, encodeMessages } from "../../../src/transport/wire/envelope.js";
 import { inSimulatedTime } from "../../support/simulated-time.js";
 import { heartbeat, RecordingLogger, snapshotMessage, systemClock } from "../support/doubles.js";

@@ -6,9 +6,9 @@ import type { AddressInfo } from "node:net";
 import { Code } from "@connectrpc/connect";
 import { endStreamFlag } from "@connectrpc/connect/protocol-connect";
 import { expect, onTestFinished, test } from "vitest";
-import { DEFAULT_TRANSPORT_LIMITS } from "../../../src/rpc/limits.js";
 import { Http2Session } from "../../../src/rpc/sessions/http2-session.js";
 import { FRAME_PREFIX_BYTES, FrameReader, writeFramePrefix } from "../../../src/rpc/wire/message-frames.js";
+import { DEFAULT_TRANSPORT_LIMITS } from "../../../src/transport/limits.js";
 import { upload } from "../../../src/transport/snapshots/streaming-upload.js";
 import { systemClock } from "../support/doubles.js";
 

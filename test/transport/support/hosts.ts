@@ -2,8 +2,6 @@
 
 import type { GroupId, NodeId } from "../../../src/core/types.js";
 import type { PeerTransport } from "../../../src/node/ports.js";
-import type { TransportLimits } from "../../../src/rpc/limits.js";
-import { listenHttp2 } from "../../../src/rpc/listeners/http2-server.js";
 import { MemorySnapshots } from "../../../src/testing/memory-snapshots.js";
 import { RecordingInbox } from "../../../src/testing/recording-inbox.js";
 import { type HostServiceOptions, hostRoutes } from "../../../src/transport/host-service.js";
@@ -12,6 +10,8 @@ import {
   type HostTransport,
   type HostTransportOptions,
 } from "../../../src/transport/host-transport.js";
+import type { TransportLimits } from "../../../src/transport/limits.js";
+import { listenHttp2 } from "../../../src/transport/listeners.js";
 import { ReceivedMetrics } from "../../../src/transport/transport-metrics.js";
 import { RecordingLogger, systemClock } from "./doubles.js";
 import { PATIENT } from "./pair.js";

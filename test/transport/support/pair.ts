@@ -2,8 +2,7 @@
 
 import type { NodeId } from "../../../src/core/types.js";
 import type { CallGuard } from "../../../src/rpc/calls/call-guard.js";
-import type { TransportLimits } from "../../../src/rpc/limits.js";
-import { type Http2Listener, listenHttp2 } from "../../../src/rpc/listeners/http2-server.js";
+import type { Http2Listener } from "../../../src/rpc/listeners/http2-server.js";
 import { MemorySnapshots } from "../../../src/testing/memory-snapshots.js";
 import { RecordingInbox } from "../../../src/testing/recording-inbox.js";
 import {
@@ -11,6 +10,8 @@ import {
   type ConnectTransportOptions,
   createConnectTransport,
 } from "../../../src/transport/connect-transport.js";
+import type { TransportLimits } from "../../../src/transport/limits.js";
+import { listenHttp2 } from "../../../src/transport/listeners.js";
 import { type RaftServiceOptions, raftRoutes } from "../../../src/transport/raft-service.js";
 import { ReceivedMetrics } from "../../../src/transport/transport-metrics.js";
 import type { Identity } from "./certificates.js";

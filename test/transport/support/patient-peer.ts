@@ -5,7 +5,7 @@ import type { ConnectRouter } from "@connectrpc/connect";
 import { onTestFinished } from "vitest";
 import { MessageSchema } from "../../../src/gen/eraftpb_pb.js";
 import { type GroupRejection, PlacementCenterService } from "../../../src/gen/service_pb.js";
-import { listenHttp2 } from "../../../src/rpc/listeners/http2-server.js";
+import { listenHttp2 } from "../../../src/transport/listeners.js";
 import { RecordingLogger } from "./doubles.js";
 
 /** Serves these until the test has ended. Resolves with its address. */

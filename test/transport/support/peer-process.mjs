@@ -1,6 +1,6 @@
 // A node's receiving side in a process of its own: prints its port, then one line per message that it took in.
 
-import { listenHttp2 } from "../../../dist/rpc/listeners/http2-server.js";
+import { listenHttp2 } from "../../../dist/transport/listeners.js";
 import { raftRoutes } from "../../../dist/transport/raft-service.js";
 
 const silent = { debug() {}, info() {}, warn() {}, error() {} };

@@ -9,9 +9,9 @@ import { systemClock } from "../../../../src/node/loop/system-clock.js";
 import { SILENT } from "../../../../src/node/options.js";
 import { kvRoutes } from "../../../../src/placement/kv/kv-service.js";
 import { KvStateMachine } from "../../../../src/placement/kv/kv-state-machine.js";
-import { listenHttp2 } from "../../../../src/rpc/listeners/http2-server.js";
 import { errorDetail } from "../../../../src/services/connect-errors.js";
 import { LeaderCalls } from "../../../../src/services/leader/leader-calls.js";
+import { listenHttp2 } from "../../../../src/transport/listeners.js";
 import { applyAll, setCommand, temporaryFolder } from "../support.js";
 
 /** A node that serves watches of its state, and that the test applies commands to. */

@@ -1,12 +1,8 @@
 // The limits of the transport: what may be set, what becomes of it, and how the defaults fit together.
 
 import { expect, test } from "vitest";
-import {
-  DEFAULT_TRANSPORT_LIMITS,
-  MAX_31_BITS,
-  maxRequestBytes,
-  transportLimits,
-} from "../../src/rpc/limits.js";
+import { MAX_31_BITS } from "../../src/rpc/limits.js";
+import { DEFAULT_TRANSPORT_LIMITS, maxRequestBytes, transportLimits } from "../../src/transport/limits.js";
 
 test("every limit can be set by itself, to a number above 0", () => {
   for (const [name, value] of Object.entries(DEFAULT_TRANSPORT_LIMITS)) {
