@@ -13,6 +13,7 @@ import {
 import { ChangesCompacted, CommandRejected } from "../machine/errors.js";
 import { RaftNodeError } from "../node/errors.js";
 import type { Logger } from "../node/ports.js";
+import { mapStreamErrors } from "../util/stream-errors.js";
 import { errorDetail, type LeaderView, ServiceError, toConnectError } from "./connect-errors.js";
 import { eachRoute, type RouteOptions } from "./each-route.js";
 import { FORWARDED_HEADER } from "./leader/forwarding.js";
@@ -123,14 +124,10 @@ function translatingCall<I>(
   };
 }
 
-async function* translatingStream<T>(
+function translatingStream<T>(
   open: () => AsyncIterable<T>,
   call: FailedCall,
   translate: Translate,
-): AsyncGenerator<T> {
-  try {
-    yield* open();
-  } catch (error) {
-    throw translate(error, call);
-  }
+): AsyncIterable<T> {
+  return mapStreamErrors(open, (error) => translate(error, call));
 }

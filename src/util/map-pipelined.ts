@@ -1,6 +1,7 @@
 // Handles the requests of a stream concurrently, and keeps the order of the responses.
 
 import type { EndListeners } from "./end-listeners.js";
+import { Wakeup } from "./wakeup.js";
 
 /**
  * Maps items concurrently, reading ahead until `limit` results are waiting. An error is thrown at its item's position.
@@ -15,20 +16,16 @@ export async function* mapPipelined<T, R>(
   const results: Promise<R>[] = [];
   let isReading = true;
   // The reader waits only while the queue is full, and the consumer only while it is empty.
-  let wake = (): void => {};
-  const woken = (): Promise<void> =>
-    new Promise((resolve) => {
-      wake = resolve;
-    });
+  const wakeup = new Wakeup();
   const push = (result: Promise<R>): void => {
     // Avoid an unhandled rejection if the result rejects before it is awaited.
     result.catch(() => undefined);
     results.push(result);
-    wake();
+    wakeup.wake();
   };
   const stop = (): void => {
     isReading = false;
-    wake();
+    wakeup.wake();
   };
   const unlink = ending.onEnd(stop);
   const read = async (): Promise<void> => {
@@ -36,7 +33,7 @@ export async function* mapPipelined<T, R>(
       for await (const item of items) {
         if (!isReading) return;
         push(map(item));
-        if (results.length >= limit) await woken();
+        if (results.length >= limit) await wakeup.wait();
         if (!isReading) return;
       }
     } catch (error) {
@@ -49,9 +46,9 @@ export async function* mapPipelined<T, R>(
   try {
     while (isReading || results.length > 0) {
       const result = results.shift();
-      if (result === undefined) await woken();
+      if (result === undefined) await wakeup.wait();
       else {
-        wake();
+        wakeup.wake();
         yield await result;
       }
     }

@@ -5,6 +5,7 @@ import { Code, ConnectError } from "@connectrpc/connect";
 import { Watch } from "../../gen/etcd/rpc_pb.js";
 import { ErrorDetail_Outcome, ErrorDetailSchema } from "../../gen/service_pb.js";
 import { type ErrorReason, errorDetail, isKnownReason, RulesChanged } from "../../services/connect-errors.js";
+import { mapStreamErrors } from "../../util/stream-errors.js";
 import { AUTH_PROBLEMS } from "../users/auth.js";
 
 /** A code and etcd's message. The message is omitted if etcd has none. */
@@ -106,10 +107,6 @@ function throwAsEtcdError(error: unknown): never {
   throw toEtcdError(error);
 }
 
-export async function* streamWithEtcdErrors<T>(answers: AsyncIterable<T>): AsyncGenerator<T> {
-  try {
-    yield* answers;
-  } catch (error) {
-    throw toEtcdError(error);
-  }
+export function streamWithEtcdErrors<T>(responses: AsyncIterable<T>): AsyncIterable<T> {
+  return mapStreamErrors(() => responses, toEtcdError);
 }

@@ -1,5 +1,7 @@
 // A queue with many writers and one reader, for the responses of all watches on one stream.
 
+import { Wakeup } from "../../util/wakeup.js";
+
 interface Waiting<T> {
   readonly item: T;
   readonly taken: () => void;
@@ -7,7 +9,7 @@ interface Waiting<T> {
 
 export class Outbox<T> {
   readonly #waiting: Waiting<T>[] = [];
-  #wake: () => void = () => {};
+  readonly #reader = new Wakeup();
   #ended = false;
 
   /** Resolves when the reader has taken the item or has stopped, so writers wait for a slow reader. */
@@ -15,14 +17,14 @@ export class Outbox<T> {
     if (this.#ended) return Promise.resolve();
     return new Promise((taken) => {
       this.#waiting.push({ item, taken });
-      this.#wake();
+      this.#reader.wake();
     });
   }
 
   /** The reader still receives the queued items. */
   end(): void {
     this.#ended = true;
-    this.#wake();
+    this.#reader.wake();
   }
 
   async *[Symbol.asyncIterator](): AsyncGenerator<T> {
@@ -37,9 +39,7 @@ export class Outbox<T> {
         } else if (this.#ended) {
           return;
         } else {
-          await new Promise<void>((resolve) => {
-            this.#wake = resolve;
-          });
+          await this.#reader.wait();
         }
       }
     } finally {

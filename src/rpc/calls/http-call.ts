@@ -4,6 +4,7 @@ import type { Message } from "@bufbuild/protobuf";
 import type { ConnectError } from "@connectrpc/connect";
 import { type Compression, compressionNegotiate } from "@connectrpc/connect/protocol";
 import type { Cancel } from "../../node/ports.js";
+import { Wakeup } from "../../util/wakeup.js";
 import type { HttpStream } from "../adapters/http-stream.js";
 import type { RequestHeaders } from "../http2/request-headers.js";
 import type { StreamReceiver } from "../http2/server-stream.js";
@@ -35,7 +36,8 @@ export class HttpCall implements StreamReceiver {
   #hasRequestEnded = false;
   #admittedInTurn = 0;
   #stopWatchingPermission: Cancel | undefined;
-  #wakeReader: (() => void) | undefined;
+  /** Wakes a handler that waits for a request message. */
+  readonly #reader = new Wakeup();
   /** Set when the call has ended: the error for a handler that still reads requests. */
   #endedWith: ConnectError | undefined;
 
@@ -81,7 +83,7 @@ export class HttpCall implements StreamReceiver {
     if (takesRequestStream(this.route)) {
       this.#body?.push(piece);
       this.stream.pause();
-      this.#wakeReader?.();
+      this.#reader.wake();
     } else {
       try {
         this.#body?.pushSingle(piece, this.route.spec.kind);
@@ -94,7 +96,7 @@ export class HttpCall implements StreamReceiver {
 
   end(): void {
     this.#hasRequestEnded = true;
-    if (takesRequestStream(this.route)) this.#wakeReader?.();
+    if (takesRequestStream(this.route)) this.#reader.wake();
     else if (this.#body !== undefined) void this.#serveSingle(this.#body);
   }
 
@@ -211,10 +213,9 @@ export class HttpCall implements StreamReceiver {
         if (this.#endedWith === undefined) yield this.#call.decode(bytes);
       } else if (this.#hasRequestEnded) break;
       else {
-        await new Promise<void>((resolve) => {
-          this.#wakeReader = resolve;
-          this.stream.resume();
-        });
+        const woken = this.#reader.wait();
+        this.stream.resume();
+        await woken;
       }
     }
     // The single response says what became of the complete request. Withholding it would suggest that nothing was applied.
@@ -238,7 +239,7 @@ export class HttpCall implements StreamReceiver {
     this.#body = undefined;
     this.#stopWatchingPermission?.();
     this.#call.finish(error);
-    this.#wakeReader?.();
+    this.#reader.wake();
     this.#response.end(outcome);
   }
 

@@ -24,6 +24,9 @@ export class FrameOutput {
   #chunk = NO_BYTES;
   #begin = 0;
   #end = 0;
+  /** A write probably copies as much as the one before it, and is cheaper if that fits into one chunk. */
+  #copiedBytes = 0;
+  #copiedLastBytes = 0;
   #isScheduled = false;
   #isBlocked = false;
 
@@ -62,6 +65,7 @@ export class FrameOutput {
     if (isCopied) {
       chunk.set(payload, this.#end);
       this.#end += length;
+      this.#copiedBytes += FRAME_HEADER_BYTES + length;
     } else {
       this.#closePiece();
       this.#addPiece(payload);
@@ -81,6 +85,8 @@ export class FrameOutput {
     this.#isScheduled = false;
     this.#closePiece();
     const pieces = this.#pieces.splice(0);
+    this.#copiedLastBytes = this.#copiedBytes || this.#copiedLastBytes;
+    this.#copiedBytes = 0;
     this.#pieceBytes = 0;
     this.#chunk = NO_BYTES;
     this.#begin = 0;
@@ -114,7 +120,10 @@ export class FrameOutput {
   #reserve(bytes: number): void {
     if (this.#chunk.length - this.#end >= bytes) return;
     this.#closePiece();
-    const wanted = Math.min(MAX_CHUNK_BYTES, Math.max(FIRST_CHUNK_BYTES, this.#chunk.length * 8));
+    const wanted = Math.min(
+      MAX_CHUNK_BYTES,
+      Math.max(FIRST_CHUNK_BYTES, this.#chunk.length * 8, this.#copiedLastBytes * 2),
+    );
     this.#chunk = Buffer.allocUnsafe(Math.max(wanted, bytes));
     this.keepUntilSent(this.#chunk.length);
     this.#begin = 0;

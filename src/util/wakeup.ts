@@ -1,0 +1,18 @@
+// Lets one consumer wait for a producer.
+
+export class Wakeup {
+  #resolve: (() => void) | undefined;
+
+  wait(): Promise<void> {
+    return new Promise((resolve) => {
+      this.#resolve = resolve;
+    });
+  }
+
+  /** Does nothing if nobody waits. Resolving a promise a second time is slow, because Node.js reports it as an event. */
+  wake(): void {
+    const resolve = this.#resolve;
+    this.#resolve = undefined;
+    resolve?.();
+  }
+}
