@@ -1,5 +1,4 @@
-// A RawNode driven by hand: three nodes in memory, ticked, their messages carried from one to the other. Nothing
-// else is involved, so the same run gives the same trace.
+// Drives three in-memory RawNodes by hand. Nothing else is involved, so every run gives the same trace.
 
 import { expect, test } from "vitest";
 import { MemoryStorage, type Message, MessageType, RawNode } from "../../src/core/index.js";
@@ -42,7 +41,7 @@ function electAndCommit(): { trace: string[]; committed: string[] } {
   return { trace, committed };
 }
 
-test("three nodes driven by hand elect a leader and commit a proposal, twice with the same trace", () => {
+test("three hand-driven nodes elect a leader and commit deterministically", () => {
   const first = electAndCommit();
   expect(first.committed).toEqual(["1:hello", "2:hello", "3:hello"]);
   expect(electAndCommit()).toEqual(first);

@@ -1,6 +1,3 @@
-// The configuration of a node: its defaults are fit to run with, and what is not is refused by name before anything
-// is constructed.
-
 import { describe, expect, test } from "vitest";
 import {
   type Config,
@@ -20,8 +17,8 @@ import { bytes, TestNode } from "../support/test-node.js";
 
 const MINIMAL: ConfigInput = { id: 1n, randomInt: (min) => min };
 
-describe("a configuration", () => {
-  test("needs an id and a source of chance, and is safe by default", () => {
+describe("validateConfig", () => {
+  test("needs only id and randomInt, and has safe defaults", () => {
     const config = validateConfig(MINIMAL);
     expect(config).toMatchObject({ ...DEFAULT_CONFIG, id: 1n, electionTick: 10, heartbeatTick: 1 });
     expect(config).toMatchObject({ preVote: true, checkQuorum: true, stepDownOnRemoval: true });
@@ -31,7 +28,7 @@ describe("a configuration", () => {
     }
   });
 
-  test("takes undefined for the default", () => {
+  test("treats undefined as the default", () => {
     const fields: object = { preVote: undefined, checkQuorum: undefined, electionTick: undefined };
     expect(validateConfig({ ...fields, ...MINIMAL })).toEqual(validateConfig(MINIMAL));
   });
@@ -61,12 +58,12 @@ describe("a configuration", () => {
       fields: { readOnlyOption: "leaseBased", checkQuorum: false },
       because: /leaseBased requires checkQuorum/,
     },
-  ])("with $fields is refused", ({ fields, because }) => {
+  ])("rejects $fields", ({ fields, because }) => {
     expect(() => validateConfig({ ...MINIMAL, ...fields })).toThrow(because);
     expect(() => new RawNode({ ...MINIMAL, ...fields }, new MemoryStorage())).toThrow(ConfigInvalid);
   });
 
-  test("may lift every limit that is not a count of slots", () => {
+  test("accepts NO_LIMIT for every limit that is not a slot count", () => {
     const limits = {
       maxSizePerMsg: NO_LIMIT,
       maxInflightBytes: NO_LIMIT,
@@ -98,7 +95,7 @@ describe("the random election timeout", () => {
     { fields: { minElectionTick: 12 }, range: "[12, 20)", timeout: 19 },
     { fields: { minElectionTick: 12, maxElectionTick: 40 }, range: "[12, 40)", timeout: 39 },
     { fields: { minElectionTick: 10, maxElectionTick: 11 }, range: "[10, 11)", timeout: 10 },
-  ])("with $fields is drawn from $range", ({ fields, range, timeout }) => {
+  ])("$fields draws from $range", ({ fields, range, timeout }) => {
     const drawn = drawnWith(fields);
     expect([...drawn.ranges]).toEqual([range]);
     expect(drawn.timeout).toBe(timeout);
@@ -108,12 +105,12 @@ describe("the random election timeout", () => {
 type NumberIn<T> = { [Field in keyof T]: T[Field] extends number ? Field : never }[keyof T];
 type Limits = Partial<ConfigInput>;
 
-/** In the log, an entry with this has ten bytes. */
+/** An entry with this data takes ten bytes in the log. */
 const DATA = "data";
 const ENTRY_BYTES = 10;
 const VOTERS = [1n, 2n, 3n];
 
-/** Its peers have its first entry, and are sent the next ones as they come. */
+/** Returns a leader whose peers have acknowledged its first entry and are replicating. */
 function leaderWith(config: Limits, voters = VOTERS): TestNode {
   const leader = new TestNode(1n, { voters, config, autoApply: false }).forceLeader();
   leader.takeMessages();
@@ -136,7 +133,7 @@ function ticksToElection(config: Limits): number {
   return ticksUntil(node, () => node.role !== "follower");
 }
 
-/** How many of these a peer is sent that does not answer. */
+/** Counts the appends that are sent to a peer that never responds. */
 function unanswered(config: Limits): number {
   const leader = leaderWith(config);
   let appends = 0;
@@ -152,7 +149,7 @@ function timesAccepted(ask: () => { readonly accepted: boolean }): number {
   return Number.POSITIVE_INFINITY;
 }
 
-/** For each number a value that no other has, and how to find out which one a node keeps. */
+/** Each numeric option with a test value and a function that measures the value in effect. */
 const KEPT: Readonly<Record<NumberIn<Config>, readonly [number, (config: Limits) => number]>> = {
   electionTick: [7, ticksToElection],
   minElectionTick: [12, ticksToElection],
@@ -219,6 +216,6 @@ const KEPT: Readonly<Record<NumberIn<Config>, readonly [number, (config: Limits)
   ],
 };
 
-test.each(Object.entries(KEPT))("a node keeps to its %s, to the last one", (name, [value, find]) => {
+test.each(Object.entries(KEPT))("a node enforces %s exactly", (name, [value, find]) => {
   expect(find({ [name]: value })).toBe(value);
 });

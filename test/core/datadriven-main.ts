@@ -1,5 +1,5 @@
-// `npm run datadriven -- PATH`: runs a folder (or a file) of quorum and confchange cases against the core. Exit
-// status 0: all as expected; 1: some differ; 2: nothing could be run, the message says why.
+// `npm run datadriven -- PATH` runs a folder or file of quorum and confchange cases against the core. Exit status: 0 if all cases
+// pass, 1 if some differ, 2 if nothing could be run.
 
 import { resolve } from "node:path";
 import { DatadrivenSyntaxError } from "../../src/playground/story/cases.js";
@@ -10,7 +10,7 @@ import { QUORUM_COMMANDS, quorumCommand } from "./quorum/quorum-commands.js";
 const USAGE =
   "usage: npm run datadriven -- PATH [PATH...]   (folders or files of quorum and confchange cases)";
 
-/** Each command says which kind of case it is, so that a folder may hold both kinds. */
+/** Dispatches by command name, so a folder may hold both kinds of cases. */
 export function newHandler(): DatadrivenHandler {
   const confChange = newConfChangeHandler();
   return (current) => {

@@ -1,5 +1,4 @@
-// The reader of text cases and the command that runs folders of them: what it accepts, how it reports a difference,
-// and that it never calls a run successful in which nothing was run.
+// Covers the parser of text cases and the command that runs them. A run without cases must never succeed.
 
 import { spawnSync } from "node:child_process";
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
@@ -13,8 +12,8 @@ import { main } from "./datadriven-main.js";
 
 const root = fileURLToPath(new URL("../../", import.meta.url));
 
-describe("the reader of cases", () => {
-  test("finds comment, command, arguments, input, expected output and line", () => {
+describe("the case parser", () => {
+  test("parses comment, command, arguments, input, expected output and line", () => {
     const text = [
       "# A comment,",
       "",
@@ -48,7 +47,7 @@ describe("the reader of cases", () => {
     ]);
   });
 
-  test("lets a command go on in the next line, and output contain blank lines between doubled separators", () => {
+  test("supports line continuations, and blank lines between doubled separators", () => {
     const text = "run a=1 \\\n  b=2\n----\n----\none\n\ntwo\n----\n----\n\nrun\n----\nthree\n";
     expect(parseCases(text, "f")).toMatchObject([
       { args: [{ key: "a" }, { key: "b" }], expected: "one\n\ntwo\n" },
@@ -56,7 +55,7 @@ describe("the reader of cases", () => {
     ]);
   });
 
-  test("does not mind Windows line endings", () => {
+  test("accepts Windows line endings", () => {
     expect(parseCases("run\r\nx\r\n----\r\ny\r\n", "f")).toMatchObject([{ input: "x", expected: "y\n" }]);
   });
 
@@ -64,19 +63,19 @@ describe("the reader of cases", () => {
     { what: "a case without a separator", text: "\nrun\nx\n", message: "f:2" },
     { what: "an unclosed list", text: "run a=(1,2\n----\n", message: "f:1" },
     { what: "unclosed output", text: "run\n----\n----\nx\n----\n", message: "f:1" },
-  ])("says where $what is", ({ text, message }) => {
+  ])("reports the location of $what", ({ text, message }) => {
     expect(() => parseCases(text, "f")).toThrow(DatadrivenSyntaxError);
     expect(() => parseCases(text, "f")).toThrow(message);
   });
 
-  test("says in which case a handler gave up", () => {
+  test("reports the case in which a handler threw", () => {
     const giveUp = (): string => {
       throw new Error("no such thing");
     };
     expect(() => runText("\n\nrun\n----\n", "f", giveUp)).toThrow("f:3: no such thing");
   });
 
-  test("reports what differs, and only that", () => {
+  test("reports only the cases that differ", () => {
     const report = runText("a\n----\na\n\nb\n----\nc\n", "f", ({ command }) => command);
     expect(report).toEqual({
       files: 1,
@@ -103,7 +102,7 @@ describe("npm run datadriven", () => {
   });
   afterEach(() => rmSync(dir, { recursive: true, force: true }));
 
-  test("runs both kinds of cases in folders within a folder, each file from an empty membership", () => {
+  test("runs both kinds of cases recursively, each file from an empty membership", () => {
     write("README.md", "no case");
     write(".hidden", "no case");
     write("quorum/votes.txt", GOOD);
@@ -113,7 +112,7 @@ describe("npm run datadriven", () => {
     expect(printed).toEqual([".: 3 cases in 3 files, 0 failed"]);
   });
 
-  test("exits with 1 when a result differs, and shows both", () => {
+  test("exits with 1 and prints expected and actual output on a mismatch", () => {
     write("bad.txt", `${GOOD}\nvote cfg=(1,2) votes=(y,_)\n----\nVoteWon\n`);
     expect(run("bad.txt")).toBe(1);
     expect(printed.join("\n")).toMatch(
@@ -131,7 +130,7 @@ describe("npm run datadriven", () => {
     { what: "a wrong index in groups", text: "group_committed cfg=(1) idx=(3) gid=(1)\n----\n2\n" },
     { what: "a wrong membership", text: "simple\nv1\n----\nvoters=(2)\n" },
     { what: "a wrong error", text: "leave-joint\n----\nsome other error\n" },
-  ])("does not let $what pass", ({ text }) => {
+  ])("fails on $what", ({ text }) => {
     write("bad.txt", text);
     expect(run("bad.txt")).toBe(1);
   });
@@ -188,7 +187,7 @@ describe("npm run datadriven", () => {
     expect(printed.join("\n")).toContain(says);
   });
 
-  test("hands its exit status on, and takes paths from where it was called", () => {
+  test("the script forwards the exit status and resolves paths against INIT_CWD", () => {
     write("good/votes.txt", GOOD);
     write("bad/votes.txt", GOOD.replace("Won", "Lost"));
     const statusOf = (path: string): number | null => {

@@ -1,4 +1,4 @@
-// The errors of the core tell themselves apart by class, name and code, so that nobody has to compare messages.
+// The core's errors differ by class, name and code, so callers never need to compare messages.
 
 import { describe, expect, test } from "vitest";
 import { assertNever, invariant } from "../../src/core/errors.js";
@@ -10,9 +10,9 @@ import {
   type StorageErrorCode,
 } from "../../src/core/index.js";
 
-describe("an error of the core", () => {
+describe("core errors", () => {
   test.each([ConfChangeError, ConfigInvalid, InvariantViolation])(
-    "is known by its class and its name: %o",
+    "an error is identified by its class and name: %o",
     (kind) => {
       const error = new kind("why");
       expect(error).toBeInstanceOf(Error);
@@ -29,19 +29,19 @@ describe("an error of the core", () => {
     "logTemporarilyUnavailable",
     "snapshotOutOfDate",
     "snapshotTemporarilyUnavailable",
-  ])("of a storage is known by its code: %s", (code) => {
+  ])("a StorageError is identified by its code: %s", (code) => {
     expect(new StorageError(code)).toMatchObject({ name: "StorageError", code, message: code });
     expect(new StorageError(code, "more")).toMatchObject({ code, message: "more" });
   });
 
-  test("may name what caused it", () => {
+  test("an error can have a cause", () => {
     const cause = new Error("disk");
     expect(new ConfChangeError("why", { cause }).cause).toBe(cause);
   });
 });
 
-describe("a broken invariant", () => {
-  test("is explained only when it is broken", () => {
+describe("invariants", () => {
+  test("invariant() builds its message only on failure", () => {
     const explain = (): string => {
       throw new Error("explained for nothing");
     };
@@ -49,7 +49,7 @@ describe("a broken invariant", () => {
     expect(() => invariant(false, () => "why")).toThrow(new InvariantViolation("why"));
   });
 
-  test("is also a case that no switch knows", () => {
+  test("assertNever() throws an InvariantViolation", () => {
     expect(() => assertNever("other" as never)).toThrow(InvariantViolation);
   });
 });

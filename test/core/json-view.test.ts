@@ -1,5 +1,3 @@
-// Views go into JSON.stringify as they are, and stay what they were for everybody else.
-
 import { expect, test } from "vitest";
 import { toJson, withJson } from "../../src/core/json-view.js";
 
@@ -18,7 +16,7 @@ const json = {
   inner: [{ term: "7", share: 0.5, endless: null }],
 };
 
-test("JSON.stringify takes a view, and every part of it", () => {
+test("JSON.stringify serialises a view and each of its parts", () => {
   const made = withJson(view());
   expect(JSON.parse(JSON.stringify(made))).toEqual(json);
   expect(JSON.parse(JSON.stringify({ made }))).toEqual({ made: json });
@@ -27,14 +25,14 @@ test("JSON.stringify takes a view, and every part of it", () => {
   expect(toJson({ ...made, more: 1n })).toEqual({ ...json, more: "1" });
 });
 
-test("nobody else notices: not who compares, copies or clones", () => {
+test("withJson does not affect comparing, spreading or cloning", () => {
   const made = withJson(view());
   expect(made).toStrictEqual(view());
   expect(Object.keys({ ...made })).toEqual(Object.keys(view()));
   expect(structuredClone(made)).toEqual(view());
 });
 
-test("what cannot be added to is left alone", () => {
+test("withJson returns a frozen object unchanged", () => {
   const frozen = Object.freeze({ id: 1n });
   expect(withJson(frozen)).toBe(frozen);
   expect(toJson(frozen)).toEqual({ id: "1" });

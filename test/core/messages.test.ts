@@ -1,5 +1,5 @@
-// The factories against the generated code that they stand in for, the sizes against the encoder, and what copies
-// share: nothing that its owner may still write over, and no more memory than they need.
+// Compares the factories with the generated code and the sizes with the encoder. Copies must share nothing mutable and retain no
+// more memory than they need.
 
 import { create, type DescMessage, type MessageShape, toBinary } from "@bufbuild/protobuf";
 import { describe, expect, test } from "vitest";
@@ -36,14 +36,14 @@ import { bytes } from "../support/test-node.js";
 
 const filled = (length: number): Uint8Array => new Uint8Array(length).fill(7);
 
-describe("what is made without reflection is what the generated code would make:", () => {
-  /** Equal field by field, the name of the type included, and as bytes. */
+describe("message factories", () => {
+  /** Compares field by field, including the type name, and as encoded bytes. */
   function expectSame<T extends DescMessage>(schema: T, made: MessageShape<T>, expected: MessageShape<T>) {
     expect({ ...made }).toEqual({ ...expected });
     expect(toBinary(schema, made)).toEqual(toBinary(schema, expected));
   }
 
-  test("a message", () => {
+  test("newMessage matches the generated code", () => {
     const plain = { msgType: MessageType.MsgAppend, to: 2n };
     expectSame(MessageSchema, newMessage(plain.msgType, plain.to), create(MessageSchema, plain));
     const fields = { from: 1n, term: 3n, index: 4n, commit: 5n, reject: true };
@@ -54,7 +54,7 @@ describe("what is made without reflection is what the generated code would make:
     );
   });
 
-  test("an entry, which asks for no sync of its own", () => {
+  test("newEntry and newNormalEntry match the generated code", () => {
     const made = newEntry(EntryType.EntryConfChangeV2, 1n, 2n, bytes("data"), bytes("context"));
     const fields = { entryType: made.entryType, term: 1n, index: 2n };
     expectSame(
@@ -65,7 +65,7 @@ describe("what is made without reflection is what the generated code would make:
     expectSame(EntrySchema, newNormalEntry(1n, 2n), create(EntrySchema, { term: 1n, index: 2n }));
   });
 
-  test("a hard state and a membership", () => {
+  test("newHardState and newConfState match the generated code", () => {
     expectSame(
       HardStateSchema,
       newHardState(1n, 2n, 3n),
@@ -82,7 +82,7 @@ describe("what is made without reflection is what the generated code would make:
     expectSame(ConfStateSchema, newConfState(), create(ConfStateSchema));
   });
 
-  test("a snapshot", () => {
+  test("newSnapshot matches the generated code", () => {
     const confState = newConfState({ voters: [1n] });
     const made = newSnapshot(5n, 2n, confState, bytes("body"));
     const metadata = create(SnapshotMetadataSchema, { index: 5n, term: 2n, confState });
@@ -91,8 +91,8 @@ describe("what is made without reflection is what the generated code would make:
   });
 });
 
-describe("a copy", () => {
-  test("of a membership has all of its lists, as lists of its own", () => {
+describe("copies", () => {
+  test("copyConfState copies every list", () => {
     const original = newConfState({
       voters: [1n, 2n],
       learners: [3n],
@@ -107,7 +107,7 @@ describe("a copy", () => {
     }
   });
 
-  test("of a snapshot without metadata stands before the first entry, in a group without members", () => {
+  test("copySnapshot fills in missing metadata with index 0 and no members", () => {
     const blank = create(SnapshotSchema);
     expect(snapshotPosition(blank)).toEqual({ index: 0n, term: 0n });
     expect(copySnapshot(blank)).toEqual(newSnapshot(0n, 0n, newConfState()));
@@ -115,14 +115,14 @@ describe("a copy", () => {
     expect(copySnapshot(memberless)).toEqual(newSnapshot(5n, 2n, newConfState()));
   });
 
-  test("of bytes does not change with them, even if they are a Node Buffer", () => {
+  test("copyBytes copies a Buffer instead of returning a view", () => {
     const original = Buffer.from("abc");
     const copy = copyBytes(original);
     original.fill(0);
     expect(copy).toEqual(bytes("abc"));
   });
 
-  test("of a message takes its context and the entries that nobody has frozen, and shares those that are", () => {
+  test("copyMessage copies the context and unfrozen entries, and shares frozen ones", () => {
     const frozen = frozenEntry(newNormalEntry(1n, 1n, bytes("a")));
     const loose = newNormalEntry(1n, 2n, bytes("b"), bytes("c"));
     for (const entries of [[frozen, loose], [loose, frozen], [loose], [frozen]]) {
@@ -138,7 +138,7 @@ describe("a copy", () => {
     }
   });
 
-  test("of a message that holds nothing but frozen entries is the message itself", () => {
+  test("copyMessage returns the same message when it holds only frozen entries", () => {
     const entries = [frozenEntry(newNormalEntry(1n, 1n, bytes("a")))];
     const message = newMessage(MessageType.MsgAppend, 1n, { entries });
     expect(copyMessage(message)).toBe(message);
@@ -149,7 +149,7 @@ describe("a copy", () => {
   });
 });
 
-describe("the bytes of entries that are copied together", () => {
+describe("EntryArena", () => {
   const KIB = 1024;
   const pieceOf = (copy: Uint8Array) => copy.buffer;
 
@@ -160,7 +160,7 @@ describe("the bytes of entries that are copied together", () => {
     return parts.map(({ data }) => memory.copy(data));
   }
 
-  test("lie side by side in one piece of memory that is not larger than all of them", () => {
+  test("packs copies into one buffer of their total size", () => {
     const entries = [1, 2, 3].map((size) => ({ data: filled(size), context: filled(10 * size) }));
     const memory = new EntryArena(entries);
     const copies = entries.flatMap(({ data, context }) => [memory.copy(data), memory.copy(context)]);
@@ -170,26 +170,26 @@ describe("the bytes of entries that are copied together", () => {
     expect(copies.map(({ byteOffset }) => byteOffset)).toEqual([0, 1, 11, 13, 33, 36]);
   });
 
-  test("of one entry need no more memory than they have", () => {
+  test("allocates exactly the size of a single entry", () => {
     const entry = frozenEntry(newNormalEntry(1n, 1n, filled(100), filled(20)));
     expect(entry.data.buffer.byteLength).toBe(120);
     expect(entry.context.buffer).toBe(entry.data.buffer);
   });
 
-  test("of a message count only those entries that are copied", () => {
+  test("allocates only for the entries of a message that are copied", () => {
     const frozen = frozenEntry(newNormalEntry(1n, 1n, filled(500)));
     const loose = [newNormalEntry(1n, 2n, filled(30)), newNormalEntry(1n, 3n, filled(40))];
     const own = copyMessage(newMessage(MessageType.MsgAppend, 1n, { entries: [frozen, ...loose] }));
     expect(own.entries.map(({ data }) => data.buffer.byteLength)).toEqual([500, 70, 70]);
   });
 
-  test("never keep more than 8 KiB of their neighbours alive: then another piece begins", () => {
+  test("starts a new buffer after 8 KiB", () => {
     const copies = copiesOf(4 * KIB, 4 * KIB, 3 * KIB, 2 * KIB, 1 * KIB, 3 * KIB);
     expect(copies.map(({ buffer }) => buffer.byteLength / KIB)).toEqual([8, 8, 8, 8, 8, 3]);
     expect(new Set(copies.map(pieceOf)).size).toBe(3);
   });
 
-  test("that fit into what is left of a piece only by a byte too few begin another, as large as they need", () => {
+  test("starts a buffer of the remaining size when a copy is one byte too large", () => {
     const copies = copiesOf(4 * KIB, 4 * KIB - 1, 2, 4 * KIB);
     expect(copies.map(({ buffer }) => buffer.byteLength)).toEqual([
       8 * KIB,
@@ -199,18 +199,18 @@ describe("the bytes of entries that are copied together", () => {
     ]);
   });
 
-  test("of more than half a piece have memory of their own, which the others are not charged for", () => {
+  test("gives a copy of more than 4 KiB its own buffer", () => {
     const copies = copiesOf(10, 4 * KIB + 1, 20 * KIB, 20);
     expect(copies.map(({ buffer }) => buffer.byteLength)).toEqual([30, 4 * KIB + 1, 20 * KIB, 30]);
     expect(pieceOf(copiesOf(10, 4 * KIB)[1] ?? NO_BYTES).byteLength).toBe(10 + 4 * KIB);
   });
 
-  test("that nobody has announced are copied all the same", () => {
+  test("copies bytes that were not passed to the constructor", () => {
     expect(new EntryArena([]).copy(filled(3))).toEqual(filled(3));
   });
 });
 
-describe("the size of an entry", () => {
+describe("entry sizes", () => {
   test.each([
     { what: "without anything", entry: newNormalEntry(0n, 0n) },
     { what: "with small numbers", entry: newNormalEntry(1n, 127n) },
@@ -222,17 +222,17 @@ describe("the size of an entry", () => {
       what: "that changes the membership",
       entry: newEntry(EntryType.EntryConfChangeV2, 3n, 4n, filled(9), NO_BYTES),
     },
-  ])("$what is what it takes on the wire", ({ entry }) => {
+  ])("entrySize equals the encoded size of an entry $what", ({ entry }) => {
     expect(entrySize(entry)).toBe(toBinary(EntrySchema, entry).length);
   });
 
-  test("counts once for each of a list", () => {
+  test("entriesSize is the sum of the entries' sizes", () => {
     const entries = [newNormalEntry(1n, 1n), newNormalEntry(1n, 2n, filled(10))];
     expect(entriesSize(entries)).toBe(entries.reduce((sum, entry) => sum + entrySize(entry), 0));
   });
 });
 
-test("a list is cut where the limit is passed, behind its first entry at the earliest, and else is itself", () => {
+test("limitSize cuts a list at the limit but keeps at least one entry", () => {
   const entries = [1n, 2n, 3n].map((index) => newNormalEntry(1n, index, filled(10)));
   const size = entrySize(newNormalEntry(1n, 1n, filled(10)));
   const within = (maxBytes: number) => limitSize(entries, maxBytes).length;

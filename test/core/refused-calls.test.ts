@@ -1,5 +1,5 @@
-// A call that throws leaves the node and its storage as they were, to the last byte: every error of a change of
-// membership, of a storage, of a setting and of a broken promise. See test/support/state-image.ts for what is compared.
+// A call that throws must leave the node and its storage exactly as they were. See test/support/state-image.ts for what is
+// compared.
 
 import { fromBinary } from "@bufbuild/protobuf";
 import { describe, expect, test } from "vitest";
@@ -45,7 +45,7 @@ function jointLeader(): TestNode {
   return node;
 }
 
-/** The error that the call throws, when the node is the same before and after it. */
+/** Returns the error that the call throws, and checks that the node is unchanged. */
 function refusal(node: TestNode, call: (raw: RawNode) => unknown): unknown {
   const before = stateImage(node.node);
   try {
@@ -57,7 +57,7 @@ function refusal(node: TestNode, call: (raw: RawNode) => unknown): unknown {
   throw new Error("it was not refused");
 }
 
-describe("a change of membership that cannot be applied changes nothing:", () => {
+describe("a membership change that cannot be applied", () => {
   test.each([
     { says: "can't apply simple config change in joint config", node: jointLeader, to: change("v6") },
     { says: "config is already joint", node: jointLeader, to: change("v6", Explicit) },
@@ -65,25 +65,25 @@ describe("a change of membership that cannot be applied changes nothing:", () =>
     { says: "removed all voters", node: leader, to: change("r1 r2 r3") },
     { says: "unknown type 9", node: leader, to: unknownType() },
     { says: "unknown transition 99", node: leader, to: { ...change("v6"), transition: 99 } },
-  ])("$says", ({ says, node, to }) => {
+  ])('changes nothing and throws "$says"', ({ says, node, to }) => {
     const error = refusal(node(), (raw) => raw.applyConfChange(to));
     expect(error).toBeInstanceOf(ConfChangeError);
     expect(String(error)).toContain(says);
   });
 
-  test("can't make a zero-voter config joint", () => {
+  test("changes nothing and throws on a joint change without voters", () => {
     const blank = new TestNode(1n, { storage: new MemoryStorage() });
     const error = refusal(blank, (raw) => raw.applyConfChange(change("v1 v2")));
     expect(String(error)).toContain("can't make a zero-voter config joint");
   });
 });
 
-describe("a change of membership that cannot be proposed changes nothing:", () => {
+describe("a membership change that cannot be proposed or decoded", () => {
   test.each([
     { what: "an id that is no uint64", to: { ...changeV1("v5"), nodeId: -1n } },
     { what: "an unknown type", to: unknownType() },
     { what: "an unknown transition", to: { ...change("v5"), transition: 99 } },
-  ])("$what", ({ to }) => {
+  ])("$what throws and changes nothing", ({ to }) => {
     const error = refusal(leader(), (raw) => raw.proposeConfChange(new Uint8Array(), to));
     expect(error).toBeInstanceOf(ConfChangeError);
   });
@@ -91,18 +91,18 @@ describe("a change of membership that cannot be proposed changes nothing:", () =
   test.each([
     { what: "bytes that are no change", type: EntryType.EntryConfChangeV2, data: new Uint8Array([7, 7]) },
     { what: "an entry that is none", type: EntryType.EntryNormal, data: new Uint8Array() },
-  ])("nor does one that cannot be read: $what", ({ type, data }) => {
+  ])("decoding $what throws and changes nothing", ({ type, data }) => {
     expect(refusal(leader(), () => decodeConfChange(type, data))).toBeInstanceOf(ConfChangeError);
   });
 });
 
 function unknownType() {
-  // As it comes from the wire, where enums are open.
+  // Decoded from the wire, where enums are open.
   return fromBinary(ConfChangeSchema, new Uint8Array([16, 9, 24, 5]));
 }
 
-describe("a storage that cannot serve changes nothing", () => {
-  test("compacted, unavailable: in the log", () => {
+describe("storage errors", () => {
+  test("reading compacted or unavailable entries leaves the node unchanged", () => {
     const node = new TestNode(1n, { voters: VOTERS, logTerms: [1n, 1n, 1n, 1n], commit: 3n });
     node.storage.compact(2n);
     const any = { canAsync: false, purpose: "other" } as const;
@@ -116,7 +116,7 @@ describe("a storage that cannot serve changes nothing", () => {
     expect(codes).toEqual(["compacted", "compacted", "unavailable", "unavailable"]);
   });
 
-  test("logTemporarilyUnavailable: however often a peer is to be sent what is still being fetched", () => {
+  test("repeated logTemporarilyUnavailable errors leave the node unchanged", () => {
     const node = leader();
     node.storage.triggerLogUnavailable(true);
     node.act((raw) => raw.reportUnreachable(2n));
@@ -133,7 +133,7 @@ describe("a storage that cannot serve changes nothing", () => {
     expect(stateImage(node.node)).toBe(before);
   });
 
-  test("snapshotTemporarilyUnavailable: however often a peer needs a snapshot that is not there yet", () => {
+  test("repeated snapshotTemporarilyUnavailable errors leave the node unchanged", () => {
     class WithoutSnapshot extends MemoryStorage {
       override snapshot(): never {
         throw new StorageError("snapshotTemporarilyUnavailable");
@@ -156,7 +156,7 @@ describe("a storage that cannot serve changes nothing", () => {
     { code: "unavailable", call: (own: MemoryStorage) => own.compact(9n) },
     { code: undefined, call: (own: MemoryStorage) => own.append(entriesAt(9n, 1n)) },
     { code: undefined, call: (own: MemoryStorage) => own.append(entriesAt(2n, 1n)) },
-  ])("$code: in MemoryStorage", ({ code, call }) => {
+  ])("a failed call leaves MemoryStorage unchanged (code: $code)", ({ code, call }) => {
     const storage = new MemoryStorage();
     storage.append(entriesAt(1n, 1n, 1n, 1n, 1n));
     storage.compact(2n);
@@ -177,7 +177,7 @@ function codeOf(error: unknown): string | undefined {
   return error instanceof StorageError ? error.code : undefined;
 }
 
-describe("a call that must not be changes nothing:", () => {
+describe("invalid calls", () => {
   test.each<{
     what: string;
     call: (raw: RawNode) => unknown;
@@ -204,11 +204,11 @@ describe("a call that must not be changes nothing:", () => {
       call: (raw) => raw.onEntriesFetched({ canAsync: false, purpose: "ready" }),
       type: InvariantViolation,
     },
-  ])("$what", ({ call, type }) => {
+  ])("$what throws and changes nothing", ({ call, type }) => {
     expect(refusal(leader(), call)).toBeInstanceOf(type);
   });
 
-  test("a heartbeat that commits what this log does not have", () => {
+  test("a heartbeat that commits beyond the log throws and changes nothing", () => {
     const node = new TestNode(1n, { voters: VOTERS, logTerms: [1n, 1n], commit: 2n, term: 2n });
     node.step(newMessage(MessageType.MsgHeartbeat, 1n, { from: 2n, term: 2n }));
     const beyond = newMessage(MessageType.MsgHeartbeat, 1n, { from: 2n, term: 2n, commit: 9n });
@@ -216,7 +216,7 @@ describe("a call that must not be changes nothing:", () => {
     expect(error).toBeInstanceOf(InvariantViolation);
   });
 
-  test("a node on a storage that contradicts itself is not made", () => {
+  test("the constructor throws on an inconsistent storage and leaves it unchanged", () => {
     const storage = new MemoryStorage();
     storage.applySnapshot(newSnapshot(5n, 1n, newConfState({ voters: [1n, 1n] })));
     const before = imageOf(storage);

@@ -1,5 +1,5 @@
-// An input that a node does not take leaves it as it was, to the last byte: for every reason that a node has to drop,
-// to ignore or to throw, its whole state is written down before and after (test/support/state-image.ts).
+// A rejected input must leave the node exactly as it was. For every reason to drop or ignore an input, the node's whole state is
+// compared before and after (test/support/state-image.ts).
 
 import { describe, expect, test } from "vitest";
 import { encodeConfChange } from "../../src/core/confchange/conf-change.js";
@@ -28,7 +28,7 @@ const VOTERS = [1n, 2n, 3n];
 
 type Config = NonNullable<TestNodeOptions["config"]>;
 
-/** Node 1, leading a group of three with work under way: a proposal, a read, time on its clocks, an empty outbox. */
+/** Returns node 1 as leader of three, with a pending proposal and read, advanced timers and an empty outbox. */
 function leader(config: Config = {}): TestNode {
   const node = new TestNode(1n, { voters: VOTERS, config }).forceLeader();
   node.takeMessages();
@@ -40,7 +40,7 @@ function leader(config: Config = {}): TestNode {
   return node;
 }
 
-/** Node 1, following node 2 in term 2, with three entries of term 1; it has not heard of its leader for a while. */
+/** Returns node 1 as follower of node 2 in term 2, with three entries of term 1, a few ticks after the last heartbeat. */
 function follower(config: Config = {}): TestNode {
   const node = new TestNode(1n, { voters: VOTERS, logTerms: [1n, 1n, 1n], commit: 2n, term: 2n, config });
   node.step(newMessage(MessageType.MsgHeartbeat, 1n, { from: 2n, term: 2n, commit: 2n }));
@@ -61,7 +61,7 @@ function propose(data = "x"): (raw: RawNode) => StepOutcome {
   return (raw) => raw.propose(new Uint8Array(), bytes(data));
 }
 
-/** What the input comes to, when the node is the same before and after it. */
+/** Returns the result of the input, and checks that the node is unchanged. */
 function unchanged<T>(node: TestNode, input: (raw: RawNode) => T): T {
   const before = stateImage(node.node);
   try {
@@ -77,7 +77,7 @@ interface Rejection {
   readonly input: (raw: RawNode) => StepOutcome;
 }
 
-describe("is dropped, and nothing has changed:", () => {
+describe("dropped inputs", () => {
   const malformed = newMessage(MessageType.MsgPropose, 1n, {
     from: 2n,
     entries: [
@@ -210,13 +210,13 @@ describe("is dropped, and nothing has changed:", () => {
   };
 
   for (const [reason, rejections] of Object.entries(cases)) {
-    test.each(rejections)(`${reason}: $what`, ({ node, input }) => {
+    test.each(rejections)(`$what is ignored without a state change (${reason})`, ({ node, input }) => {
       expect(unchanged(node(), input)).toEqual({ accepted: false, reason });
     });
   }
 });
 
-/** Committed and not applied: node 3 is to be removed. */
+/** Returns a node that has committed but not applied the removal of node 3. */
 function withUnappliedChange(): TestNode {
   const storage = new MemoryStorage();
   const { entryType, data } = encodeConfChange(changeV1("r3"));
@@ -226,7 +226,7 @@ function withUnappliedChange(): TestNode {
   return new TestNode(1n, { storage, autoApply: false });
 }
 
-describe("is ignored, and nothing has changed:", () => {
+describe("ignored messages", () => {
   interface Ignored {
     readonly what: string;
     readonly node: () => TestNode;
@@ -390,18 +390,21 @@ describe("is ignored, and nothing has changed:", () => {
   };
 
   for (const [reason, rejections] of Object.entries(cases)) {
-    test.each(rejections)(`${reason}: $what`, ({ node: make, message, input }) => {
-      const node = make();
-      node.trace.length = 0;
-      const ignored = message(node);
-      unchanged(node, (raw) => (input === undefined ? raw.step(ignored) : input(raw)));
-      const { msgType, from } = ignored;
-      expect(node.trace).toEqual([{ type: "messageIgnored", msgType, from, reason }]);
-    });
+    test.each(rejections)(
+      `$what is ignored without a state change (${reason})`,
+      ({ node: make, message, input }) => {
+        const node = make();
+        node.trace.length = 0;
+        const ignored = message(node);
+        unchanged(node, (raw) => (input === undefined ? raw.step(ignored) : input(raw)));
+        const { msgType, from } = ignored;
+        expect(node.trace).toEqual([{ type: "messageIgnored", msgType, from, reason }]);
+      },
+    );
   }
 
   test.each([MessageType.MsgAppend, MessageType.MsgHeartbeat, MessageType.MsgSnapshot])(
-    "a second leader of the same term, at the first (%i)",
+    "a leader ignores a second leader of the same term (%i)",
     (msgType) => {
       const node = leader();
       const snapshot = snapshotOf(9n, 1n, VOTERS);
@@ -421,7 +424,7 @@ describe("is ignored, and nothing has changed:", () => {
       voters: VOTERS,
       because: "alreadyInLog",
     },
-  ])("a snapshot that $what: log and membership stay, and the leader is told so", (snapshot) => {
+  ])("a snapshot that $what leaves log and membership unchanged", (snapshot) => {
     const node = follower();
     const before = imageOf([node.raft.log, node.raft.tracker]);
     const { index, term, voters, because } = snapshot;

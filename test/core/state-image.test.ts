@@ -1,5 +1,4 @@
-// The tests of rejected inputs are worth as much as the picture of a node's state that they compare: it has to show
-// every change, also those of private fields, and nothing else.
+// The tests of rejected inputs rely on the state image, which must show every change, including private fields, and nothing else.
 
 import { describe, expect, test } from "vitest";
 import { Network } from "../support/network.js";
@@ -14,7 +13,7 @@ function leader(): TestNode {
 }
 
 describe("the image of a node", () => {
-  test("is the same for the same state, and for a node that went the same way", () => {
+  test("is equal for equal states", () => {
     const node = leader();
     const image = stateImage(node.node);
     expect(stateImage(node.node)).toBe(image);
@@ -39,7 +38,7 @@ describe("the image of a node", () => {
         entry?.data.set([0]);
       },
     },
-  ])("shows $what", ({ change }) => {
+  ])("reflects $what", ({ change }) => {
     const node = leader();
     const before = stateImage(node.node);
     change(node);
@@ -47,7 +46,7 @@ describe("the image of a node", () => {
   });
 });
 
-test("an image shows fields of every kind, in the order of their names, and what is the same object", () => {
+test("an image lists all fields by name, including private ones and shared references", () => {
   class Holder {
     readonly #hidden = new Map([[2n, "two"]]);
     readonly open = [this.#hidden, new Uint8Array([1, 2])];

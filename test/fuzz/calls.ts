@@ -1,5 +1,5 @@
-// Fuzzers of well-formed HTTP/2: every RPC there is, by gRPC, gRPC-Web and Connect, with hostile messages and framing, from
-// nobody, from somebody with a wrong token, from a client, from one who pretends to be a peer, and from a peer.
+// Fuzzers of well-formed HTTP/2. They call every RPC over gRPC, gRPC-Web and Connect with hostile messages and framing, as an
+// anonymous caller, with a wrong token, as a client, as a fake peer and as a peer.
 
 import { type ClientHttp2Session, connect as connectHttp2 } from "node:http2";
 import { gzipSync } from "node:zlib";
@@ -20,7 +20,7 @@ import { CLIENT } from "./handshakes.js";
 import { anyMessage, anyString, anyUint64, type Grammar, randomBytes } from "./hostile.js";
 import { CLUSTER_ID, NODE_ID, type Target } from "./target.js";
 
-/** Of the services behind CallService, which has fuzzers of its own. */
+/** The methods of all services except CallService, which has its own fuzzers. */
 export const METHODS: readonly DescMethod[] = file_service.services
   .filter((service) => service !== CallService)
   .flatMap((service) => service.methods);
@@ -28,7 +28,7 @@ const PEER_METHODS: readonly DescMethod[] = PlacementCenterService.methods;
 export const CALL_MS = 1_500;
 const END_CHARACTERS = 500;
 const FAILED_AT_THE_END = /"error":|grpc-status: ?[1-9]/;
-/** Voters whose part the fuzzer plays. */
+/** The voters that the fuzzer impersonates. */
 export const PRETENDED_PEERS: readonly bigint[] = [NODE_ID + 1n, NODE_ID + 2n];
 const UNKNOWN_PEER = 9n;
 
@@ -42,7 +42,7 @@ const INSIDES: Grammar["insides"] = new Map<string, DescMessage>([
 export const ANYTHING: Grammar = { insides: INSIDES, likely: new Map() };
 const FEW = [0n, 1n, 2n, 3n, 4n, 5n];
 
-/** Messages that a node takes in, because they seem to come from a member and to be for it. */
+/** Generates messages that a node accepts, because they seem to come from a member and are addressed to it. */
 function speaking(from: bigint): Grammar {
   const likely = new Map([
     ["eraftpb.Message.to", [NODE_ID]],
@@ -58,7 +58,7 @@ function speaking(from: bigint): Grammar {
   return { insides: INSIDES, likely };
 }
 
-/** What clients may ask for. */
+/** The methods that clients may call. */
 export const CLIENT_METHODS: readonly DescMethod[] = [...KvService.methods, ...RaftClientService.methods];
 
 const CONTENT_TYPES = [
@@ -106,7 +106,7 @@ export const clientFuzzer: Fuzzer = {
     ),
 };
 
-/** Has the token of nodes, but is of another cluster, or says no id that another node could have. */
+/** Has the peer token, but a foreign cluster id or an invalid node id. */
 export const wrongPeerFuzzer: Fuzzer = {
   name: "peers that are none",
   who: "stranger",
@@ -134,7 +134,7 @@ export const peerFuzzer: Fuzzer = {
   name: "members gone mad",
   who: "peer",
   sendInput: (random, target) => {
-    // One that this node has not heard of may have joined while it was away.
+    // An unknown peer may have joined while this node was away.
     const from = random.pick([...PRETENDED_PEERS, UNKNOWN_PEER]);
     const headers = {
       authorization: `Bearer ${target.tokens.peer}`,
@@ -147,7 +147,7 @@ export const peerFuzzer: Fuzzer = {
   },
 };
 
-/** Clients of the cluster's authority, whose names are not on the list of peers. */
+/** Clients with a certificate from the cluster's CA whose names are not on the list of peers. */
 export const certifiedClientFuzzer: Fuzzer = {
   name: "clients that would be peers",
   who: "stranger",
@@ -161,7 +161,10 @@ const UNFINISHED_STREAMS = 20;
 const UNFINISHED_BYTES = 8 * 1024 * 1024;
 const PIECE = Buffer.alloc(64 * 1024);
 
-/** Large requests of strangers, of which the last byte never comes: they cannot be authorized before their end, and all take memory. */
+/**
+ * Sends large unauthenticated requests whose last byte never arrives. They cannot be authorized before they end, and all use
+ * memory.
+ */
 export const unfinishedCallFuzzer: Fuzzer = {
   name: "requests without an end",
   who: "stranger",
@@ -174,7 +177,7 @@ export const unfinishedCallFuzzer: Fuzzer = {
       const headers = { "content-type": type, te: "trailers", ":path": `/${parent.typeName}/${name}` };
       const stream = session.request({ ":method": "POST", ...headers });
       stream.on("error", () => undefined).resume();
-      // A frame that announces more than will come.
+      // This frame header announces more bytes than will be sent.
       if (/grpc|connect/.test(type)) stream.write(Buffer.from([0, 0, 255, 255, 255]));
       for (let bytes = 0; bytes < UNFINISHED_BYTES; bytes += PIECE.length) stream.write(PIECE);
     }
@@ -184,7 +187,7 @@ export const unfinishedCallFuzzer: Fuzzer = {
   },
 };
 
-/** What lets nobody in. */
+/** Returns an invalid authorization header. */
 export function anyAuthorization(random: Random, { tokens }: Target): string {
   return random.pick(["", "Bearer", "Bearer pct_wrong", `Bearer ${tokens.client}x`, anyHeader(random)]);
 }
@@ -195,7 +198,7 @@ function anyHeader(random: Random): string {
     .slice(0, 200);
 }
 
-/** Half of all calls are right in all but their messages: only these get behind the framing. */
+/** Half of all calls are valid except for their messages, because only those get past the framing. */
 function anyCall(random: Random, method: DescMethod, more: Call["headers"], grammar = ANYTHING): Call {
   if (random.chance(0.5)) return rightlyFramedCall(random, method, more, grammar);
   const type = random.pick(CONTENT_TYPES);
@@ -254,7 +257,7 @@ function anyBody(random: Random, method: DescMethod, type: string, grammar: Gram
   return Buffer.concat(messages.map((message) => framed(random, message)));
 }
 
-/** A byte of flags and a length, which may lie. */
+/** Prefixes a message with a flags byte and a length, either of which may be wrong. */
 function framed(random: Random, message: Buffer): Buffer {
   const isBomb = random.chance(0.01);
   const isZipped = isBomb || random.chance(0.05);
@@ -315,7 +318,7 @@ export function sessionTo(port: number, identity?: Identity): ClientHttp2Session
   return session;
 }
 
-/** Resolves when the call has ended, was reset, or has taken its time. Streams of answers are left. */
+/** Resolves when the call ends, is reset or times out. Streaming responses are abandoned. */
 async function send(
   { listenPort }: Target,
   { path, headers, body }: Call,
@@ -332,7 +335,7 @@ async function send(
     const stream = session.request({ ":method": "POST", ":path": path, ...headers });
     stream.on("error", () => undefined);
     let end = "";
-    // The last word of gRPC is in the trailers, or in the headers when there is nothing else; of others, in the body.
+    // gRPC puts its status in the trailers, or in the headers if there is no body. The other protocols put it in the body.
     stream.on("response", (answer) => {
       isGood = answer[":status"] === 200 && (answer["grpc-status"] ?? "0") === "0";
     });
@@ -341,7 +344,8 @@ async function send(
     });
     stream.once("close", () => {
       clearTimeout(late);
-      // A refusal of gRPC begins well too: what was cut before its last word was let in only if it had said anything.
+      // A gRPC rejection also starts with status 200, so a call cut off before its status counts as accepted only if it returned
+      // data.
       resolve(isGood && !FAILED_AT_THE_END.test(end) && !(isCut && end === ""));
     });
     stream.setEncoding("latin1").on("data", (text: string) => {

@@ -1,5 +1,5 @@
-// Fuzzers of CallService.Exchange: many calls on one stream, each of which needs its own permission; with ids used twice,
-// cancelled or unknown, more calls than bytes, and framing that lies.
+// Fuzzers of CallService.Exchange, which carries many separately authorized calls on one stream. They send duplicate, cancelled
+// and unknown ids, floods of calls, and invalid framing.
 
 import type { DescMethod } from "@bufbuild/protobuf";
 import {
@@ -34,7 +34,7 @@ export const clientExchangeFuzzer: Fuzzer = {
     ),
 };
 
-/** Resolves when the stream has ended, or has taken its time. */
+/** Resolves when the stream ends or times out. */
 async function exchange(
   random: Random,
   target: Target,
@@ -80,7 +80,7 @@ function anyRequest(random: Random, methods: readonly DescMethod[], authorizatio
     case 0:
       return damaged(random, whole);
     case 1:
-      // Calls without anything, or ends of calls that nobody made, as many as there are bytes for.
+      // A flood of empty calls, or of cancellations of unknown calls.
       return framed(
         Buffer.alloc(
           FLOOD_BYTES,

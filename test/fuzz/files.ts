@@ -1,5 +1,5 @@
-// Fuzzers of files: a configuration, tokens, a log, a snapshot, gone wrong in every way. Those that are read by this
-// project's own code are read here, many a second; the commands themselves are run now and then.
+// Fuzzers of configuration, token, log and snapshot files. Files that the project's own code parses are read in-process, many per
+// second. The commands are run only occasionally.
 
 import { spawn } from "node:child_process";
 import {
@@ -62,14 +62,14 @@ function configurationLine(random: Random): string {
   return random.chance(0.95) ? `${key} = ${value}` : `[${key}]`;
 }
 
-/** The log of the node under fire, copied while it is written, and damaged. */
+/** Copies the fuzzed node's log while it is being written, and damages the copy. */
 export const logFileFuzzer: Fuzzer = {
   name: "damaged logs and snapshots",
   who: "file",
   async sendInput(random, target) {
     const folder = mkdtempSync(join(tmpdir(), "raft-node-fuzz-"));
     try {
-      // Locks are sockets, which nobody can copy.
+      // Locks are sockets, which cannot be copied.
       cpSync(target.dataDir, folder, { recursive: true, filter: (path) => !lstatSync(path).isSocket() });
       const files = filesUnder(folder).filter((file) => statSync(file).size > 0);
       const file = random.pick(files);
@@ -117,7 +117,7 @@ function wound(random: Random, bytes: Buffer): Buffer {
   return result;
 }
 
-/** An exit status and a sentence are right; a signal, a stack trace, or no end are not. */
+/** A command may fail with an exit status and a message, but not with a signal, a stack trace or a hang. */
 function runCommand({ main }: Target, args: readonly string[]): Promise<boolean> {
   return new Promise((resolve, reject) => {
     const child = spawn(process.execPath, [main, ...args], { stdio: ["ignore", "ignore", "pipe"] });

@@ -5,7 +5,7 @@ import { type Fuzzer, sendBytes, shown } from "./fuzzer.js";
 import { damaged, randomBytes } from "./hostile.js";
 
 export const PREFACE = Buffer.from("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n");
-/** DATA to CONTINUATION, and one that nobody knows. */
+/** DATA to CONTINUATION, and one unknown type. */
 const FRAME_TYPES = [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 0xee];
 const PING = 6;
 const SETTINGS = 4;
@@ -45,7 +45,7 @@ function frame(
   return Buffer.concat([head, payload]);
 }
 
-/** Whatever may follow the preface. */
+/** Returns hostile frames to send after the preface. */
 export function hostileFrames(random: Random): readonly Buffer[] {
   const settings = frame(SETTINGS, 0, 0, Buffer.alloc(0));
   const many = (make: (at: number) => Buffer): Buffer[] => [
@@ -60,7 +60,7 @@ export function hostileFrames(random: Random): readonly Buffer[] {
     case 2:
       return many(() => frame(SETTINGS, 0, 0, anySettings(random)));
     case 3:
-      // Streams opened and reset at once, over and over.
+      // Streams that are opened and immediately reset.
       return many((at) =>
         Buffer.concat([
           frame(HEADERS, END_HEADERS | END_STREAM, at * 2 + 1, REQUEST),
@@ -73,7 +73,7 @@ export function hostileFrames(random: Random): readonly Buffer[] {
     case 5:
       return many(() => frame(WINDOW_UPDATE, 0, random.int(0, 3), Buffer.from([0x7f, 0xff, 0xff, 0xff])));
     case 6:
-      // Requests without an end, as many as there may be streams, and more.
+      // More unfinished requests than the stream limit allows.
       return many((at) => frame(HEADERS, END_HEADERS, at * 2 + 1, REQUEST));
     case 7:
       return [settings, frame(HEADERS, END_HEADERS, 1, damaged(random, REQUEST)), ...someFrames(random)];

@@ -1,4 +1,4 @@
-// What every fuzzer has: it sends one input at a time, and waits until that has ended, whatever becomes of it.
+// A fuzzer sends one input at a time and waits for it to finish, whatever the outcome.
 
 import { connect, type Socket } from "node:net";
 import type { Random } from "../../src/testing/time/random.js";
@@ -7,32 +7,30 @@ import type { Target } from "./target.js";
 export interface Fuzzer {
   readonly name: string;
   /**
-   * - `stranger`: a caller without credentials, who may change nothing at all.
-   * - `client`: a caller that may write keys, and nothing else.
-   * - `peer`: a caller that the node takes for a member: the node must survive what it sends.
-   * - `file`: what a person, or a bad disk, hands to the commands.
+   * The source of the input. A `stranger` has no credentials and may change nothing. A `client` may only write keys. A `peer` is
+   * trusted as a member, and the node must survive its messages. A `file` is passed to the commands by a person or a bad disk.
    */
   readonly who: "stranger" | "client" | "peer" | "file";
-  /** Sends one input. Rejects only when the node, or a command, was wrong. */
+  /** Sends one input. Rejects only if the node or a command misbehaved. */
   sendInput(random: Random, target: Target): Promise<FuzzInput>;
 }
 
 export interface FuzzInput {
-  /** What was sent, for the report. */
+  /** A description of the input, for the report. */
   readonly what: string;
-  /** It was taken in, as far as one can see: inputs that are all rejected before they reach a service test only the guard. */
+  /** Whether the input appears to have been accepted. Inputs that never reach a service test only the guard. */
   readonly accepted: boolean;
 }
 
-/** Of a connection that is given up then. */
+/** How long a connection may be idle before it is closed. */
 export const QUIET_MS = 250;
 
-/** Writes the pieces to a fresh connection, and waits until it is closed, or nothing comes for a moment. */
+/** Writes the pieces to a new connection, and waits until it is closed or idle. */
 export function sendBytes(port: number, pieces: readonly Uint8Array[]): Promise<void> {
   return new Promise((resolve) => {
     const socket: Socket = connect({ host: "127.0.0.1", port });
     socket.setTimeout(QUIET_MS, () => socket.destroy());
-    // A reset is the least that it deserves.
+    // A reset is expected.
     socket.on("error", () => undefined);
     socket.once("close", () => resolve());
     socket.resume();

@@ -1,5 +1,5 @@
-// Fuzzers of TLS: bytes that are no handshake or half of one, many of them left open; whole handshakes by those who have
-// no right to one; and what a client with a good certificate may do to a connection.
+// Fuzzers of TLS: invalid and partial handshakes, many of them left open; complete handshakes with invalid certificates; and
+// hostile bytes from a client with a valid certificate.
 
 import { once } from "node:events";
 import { connect as connectTcp, createServer } from "node:net";
@@ -11,7 +11,7 @@ import { type Fuzzer, QUIET_MS, sendBytes, shown } from "./fuzzer.js";
 import { damaged, randomBytes } from "./hostile.js";
 import { NODE_NAME } from "./target.js";
 
-/** Of the node under fire that asks for certificates. */
+/** The CA of the fuzzed node that requires client certificates. */
 export const AUTHORITY = createAuthority("fuzz");
 export const CLIENT: Identity = AUTHORITY.issue("a-client");
 const STRANGERS: readonly Partial<Identity>[] = [
@@ -52,7 +52,7 @@ export const tlsBytesFuzzer: Fuzzer = {
   },
 };
 
-/** Nobody without a good certificate gets a word out of the HTTP/2 listener, or a route of the other one. */
+/** Without a valid certificate, the HTTP/2 listener must send nothing and the HTTP/1.1 listener must serve no route. */
 export const wrongCertificateFuzzer: Fuzzer = {
   name: "wrong certificates",
   who: "stranger",
@@ -92,7 +92,7 @@ function handshake(random: Random, identity: Partial<Identity>): ConnectionOptio
   };
 }
 
-/** What comes back until the connection is closed, or nothing more comes for a moment. */
+/** Returns the bytes received until the connection is closed or idle. */
 function overTls(
   port: number,
   options: ConnectionOptions,
@@ -103,7 +103,7 @@ function overTls(
     let answer = "";
     const socket = connectTls({ host: "127.0.0.1", port, ...options });
     socket.setTimeout(QUIET_MS, () => socket.destroy());
-    // A reset, or an alert, is the least that it deserves.
+    // A reset or an alert is expected.
     socket.on("error", () => undefined);
     socket.on("data", (piece: Buffer) => {
       answer += piece.toString("latin1");
@@ -116,7 +116,7 @@ function overTls(
   });
 }
 
-/** Connections that say the beginning of something, and then nothing: the node has to close them. */
+/** Opens connections that send a prefix and then stall. The node has to close them. */
 function leaveOpen(port: number, beginning: Uint8Array): void {
   for (let opened = 0; opened < LEFT_OPEN; opened += 1) {
     const socket = connectTcp({ host: "127.0.0.1", port });
@@ -125,7 +125,7 @@ function leaveOpen(port: number, beginning: Uint8Array): void {
   }
 }
 
-/** Records of TLS with any type, and lengths that may lie. */
+/** Returns TLS records of any type, some with wrong lengths. */
 function someRecords(random: Random): readonly Buffer[] {
   return Array.from({ length: random.pick([1, 2, 300]) }, () => {
     const payload = randomBytes(random, 200);
@@ -137,7 +137,7 @@ function someRecords(random: Random): readonly Buffer[] {
 
 let hello: Promise<Buffer> | undefined;
 
-/** As Node.js says it. */
+/** Captures a ClientHello from Node.js. */
 function clientHello(): Promise<Buffer> {
   hello ??= (async () => {
     const server = createServer().listen(0, "127.0.0.1");

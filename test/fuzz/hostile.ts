@@ -1,5 +1,5 @@
-// Hostile bytes: from nothing, from a grammar (any protobuf message with its fields at their limits), and from good bytes
-// gone wrong. Everything is drawn from the seed.
+// Generates hostile bytes: random ones, protobuf messages with fields at their limits, and mutations of valid bytes. Everything
+// is derived from the seed.
 
 import { type DescField, type DescMessage, ScalarType } from "@bufbuild/protobuf";
 import { BinaryWriter, WireType } from "@bufbuild/protobuf/wire";
@@ -48,11 +48,11 @@ const STRINGS = [
 const MAX_DEPTH = 4;
 const LARGE_BYTES = 300_000;
 
-/** What is known of fields beyond their types, by their full names, so that the depths are reached too. */
+/** Hints about fields, by full name, that let inputs reach deeper code. */
 export interface Grammar {
-  /** What a field of bytes really holds. */
+  /** The message type that a bytes field holds. */
   readonly insides: ReadonlyMap<string, DescMessage>;
-  /** What numbers mostly are, so that not every message is rejected before it reaches a service. */
+  /** Plausible values of numeric fields, so that some messages reach a service. */
   readonly likely: ReadonlyMap<string, readonly bigint[]>;
 }
 
@@ -62,13 +62,13 @@ export function randomBytes(random: Random, maxBytes: number): Buffer {
   return bytes;
 }
 
-/** Any bytes that a careless or a wicked program could send in place of a message of this type. */
+/** Returns bytes that a buggy or malicious program could send as a message of this type. */
 export function anyMessage(random: Random, type: DescMessage, grammar: Grammar): Buffer {
   const whole = Buffer.from(encoded(random, type, grammar, 0));
   return random.chance(0.25) ? damaged(random, whole) : whole;
 }
 
-/** Good bytes gone wrong: flipped, cut, doubled, swapped, with something in between. */
+/** Mutates valid bytes by flipping, cutting, duplicating, replacing or inserting. */
 export function damaged(random: Random, bytes: Buffer): Buffer {
   let result = Buffer.from(bytes);
   for (let times = random.int(1, 4); times > 0; times -= 1) {
@@ -108,7 +108,7 @@ function encoded(random: Random, type: DescMessage, grammar: Grammar, depth: num
   return writer.finish();
 }
 
-/** A singular field that comes several times is legal, and rarely thought of. */
+/** Repeating a singular field is legal, and often overlooked. */
 function timesOf(random: Random, field: DescField): number {
   if (field.fieldKind === "list" || field.fieldKind === "map") return random.int(0, 5);
   return random.chance(0.05) ? 2 : 1;
@@ -123,7 +123,7 @@ function writeField(
 ): void {
   const { number } = field;
   if (random.chance(0.02)) {
-    // A type that the field does not have.
+    // Uses the wrong wire type.
     writer.tag(number, WireType.Bit64).fixed64(anyUint64(random));
     return;
   }

@@ -1,4 +1,4 @@
-// `npm run fuzz`: hostile bytes for every listener, service and file, for as long as was asked.
+// `npm run fuzz` sends hostile bytes to every listener, service and file parser for the given time.
 
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -8,7 +8,7 @@ import { fuzz } from "./run.js";
 
 const USAGE = "usage: npm run fuzz -- [--seconds N] [--seed N] [--json]";
 
-/** The exit status: 0 when the nodes lived through it, 1 when something is wrong, 2 for wrong arguments. */
+/** Returns the exit status: 0 if the nodes survived, 1 on a problem, 2 for invalid arguments. */
 export async function main(args: readonly string[], commandMain: string): Promise<number> {
   const asked = parse(args);
   if (typeof asked === "string") {

@@ -1,5 +1,5 @@
-// Sends fuzzed inputs to real nodes: one that serves alone, one that does so with mutual TLS, and one that waits for
-// others. Looks after each round whether all are well, bounded, and unchanged by whoever may change nothing.
+// Sends fuzzed inputs to three real nodes: a single-node cluster, one with mutual TLS, and one that waits for its peers. Checks
+// after each round that they are healthy, bounded in memory and unchanged by unauthorized callers.
 
 import { join } from "node:path";
 import { Random } from "../../src/testing/time/random.js";
@@ -23,7 +23,7 @@ import { Target, type TargetOptions } from "./target.js";
 export interface FuzzOptions {
   readonly seed: number;
   readonly seconds: number;
-  /** Of the built command. */
+  /** The path of the built command. */
   readonly main: string;
   readonly dir: string;
   readonly tell: (line: string) => void;
@@ -32,10 +32,10 @@ export interface FuzzOptions {
 export interface FuzzReport {
   readonly seed: number;
   readonly inputs: Readonly<{ [fuzzer: string]: number }>;
-  /** Of them, those that were accepted. */
+  /** The number of accepted inputs per fuzzer. */
   readonly accepted: Readonly<{ [fuzzer: string]: number }>;
   readonly problem: string | undefined;
-  /** The inputs of the round that led to it, at most. */
+  /** The latest inputs before the problem, from at most one round. */
   readonly suspects: readonly string[];
   readonly peakMib: number;
 }
@@ -43,7 +43,7 @@ export interface FuzzReport {
 interface Inputs {
   readonly fuzzer: Fuzzer;
   readonly at: "alone" | "secured" | "waiting";
-  /** Of one round: as many as take about a second. */
+  /** Inputs per round, chosen to take about a second. */
   readonly count: number;
 }
 
@@ -131,7 +131,7 @@ export async function fuzz({ seed, seconds, main, dir, tell }: FuzzOptions): Pro
   }
 }
 
-/** Resolves with how many were accepted. */
+/** Resolves with the number of accepted inputs. */
 async function sendInputs(
   fuzzer: Fuzzer,
   target: Target,

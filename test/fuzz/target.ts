@@ -13,19 +13,19 @@ import type { Authority, Identity } from "../transport/support/certificates.js";
 
 export interface TargetOptions {
   readonly name: string;
-  /** Of the built command. */
+  /** The path of the built command. */
   readonly main: string;
   readonly dir: string;
-  /** Voters beside the node, whose part the fuzzer plays. */
+  /** The other voters, which the fuzzer impersonates. */
   readonly pretendedPeers: readonly bigint[];
-  /** Present: certificates of this authority tell who calls, the node's own name who is a peer; absent: tokens do. */
+  /** If set, callers authenticate with certificates of this CA, and peers have the node's own name. Otherwise they use tokens. */
   readonly authority?: Authority | undefined;
 }
 
 export const NODE_ID = 1n;
 export const CLUSTER_ID = "fuzz";
 export const NODE_NAME = "node-1";
-/** Beyond what it has at rest: buffers of calls under way, LMDB's pages, garbage not yet collected. */
+/** Allowed growth over idle memory, for buffers of calls in flight, LMDB's pages and uncollected garbage. */
 const MAX_GROWTH_MIB = 600;
 const START_MS = 30_000;
 const HEALTH_MS = 10_000;
@@ -36,7 +36,7 @@ export class TargetFailed extends Error {}
 
 export class Target {
   readonly name: string;
-  /** Of the built command. */
+  /** The path of the built command. */
   readonly main: string;
   readonly listenPort: number;
   readonly httpPort: number;
@@ -77,7 +77,7 @@ export class Target {
     return target;
   }
 
-  /** It needs nobody else to serve. */
+  /** Whether the node serves without peers. */
   get #isAlone(): boolean {
     return this.#options.pretendedPeers.length === 0;
   }
@@ -87,12 +87,12 @@ export class Target {
       const status = readFileSync(`/proc/${this.#child?.pid}/status`, "utf8");
       return Number(/^VmRSS:\s+(\d+) kB/m.exec(status)?.[1] ?? 0) / 1024;
     } catch {
-      // Not on Linux, or it has ended, which is noticed elsewhere.
+      // This is not Linux, or the process has exited, which is detected elsewhere.
       return 0;
     }
   }
 
-  /** Everything that nobody who is not let in may change. */
+  /** Summarises the state that unauthorized callers must not change. */
   async fingerprint(): Promise<string> {
     const client = this.#client();
     try {
@@ -110,8 +110,8 @@ export class Target {
   }
 
   /**
-   * @param mayHaveChanged clients were let in since the last check, and may have deleted every key
-   * @throws TargetFailed saying what is wrong with it
+   * Throws TargetFailed if the node is unhealthy. Set `mayHaveChanged` if clients had access since the last check and may have
+   * deleted every key.
    */
   async check(mayHaveChanged = false): Promise<void> {
     if (this.#exit !== undefined) {
@@ -122,7 +122,7 @@ export class Target {
       await this.restart();
     }
     const status = await this.#probe().catch(async (error: unknown) => {
-      // A process that is about to end closes its listeners first.
+      // An exiting process closes its listeners first.
       for (let waits = 0; waits < 50 && this.#exit === undefined; waits += 1) await sleep(100);
       if (this.#exit === undefined) throw new TargetFailed(`/livez does not answer: ${String(error)}`);
       return undefined;
@@ -137,7 +137,7 @@ export class Target {
     await this.#requireCanaries();
   }
 
-  /** A member may say that this node acknowledged what it does not have; then it must not go on. */
+  /** A member can claim that this node acknowledged entries it does not have. The node must then stop. */
   #reportsDataLoss(): boolean {
     return readFileSync(this.logFile, "utf8")
       .slice(-LOG_END_CHARACTERS)
@@ -191,7 +191,7 @@ export class Target {
     }
   }
 
-  /** Ends it as a crash would, and starts it again: what it was made to write must not keep it from opening its data. */
+  /** Kills and restarts the node. Nothing that it was made to write may keep it from opening its data. */
   async restart(): Promise<void> {
     this.#child?.removeAllListeners("exit");
     await this.#end("SIGKILL");
@@ -232,7 +232,7 @@ export class Target {
   async #spawn(): Promise<void> {
     const { main, pretendedPeers } = this.#options;
     const address = `127.0.0.1:${this.listenPort}`;
-    // Nobody listens there.
+    // Nothing listens on the peers' addresses.
     const members = [`${NODE_ID}=${address}`, ...pretendedPeers.map((id) => `${id}=127.0.0.1:${id}`)].join(
       ",",
     );

@@ -1,5 +1,5 @@
-// Tests the checker of real runs with records made by hand: correct ones, and some that only a store that lost, repeated or
-// reordered something could give.
+// Tests the checker with hand-made records: correct ones, and ones that only a store that lost, repeated or reordered changes
+// could produce.
 
 import { expect, test } from "vitest";
 import { checkRecord, type FinalState } from "./checker.js";
@@ -39,12 +39,12 @@ function sound(): Record {
 const problemsOf = (record: Record, finals = FINALS): string =>
   checkRecord(record, finals).problems.join("\n");
 
-test("what a sound store does is no problem", () => {
+test("accepts the record of a correct store", () => {
   const result = checkRecord(sound(), FINALS);
   expect(result).toMatchObject({ problems: [], keys: 2, calls: 3, acknowledged: 3, watchedRevisions: 3 });
 });
 
-test("a read of what was overwritten before it began is found", () => {
+test("detects a stale read", () => {
   const record = sound();
   const begun = record.point();
   const operation = { kind: "read", saw: "one" } as const;
@@ -52,13 +52,13 @@ test("a read of what was overwritten before it began is found", () => {
   expect(problemsOf(record)).toContain("the calls on register/a are not linearizable");
 });
 
-test("an acknowledged write that is not at its revision is found", () => {
+test("detects an acknowledged write that is missing at its revision", () => {
   const record = sound();
   record.acknowledged.push({ key: "register/c", value: "lost", revision: 2n });
   expect(problemsOf(record)).toContain("register/c=lost was acknowledged at revision 2, where there was");
 });
 
-test("a revision that a watcher was never told of is found, unless it was told that it is too late", () => {
+test("detects a revision that a watcher missed, unless it was compacted", () => {
   const record = sound();
   record.watches[0]?.byRevision.delete(2n);
   expect(problemsOf(record)).toBe("first was never told of revision 2, though of later ones up to 3");
@@ -66,19 +66,19 @@ test("a revision that a watcher was never told of is found, unless it was told t
   expect(problemsOf(record)).toBe("");
 });
 
-test("watchers that were told different things are found", () => {
+test("detects watchers that disagree", () => {
   const record = sound();
   record.watches[1]?.byRevision.set(2n, [{ key: "register/b", value: "other" }]);
   expect(problemsOf(record)).toContain("second saw register/b=other at revision 2, where others saw");
 });
 
-test("a write that took effect twice is found", () => {
+test("detects a write that took effect twice", () => {
   const record = sound();
   for (const { byRevision } of record.watches) byRevision.set(3n, [{ key: "register/a", value: "one" }]);
   expect(problemsOf(record)).toContain("register/a=one took effect at 1 and at 3");
 });
 
-test("members that end with different states, or with another than the changes lead to, are found", () => {
+test("detects final states that differ from each other or from the watched changes", () => {
   const other: FinalState = { member: "node 3", revision: 3n, entries: new Map([["register/a", "three"]]) };
   expect(problemsOf(sound(), [...FINALS, other])).toContain("node 3 and node 1 ended with different states");
   expect(problemsOf(sound(), [other])).toContain("not what the watched changes lead to");

@@ -1,5 +1,5 @@
-// Checks the responses that the clients recorded: registers are linearizable, every acknowledged change where it belongs, watches
-// without a gap, a repetition or a contradiction, all members agree at the end.
+// Checks the recorded responses: registers are linearizable, every acknowledged change is at its revision, watches have no gaps,
+// duplicates or contradictions, and all members agree at the end.
 
 import { checkRegister, describeCall } from "../simulation/linearizability.js";
 import type { Record, SeenChange, WatchRecord } from "./record.js";
@@ -14,7 +14,7 @@ export interface CheckResult {
   readonly problems: readonly string[];
   readonly keys: number;
   readonly calls: number;
-  /** Keys whose history could not be searched to the end. */
+  /** The number of keys whose history could not be searched completely. */
   readonly undecided: number;
   readonly acknowledged: number;
   readonly watchedRevisions: number;
@@ -50,7 +50,7 @@ export function checkRecord(record: Record, finals: readonly FinalState[]): Chec
   };
 }
 
-/** What all watchers together saw; a contradiction is a problem. */
+/** Merges the changes that all watchers saw, and reports contradictions. */
 function agreedChanges(
   watches: readonly WatchRecord[],
   problems: string[],
@@ -78,7 +78,7 @@ function show(changes: readonly SeenChange[]): string {
   return changes.map(({ key, value }) => `${key}=${value ?? "(deleted)"}`).join(", ");
 }
 
-/** Each revision of the store changed something, so a watcher of everything has seen each, from the first on. */
+/** Every revision changes something, so a watcher of all keys must see each one. */
 function gapsIn({ name, byRevision, upTo, gaps }: WatchRecord): readonly string[] {
   const problems: string[] = [];
   for (let revision = 1n; revision <= upTo && problems.length < SHOWN; revision += 1n) {
@@ -89,7 +89,7 @@ function gapsIn({ name, byRevision, upTo, gaps }: WatchRecord): readonly string[
   return problems;
 }
 
-/** Acknowledged changes that are not what happened at their revision. */
+/** Reports acknowledged changes that differ from the change at their revision. */
 function lost(record: Record, truth: ReadonlyMap<bigint, readonly SeenChange[]>): readonly string[] {
   const wrong = record.acknowledged.filter(({ key, value, revision }) => {
     const seen = truth.get(revision);
@@ -135,7 +135,7 @@ function showState({ revision, entries }: FinalState): string {
   return JSON.stringify([String(revision), [...entries].sort()]);
 }
 
-/** All changes one after the other lead to the state that the members ended with. */
+/** Checks that replaying all changes gives the final state. */
 function notReplayed(
   final: FinalState,
   truth: ReadonlyMap<bigint, readonly SeenChange[]>,
@@ -143,7 +143,7 @@ function notReplayed(
   const replayed = new Map<string, string>();
   for (let revision = 1n; revision <= final.revision; revision += 1n) {
     const changes = truth.get(revision);
-    // A gap that every watcher was told of: there is nothing to compare with.
+    // Every watcher was notified of this gap, so there is nothing to compare with.
     if (changes === undefined) return [];
     for (const { key, value } of changes) {
       if (value === undefined) replayed.delete(key);

@@ -1,4 +1,4 @@
-// Real nodes, each behind its proxy, with ports and folders of their own; members come and go.
+// A cluster of real nodes, each with its own proxy, ports and folder. Members can join and leave.
 
 import { join } from "node:path";
 import { PlacementClient } from "../../src/placement/client/client.js";
@@ -15,7 +15,7 @@ const COMPACT_AFTER_ENTRIES = 400;
 const COMPACT_KEEP_ENTRIES = 50;
 
 export interface ClusterOptions {
-  /** Of the built command. */
+  /** The path of the built command. */
   readonly main: string;
   readonly dir: string;
   readonly random: Random;
@@ -55,21 +55,21 @@ export class Cluster {
     await this.listening();
   }
 
-  /** One more node, which waits to be added. */
+  /** Starts another node, which waits to be added. */
   async startJoining(): Promise<Member> {
     const member = this.#add(await this.#place(), ["--join"]);
     member.start();
     return member;
   }
 
-  /** A member that has left: its process and its folder go. */
+  /** Kills a member that has left and deletes its folder. */
   async dismiss(member: Member): Promise<void> {
     this.members.delete(member.id);
     await member.kill();
     member.removeFolder();
   }
 
-  /** Resolves when every node that runs has said that it listens. */
+  /** Resolves when every running node has reported that it is listening. */
   async listening(): Promise<void> {
     const deadline = AbortSignal.timeout(LISTEN_MS);
     while (this.running.some(({ isListening }) => !isListening)) {

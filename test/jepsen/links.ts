@@ -1,10 +1,10 @@
-// The network between the nodes: a TCP proxy before each of them, which can hold back, slow down or break what one
-// party sends to another. What is held back is delivered late when the link heals, or never, as on a real network.
+// The network between the nodes: a TCP proxy in front of each one can hold, delay or break traffic. Held data is delivered late
+// when the link heals, or never, as on a real network.
 
 import { createConnection, createServer, type Server, type Socket } from "node:net";
 import type { Random } from "../../src/testing/time/random.js";
 
-/** Who opened a connection: a node by its id, or the clients, which are all in one process. */
+/** The origin of a connection: a node by its id, or the clients, which share one process. */
 export type Party = number | "client";
 
 export type LinkRule =
@@ -20,12 +20,12 @@ export class Links {
   readonly #rules = new Map<string, LinkRule>();
 
   constructor(
-    /** Who holds the other end of a connection from `port` to the proxy's port. */
+    /** Identifies the party that connected from `port` to the proxy's port. */
     private readonly whoCalls: (port: number, proxyPort: number) => Promise<Party | undefined>,
     private readonly random: Random,
   ) {}
 
-  /** Puts a proxy before the node; resolves with the proxy's port. */
+  /** Puts a proxy in front of the node, and resolves with the proxy's port. */
   async openBefore(node: number, realPort: number): Promise<number> {
     const proxy = new NodeProxy(
       realPort,
@@ -37,13 +37,13 @@ export class Links {
     return proxy.listen();
   }
 
-  /** What `from` opens to `to`, and the answers on it. */
+  /** Applies a rule to both directions of the connections that `from` opens to `to`. */
   rule(from: Party, to: number, rule: LinkRule): void {
     this.#rules.set(linkName(from, to), rule);
     this.#proxies.get(to)?.wake();
   }
 
-  /** Every link is good again; some of the connections that were held break, the others go on. */
+  /** Heals every link. Some held connections break, and the others resume. */
   heal(): void {
     this.#rules.clear();
     for (const proxy of this.#proxies.values()) proxy.breakSome(0.5);
@@ -77,7 +77,7 @@ class NodeProxy {
       caller.on("error", () => caller.destroy());
       const from = await whoCalls(caller.remotePort ?? 0, caller.localPort ?? 0);
       if (caller.destroyed || !this.#server.listening) return void caller.destroy();
-      // Its process has ended meanwhile.
+      // An unknown caller's process has exited in the meantime.
       if (from === undefined || ruleFor(from)?.kind === "reject") return void caller.destroy();
       const node = createConnection({ host: "127.0.0.1", port: this.realPort });
       const connection = new Connection(caller, node, () => ruleFor(from), this.random);
@@ -127,7 +127,7 @@ class Connection {
     this.#pipes = [new Pipe(caller, node, rule, random), new Pipe(node, caller, rule, random)];
     for (const socket of this.#sockets) {
       socket.setNoDelay(true);
-      // The failure of one side is the failure of the other; there is nobody else to tell.
+      // A failure on one side closes the other, and needs no further report.
       socket.on("error", () => this.break());
       socket.once("close", () => this.break());
     }
@@ -144,7 +144,7 @@ class Connection {
   }
 }
 
-/** One direction. Order is kept, whatever the delays. */
+/** One direction of a connection. Preserves order regardless of delays. */
 class Pipe {
   readonly #held: { readonly chunk: Buffer; readonly dueMs: number }[] = [];
   #heldBytes = 0;
@@ -169,7 +169,7 @@ class Pipe {
     sink.on("drain", () => this.wake());
   }
 
-  /** Passes on what is due, unless the link is cut. */
+  /** Forwards the chunks that are due, unless the link is cut. */
   wake(): void {
     clearTimeout(this.#timer);
     for (;;) {

@@ -1,5 +1,5 @@
-// Holders of one lock, each under a lease of its own, that hold it, look at its key, give it back or leave it to the lease.
-// As long as a lease can be relied on its key is there, and nobody else has the lock.
+// Workers compete for one lock, each with its own lease. They hold it, read its key, and release it or let the lease expire.
+// While a lease is valid, its key must exist and no other worker may hold the lock.
 
 import type { PlacementClient } from "../../src/placement/client/client.js";
 import type { Lock } from "../../src/placement/client/lock.js";
@@ -9,11 +9,11 @@ import type { WorkerContext } from "./workers.js";
 const LOCK = "lock";
 const TTL_MS = [2_000, 4_000] as const;
 
-/** Who has the lock, as far as its holders know. */
+/** Tracks which worker believes that it holds the lock. */
 export class LockBook {
   #holder: { readonly name: string; readonly lock: Lock } | undefined;
 
-  /** @returns who else has it */
+  /** @returns the name of another current holder, if any */
   enter(name: string, lock: Lock): string | undefined {
     const before = this.#holder;
     this.#holder = { name, lock };

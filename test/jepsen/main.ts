@@ -1,4 +1,4 @@
-// `npm run test:jepsen`: runs of a real cluster while things break, one after the other, until the time is over.
+// `npm run test:jepsen` repeats fault injection runs against a real cluster until the time is up.
 
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -11,7 +11,7 @@ const USAGE = "usage: npm run test:jepsen -- [--minutes N] [--seed N] [--size N]
 const RUN_SECONDS = 120;
 const MAX_SEED = 2 ** 31;
 
-/** The exit status: 0 when nothing is wrong, 1 when something is, 2 for wrong arguments. */
+/** Returns the exit status: 0 on success, 1 on a problem, 2 for invalid arguments. */
 export async function main(args: readonly string[], commandMain: string): Promise<number> {
   const asked = parse(args);
   if (typeof asked === "string") {

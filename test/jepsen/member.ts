@@ -1,5 +1,5 @@
-// One real node: `placement-center start` in a process of its own, which can be killed, frozen, stopped cleanly, and
-// started again on the same folder, also where no file may grow any more.
+// One real node: `placement-center start` in its own process. It can be killed, frozen, stopped cleanly and restarted on the same
+// folder, optionally with a file size limit.
 
 import { type ChildProcess, spawn } from "node:child_process";
 import { closeSync, mkdirSync, openSync, readdirSync, rmSync, statSync } from "node:fs";
@@ -7,13 +7,13 @@ import { join } from "node:path";
 
 export interface MemberOptions {
   readonly id: number;
-  /** Of the built command. */
+  /** The path of the built command. */
   readonly main: string;
   readonly dir: string;
   readonly args: readonly string[];
   readonly listenPort: number;
   readonly httpPort: number;
-  /** `host:port` of the proxy before it. */
+  /** `host:port` of its proxy. */
   readonly address: string;
 }
 
@@ -28,7 +28,7 @@ export class Member {
   readonly listenPort: number;
   readonly httpPort: number;
   state: MemberState = "down";
-  /** No message of the node says "listening": it has started when this is true, or ended. */
+  /** Set by the node's first IPC message. Until then, the node is starting or has exited. */
   isListening = false;
   readonly #options: MemberOptions;
   #child: ChildProcess | undefined;
@@ -54,14 +54,14 @@ export class Member {
     return `${this.#options.dir}.log`;
   }
 
-  /** With `room`: no file may grow by more than so many bytes over the largest one: the disk is full before long. */
+  /** With `room`, no file may exceed the largest existing one by more than that many bytes, which simulates a nearly full disk. */
   start(room?: number): void {
     if (this.state !== "down") return;
     const { dir, main, args } = this.#options;
     mkdirSync(dir, { recursive: true });
     const log = openSync(this.logFile, "a");
     const command = [process.execPath, main, "start", ...args];
-    // The first signal of a full disk is an error, as it would be on a disk, not the end of the process.
+    // SIGXFSZ is ignored, so the limit causes a write error like a full disk instead of killing the process.
     const limited = [
       "sh",
       "-c",
@@ -91,12 +91,12 @@ export class Member {
     });
   }
 
-  /** As if its machine had lost power, except that the kernel's page cache outlives it. */
+  /** Simulates a power loss, except that the kernel's page cache survives. */
   async kill(): Promise<void> {
     await this.#end("SIGKILL");
   }
 
-  /** Cleanly; killed if that takes too long. */
+  /** Stops the node cleanly, and kills it if that takes too long. */
   async stop(): Promise<void> {
     const late = setTimeout(() => this.#child?.kill("SIGKILL"), STOP_MS);
     await this.#end("SIGTERM");
@@ -115,13 +115,13 @@ export class Member {
     this.state = "up";
   }
 
-  /** A node that is no longer a member ends by itself, from now on at any time. */
+  /** Allows the process to exit from now on, as a removed node does by itself. */
   expectItsEnd(): void {
     this.#isLeaving = true;
     this.#isEndForeseen = true;
   }
 
-  /** For a member that has left for good. */
+  /** Deletes the data of a member that has left permanently. */
   removeFolder(): void {
     rmSync(this.#options.dir, { recursive: true, force: true, maxRetries: 10 });
   }

@@ -1,5 +1,5 @@
-// What breaks, and when: faults of processes, of the network, and changes of the membership, each for a while, then
-// mended, drawn from the seed. Two may be under way at a time.
+// Injects process faults, network faults and membership changes, chosen from the seed. Each fault lasts a while and is then
+// repaired. Two faults may be active at a time.
 
 import type { PlacementClient } from "../../src/placement/client/client.js";
 import { PlacementError } from "../../src/placement/client/error.js";
@@ -15,7 +15,7 @@ export interface NemesisContext {
   readonly random: Random;
   readonly stop: AbortSignal;
   readonly pause: (ms: number) => Promise<void>;
-  /** For the report and the story. */
+  /** Records a fault for the report and the log. */
   readonly tell: (fault: string, details: string) => void;
 }
 
@@ -23,13 +23,13 @@ type Fault = () => Promise<void>;
 
 const VOTERS_AT_MOST = 6;
 const VOTERS_AT_LEAST = 4;
-/** What files may still grow by on a "full" disk. */
+/** How much files may still grow on a "full" disk. */
 const ROOM_BYTES = 64 * 1024;
 
 export class Nemesis {
   constructor(private readonly context: NemesisContext) {}
 
-  /** Resolves when the time is over and everything is mended. */
+  /** Resolves when the time is up and all faults are repaired. */
   async run(): Promise<void> {
     await Promise.all([
       this.#repeat(4_000, this.#processFaults),
@@ -46,7 +46,7 @@ export class Nemesis {
   async #repeat(calmMs: number, faults: readonly Fault[]): Promise<void> {
     const { random, stop, pause } = this.context;
     while (!stop.aborted) {
-      // Each once before any a second time, so that a short run has them all.
+      // Each fault runs once before any repeats, so a short run covers them all.
       for (const fault of random.shuffled(faults)) {
         await pause(random.between(calmMs / 2, calmMs * 1.5));
         if (stop.aborted) return;
@@ -82,7 +82,7 @@ export class Nemesis {
     return this.context.random.shuffled(this.context.cluster.all).slice(0, count);
   }
 
-  /** Who leads, as somebody believes; anybody, when nobody says. */
+  /** Returns the leader that the client finds, or a random member if it finds none. */
   async #leader(): Promise<readonly Member[]> {
     const { client, cluster } = this.context;
     const { id } = await client.leader({ deadlineMs: 1_000 }).catch(() => ({ id: undefined }));
@@ -117,7 +117,7 @@ export class Nemesis {
     for (const victim of victims) this.#restart(victim);
   }
 
-  /** The node goes on until its log does not grow any more, and ends; then there is room again. */
+  /** The node runs until its log cannot grow and then exits. It is restarted without the limit. */
   async #fillDisk(): Promise<void> {
     const { random, pause, tell } = this.context;
     const victims = this.#some(1);
@@ -153,7 +153,7 @@ export class Nemesis {
     await this.#holdThenHeal();
   }
 
-  /** Two sides; clients reach one of them only. */
+  /** Partitions the nodes into two sides. Clients reach only one of them. */
   async #split(): Promise<void> {
     const { cluster, random, tell } = this.context;
     const some = this.#some(random.int(1, 4));
@@ -168,7 +168,7 @@ export class Nemesis {
     await this.#holdThenHeal();
   }
 
-  /** Everybody reaches a majority, but no two the same. */
+  /** Every node reaches a majority, but no two reach the same one. */
   async #ring(): Promise<void> {
     const { cluster, random, tell } = this.context;
     const order = random.shuffled(cluster.all);
@@ -218,7 +218,7 @@ export class Nemesis {
     await this.#administer("transfer", () => client.transfer(target, { deadlineMs: 3_000 }), tell);
   }
 
-  /** One step towards one voter more, or one fewer; what fails now is tried again next time. */
+  /** Takes one step towards adding or removing a voter. A failed step is retried next time. */
   async #changeMembership(): Promise<void> {
     const { cluster, client, random, tell } = this.context;
     const { members } = await client.members({ deadlineMs: 2_000 }).catch(() => ({ members: [] }));
@@ -250,7 +250,7 @@ export class Nemesis {
     tell("start one more node", names([await cluster.startJoining()]));
   }
 
-  /** Whom it was asked to remove: when they are no members any more, they never will be again. */
+  /** Nodes whose removal was requested. Once removed, they never rejoin. */
   readonly #leaving = new Set<number>();
 
   async #administer(

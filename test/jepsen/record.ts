@@ -2,27 +2,27 @@
 
 import type { HistoryCall } from "../simulation/linearizability.js";
 
-/** A write whose answer said that it took effect. */
+/** A write whose response confirmed that it took effect. */
 export interface Acknowledged {
   readonly key: string;
   readonly value: string | undefined;
-  /** Of the store: where the change belongs among all others. */
+  /** The store's revision, which orders the change among all others. */
   readonly revision: bigint;
 }
 
 export interface SeenChange {
   readonly key: string;
-  /** Undefined: deleted. */
+  /** Undefined for a deletion. */
   readonly value: string | undefined;
 }
 
-/** What one watcher was told. */
+/** The changes that one watcher received. */
 export interface WatchRecord {
   readonly name: string;
   readonly byRevision: Map<bigint, readonly SeenChange[]>;
   /** Everything up to here was delivered. */
   upTo: bigint;
-  /** Behind these revisions the watcher was told that some are kept no more. */
+  /** Ranges of revisions that were reported to the watcher as compacted. */
   readonly gaps: { readonly after: bigint; readonly until: bigint }[];
 }
 
@@ -30,7 +30,7 @@ export class Record {
   readonly calls = new Map<string, HistoryCall[]>();
   readonly acknowledged: Acknowledged[] = [];
   readonly watches: WatchRecord[] = [];
-  /** Answers and errors, by kind of client. */
+  /** Counts of responses and errors, by kind of client. */
   readonly counts = new Map<string, number>();
   readonly problems: string[] = [];
   readonly latenciesMs: number[] = [];
@@ -51,7 +51,7 @@ export class Record {
     this.counts.set(what, (this.counts.get(what) ?? 0) + 1);
   }
 
-  /** Something that must not be. */
+  /** Records a violation. */
   problem(what: string): void {
     this.problems.push(what);
   }

@@ -1,7 +1,5 @@
-// Three kinds of clients behind one interface: the project's own, which follows the leader and sends again under the same
-// number; gRPC and JSON
-// over HTTP/1.1, as curl sends it, which ask one node and try nothing again. What an error allows to conclude
-// is what the services promise; nothing is assumed that they do not say.
+// Three clients behind one interface. The project's own follows the leader and retries with the same write id. The gRPC client
+// and the curl-style JSON client call one node and never retry. Errors are interpreted only by what the services promise.
 
 import { fromBinary } from "@bufbuild/protobuf";
 import { type Client, ConnectError, createClient } from "@connectrpc/connect";
@@ -12,29 +10,31 @@ import { PlacementError } from "../../src/placement/client/error.js";
 
 export interface Known {
   readonly value: string | undefined;
-  /** 0n: there is no such key. */
+  /** 0n if the key does not exist. */
   readonly modRevision: bigint;
 }
 
 export interface Written {
   readonly refused: boolean;
-  /** Of the store, after the write. */
+  /** The store's revision after the write. */
   readonly revision: bigint;
   readonly modRevision: bigint;
 }
 
 export interface RegisterClient {
   readonly kind: string;
-  /** With `lease`: the leader may answer by its lease. */
+  /** With `lease`, the leader may serve the read from its lease. */
   read(key: string, lease: boolean): Promise<Known>;
-  /** `undefined` deletes; with `ifModRevision` only if the key was last written then. */
+  /**
+   * An undefined value deletes the key. With `ifModRevision`, the write applies only if the key was last modified at that
+   * revision.
+   */
   write(key: string, value: string | undefined, ifModRevision: bigint | undefined): Promise<Written>;
 }
 
-/** Nobody else's, which is an error of this test. */
 export type Conclusion = "notApplied" | "unknown";
 
-/** What may be concluded about a write that ended with this error. */
+/** Returns what this error implies about a write. Rethrows any other error, which is a bug in this test. */
 export function conclusionFrom(error: unknown): Conclusion {
   if (error instanceof PlacementError) return error.outcome === "notApplied" ? "notApplied" : "unknown";
   if (error instanceof ConnectError) {
@@ -49,12 +49,12 @@ function conclusionFromOutcome(outcome: ErrorDetail_Outcome | undefined): Conclu
   return outcome === ErrorDetail_Outcome.NOT_APPLIED ? "notApplied" : "unknown";
 }
 
-/** Nobody listened: not a byte was sent. */
+/** A refused connection means that nothing was sent. */
 function wasRefused(cause: unknown): boolean {
   return cause instanceof Error && "code" in cause && cause.code === "ECONNREFUSED";
 }
 
-/** In a few words, for the report. */
+/** Returns a short reason for the report. */
 export function reasonFrom(error: unknown): string {
   if (error instanceof PlacementError) return error.reason;
   if (error instanceof ConnectError) {
@@ -87,7 +87,7 @@ export class GrpcRegister implements RegisterClient {
   readonly #clients = new Map<number, Client<typeof KvService>>();
 
   constructor(
-    /** Of the node to be asked now. */
+    /** Returns the port of the node to call now. */
     private readonly port: () => number,
     private readonly deadlineMs: number,
   ) {}
@@ -139,7 +139,7 @@ export class JsonRegister implements RegisterClient {
   readonly kind = "JSON";
 
   constructor(
-    /** Of the node to be asked now. */
+    /** Returns the port of the node to call now. */
     private readonly port: () => number,
     private readonly deadlineMs: number,
   ) {}

@@ -1,5 +1,5 @@
-// One run: start five nodes, let clients work while things break, mend everything, wait until all members agree,
-// and check what the clients recorded.
+// One run: starts the nodes, runs clients while faults are injected, repairs everything, waits until all members agree, and
+// checks what the clients recorded.
 
 import { setMaxListeners } from "node:events";
 import { mkdirSync } from "node:fs";
@@ -23,12 +23,12 @@ import {
 
 export interface RunOptions {
   readonly seed: number;
-  /** While things break; starting, repairing and checking come on top. */
+  /** The duration of fault injection, excluding startup, repair and checking. */
   readonly seconds: number;
   readonly size: number;
-  /** Of the built command. */
+  /** The path of the built command. */
   readonly main: string;
-  /** For data and logs; the caller removes it. */
+  /** The folder for data and logs. The caller removes it. */
   readonly dir: string;
   readonly tell: (line: string) => void;
 }
@@ -106,7 +106,7 @@ export async function runOnce(options: RunOptions): Promise<Report> {
     await nemesis.run();
     tell("everything is mended; waiting until all members are of one mind");
     await cluster.listening();
-    // Work goes on for a moment in a cluster that is whole: it has to serve.
+    // The workers continue briefly on the repaired cluster, which must serve again.
     await serveAgain(newClient(), record);
     workOver.abort();
     await Promise.all(work);
@@ -138,7 +138,7 @@ function registersOf(
   random: Random,
   newClient: () => PlacementClient,
 ): readonly RegisterClient[] {
-  // Mostly the same node, so that what it believes is put to the test; another one when that has gone.
+  // Mostly calls the same node, to test its view of the cluster. Switches when that node has left.
   const sticky = (portOf: (member: Member) => number) => {
     let member: Member | undefined;
     return () => {
@@ -170,7 +170,7 @@ function registersOf(
   ];
 }
 
-/** A write and a read, within the bound. */
+/** Checks that a write and a read succeed within the deadline. */
 async function serveAgain(client: PlacementClient, record: Record): Promise<void> {
   try {
     await client.set("end/served", "yes", { deadlineMs: CONVERGE_MS });
@@ -180,7 +180,7 @@ async function serveAgain(client: PlacementClient, record: Record): Promise<void
   }
 }
 
-/** What each member has, asked of its own state, once all have reached the same revision. */
+/** Reads each member's local state once all have reached the same revision. */
 async function finalStates(cluster: Cluster, record: Record): Promise<readonly FinalState[]> {
   const deadline = AbortSignal.timeout(CONVERGE_MS);
   for (;;) {
@@ -198,7 +198,7 @@ async function finalStates(cluster: Cluster, record: Record): Promise<readonly F
   }
 }
 
-/** The addresses of the members, as the one knows them that has applied most; a node that waits to be added knows nobody. */
+/** Returns the members' addresses from the node that has applied the most. A node that waits to be added knows no members. */
 async function currentMembers(cluster: Cluster): Promise<readonly string[]> {
   const views = await Promise.all(
     cluster.running.map(async ({ address }) => {
@@ -213,7 +213,7 @@ async function currentMembers(cluster: Cluster): Promise<readonly string[]> {
 async function stateOf(address: string): Promise<FinalState> {
   const client = new PlacementClient({ endpoints: [address], deadlineMs: CALL_DEADLINE_MS });
   try {
-    // One page holds what a run writes: more would be another endpoint's business.
+    // One page holds all that a run writes. A further page could come from another endpoint.
     const { entries, revision } = await client.range(
       { prefix: "" },
       { consistency: "serializable", limit: 10_000 },
@@ -238,7 +238,7 @@ async function watchersArrive(record: Record, finals: readonly FinalState[]): Pr
   }
 }
 
-/** Never rejects: whoever waits looks at the signal. */
+/** Never rejects, so callers must check the signal. */
 function pause(ms: number, signal: AbortSignal): Promise<void> {
   return new Promise((resolve) => {
     if (signal.aborted) return resolve();

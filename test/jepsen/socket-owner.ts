@@ -1,5 +1,5 @@
-// Which process holds the other end of a connection on this machine, as Linux tells it under /proc: a proxy that stands
-// before a node learns from it which node has called, without reading a byte of what is said.
+// Finds the process at the other end of a local connection through Linux's /proc. This lets a proxy identify the calling node
+// without reading the traffic.
 
 import { once } from "node:events";
 import { existsSync, readdirSync, readlinkSync } from "node:fs";
@@ -13,7 +13,7 @@ const READER = `
   parentPort.on("message", (path) => parentPort.postMessage(require("node:fs").readFileSync(path, "utf8")));
 `;
 
-/** Elsewhere connections have no owner that could be asked for, and links cannot be told apart. */
+/** Without this table, connections have no known owner and links cannot be told apart. */
 export function canTellOwners(): boolean {
   return existsSync(TABLE);
 }
@@ -27,7 +27,7 @@ export class SocketOwners {
   #lastRead: Promise<unknown> = Promise.resolve();
   #nextRead: Promise<ReadonlyMap<string, string>> | undefined;
 
-  /** The one of `pids` that owns the socket bound to `port` and connected to `peerPort`; undefined: none of them. */
+  /** Returns the one of `pids` that owns the socket bound to `port` and connected to `peerPort`, if any. */
   async ownerOf(port: number, peerPort: number, pids: readonly number[]): Promise<number | undefined> {
     const inode = (await this.#inodes()).get(`${port} ${peerPort}`);
     return inode === undefined ? undefined : pids.find((pid) => holds(pid, `socket:[${inode}]`));
@@ -71,7 +71,7 @@ function holds(pid: number, socket: string): boolean {
     try {
       return readlinkSync(`${folder}/${name}`) === socket;
     } catch {
-      // Closed between the two looks.
+      // The descriptor was closed after the folder was listed.
       return false;
     }
   });

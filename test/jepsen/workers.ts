@@ -1,5 +1,5 @@
-// The work that goes on while things break: registers that are read, written, deleted and compared and set; accounts
-// between which money is moved; watchers that are told of every change.
+// The workloads that run during faults: register operations including compare-and-set, transfers between accounts, and watchers
+// of every change.
 
 import type { PlacementClient } from "../../src/placement/client/client.js";
 import { PlacementError } from "../../src/placement/client/error.js";
@@ -9,7 +9,7 @@ import type { Operation } from "../simulation/linearizability.js";
 import type { Record, SeenChange, WatchRecord } from "./record.js";
 import { conclusionFrom, type Known, type RegisterClient, reasonFrom } from "./register-client.js";
 
-/** A key is left for a fresh one after so many calls, so that its history can be searched. */
+/** A key is replaced after this many calls, so its history stays small enough to search. */
 const CALLS_PER_KEY = 150;
 const KEYS_AT_ONCE = 4;
 
@@ -35,7 +35,7 @@ export interface WorkerContext {
   readonly record: Record;
   readonly random: Random;
   readonly stop: AbortSignal;
-  /** Resolves after a while, sooner when the work is over. */
+  /** Resolves after the delay, or earlier when the work stops. */
   readonly pause: (ms: number) => Promise<void>;
 }
 
@@ -103,7 +103,7 @@ export async function openAccounts(client: PlacementClient): Promise<void> {
   await client.txn({ success }, { deadlineMs: 30_000 });
 }
 
-/** Every look at all accounts sees all the money; a transfer that anything else got in between of is done over. */
+/** Checks that every read of all accounts has the same total. A transfer that loses a race is retried. */
 export async function moveMoney(
   client: PlacementClient,
   { record, random, stop, pause }: WorkerContext,
@@ -141,14 +141,14 @@ export async function moveMoney(
   }
 }
 
-/** In pages of so many, all of which together are one state. */
+/** Reads in pages of `limit` entries, which together must form one consistent state. */
 async function readAccounts(client: PlacementClient, limit: number): Promise<readonly KeyedEntry[]> {
   const entries: KeyedEntry[] = [];
   for await (const entry of client.entries({ prefix: "account/" }, { limit })) entries.push(entry);
   return entries;
 }
 
-/** Takes down every change, from the first; resumes behind the gap when it is told that some are kept no more. */
+/** Records every change from the first revision. After a compaction error, resumes past the gap. */
 export async function watchEverything(
   name: string,
   client: PlacementClient,

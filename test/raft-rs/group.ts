@@ -1,5 +1,6 @@
-// One group of both makes under one schedule that comes from a seed: messages are late, lost, doubled and overtaken, nodes
-// restart, leave and join. After every step Raft's promises are checked; in the end, when all is well again, it must go on.
+// Runs a mixed group of raft-node and raft-rs nodes under a seeded schedule. Messages are delayed, lost, duplicated and
+// reordered, and nodes restart, leave and join. Safety is checked after every step, and the group must make progress once the
+// faults end.
 
 import { create } from "@bufbuild/protobuf";
 import {
@@ -33,14 +34,14 @@ export class Group {
   readonly #random: Random;
   readonly #promises = new Promises();
   #underWay: Message[] = [];
-  /** Nodes of the same side hear each other. */
+  /** Nodes on the same side of a partition can reach each other. */
   #sides = new Map<bigint, number>();
   readonly #last = new Map<Member, Output>();
-  /** Whoever runs a node that was removed stops it for good: raft-rs would go on leading. */
+  /** Removed nodes are stopped permanently, because raft-rs would keep leading. */
   readonly #removed = new Set<Member>();
-  /** Asked to leave: they never come back, as an id that was removed must not. */
+  /** Nodes whose removal was proposed. They never rejoin, because a removed id must not be reused. */
   readonly #leaving = new Set<bigint>();
-  /** Nobody of them is made a voter. */
+  /** Learners are never promoted. */
   readonly #learners = new Set<bigint>();
   #written = 0;
   #steps: string[] = [];
@@ -52,7 +53,7 @@ export class Group {
     this.#random = new Random(seed);
   }
 
-  /** @throws PromiseBroken, and whatever a node throws */
+  /** @throws PromiseBroken, or any error that a node throws */
   static async run(seed: number, raftRs: RaftRsProcess): Promise<Group> {
     const random = new Random(seed).fork("group");
     const voters = Array.from({ length: random.pick([3, 3, 5]) }, (_, at) => BigInt(at + 1));
@@ -60,7 +61,7 @@ export class Group {
       ...voters,
       ...Array.from({ length: SPARE_NODES }, (_, at) => BigInt(voters.length + at + 1)),
     ];
-    // Both are there, whatever chance says.
+    // Every group contains both implementations.
     const makes = random.shuffled(ids.map((_, at) => (at < 2 ? at === 0 : random.chance(0.5))));
     const members: Member[] = [];
     for (const [at, id] of ids.entries()) {
@@ -138,7 +139,7 @@ export class Group {
     if (message !== undefined) await this.#tellSender(message, false);
   }
 
-  /** As a transport does: always of a snapshot, now and then of what was lost. */
+  /** Reports like a transport: always for a snapshot, and sometimes for a lost message. */
   async #tellSender({ msgType, from, to }: Message, delivered: boolean): Promise<void> {
     const sender = this.members.find(({ id }) => id === from);
     if (sender === undefined) return;
@@ -174,7 +175,7 @@ export class Group {
     const changes: ConfChangeSingle[] = [];
     for (const { id } of random.shuffled(this.members).slice(0, random.int(1, 3))) {
       const isMember = known.includes(id);
-      // Three voters stay: of two, one that is removed may take with it that the other leads alone.
+      // At least three voters stay. With two, the removed one may leave before the other learns that it is alone.
       const isNeeded = voters.includes(id) && voters.length - changes.length <= 3;
       if (isMember ? isNeeded : this.#leaving.has(id)) continue;
       if (isMember) this.#leaving.add(id);
@@ -188,7 +189,7 @@ export class Group {
       await this.#do(leader, { kind: "change", change: create(ConfChangeV2Schema, { changes }) });
   }
 
-  /** The one of the newest term. */
+  /** The leader with the highest term. */
   get #leader(): Member | undefined {
     let newest: Member | undefined;
     for (const [member, { role, term }] of this.#last) {
@@ -199,7 +200,7 @@ export class Group {
     return newest;
   }
 
-  /** Nothing is lost any more: the group must find a leader, and every member must get what is written. */
+  /** Stops all faults. The group must elect a leader, and every member must apply the latest write. */
   async #calm(): Promise<void> {
     this.#sides.clear();
     for (let round = 0; round < CALM_ROUNDS; round += 1) {
@@ -224,7 +225,7 @@ export class Group {
   }
 }
 
-/** No two nodes have the same: they would campaign at the same time for ever. */
+/** No two nodes get the same timeout, or they would split the vote forever. */
 function electionTicksOf(id: bigint, random: Random): number {
   return 10 + Number(id) + MAX_NODES * random.int(0, 2);
 }

@@ -1,4 +1,4 @@
-// `npm run compare:raft-rs`: whether nodes of this project and of raft-rs make good groups together.
+// `npm run compare:raft-rs` checks that nodes of this project and of raft-rs work together in one group.
 
 import { spawnSync } from "node:child_process";
 import { join } from "node:path";
@@ -8,7 +8,7 @@ import { RaftRsProcess } from "./members.js";
 
 const USAGE = "usage: npm run compare:raft-rs -- [--schedules N] [--seed N]";
 
-/** The exit status: 0 when every promise held, 1 when one was broken, 2 when it cannot be tried. */
+/** Returns the exit status: 0 if every property held, 1 on a violation, 2 if the check cannot run. */
 export async function main(args: readonly string[]): Promise<number> {
   const asked = parse(args);
   if (asked === undefined) {
@@ -21,7 +21,7 @@ export async function main(args: readonly string[]): Promise<number> {
   console.error(`${schedules} schedules from seed ${first} on`);
   const leaders = new Map<string, number>();
   for (let seed = first; seed < first + schedules; seed += 1) {
-    // Nodes of schedules that are over would stay in it.
+    // Each schedule gets a new process, or the nodes of earlier ones would stay in it.
     const raftRs = new RaftRsProcess(program);
     try {
       const { leadersByMake } = await Group.run(seed, raftRs);
@@ -40,7 +40,7 @@ export async function main(args: readonly string[]): Promise<number> {
   return 0;
 }
 
-/** Undefined: it could not be built, and it was said why. */
+/** Returns the program's path, or undefined after printing why the build failed. */
 function build(): string | undefined {
   const folder = join("test", "raft-rs");
   const target = join("node_modules", ".cache", "raft-node", "raft-rs");

@@ -1,4 +1,4 @@
-// One way to drive a node of this project and one of raft-rs: each call does all that follows from it, and says what came out.
+// One interface to drive a node of this project or of raft-rs. Each call processes all resulting work and returns the output.
 
 import { type ChildProcessWithoutNullStreams, spawn } from "node:child_process";
 import { createInterface } from "node:readline";
@@ -19,7 +19,7 @@ import {
 
 export type Command =
   | { readonly kind: "tick" | "compact" }
-  /** A node that has lost all but what was on its disk. */
+  /** Restarts the node with only its stored state. */
   | { readonly kind: "restart"; readonly electionTicks: number }
   | { readonly kind: "step"; readonly message: Uint8Array }
   | { readonly kind: "propose"; readonly data: Uint8Array }
@@ -32,7 +32,7 @@ export type Command =
 export interface Output {
   readonly term: bigint;
   readonly role: StateRole;
-  /** As this node knows them: voters, old and new, and learners. */
+  /** The incoming voters, outgoing voters and learners that this node knows. */
   readonly members: readonly bigint[];
   readonly messages: readonly Message[];
   readonly applied: readonly AppliedEntry[];
@@ -54,7 +54,7 @@ export interface Member {
 
 export interface MemberOptions {
   readonly id: bigint;
-  /** Empty for one that waits to be added. */
+  /** Empty for a node that waits to be added. */
   readonly voters: readonly bigint[];
   readonly electionTicks: number;
 }
@@ -161,7 +161,7 @@ export class OwnMember implements Member {
   }
 }
 
-/** The program of this folder, which holds as many nodes of raft-rs as it is told to. */
+/** Runs this folder's Rust program, which hosts any number of raft-rs nodes. */
 export class RaftRsProcess {
   readonly #child: ChildProcessWithoutNullStreams;
   #waiting: { resolve: (line: string) => void; reject: (error: Error) => void }[] = [];

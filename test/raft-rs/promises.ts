@@ -1,4 +1,4 @@
-// What Raft promises whoever uses it, as far as can be seen from outside of the nodes.
+// Checks the safety properties of Raft that can be observed from outside the nodes.
 
 import { type AppliedEntry, hex, type Member, type Output } from "./members.js";
 
@@ -34,7 +34,7 @@ export class Promises {
     }
   }
 
-  /** The context of a read that must see all that any node has applied by now. */
+  /** Returns the context for a read that must see everything that any node has applied so far. */
   beginRead(): Uint8Array {
     const context = Buffer.from(`read ${this.#reads.size}`);
     this.#reads.set(hex(context), this.#newestApplied);

@@ -1,6 +1,5 @@
-// What a node has sent or handed out stays as it was, for ever: everything that leaves a RawNode during a storm is
-// kept, with its text at that time, and looked at again when the storm is over. Messages that go in are kept as well:
-// they are their senders', and the node must not write into them.
+// A node never mutates a value that it has sent or returned. Everything that leaves a RawNode during a storm is kept with its
+// serialised form and compared when the storm ends. Incoming messages are kept too, because they belong to their senders.
 
 import { expect, test } from "vitest";
 import {
@@ -31,7 +30,7 @@ class Keepsakes {
     return this.#kept.filter((kept) => kept.what === what).length;
   }
 
-  /** Then and now, of all that is no longer as it was. */
+  /** Describes each value that has changed, before and after. */
   changed(): string[] {
     return this.#kept
       .filter(({ value, image }) => imageOf(value) !== image)
@@ -67,7 +66,7 @@ class KeepingNode extends RawNode {
   }
 }
 
-test("nothing that was handed out in a storm is changed later", () => {
+test("values returned during a storm are never mutated later", () => {
   const keepsakes = new Keepsakes();
   for (const seed of [1, 2, 3, 4]) {
     const storm = new Storm({
@@ -85,7 +84,7 @@ test("nothing that was handed out in a storm is changed later", () => {
   for (const what of ["ConfState", "snapshot"]) expect(keepsakes.count(what), what).toBeGreaterThan(0);
 });
 
-test("nor what a node hands out that stores and applies at once", () => {
+test("a node that persists and applies synchronously never mutates returned values", () => {
   const keepsakes = new Keepsakes();
   const storage = MemoryStorage.withConfState({ voters: [1n], learners: [2n] });
   const node = new KeepingNode({ id: 1n, applied: 1n, randomInt: (min) => min }, storage, keepsakes);

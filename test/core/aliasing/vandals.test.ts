@@ -1,6 +1,6 @@
-// What an embedder does to the things it got, or to the things it gave, never reaches the core: a storm in which every
-// array is emptied, every field overwritten and every byte turned goes exactly the way it goes without that.
-// The bytes of log entries are the one exception, and a rule (`Ready`): the last tests show what it is about.
+// Mutating the core's inputs or outputs must not affect the core: a storm that empties every array, overwrites every field and
+// flips every byte runs exactly like one that does not. The bytes of log entries are the one documented exception (see `Ready`),
+// which the last tests cover.
 
 import { fromBinary, toBinary } from "@bufbuild/protobuf";
 import { describe, expect, test } from "vitest";
@@ -34,7 +34,7 @@ import { bytes, snapshotOf, TestNode, text } from "../../support/test-node.js";
 
 const VOTERS = [1n, 2n, 3n];
 
-/** Destroys all of it that can be destroyed, except the bytes of frozen log entries. */
+/** Corrupts everything mutable in the value, except the bytes of frozen log entries. */
 function vandalise(value: unknown): void {
   if (typeof value !== "object" || value === null) return;
   if (value instanceof Uint8Array) {
@@ -67,14 +67,14 @@ function nonsenseFor(value: unknown): unknown {
   }
 }
 
-/** Takes a copy before it destroys the original: the embedder behind it works with the copy. */
+/** Corrupts the original and returns an intact copy for the embedder to use. */
 function rescued<T>(value: T): T {
   const copy = structuredClone(value);
   vandalise(value);
   return copy;
 }
 
-/** A RawNode among vandals: whatever goes out or has gone in is destroyed at once. */
+/** A RawNode whose inputs and outputs are corrupted right after each call. */
 class VandalisedNode extends RawNode {
   override ready(): Ready {
     return rescued(super.ready());
@@ -125,8 +125,8 @@ class VandalisedNode extends RawNode {
   }
 }
 
-describe("a storm among vandals", () => {
-  test.each([1, 2, 3, 4, 5, 6])("goes the way it goes without them (seed %i)", (seed) => {
+describe("a storm that corrupts inputs and outputs", () => {
+  test.each([1, 2, 3, 4, 5, 6])("runs exactly like an undisturbed storm (seed %i)", (seed) => {
     const events = 3_000;
     const quiet = new Storm({ seed, events });
     const vandalised = new Storm({
@@ -145,8 +145,8 @@ describe("a storm among vandals", () => {
   });
 });
 
-describe("what went in", () => {
-  test("as a window on a buffer of the network is the node's own: the buffer may be used again", () => {
+describe("incoming messages", () => {
+  test("the network buffer of an append can be reused after step()", () => {
     const buffer = toBinary(
       MessageSchema,
       newMessage(MessageType.MsgAppend, 2n, {
@@ -162,7 +162,7 @@ describe("what went in", () => {
     expect(entry && [text(entry.data), text(entry.context)]).toEqual(["written once", "about"]);
   });
 
-  test("as a forwarded proposal or read is the node's own", () => {
+  test("a forwarded proposal or read is copied", () => {
     const network = Network.ofSize(3);
     network.campaign(1);
     const leader = network.node(1);
@@ -176,14 +176,14 @@ describe("what went in", () => {
   });
 });
 
-describe("bytes that went in", () => {
+describe("proposed bytes", () => {
   const alone = () => {
     const network = Network.ofSize(1);
     network.campaign(1);
     return { network, node: network.node(1) };
   };
 
-  test("as a Buffer of Node are copied too, although its slice is a window", () => {
+  test("a Buffer is copied, although Buffer.slice() returns a view", () => {
     const { network, node } = alone();
     const mine = Buffer.from("mine");
     const large = Buffer.alloc(10_000, "l");
@@ -195,7 +195,7 @@ describe("bytes that went in", () => {
     expect(node.committedData()).toEqual(["mine", "l".repeat(10_000)]);
   });
 
-  test("of any size come out as they went in, side by side", () => {
+  test("proposals of mixed sizes in one batch are committed intact", () => {
     const { network, node } = alone();
     const sizes = [1, 8_191, 4_096, 4_097, 100, 8_192, 4_000, 4_000, 300, 20_000, 1];
     const texts = sizes.map((size, at) => String.fromCharCode(97 + at).repeat(size));
@@ -207,8 +207,8 @@ describe("bytes that went in", () => {
   });
 });
 
-describe("what the storage keeps for itself", () => {
-  test("is not handed out: emptying what was committed leaves its entries", () => {
+describe("values owned by the storage", () => {
+  test("emptying committedEntries leaves the storage's array intact", () => {
     const kept = [newNormalEntry(1n, 1n), newNormalEntry(1n, 2n)];
     const storage = new (class extends MemoryStorage {
       override entries(): readonly Entry[] {
@@ -223,7 +223,7 @@ describe("what the storage keeps for itself", () => {
     expect(kept).toHaveLength(2);
   });
 
-  test("is not handed out: a snapshot that is sent is a copy", () => {
+  test("a sent snapshot is a copy", () => {
     const cached = snapshotOf(5n, 1n, VOTERS);
     const storage = new (class extends MemoryStorage {
       override snapshot(): Snapshot {
@@ -242,7 +242,7 @@ describe("what the storage keeps for itself", () => {
     expect(cached).toEqual(snapshotOf(5n, 1n, VOTERS));
   });
 
-  test("may change under way: a hard state that it keeps up to date in place is handed out all the same", () => {
+  test("a Ready reports a hard state that the storage updates in place", () => {
     const live = newHardState(0n, 0n, 0n);
     const storage = new (class extends MemoryStorage {
       override initialState(): InitialState {
@@ -257,8 +257,8 @@ describe("what the storage keeps for itself", () => {
   });
 });
 
-describe("what went out", () => {
-  test("as a soft state is a copy: overwriting it neither hides the next change nor invents one", () => {
+describe("returned values", () => {
+  test("mutating a soft state does not cause a spurious change", () => {
     const node = new TestNode(1n, { voters: [1n] });
     node.node.campaign();
     const { softState } = node.node.ready();
@@ -267,7 +267,7 @@ describe("what went out", () => {
     expect(node.node.ready().softState).toBeUndefined();
   });
 
-  test("to one peer is not what goes to another: each heartbeat has its own token", () => {
+  test("each heartbeat has its own copy of the read token", () => {
     const leader = new TestNode(1n, { voters: VOTERS }).forceLeader();
     leader.step(newMessage(MessageType.MsgAppendResponse, 1n, { from: 2n, term: 1n, index: 1n }));
     leader.takeMessages();
@@ -279,7 +279,7 @@ describe("what went out", () => {
     expect(before).toHaveLength(8);
   });
 
-  test("in one process is not what another node is told: the mark of a transfer survives", () => {
+  test("mutating one node's transfer context does not affect another node", () => {
     const campaign = (): Message[] => {
       const target = new TestNode(2n, { voters: VOTERS, term: 1n });
       target.step(newMessage(MessageType.MsgTimeoutNow, 2n, { from: 1n, term: 1n }));
@@ -290,15 +290,15 @@ describe("what went out", () => {
     expect(request && text(request.context)).toBe("CampaignTransfer");
   });
 
-  test("as a trace event has a membership of its own", () => {
+  test("a trace event has its own copy of the membership", () => {
     const node = new TestNode(1n, { voters: VOTERS });
     vandalise(node.act((raw) => raw.applyConfChange(changeV1("r3"))));
     expect(node.trace.at(-1)).toMatchObject({ type: "confChanged", confState: { voters: [1n, 2n] } });
   });
 });
 
-describe("the bytes of a log entry are shared by the log and by all that is handed out, so that writing over them", () => {
-  test("changes what the node's decisions rest on not at all", () => {
+describe("entry bytes shared between the log and a Ready", () => {
+  test("overwriting them does not affect indexes, terms or commits", () => {
     const network = Network.ofSize(3);
     network.campaign(1);
     const leader = network.node(1);
@@ -312,7 +312,7 @@ describe("the bytes of a log entry are shared by the log and by all that is hand
     expect(network.nodes.map((node) => node.raft.log.committed)).toEqual([2n, 2n, 2n]);
   });
 
-  test("changes what is sent and stored: the embedder has then proposed something else", () => {
+  test("overwriting them changes the data that is sent", () => {
     const leader = new TestNode(1n, { voters: [1n, 2n] }).forceLeader();
     leader.step(newMessage(MessageType.MsgAppendResponse, 1n, { from: 2n, term: 1n, index: 1n }));
     leader.takeMessages();
@@ -324,7 +324,7 @@ describe("the bytes of a log entry are shared by the log and by all that is hand
     ]);
   });
 
-  test("is out of the question for a proposal: nobody can write where the proposer's own bytes are", () => {
+  test("overwriting them leaves the proposer's buffer intact", () => {
     const leader = new TestNode(1n, { voters: [1n, 2n] }).forceLeader();
     const data = bytes("my own");
     leader.act((raw) => raw.propose(new Uint8Array(), data));

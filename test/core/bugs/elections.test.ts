@@ -1,4 +1,4 @@
-// Bugs in elections that raft-rs, etcd/raft or OpenRaft had or have. Each test is named after the bug and fails with it.
+// Regression tests for past or present election bugs in raft-rs, etcd/raft and OpenRaft.
 
 import { describe, expect, test } from "vitest";
 import { MemoryStorage, MessageType, newConfState, newMessage } from "../../../src/core/index.js";
@@ -10,8 +10,8 @@ import { PLAIN, TestNode } from "../../support/test-node.js";
 
 const VOTERS = [1n, 2n, 3n];
 
-describe("a vote for oneself", () => {
-  test("a single voter sends nothing to its learner before its new term is on its disk", () => {
+describe("a candidate's own vote", () => {
+  test("a single voter sends nothing to its learner until its new term is durable", () => {
     const node = new TestNode(1n, { voters: [1n], learners: [2n] });
     node.act((raw) => raw.campaign());
     const ready = node.node.ready();
@@ -24,7 +24,7 @@ describe("a vote for oneself", () => {
     expect(light.messages.map(({ msgType }) => msgType)).toEqual([MessageType.MsgAppend]);
   });
 
-  test("does not count with a peer's before it is durable, nor for a candidacy that is over by then", () => {
+  test("counts only once it is durable, and only in the current campaign", () => {
     const node = new TestNode(1n, { voters: VOTERS });
     node.act((raw) => raw.campaign());
     node.step(fromPeer(node, 2, MessageType.MsgRequestVoteResponse));
@@ -40,7 +40,7 @@ describe("a vote for oneself", () => {
   });
 });
 
-test("of two survivors the one with the newer last term wins, whatever their priorities", () => {
+test("the survivor with the newer last term wins regardless of priority", () => {
   const higher = { voters: VOTERS, logTerms: [1n, 1n], config: { priority: 5n } };
   const newer = { voters: VOTERS, logTerms: [1n, 2n], config: { priority: 0n } };
   const network = Network.of([new TestNode(2n, newer), new TestNode(3n, higher)]);
@@ -56,7 +56,7 @@ test("a new leader counts itself as active", () => {
   expect(leader.node.status().progress?.[0]).toMatchObject({ id: 1n, recentActive: true });
 });
 
-test("every election timeout is drawn from config.randomInt and from nothing else", () => {
+test("config.randomInt is the only source of election timeouts", () => {
   const storage = (): MemoryStorage => {
     const memory = new MemoryStorage();
     memory.setConfState(newConfState({ voters: [1n, 2n] }));
@@ -75,7 +75,7 @@ test("every election timeout is drawn from config.randomInt and from nothing els
   expect(asked).toEqual(Array(4).fill([10, 20]));
 });
 
-test("nothing is ever addressed to the node itself or to nobody", () => {
+test("a node never addresses a message to itself or to id 0", () => {
   const node = new TestNode(1n, { voters: VOTERS });
   for (const to of [0n, 1n]) {
     expect(() => send(node.raft, newMessage(MessageType.MsgHeartbeat, to))).toThrow(/is addressed to/);
@@ -87,7 +87,7 @@ test("nothing is ever addressed to the node itself or to nobody", () => {
   expect(network.delivered.filter(({ from, to }) => from === to)).toEqual([]);
 });
 
-test("a leader knows its own commit index as it knows its peers'", () => {
+test("a leader tracks its own commit index in its progress", () => {
   const leader = new TestNode(1n, { voters: VOTERS }).forceLeader();
   leader.takeMessages();
   leader.step(ack(leader, 2, 1n));
@@ -98,26 +98,21 @@ describe("OpenRaft", () => {
   test.each([
     { what: "shorter and newer", logTerms: [1n, 2n], granted: true },
     { what: "longer and older", logTerms: [1n, 1n, 1n, 1n, 1n], granted: false },
-  ])(
-    "logs are compared by term, then by index: a $what one gets the vote: $granted",
-    ({ logTerms, granted }) => {
-      const voter = new TestNode(2n, {
-        voters: VOTERS,
-        logTerms: granted ? [1n, 1n, 1n, 1n] : [1n, 2n],
-        term: 2n,
-      });
-      const candidate = new TestNode(1n, { voters: VOTERS, logTerms, term: 2n });
-      candidate.act((raw) => raw.campaign());
-      const request = ofType(candidate.takeMessages(), MessageType.MsgRequestVote).find(
-        ({ to }) => to === 2n,
-      );
-      if (request === undefined) throw new Error("no vote was asked for");
-      voter.step(request);
-      expect(voter.takeMessages()).toMatchObject([{ reject: !granted }]);
-    },
-  );
+  ])("a vote compares terms before indexes ($what log, granted: $granted)", ({ logTerms, granted }) => {
+    const voter = new TestNode(2n, {
+      voters: VOTERS,
+      logTerms: granted ? [1n, 1n, 1n, 1n] : [1n, 2n],
+      term: 2n,
+    });
+    const candidate = new TestNode(1n, { voters: VOTERS, logTerms, term: 2n });
+    candidate.act((raw) => raw.campaign());
+    const request = ofType(candidate.takeMessages(), MessageType.MsgRequestVote).find(({ to }) => to === 2n);
+    if (request === undefined) throw new Error("no vote was asked for");
+    voter.step(request);
+    expect(voter.takeMessages()).toMatchObject([{ reject: !granted }]);
+  });
 
-  test("a restarted follower waits no longer for a leader than any other", () => {
+  test("a restarted follower uses the normal election timeout", () => {
     const before = new TestNode(2n, { voters: VOTERS, logTerms: [1n, 1n], term: 1n, commit: 1n });
     const restarted = before.restart({ checkQuorum: true });
     restarted.tick(9);
@@ -126,7 +121,7 @@ describe("OpenRaft", () => {
     expect(restarted.role).toBe("candidate");
   });
 
-  test("a node that has not joined yet keeps its vote on disk, so that it cannot vote twice in a term", () => {
+  test("a node that has not joined yet persists its vote and cannot vote twice", () => {
     const blank = new TestNode(9n, { storage: new MemoryStorage() });
     const ask = (node: TestNode, from: bigint): boolean | undefined => {
       node.step(newMessage(MessageType.MsgRequestVote, 9n, { from, term: 4n, index: 3n, logTerm: 3n }));

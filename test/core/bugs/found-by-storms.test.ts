@@ -1,5 +1,5 @@
-// Bugs that the random storms (test/core/raft/storm.test.ts) found in this core, each as small as it can be made.
-// The third to fifth are raft-rs's, too.
+// Minimal reproductions of bugs that the random storms (test/core/raft/storm.test.ts) found in this core. raft-rs has the third
+// to fifth too.
 
 import { describe, expect, test } from "vitest";
 import {
@@ -17,7 +17,7 @@ import { snapshotOf, TestNode } from "../../support/test-node.js";
 
 const VOTERS = [1n, 2n, 3n];
 
-test("a message does not join a Ready that was taken when there was nothing to send", () => {
+test("later messages are not added to a Ready that was taken empty", () => {
   const node = new TestNode(1n, { voters: VOTERS, config: { preVote: true } });
   const before = node.node.ready();
   expect([before.messages, before.persistedMessages, before.readStates]).toEqual([[], [], []]);
@@ -29,22 +29,22 @@ test("a message does not join a Ready that was taken when there was nothing to s
   expect(after.persistedMessages).toHaveLength(1);
 });
 
-test("a node starts whose state machine is ahead of the commit index on its disk", () => {
+test("a node starts with its applied index ahead of the stored commit index", () => {
   const storage = new MemoryStorage();
   storage.append(entriesAt(1n, 1n, 1n, 1n));
   storage.setConfState(newConfState({ voters: VOTERS }));
   storage.setHardState(newHardState(1n, 0n, 1n));
   const node = new TestNode(1n, { storage, config: { applied: 3n } });
   expect([node.raft.log.applied, node.raft.log.committed]).toEqual([3n, 3n]);
-  // What the disk does not know yet is in the first Ready.
+  // The first Ready carries the commit index that is not stored yet.
   expect(node.node.ready()).toMatchObject({ hardState: { commit: 3n }, committedEntries: [] });
 
   storage.compact(2n);
   expect(new TestNode(1n, { storage, config: { applied: 2n } }).raft.log.committed).toBe(2n);
 });
 
-describe("a follower that asks for a snapshot and is needed for every quorum", () => {
-  /** Both nodes of a group have entry 2, and follower 2 has asked for a snapshot up to there before it was committed. */
+describe("a snapshot request from a follower that every quorum needs", () => {
+  /** Both nodes have entry 2, and follower 2 requested a snapshot up to it before it was committed. */
   function stuckAtTwo(): Network {
     const network = Network.ofSize(2);
     network.campaign(1);
@@ -56,7 +56,7 @@ describe("a follower that asks for a snapshot and is needed for every quorum", (
     return network;
   }
 
-  test("is credited with what its request proves, so that the snapshot can be made", () => {
+  test("the request counts as an acknowledgement, so the snapshot can be created", () => {
     const network = stuckAtTwo();
     expect(network.node(1).raft.log.committed).toBe(1n);
     network.tick(3);
@@ -68,8 +68,8 @@ describe("a follower that asks for a snapshot and is needed for every quorum", (
     expect(network.node(2).committedData()).toContain("y");
   });
 
-  // raft-rs, and this project's older versions, give no credit for a request.
-  test("asks for no more than is committed, so that leaders of other implementations can serve it too", () => {
+  // raft-rs and older versions of this project do not count a request as an acknowledgement.
+  test("the follower requests only committed entries, so other implementations can serve it", () => {
     const network = stuckAtTwo();
     const leader = network.node(1);
     network.filter(({ requestSnapshot }) => requestSnapshot <= leader.raft.log.committed);
@@ -78,7 +78,7 @@ describe("a follower that asks for a snapshot and is needed for every quorum", (
     expect(ofType(network.delivered, MessageType.MsgSnapshot)).toHaveLength(1);
   });
 
-  test("takes the appends of a new leader first, and asks again when its log reaches into the new term", () => {
+  test("the follower accepts a new leader's appends before it repeats the request", () => {
     const follower = new TestNode(2n, { voters: VOTERS, logTerms: [1n, 1n], commit: 1n, term: 1n });
     follower.step(newMessage(MessageType.MsgHeartbeat, 2n, { from: 1n, term: 1n }));
     follower.act((raw) => raw.requestSnapshot());
@@ -92,7 +92,7 @@ describe("a follower that asks for a snapshot and is needed for every quorum", (
   });
 });
 
-test("an older snapshot does not replace the log of a follower that has asked for a newer one", () => {
+test("a snapshot older than the requested one does not replace the follower's log", () => {
   const follower = new TestNode(2n, { voters: VOTERS, logTerms: [1n, 1n, 1n, 1n], commit: 1n, term: 1n });
   follower.step(newMessage(MessageType.MsgHeartbeat, 2n, { from: 1n, term: 1n }));
   follower.act((raw) => raw.requestSnapshot());
@@ -102,7 +102,7 @@ test("an older snapshot does not replace the log of a follower that has asked fo
     follower.step(newMessage(MessageType.MsgSnapshot, 2n, { from: 1n, term: 1n, snapshot }));
     follower.settle();
   };
-  // Acknowledged entries 3 and 4 would be gone.
+  // Restoring it would lose the acknowledged entries 3 and 4.
   receive(2n);
   expect([follower.raft.log.lastIndex(), follower.raft.log.committed]).toEqual([4n, 2n]);
   receive(4n);
@@ -110,11 +110,11 @@ test("an older snapshot does not replace the log of a follower that has asked fo
   expect(follower.raft.log.lastIndex()).toBe(4n);
 });
 
-test("MemoryStorage's snapshot ends where its membership is from, not at a later commit index", () => {
+test("a MemoryStorage snapshot ends at the applied index, not the commit index", () => {
   const storage = new MemoryStorage();
   storage.append([newNormalEntry(1n, 1n), newNormalEntry(1n, 2n), newNormalEntry(1n, 3n)]);
   storage.setHardState(newHardState(1n, 0n, 3n));
-  // Entry 3 takes node 3 away, and is not applied yet.
+  // Entry 3 removes node 3 and is not applied yet.
   storage.setConfState(newConfState({ voters: VOTERS }));
   storage.setApplied(2n);
   expect(storage.snapshot(0n, 2n).metadata).toMatchObject({ index: 2n, confState: { voters: VOTERS } });

@@ -1,5 +1,4 @@
-// Bugs in changes of membership that raft-rs, etcd/raft or OpenRaft had or have. Each test is named after the bug and
-// fails with it.
+// Regression tests for past or present membership bugs in raft-rs, etcd/raft and OpenRaft.
 
 import { describe, expect, test } from "vitest";
 import { encodeConfChange } from "../../../src/core/confchange/conf-change.js";
@@ -36,7 +35,7 @@ describe("a leader that is removed or demoted", () => {
     expect(leader.raft.promotable).toBe(false);
   });
 
-  test("survives, if it is to lead on, that its remaining entries are persisted and committed", () => {
+  test("commits its remaining entries when stepDownOnRemoval is off", () => {
     const config = { stepDownOnRemoval: false };
     const leader = new TestNode(1n, { voters: VOTERS, config }).forceLeader();
     leader.propose("its last");
@@ -49,8 +48,8 @@ describe("a leader that is removed or demoted", () => {
   });
 });
 
-describe("a joint configuration that is to be left automatically", () => {
-  test("is left everywhere at once, without waiting for a proposal or a heartbeat, and only once", () => {
+describe("a joint configuration with auto-leave", () => {
+  test("is left exactly once, without waiting for a proposal or heartbeat", () => {
     const network = Network.ofSize(3);
     network.campaign(1);
     network.ignore(MessageType.MsgHeartbeat);
@@ -65,7 +64,7 @@ describe("a joint configuration that is to be left automatically", () => {
     expect(network.node(1).committed.filter(isLeave)).toHaveLength(1);
   });
 
-  test("is left later when a transfer of leadership was in the way", () => {
+  test("is left after a blocking leadership transfer times out", () => {
     const network = Network.ofSize(3, { autoApply: false });
     const leader = network.node(1);
     network.campaign(1);
@@ -85,14 +84,14 @@ describe("a joint configuration that is to be left automatically", () => {
   });
 });
 
-describe("a campaign is refused, whoever asks for it, to", () => {
+describe("nodes that are not promotable", () => {
   const snapshot = snapshotOf(5n, 1n, VOTERS);
   test.each<{ who: string; id: bigint; options: TestNodeOptions; waits?: true }>([
     { who: "a learner", id: 3n, options: { voters: [1n, 2n], learners: [3n] } },
     { who: "a node that was removed", id: 3n, options: { voters: [1n, 2n] } },
     { who: "a node that belongs to no group yet", id: 3n, options: {} },
     { who: "a voter with a snapshot to install", id: 3n, options: { voters: VOTERS }, waits: true },
-  ])("$who", ({ id, options, waits }) => {
+  ])("$who never campaigns", ({ id, options, waits }) => {
     const node = new TestNode(id, { term: 1n, ...options });
     if (waits) node.step(newMessage(MessageType.MsgSnapshot, id, { from: 1n, term: 1n, snapshot }));
     expect(node.act((raw) => raw.campaign())).toEqual({ accepted: false, reason: "notPromotable" });
@@ -103,8 +102,8 @@ describe("a campaign is refused, whoever asks for it, to", () => {
   });
 });
 
-describe("a node with a change of membership to apply", () => {
-  test("is not elected by a transfer of leadership either", () => {
+describe("a node with an unapplied membership change", () => {
+  test("does not campaign on a leadership transfer", () => {
     const network = Network.ofSize(3, { autoApply: false });
     network.campaign(1);
     network.node(1).applyCommitted();
@@ -117,7 +116,7 @@ describe("a node with a change of membership to apply", () => {
     expect(network.node(2).role).toBe("leader");
   });
 
-  test("is not looked for in the part of the log that a snapshot has replaced", () => {
+  test("does not scan entries that a snapshot has replaced", () => {
     const node = new TestNode(2n, { voters: VOTERS, logTerms: [1n, 1n], commit: 2n, autoApply: false });
     const snapshot = snapshotOf(8n, 1n, VOTERS);
     node.step(newMessage(MessageType.MsgSnapshot, 2n, { from: 1n, term: 1n, snapshot }));
@@ -127,7 +126,7 @@ describe("a node with a change of membership to apply", () => {
   });
 });
 
-test("a blank node that a snapshot names as a learner is one", () => {
+test("a blank node becomes a learner when a snapshot lists it as one", () => {
   const blank = new TestNode(4n, { storage: new MemoryStorage() });
   const snapshot = snapshotOf(5n, 1n, VOTERS, [4n]);
   blank.step(newMessage(MessageType.MsgSnapshot, 4n, { from: 1n, term: 1n, snapshot }));
@@ -137,14 +136,14 @@ test("a blank node that a snapshot names as a learner is one", () => {
   expect(blank.role).toBe("follower");
 });
 
-test("the last voter cannot be removed, also while there are learners", () => {
+test("the last voter cannot be removed, even if there are learners", () => {
   const leader = new TestNode(1n, { voters: [1n], learners: [2n] }).forceLeader();
   expect(() => leader.act((raw) => raw.applyConfChange(changeV1("r1")))).toThrow(ConfChangeError);
   expect(leader.role).toBe("leader");
 });
 
-test("a learner that missed the commit of its promotion hears of it from the only voter left, and leads", () => {
-  // Node 1 has promoted node 3 and is gone. Node 2 cannot win against the longer log of 3; 3 thinks that it has no vote.
+test("a learner learns of its promotion from a vote request and can then lead", () => {
+  // Node 1 promoted node 3 and is gone. Node 2 cannot win against 3's longer log, and 3 believes it is still a learner.
   const promotion = encodeConfChange(changeV1("v3"));
   const entry = newEntry(promotion.entryType, 1n, 2n, promotion.data, new Uint8Array());
   const informed = new MemoryStorage();
@@ -166,7 +165,7 @@ test("a learner that missed the commit of its promotion hears of it from the onl
   expect(network.leader).toBe(three);
 });
 
-test("a node that is only a voter of the configuration being left takes snapshots", () => {
+test("a voter of only the outgoing configuration accepts snapshots", () => {
   const node = new TestNode(1n, { voters: VOTERS });
   const confState = newConfState({ voters: [2n, 3n, 4n], votersOutgoing: VOTERS });
   const snapshot = newSnapshot(7n, 2n, confState);
@@ -176,13 +175,13 @@ test("a node that is only a voter of the configuration being left takes snapshot
 });
 
 describe("OpenRaft", () => {
-  test("a learner counts in no quorum, and one that is being demoted still counts in the one being left", () => {
+  test("a learner counts in no quorum, but a demoted voter counts in the outgoing one", () => {
     const leader = new TestNode(1n, { voters: VOTERS, learners: [4n] }).forceLeader();
     leader.takeMessages();
     leader.step(ack(leader, 4, 1n));
     expect(leader.raft.log.committed).toBe(0n);
 
-    // Voters are 1, 2 and 5 from now on; 3, to be a learner, still has its say among 1, 2 and 3.
+    // The incoming voters are 1, 2 and 5. Node 3, a future learner, still counts among the outgoing voters 1, 2 and 3.
     leader.act((raw) => raw.applyConfChange(change("l3 v5", ConfChangeTransition.Explicit)));
     leader.step(ack(leader, 5, 1n));
     expect(leader.raft.log.committed).toBe(0n);
@@ -190,7 +189,7 @@ describe("OpenRaft", () => {
     expect(leader.raft.log.committed).toBe(1n);
   });
 
-  test("a joint configuration is in force from the start: both halves elect, and both halves commit", () => {
+  test("a node that starts in a joint configuration needs both halves to elect and commit", () => {
     const storage = new MemoryStorage();
     storage.setConfState(newConfState({ voters: [1n, 4n, 5n], votersOutgoing: VOTERS }));
     const node = new TestNode(1n, { storage }).restart();
@@ -211,7 +210,7 @@ describe("OpenRaft", () => {
     expect(node.raft.log.committed).toBe(1n);
   });
 
-  test("a removed follower is sent nothing more", () => {
+  test("a leader sends nothing to a removed follower", () => {
     const leader = new TestNode(1n, { voters: VOTERS }).forceLeader();
     leader.takeMessages();
     for (const peer of [2, 3]) leader.step(ack(leader, peer, 1n));

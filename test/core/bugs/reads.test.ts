@@ -1,5 +1,4 @@
-// Bugs in linearizable reads that raft-rs, etcd/raft or OpenRaft had or have. Each test is named after the bug and
-// fails with it.
+// Regression tests for past or present linearizable read bugs in raft-rs, etcd/raft and OpenRaft.
 
 import { describe, expect, test } from "vitest";
 import { type Message, MessageType, newMessage, newNormalEntry } from "../../../src/core/index.js";
@@ -25,7 +24,7 @@ function answers(node: TestNode): string[] {
   return node.readStates.splice(0).map(({ requestCtx }) => text(requestCtx));
 }
 
-test("a late answer to the first use of a context does not confirm its second use", () => {
+test("a late response to the first use of a context does not confirm its second use", () => {
   const leader = leaderOf(VOTERS);
   const [firstRound] = read(leader, "balance");
   read(leader, "newer");
@@ -35,7 +34,7 @@ test("a late answer to the first use of a context does not confirm its second us
   expect(answers(leader)).toEqual(["balance"]);
 });
 
-test("a leader that has been deposed without knowing confirms nothing with answers from before", () => {
+test("a deposed leader does not confirm a new read with old heartbeat responses", () => {
   const network = Network.ofSize(3);
   network.campaign(1);
   const deposed = network.node(1);
@@ -47,11 +46,11 @@ test("a leader that has been deposed without knowing confirms nothing with answe
   const [again] = read(deposed, "balance");
   expect(again).toBeDefined();
   for (const heartbeat of late) answer(deposed, heartbeat.to, heartbeat);
-  // The first read began before the news; the second one did not.
+  // Only the first read began before the new leader's write.
   expect(answers(deposed)).toEqual(["balance"]);
 });
 
-test("a read that comes before the leader's first commit waits for it instead of vanishing", () => {
+test("a read before the leader's first commit is deferred, not dropped", () => {
   const leader = new TestNode(1n, { voters: VOTERS }).forceLeader();
   leader.act((raw) => raw.readIndex(bytes("early")));
   leader.takeMessages();
@@ -64,7 +63,7 @@ test("a read that comes before the leader's first commit waits for it instead of
   expect(answers(leader)).toEqual(["early"]);
 });
 
-test("one answer to a heartbeat releases every read that waits for it, not only the last", () => {
+test("one heartbeat response releases all earlier pending reads", () => {
   const leader = leaderOf(VOTERS);
   read(leader, "a");
   read(leader, "b");
@@ -73,7 +72,7 @@ test("one answer to a heartbeat releases every read that waits for it, not only 
   expect(answers(leader)).toEqual(["a", "b", "c"]);
 });
 
-test("a leader that decides alone answers a learner's read to the learner", () => {
+test("a single-voter leader sends the result of a learner's read to the learner", () => {
   const leader = new TestNode(1n, { voters: [1n], learners: [2n] }).forceLeader();
   leader.takeMessages();
   leader.step(
@@ -86,7 +85,7 @@ test("a leader that decides alone answers a learner's read to the learner", () =
   expect(answers(leader)).toEqual([]);
 });
 
-test("a read is released when the quorum shrinks to those that have answered", () => {
+test("a read is released when the quorum shrinks to the peers that have responded", () => {
   const leader = leaderOf([1n, 2n, 3n, 4n]);
   const [heartbeat] = read(leader, "patient");
   answer(leader, 2n, heartbeat);
@@ -97,7 +96,7 @@ test("a read is released when the quorum shrinks to those that have answered", (
   expect(answers(leader)).toEqual(["patient"]);
 });
 
-test("a read that is forwarded twice still names the node that asked first", () => {
+test("a read that is forwarded twice keeps its original sender", () => {
   const between = new TestNode(2n, { voters: VOTERS, term: 1n });
   between.step(newMessage(MessageType.MsgHeartbeat, 2n, { from: 1n, term: 1n }));
   between.takeMessages();
@@ -115,17 +114,14 @@ describe("OpenRaft", () => {
     { size: 3, needed: 1 },
     { size: 4, needed: 2 },
     { size: 5, needed: 2 },
-  ])(
-    "a read in a group of $size needs the answers of $needed peers, a whole majority",
-    ({ size, needed }) => {
-      const voters = Array.from({ length: size }, (_, position) => BigInt(position + 1));
-      const leader = leaderOf(voters);
-      const [heartbeat] = read(leader, "counted");
-      for (let answered = 1; answered <= needed; answered += 1) {
-        expect(answers(leader)).toEqual([]);
-        answer(leader, BigInt(answered + 1), heartbeat);
-      }
-      expect(answers(leader)).toEqual(["counted"]);
-    },
-  );
+  ])("a read in a group of $size needs responses from $needed peers", ({ size, needed }) => {
+    const voters = Array.from({ length: size }, (_, position) => BigInt(position + 1));
+    const leader = leaderOf(voters);
+    const [heartbeat] = read(leader, "counted");
+    for (let answered = 1; answered <= needed; answered += 1) {
+      expect(answers(leader)).toEqual([]);
+      answer(leader, BigInt(answered + 1), heartbeat);
+    }
+    expect(answers(leader)).toEqual(["counted"]);
+  });
 });

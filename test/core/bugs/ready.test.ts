@@ -1,5 +1,4 @@
-// Bugs in what a node hands out and when, and in what it makes of what it is told, that raft-rs or etcd/raft had or
-// have. Each test is named after the bug and fails with it.
+// Regression tests for past or present bugs of raft-rs and etcd/raft in producing and advancing a Ready.
 
 import { describe, expect, test } from "vitest";
 import {
@@ -23,7 +22,7 @@ function indexes(entries: readonly Entry[]): bigint[] {
   return entries.map(({ index }) => index);
 }
 
-/** What is ready goes to the storage, but its disk has not answered. */
+/** Writes the next Ready to the storage without reporting it as persisted. */
 function takeUnpersisted(node: TestNode): Ready {
   const ready = node.node.ready();
   if (ready.snapshot !== undefined) node.storage.applySnapshot(ready.snapshot);
@@ -32,7 +31,7 @@ function takeUnpersisted(node: TestNode): Ready {
   return ready;
 }
 
-describe("applying ahead of the own disk", () => {
+describe("applying unpersisted entries", () => {
   /** Entry 2 is committed by the peers while the leader's disk is still writing it. */
   function aheadOfDisk(limit: number): TestNode {
     const leader = leaderOf(VOTERS, { maxApplyUnpersistedLogLimit: limit });
@@ -42,12 +41,12 @@ describe("applying ahead of the own disk", () => {
     return leader;
   }
 
-  test("is what Config.maxApplyUnpersistedLogLimit allows a leader", () => {
+  test("Config.maxApplyUnpersistedLogLimit enables it on a leader", () => {
     expect(indexes(aheadOfDisk(5).node.ready().committedEntries)).toEqual([2n]);
     expect(indexes(aheadOfDisk(0).node.ready().committedEntries)).toEqual([]);
   });
 
-  test("may be forbidden while the node is ahead, and what it has applied stays applied", () => {
+  test("disabling it midway keeps the entries that were already applied", () => {
     const leader = aheadOfDisk(5);
     takeUnpersisted(leader);
     leader.act((raw) => raw.setMaxApplyUnpersistedLogLimit(0));
@@ -55,7 +54,7 @@ describe("applying ahead of the own disk", () => {
     expect(leader.raft.log.applied).toBe(2n);
   });
 
-  test("ends with the leadership: a follower's entries may still be replaced", () => {
+  test("stops when the leader steps down, because entries may be replaced", () => {
     const leader = leaderOf(VOTERS, { maxApplyUnpersistedLogLimit: 5 });
     leader.propose("x");
     takeUnpersisted(leader);
@@ -66,7 +65,7 @@ describe("applying ahead of the own disk", () => {
   });
 });
 
-describe("entries that a storage was fetching", () => {
+describe("asynchronously fetched entries", () => {
   /** Node 1 leads, and entry 2 for peer 2 is being fetched. */
   function fetching(): { leader: TestNode; context: GetEntriesContext } {
     const leader = leaderOf(VOTERS);
@@ -82,7 +81,7 @@ describe("entries that a storage was fetching", () => {
     return { leader, context };
   }
 
-  test("are of no use when the peer has been removed meanwhile", () => {
+  test("are not sent to a peer that has been removed", () => {
     const { leader, context } = fetching();
     leader.act((raw) => raw.applyConfChange(changeV1("r2")));
     leader.takeMessages();
@@ -90,7 +89,7 @@ describe("entries that a storage was fetching", () => {
     expect(leader.takeMessages()).toEqual([]);
   });
 
-  test("are not sent by a node that leads no more, nor in the name of a later leadership", () => {
+  test("are not sent after stepping down, nor in a later term", () => {
     const { leader, context } = fetching();
     leader.step(newMessage(MessageType.MsgHeartbeat, 1n, { from: 3n, term: 2n }));
     leader.takeMessages();
@@ -111,7 +110,7 @@ describe("entries that a storage was fetching", () => {
   });
 });
 
-describe("looking for a change of membership before a campaign", () => {
+describe("the scan for membership changes before a campaign", () => {
   class Counting extends MemoryStorage {
     readonly pages: number[] = [];
     override entries(
@@ -138,7 +137,7 @@ describe("looking for a change of membership before a campaign", () => {
     return { node: new TestNode(1n, { storage, config }), storage };
   }
 
-  test("reads page by page, however much is not applied", () => {
+  test("reads a large backlog in pages", () => {
     const { node, storage } = backlog(0n);
     node.act((raw) => raw.campaign());
     expect(storage.pages.reduce((sum, length) => sum + length, 0)).toBe(500);
@@ -153,7 +152,7 @@ describe("looking for a change of membership before a campaign", () => {
 });
 
 describe("a Ready", () => {
-  test("has to be synced when it has entries, or a snapshot, also if the hard state did not change", () => {
+  test("must be synced when it has entries or a snapshot", () => {
     const leader = leaderOf(VOTERS);
     leader.propose("x");
     expect(leader.node.ready()).toMatchObject({ hardState: undefined, mustSync: true });
@@ -175,7 +174,7 @@ describe("a Ready", () => {
     expect(leader.node.ready()).toMatchObject({ hardState: { commit: 2n }, mustSync: false });
   });
 
-  test("of a single voter does not call committed what it asks to be stored", () => {
+  test("does not list a single voter's entries as committed before they are stored", () => {
     const leader = leaderOf([1n]);
     leader.propose("x");
     const ready = leader.node.ready();
@@ -185,7 +184,7 @@ describe("a Ready", () => {
     expect(indexes(light.committedEntries)).toEqual([2n]);
   });
 
-  test("that is taken while the last one is under way does not repeat its hard state", () => {
+  test("does not repeat the hard state of a Ready that is still in flight", () => {
     const node = new TestNode(1n, { voters: VOTERS });
     node.act((raw) => raw.campaign());
     expect(node.node.ready().hardState).toMatchObject({ term: 1n, vote: 1n });
@@ -193,7 +192,7 @@ describe("a Ready", () => {
   });
 });
 
-test("the news that a write is durable does not count for entries that have been overwritten since", () => {
+test("a persist notification does not cover entries that were overwritten since", () => {
   const follower = new TestNode(2n, { voters: VOTERS, logTerms: [1n], commit: 1n, term: 1n });
   const append = (from: bigint, term: bigint, entryTerm: bigint): Ready => {
     const entries = [newNormalEntry(entryTerm, 2n, bytes(`of ${from}`))];
@@ -203,7 +202,7 @@ test("the news that a write is durable does not count for entries that have been
   };
   const first = append(1n, 1n, 1n);
   const second = append(3n, 2n, 2n);
-  // The leader of term 3 has what was there first: A, then B, then A again.
+  // The leader of term 3 has the original entry: A, then B, then A again.
   const third = append(1n, 3n, 1n);
   for (const { number } of [first, second]) {
     follower.act((raw) => raw.onPersistReady(number));
@@ -213,7 +212,7 @@ test("the news that a write is durable does not count for entries that have been
   expect(follower.raft.log.persisted).toBe(2n);
 });
 
-test("the limit on committed bytes counts all that is handed out and not applied, not each Ready by itself", () => {
+test("the committed size limit covers all unapplied entries, not each Ready", () => {
   const leader = leaderOf([1n], { maxCommittedSizePerReady: 16 });
   for (let count = 0; count < 6; count += 1) leader.propose("ten bytes.");
   const ready = leader.node.ready();

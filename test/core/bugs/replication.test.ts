@@ -1,5 +1,4 @@
-// Bugs in replication and flow control that raft-rs, etcd/raft or OpenRaft had or have. Each test is named after the
-// bug and fails with it.
+// Regression tests for past or present replication and flow control bugs in raft-rs, etcd/raft and OpenRaft.
 
 import { describe, expect, test } from "vitest";
 import {
@@ -30,7 +29,7 @@ test("a caught-up peer that was reported unreachable replicates again after its 
   expect(leader.progress(2).state).toBe("Replicate");
 });
 
-test("the heartbeats of a peer that takes nothing in draw no more entries into its full window", () => {
+test("heartbeat responses do not add entries to a full inflight window", () => {
   const leader = leaderOf([1n, 2n], { maxInflightMsgs: 2 }, [2n]);
   for (let count = 0; count < 6; count += 1) leader.propose("x");
   expect(appendsTo(2n, leader.takeMessages()).filter(({ entries }) => entries.length > 0)).toHaveLength(2);
@@ -41,10 +40,10 @@ test("the heartbeats of a peer that takes nothing in draw no more entries into i
   expect(leader.progress(2).inflights.count).toBe(2);
 });
 
-describe("a term that is not known", () => {
+describe("an unknown term", () => {
   const log = { voters: VOTERS, logTerms: [1n, 1n, 1n], commit: 2n, term: 1n };
 
-  test("is an error and not 0", () => {
+  test("term() throws instead of returning 0", () => {
     const node = new TestNode(2n, log);
     node.storage.compact(2n);
     expect(() => node.raft.log.term(4n)).toThrow(StorageError);
@@ -52,7 +51,7 @@ describe("a term that is not known", () => {
     expect(node.raft.log.term(2n)).toBe(1n);
   });
 
-  test("matches nothing: an append beyond the log that claims term 0 is refused", () => {
+  test("an append beyond the log with log term 0 is rejected", () => {
     const node = new TestNode(2n, log);
     const entries = entriesAt(8n, 1n);
     node.step(newMessage(MessageType.MsgAppend, 2n, { from: 1n, term: 1n, index: 7n, entries }));
@@ -60,7 +59,7 @@ describe("a term that is not known", () => {
     expect(node.raft.log.lastIndex()).toBe(3n);
   });
 
-  test("at the compaction point is known, so that a probe there is answered", () => {
+  test("a probe at the compaction point is accepted", () => {
     const node = new TestNode(2n, log);
     node.storage.compact(2n);
     const entries = entriesAt(3n, 1n);
@@ -68,13 +67,13 @@ describe("a term that is not known", () => {
     expect(node.takeMessages()).toMatchObject([{ reject: false, index: 3n }]);
   });
 
-  test("before the next append because that was compacted makes the leader send a snapshot", () => {
+  test("the leader sends a snapshot when the previous entry is compacted", () => {
     const leader = leaderOf(VOTERS, { maxInflightMsgs: 1 }, [2n]);
     for (let count = 0; count < 4; count += 1) leader.propose("x");
     leader.takeMessages();
     leader.step(ack(leader, 3, 5n));
     leader.takeMessages();
-    // Peer 2 is throttled at entry 2, and all up to 5 is gone.
+    // Peer 2 is throttled at entry 2, and entries up to 5 are compacted.
     leader.storage.compact(5n);
     leader.step(heartbeatResponse(leader, 2));
     const [sent, ...more] = leader.takeMessages().filter(({ to }) => to === 2n);
@@ -83,8 +82,8 @@ describe("a term that is not known", () => {
   });
 });
 
-describe("the next entry for a peer", () => {
-  test("stays behind what it is known to have, however late a refusal comes", () => {
+describe("a peer's next index", () => {
+  test("stays above the matched index after a late rejection", () => {
     const leader = leaderOf([1n, 2n], {}, [2n]);
     leader.propose("x");
     leader.takeMessages();
@@ -94,7 +93,7 @@ describe("the next entry for a peer", () => {
     expect(leader.progress(2)).toMatchObject({ matched: 2n, nextIdx: 3n });
   });
 
-  test("is behind the snapshot while one is on its way", () => {
+  test("follows the snapshot while one is in flight", () => {
     const leader = leaderOf(VOTERS, {}, [2n]);
     leader.storage.compact(1n);
     leader.progress(3).recentActive = true;
@@ -104,14 +103,14 @@ describe("the next entry for a peer", () => {
   });
 });
 
-describe("entries that do not follow on each other are ignored, all of them, for", () => {
+describe("malformed appends", () => {
   test.each([
     { what: "a gap after the entry before", indexes: [4n, 5n], terms: [1n, 1n] },
     { what: "a gap between two entries", indexes: [3n, 5n], terms: [1n, 1n] },
     { what: "an entry that stands before", indexes: [1n, 2n], terms: [1n, 1n] },
     { what: "a term that falls", indexes: [3n, 4n], terms: [2n, 1n] },
     { what: "a term that nobody has entered", indexes: [3n], terms: [9n] },
-  ])("$what", ({ indexes, terms }) => {
+  ])("an append with $what is ignored entirely", ({ indexes, terms }) => {
     const node = new TestNode(2n, { voters: VOTERS, logTerms: [1n, 1n], term: 2n });
     const entries = indexes.map((index, position) => newNormalEntry(terms[position] ?? 0n, index));
     const append = { from: 1n, term: 2n, index: 2n, logTerm: 1n, commit: 4n, entries };
@@ -122,7 +121,7 @@ describe("entries that do not follow on each other are ignored, all of them, for
   });
 });
 
-test("the entry of an election costs nothing of the limit on uncommitted data, neither taken nor given back", () => {
+test("a new leader's empty entry does not count towards the uncommitted size", () => {
   const leader = new TestNode(1n, { voters: [1n, 2n], config: { maxSizePerMsg: 0, maxUncommittedSize: 4 } });
   leader.forceLeader();
   const uncommitted = (): number | undefined =>
@@ -137,7 +136,7 @@ test("the entry of an election costs nothing of the limit on uncommitted data, n
 });
 
 describe("OpenRaft", () => {
-  test("a late append of what is there already deletes nothing behind it", () => {
+  test("a late duplicate append does not truncate later entries", () => {
     const node = new TestNode(2n, { voters: VOTERS, logTerms: [1n, 1n, 1n, 1n], commit: 2n, term: 1n });
     const entries = entriesAt(3n, 1n);
     node.step(newMessage(MessageType.MsgAppend, 2n, { from: 1n, term: 1n, index: 2n, logTerm: 1n, entries }));
@@ -145,7 +144,7 @@ describe("OpenRaft", () => {
     expect(node.takeMessages()).toMatchObject([{ reject: false, index: 3n }]);
   });
 
-  test("an append without entries is refused like any other when the entry before it differs", () => {
+  test("an empty append is rejected when the previous entry differs", () => {
     const node = new TestNode(2n, { voters: VOTERS, logTerms: [1n, 1n, 1n], commit: 1n, term: 2n });
     const append = { from: 1n, term: 2n, index: 3n, logTerm: 2n, commit: 3n };
     node.step(newMessage(MessageType.MsgAppend, 2n, append));
@@ -153,7 +152,7 @@ describe("OpenRaft", () => {
     expect(node.raft.log.committed).toBe(1n);
   });
 
-  test("a group whose logs differ agrees on its leader's, without a proposal", () => {
+  test("divergent logs converge on the leader's without a proposal", () => {
     const nodes = [
       { terms: [1n, 2n, 2n], id: 1n },
       { terms: [1n, 1n, 1n], id: 2n },

@@ -1,5 +1,4 @@
-// Bugs around snapshots that raft-rs, etcd/raft or OpenRaft had or have. Each test is named after the bug and fails
-// with it.
+// Regression tests for past or present snapshot bugs in raft-rs, etcd/raft and OpenRaft.
 
 import { describe, expect, test } from "vitest";
 import { MessageType, newMessage, newNormalEntry } from "../../../src/core/index.js";
@@ -17,13 +16,13 @@ function follower(last: number, commit: bigint, autoApply = true): TestNode {
   return node;
 }
 
-/** A snapshot of leader 1 that ends at (index, 1) arrives at node 2. */
+/** Delivers a snapshot that ends at (index, 1) from leader 1 to node 2. */
 function receive(node: TestNode, index: bigint): void {
   const snapshot = snapshotOf(index, 1n, VOTERS);
   node.step(newMessage(MessageType.MsgSnapshot, 2n, { from: 1n, term: 1n, snapshot }));
 }
 
-test("an older snapshot than the one sent is as good, if the log takes over from there", () => {
+test("an acknowledgement below the pending snapshot resumes replication from the log", () => {
   const leader = new TestNode(1n, { voters: VOTERS, logTerms: [1n, 1n, 1n, 1n], commit: 4n }).forceLeader();
   leader.takeMessages();
   leader.step(ack(leader, 3, 5n));
@@ -38,7 +37,7 @@ test("an older snapshot than the one sent is as good, if the log takes over from
   expect(leader.takeMessages()).toMatchObject([{ msgType: MessageType.MsgAppend, to: 2n, index: 3n }]);
 });
 
-test("a snapshot that was asked for is sent once, also when its acknowledgement overtakes the report", () => {
+test("a requested snapshot is sent once, even if it is acknowledged before the report", () => {
   const leader = new TestNode(1n, { voters: VOTERS }).forceLeader();
   leader.propose("x");
   leader.takeMessages();
@@ -58,8 +57,8 @@ test("a snapshot that was asked for is sent once, also when its acknowledgement 
   expect(ofType(sent, MessageType.MsgSnapshot)).toEqual([]);
 });
 
-describe("a request for a snapshot", () => {
-  test("is not made while the log does not reach into the present term, because the leader may not have as much", () => {
+describe("a snapshot request", () => {
+  test("is dropped while the log has no entry of the current term", () => {
     const node = follower(2, 1n);
     node.step(newMessage(MessageType.MsgHeartbeat, 2n, { from: 3n, term: 2n }));
     node.takeMessages();
@@ -70,7 +69,7 @@ describe("a request for a snapshot", () => {
     expect(node.takeMessages()).toEqual([]);
   });
 
-  test("names the end of the own log and its term, and nothing that a caller makes up", () => {
+  test("carries the follower's last index and term", () => {
     const node = follower(2, 2n);
     node.act((raw) => raw.requestSnapshot());
     expect(node.takeMessages()).toMatchObject([
@@ -78,7 +77,7 @@ describe("a request for a snapshot", () => {
     ]);
   });
 
-  test("is not sent before all of the log is committed; meanwhile the node takes no entries, but vouches for its own", () => {
+  test("waits until the whole log is committed, and blocks new entries meanwhile", () => {
     const node = follower(2, 1n);
     expect(node.act((raw) => raw.requestSnapshot())).toEqual({ accepted: true });
     expect(node.takeMessages()).toEqual([]);
@@ -100,8 +99,8 @@ describe("a request for a snapshot", () => {
   });
 });
 
-describe("what is known to be on the disk", () => {
-  test("is not the snapshot before it was written, nor what it replaces beyond the commit index", () => {
+describe("the persisted index", () => {
+  test("falls back to the commit index until a snapshot is written", () => {
     const node = follower(5, 3n);
     expect(node.raft.log.persisted).toBe(5n);
     receive(node, 8n);
@@ -114,7 +113,7 @@ describe("what is known to be on the disk", () => {
     expect(node.raft.log.persisted).toBe(8n);
   });
 
-  test("is an older snapshot, when that is written while a newer one is pending", () => {
+  test("advances to an older snapshot while a newer one is pending", () => {
     const node = follower(2, 1n);
     receive(node, 5n);
     const older = node.node.ready();
@@ -131,7 +130,7 @@ describe("what is known to be on the disk", () => {
   });
 });
 
-test("committed entries behind a snapshot are handed out when the snapshot is applied, and not before", () => {
+test("committed entries after a snapshot are returned only once it is applied", () => {
   const node = follower(2, 2n, false);
   node.settle();
   node.applyCommitted();

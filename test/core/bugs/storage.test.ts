@@ -1,5 +1,4 @@
-// Bugs between raft and its storage that raft-rs or etcd/raft had or have. Each test is named after the bug and fails
-// with it.
+// Regression tests for past or present storage bugs in raft-rs and etcd/raft.
 
 import { describe, expect, test } from "vitest";
 import {
@@ -15,7 +14,7 @@ import { changeV1 } from "../../support/conf-changes.js";
 import { Network } from "../../support/network.js";
 import { snapshotOf, TestNode } from "../../support/test-node.js";
 
-/** Entries 1 to 4 of terms 1, 1, 2, 2, all committed by a node that has gone on to term 7. */
+/** Entries 1 to 4 of terms 1, 1, 2, 2, all committed, with the hard state at term 7. */
 function filled(): MemoryStorage {
   const storage = new MemoryStorage();
   storage.append([1n, 1n, 2n, 2n].map((term, position) => newNormalEntry(term, BigInt(position + 1))));
@@ -32,7 +31,7 @@ describe("MemoryStorage", () => {
     expect(new TestNode(1n, { storage }).raft.log.commitInfo()).toEqual({ index: 4n, term: 2n });
   });
 
-  test("stays where it is when everything is compacted, and does not fall back to an older snapshot", () => {
+  test("keeps its last index and term when everything is compacted", () => {
     const storage = new MemoryStorage();
     storage.applySnapshot(snapshotOf(5n, 1n, [1n]));
     storage.append([newNormalEntry(1n, 6n), newNormalEntry(1n, 7n)]);
@@ -40,7 +39,7 @@ describe("MemoryStorage", () => {
     expect([storage.firstIndex(), storage.lastIndex(), storage.term(7n)]).toEqual([8n, 7n, 1n]);
   });
 
-  test("has no snapshot for what is not applied yet, instead of another index on the same one", () => {
+  test("throws when asked for a snapshot beyond the applied index", () => {
     expect(() => filled().snapshot(5n, 2n)).toThrow(StorageError);
   });
 
@@ -56,7 +55,7 @@ describe("MemoryStorage", () => {
   });
 });
 
-test("a group is bootstrapped in term 1 at index 1, so that a blank node that joins gets its first membership by snapshot", () => {
+test("a group bootstraps at index 1, so a blank node joins by snapshot", () => {
   const storage = MemoryStorage.withConfState({ voters: [1n] });
   expect([storage.firstIndex(), storage.term(1n)]).toEqual([2n, 1n]);
   const founder = new TestNode(1n, { storage });
@@ -71,15 +70,15 @@ test("a group is bootstrapped in term 1 at index 1, so that a blank node that jo
   expect(blank.raft.log.firstIndex()).toBeGreaterThan(1n);
 });
 
-describe("a storage that returns fewer entries than asked for", () => {
-  /** One entry at a time, whatever the limit. */
+describe("a storage that returns fewer entries than requested", () => {
+  /** Returns one entry at a time, regardless of the limit. */
   class Stingy extends MemoryStorage {
     override entries(low: bigint, high: bigint, maxBytes: number, context: GetEntriesContext): Entry[] {
       return super.entries(low, high, maxBytes, context).slice(0, 1);
     }
   }
 
-  test("loses nothing when a node restarts with entries to apply and takes more on", () => {
+  test("a restarted node still applies every entry in order", () => {
     const storage = new Stingy();
     storage.append([1n, 2n, 3n].map((index) => newNormalEntry(1n, index)));
     storage.setConfState(newConfState({ voters: [1n] }));
@@ -92,7 +91,7 @@ describe("a storage that returns fewer entries than asked for", () => {
     expect(node.committed.map(({ index }) => index)).toEqual([1n, 2n, 3n, 4n, 5n]);
   });
 
-  test("never gets entries of the unstable tail glued behind the gap", () => {
+  test("slice() does not append unstable entries after a gap", () => {
     const storage = new Stingy();
     storage.append([1n, 2n, 3n].map((index) => newNormalEntry(1n, index)));
     storage.setConfState(newConfState({ voters: [1n, 2n] }));

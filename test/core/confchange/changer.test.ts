@@ -1,5 +1,5 @@
-// Changes of membership against a model of plain sets, in random sequences; that a refused change and a computed one
-// leave the tracker alone; and every rule that a membership is checked by.
+// Compares random sequences of membership changes with a model of plain sets, and covers each validation rule. Computing or
+// rejecting a change must not modify the tracker.
 
 import { create } from "@bufbuild/protobuf";
 import fc from "fast-check";
@@ -42,7 +42,7 @@ const command: fc.Arbitrary<Command> = fc.oneof(
   fc.record({ kind: fc.constant("leave" as const) }),
 );
 
-/** Role by role, as a person would note it down. `wanted`: what each member is to be once nothing is joint. */
+/** `wanted` is each member's role once the configuration is no longer joint. */
 interface Model {
   readonly wanted: ReadonlyMap<NodeId, "voter" | "learner">;
   readonly outgoing: ReadonlySet<NodeId>;
@@ -52,7 +52,7 @@ interface Model {
 const votersOf = (model: Model): NodeId[] =>
   sortedIds([...model.wanted].filter(([, role]) => role === "voter").map(([id]) => id));
 
-/** The model after a command; undefined if the command must be refused. */
+/** Returns the model after a command, or undefined if the command must be rejected. */
 function afterCommand(model: Model, step: Command): Model | undefined {
   const isJoint = model.outgoing.size > 0;
   if (step.kind === "leave") {
@@ -109,7 +109,7 @@ function trackerAfter(...inputs: readonly string[]): ProgressTracker {
 }
 
 describe("a sequence of changes", () => {
-  test("leads where plain sets lead, is refused when they say so, and tracks exactly the members", () => {
+  test("matches a model of plain sets and tracks exactly the members", () => {
     fc.assert(
       fc.property(fc.array(command, { maxLength: 25 }), (commands) => {
         const tracker = trackerAfter("v1");
@@ -141,10 +141,10 @@ describe("a sequence of changes", () => {
     );
   });
 
-  test("done simply, one by one, or jointly at once ends in the same membership", () => {
+  test("gives the same membership one by one as in one joint change", () => {
     fc.assert(
       fc.property(fc.array(change, { maxLength: 8 }), (changes) => {
-        // Node 9 is never among the changes, so that there always is a voter.
+        // No change names node 9, so there is always a voter.
         const [oneByOne, atOnce] = [trackerAfter("v9"), trackerAfter("v9")];
         for (const single of changes) {
           const result = simple(oneByOne, [single]);
@@ -161,7 +161,7 @@ describe("a sequence of changes", () => {
     );
   });
 
-  test("keeps the progress of everybody who stays a member throughout", () => {
+  test("keeps the progress of a node that stays a member", () => {
     const tracker = trackerAfter("v1", "v2", "v3");
     const progress = tracker.get(3n);
     for (const work of [
@@ -179,7 +179,7 @@ describe("a sequence of changes", () => {
 });
 
 describe("a change", () => {
-  test("shares nothing that can be changed with the membership before it", () => {
+  test("shares no mutable state with the previous membership", () => {
     const tracker = trackerAfter("v1", "v2", "l3");
     const { conf } = enterJoint(tracker, false, parseChanges("v3 l2"));
     expect(describeConfiguration(tracker.conf)).toBe("voters=(1 2) learners=(3)");
@@ -187,7 +187,7 @@ describe("a change", () => {
     expect(Object.isFrozen(conf)).toBe(true);
   });
 
-  test("of a type that this version does not know is refused by name", () => {
+  test("throws an error that names an unknown change type", () => {
     const unknown = create(ConfChangeSingleSchema, { nodeId: 4n });
     Object.assign(unknown, { type: 3 });
     expect(() => simple(trackerAfter("v1"), [unknown])).toThrow(
@@ -195,13 +195,13 @@ describe("a change", () => {
     );
   });
 
-  test("that would lead to a broken membership is refused", () => {
+  test("throws if the resulting membership is invalid", () => {
     const broken = { conf: trackerAfter("v1").conf, get: () => undefined };
     expect(() => simple(broken, [])).toThrow(new ConfChangeError("no progress for voter 1"));
   });
 });
 
-describe("a membership", () => {
+describe("membership validation", () => {
   const ids = (...values: bigint[]): NodeIdSet => new NodeIdSet(values);
   const joint = (incoming: bigint[], outgoing: bigint[] = []): JointConfig =>
     new JointConfig(new MajorityConfig(incoming), new MajorityConfig(outgoing));
@@ -242,7 +242,7 @@ describe("a membership", () => {
       tracked: [1n],
       message: "auto_leave must be false when not joint",
     },
-  ])("is refused: $message", ({ conf, tracked, message }) => {
+  ])("throws: $message", ({ conf, tracked, message }) => {
     expect(() => checkMembership(conf, (id) => tracked.includes(id))).toThrow(new ConfChangeError(message));
   });
 });

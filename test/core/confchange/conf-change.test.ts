@@ -1,5 +1,4 @@
-// How a proposed change is read: which way it is carried out, that both forms on the wire come back as proposed, and
-// that bytes which are none are refused without harm.
+// Covers how a proposed change is interpreted, round trips of both wire formats, and invalid bytes.
 
 import { create } from "@bufbuild/protobuf";
 import fc from "fast-check";
@@ -61,22 +60,19 @@ describe("a change", () => {
     { transition: Implicit, count: 2, mode: "auto" },
     { transition: Explicit, count: 1, mode: "manual" },
     { transition: Explicit, count: 2, mode: "manual" },
-  ] as const)(
-    "with transition $transition of $count nodes is carried out: $mode",
-    ({ transition, count, mode }) => {
-      expect(enterJointMode(changeOf(transition, count))).toBe(mode);
-    },
-  );
+  ] as const)("transition $transition with $count changes uses mode $mode", ({ transition, count, mode }) => {
+    expect(enterJointMode(changeOf(transition, count))).toBe(mode);
+  });
 
   test.for([Auto, Implicit, Explicit])(
-    "without changes leaves the joint configuration, also with transition %s and a context",
+    "an empty change with transition %s and a context leaves the joint configuration",
     (transition) => {
       expect(leavesJoint(create(ConfChangeV2Schema, { transition, context: Uint8Array.of(1) }))).toBe(true);
       expect(leavesJoint(changeOf(transition, 1))).toBe(false);
     },
   );
 
-  test("of the older form says the same as one of the newer", () => {
+  test("a V1 change converts to the equivalent V2 change", () => {
     const older = create(ConfChangeSchema, {
       id: 5n,
       changeType: ConfChangeType.AddLearnerNode,
@@ -98,14 +94,14 @@ describe("a change", () => {
     );
   });
 
-  test("with a transition that this version does not know is refused", () => {
+  test("an unknown transition throws", () => {
     const unknown = Object.assign(changeOf(Auto, 1), { transition: 9 });
     expect(() => enterJointMode(unknown)).toThrow(new ConfChangeError("unknown transition 9"));
   });
 });
 
-describe("on the wire", () => {
-  test("a change of either form comes back as proposed", () => {
+describe("the wire format", () => {
+  test("V1 and V2 changes round-trip", () => {
     fc.assert(
       fc.property(fc.oneof(v1, v2), (change) => {
         const { entryType, data } = encodeConfChange(change);
@@ -116,14 +112,14 @@ describe("on the wire", () => {
     );
   });
 
-  test("an entry without data is the change that says nothing: V2 leaves, V1 changes nobody", () => {
+  test("empty data decodes to a leave in V2 and a no-op in V1", () => {
     expect(leavesJoint(decodeConfChange(EntryType.EntryConfChangeV2, new Uint8Array()))).toBe(true);
     expect(decodeConfChange(EntryType.EntryConfChange, new Uint8Array()).changes).toMatchObject([
       { nodeId: 0n },
     ]);
   });
 
-  test("any bytes are either read or refused with a ConfChangeError", () => {
+  test("arbitrary bytes either decode or throw a ConfChangeError", () => {
     fc.assert(
       fc.property(fc.uint8Array({ maxLength: 40 }), fc.boolean(), (data, newer) => {
         const entryType = newer ? EntryType.EntryConfChangeV2 : EntryType.EntryConfChange;
@@ -143,13 +139,13 @@ describe("on the wire", () => {
     { what: "no message at all", data: [0xff, 0xff, 0xff] },
     { what: "an unknown transition", data: [0x08, 0x07] },
     { what: "an unknown type of change", data: [0x12, 0x04, 0x08, 0x03, 0x10, 0x01] },
-  ])("$what is refused", ({ data }) => {
+  ])("decoding rejects data that is invalid: $what", ({ data }) => {
     expect(() => decodeConfChange(EntryType.EntryConfChangeV2, Uint8Array.from(data))).toThrow(
       ConfChangeError,
     );
   });
 
-  test("data that cannot be read is told apart from an entry of another type, which is no change", () => {
+  test("undecodable data and a wrong entry type throw different errors", () => {
     const cutShort = Uint8Array.of(0x12, 0x04, 0x08);
     const unreadable = refusalOf(() => decodeConfChange(EntryType.EntryConfChangeV2, cutShort));
     expect(unreadable.message).toBe("the entry's data is not a membership change");
@@ -158,14 +154,14 @@ describe("on the wire", () => {
     expect(another.message).toBe("an entry of type EntryNormal is not a membership change");
   });
 
-  test("a change that cannot be written down is refused before it is proposed", () => {
+  test("encoding an invalid change throws", () => {
     const tooLarge = create(ConfChangeSchema, { nodeId: 2n ** 64n });
     expect(refusalOf(() => encodeConfChange(tooLarge)).cause).toBeInstanceOf(Error);
     const unknown = Object.assign(changeOf(Auto, 1), { transition: 9 });
     expect(() => encodeConfChange(unknown)).toThrow(ConfChangeError);
   });
 
-  test("what is read shares no memory with the entry", () => {
+  test("a decoded change shares no memory with the entry", () => {
     const { entryType, data } = encodeConfChange(
       create(ConfChangeV2Schema, { context: Uint8Array.of(1, 2, 3) }),
     );
@@ -175,10 +171,10 @@ describe("on the wire", () => {
   });
 });
 
-describe("two memberships", () => {
+describe("confStateEquals", () => {
   const base = { voters: [1n, 2n, 3n], votersOutgoing: [3n, 4n], learners: [5n, 6n], learnersNext: [4n] };
 
-  test("are equal whatever the order of their members", () => {
+  test("ignores the order of members", () => {
     const shuffled = {
       voters: [3n, 1n, 2n],
       votersOutgoing: [4n, 3n],
@@ -200,7 +196,7 @@ describe("two memberships", () => {
     { what: "lacks a learner", difference: { learners: [5n] } },
     { what: "has another learner to be", difference: { learnersNext: [3n] } },
     { what: "is left by itself", difference: { autoLeave: true } },
-  ])("differ when one $what", ({ difference }) => {
+  ])("is false when one membership $what", ({ difference }) => {
     const [left, right] = [
       create(ConfStateSchema, base),
       create(ConfStateSchema, { ...base, ...difference }),

@@ -1,5 +1,5 @@
-// The commands of the confchange case files: simple, enter-joint, leave-joint. One handler goes through one file and
-// keeps the membership that the earlier commands have led to.
+// The commands of the confchange case files: simple, enter-joint, leave-joint. Each file gets one handler, which carries the
+// membership from one command to the next.
 
 import { create } from "@bufbuild/protobuf";
 import {

@@ -1,6 +1,3 @@
-// A stored membership comes back as it was, in whatever order it lists its members; one that no change could have
-// led to is refused, and leaves the tracker empty.
-
 import { create } from "@bufbuild/protobuf";
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
@@ -17,7 +14,7 @@ type Fields = Partial<Omit<ConfState, "$typeName" | "$unknown">>;
 const confState = (fields: Fields): ConfState => create(ConfStateSchema, fields);
 const newTracker = (): ProgressTracker => new ProgressTracker(10, NO_LIMIT);
 
-/** Ids dealt out to roles, as a group in or out of a joint configuration may have them. */
+/** Valid assignments of ids to roles, joint or not. */
 const soundConfState: fc.Arbitrary<ConfState> = fc
   .record({
     ids: fc.shuffledSubarray([1n, 2n, 3n, 4n, 5n, 6n, 7n, 8n], { minLength: 1 }),
@@ -29,7 +26,7 @@ const soundConfState: fc.Arbitrary<ConfState> = fc
     autoLeave: fc.boolean(),
   })
   .map(({ ids, roles, isJoint, autoLeave }) => {
-    // The first is a voter in any case, and of both halves if there are two.
+    // The first id is always a voter, in both halves if the configuration is joint.
     const withRole = (...wanted: string[]): bigint[] =>
       ids.filter((_, at) => wanted.includes(at === 0 ? "both" : (roles[at] ?? "")));
     return isJoint
@@ -43,8 +40,8 @@ const soundConfState: fc.Arbitrary<ConfState> = fc
       : confState({ voters: withRole("voter", "both"), learners: withRole("learner", "next", "outgoing") });
   });
 
-describe("a stored membership", () => {
-  test("comes back as it was, with a fresh progress for every member", () => {
+describe("restoring a membership", () => {
+  test("round-trips, with fresh progress for every member", () => {
     fc.assert(
       fc.property(soundConfState, (stored) => {
         const tracker = newTracker();
@@ -65,13 +62,13 @@ describe("a stored membership", () => {
     );
   });
 
-  test("of nobody is a node that has not joined yet", () => {
+  test("accepts the empty membership of a node that has not joined", () => {
     const tracker = newTracker();
     restore(tracker, 5n, confState({}));
     expect(tracker.ids()).toEqual([]);
   });
 
-  test("is not tied to the message that it came from", () => {
+  test("does not alias the ConfState", () => {
     const stored = confState({ voters: [1n, 2n] });
     const tracker = newTracker();
     restore(tracker, 1n, stored);
@@ -98,14 +95,14 @@ describe("a stored membership", () => {
     { why: "node 0", fields: { voters: [0n, 1n] } },
     { why: "learner 0", fields: { voters: [1n], learners: [0n] } },
     { why: "a node twice", fields: { voters: [1n, 1n, 2n] } },
-  ])("with $why is refused, and nothing is in force", ({ fields }) => {
+  ])("rejects $why and leaves the tracker empty", ({ fields }) => {
     const tracker = newTracker();
     expect(() => restore(tracker, 1n, confState(fields))).toThrow(ConfChangeError);
     expect(tracker.ids()).toEqual([]);
     expect(tracker.toConfState()).toEqual(confState({}));
   });
 
-  test("is not put over another one", () => {
+  test("throws unless the tracker is empty", () => {
     const tracker = newTracker();
     restore(tracker, 1n, confState({ voters: [1n] }));
     expect(() => restore(tracker, 1n, confState({ voters: [2n] }))).toThrow(ConfChangeError);

@@ -1,5 +1,4 @@
-// The storage in memory keeps the contract of `Storage`: what it serves, in which size, with which typed error
-// otherwise, and that the term before the first entry is never lost. First case by case, then against a plain array.
+// Checks MemoryStorage against the `Storage` contract, first case by case, then against a plain array.
 
 import fc from "fast-check";
 import { beforeEach, describe, expect, test } from "vitest";
@@ -43,21 +42,21 @@ beforeEach(() => {
   storage = storageOf(3n, 4n, 5n);
 });
 
-describe("a term", () => {
+describe("term()", () => {
   test.each([
     { at: 1n, answer: "compacted" },
-    // raft-rs's MemStorage has forgotten this one, and stops a follower that is probed there.
+    // raft-rs's MemStorage loses this term, which stops a follower that is probed there.
     { at: 2n, answer: 2n },
     { at: 3n, answer: 3n },
     { at: 5n, answer: 5n },
     { at: 6n, answer: "unavailable" },
-  ])("at $at is $answer", ({ at, answer }) => {
+  ])("index $at gives $answer", ({ at, answer }) => {
     const ask = () => storage.term(at);
     expect(typeof answer === "bigint" ? ask() : errorCodeOf(ask)).toBe(answer);
   });
 });
 
-describe("entries", () => {
+describe("entries()", () => {
   const two = entriesSize(entriesAt(4n, 4n, 5n));
   const three = entriesSize(entriesAt(4n, 4n, 5n, 6n));
 
@@ -70,7 +69,7 @@ describe("entries", () => {
     { low: 4n, high: 7n, maxBytes: two, served: ["4/4", "5/5"] },
     { low: 4n, high: 7n, maxBytes: three - 1, served: ["4/4", "5/5"] },
     { low: 4n, high: 7n, maxBytes: three, served: ["4/4", "5/5", "6/6"] },
-  ])("of [$low, $high) within $maxBytes bytes are $served", ({ low, high, maxBytes, served }) => {
+  ])("[$low, $high) within $maxBytes bytes returns $served", ({ low, high, maxBytes, served }) => {
     storage.append(entriesAt(6n, 6n));
     expect(places(storage.entries(low, high, maxBytes, AT_ONCE))).toEqual(served);
   });
@@ -78,11 +77,11 @@ describe("entries", () => {
   test.each([
     { low: 2n, high: 5n, code: "compacted" },
     { low: 4n, high: 7n, code: "unavailable" },
-  ])("of [$low, $high) are $code", ({ low, high, code }) => {
+  ])("[$low, $high) throws $code", ({ low, high, code }) => {
     expect(errorCodeOf(() => storage.entries(low, high, NO_LIMIT, AT_ONCE))).toBe(code);
   });
 
-  test("can be made to wait for, by those who may wait, and the storage remembers for whom", () => {
+  test("simulated unavailability affects only async reads and records their context", () => {
     storage.triggerLogUnavailable(true);
     expect(errorCodeOf(() => storage.entries(3n, 4n, NO_LIMIT, MAY_WAIT))).toBe("logTemporarilyUnavailable");
     expect(places(storage.entries(3n, 4n, NO_LIMIT, AT_ONCE))).toEqual(["3/3"]);
@@ -93,21 +92,21 @@ describe("entries", () => {
   });
 });
 
-test("the last index follows what is appended", () => {
+test("the last index advances on append", () => {
   expect(storage.lastIndex()).toBe(5n);
   storage.append(entriesAt(6n, 5n));
   expect(storage.lastIndex()).toBe(6n);
 });
 
 describe("compaction", () => {
-  // raft-rs names the first index to keep, this storage the last one to forget.
+  // raft-rs takes the first index to keep; this storage takes the last index to discard.
   test.each([
     { upTo: 1n, firstIndex: 3n, left: ["3/3", "4/4", "5/5"] },
     { upTo: 2n, firstIndex: 3n, left: ["3/3", "4/4", "5/5"] },
     { upTo: 3n, firstIndex: 4n, left: ["4/4", "5/5"] },
     { upTo: 4n, firstIndex: 5n, left: ["5/5"] },
     { upTo: 5n, firstIndex: 6n, left: [] },
-  ])("up to $upTo leaves $left and the term before it", ({ upTo, firstIndex, left }) => {
+  ])("compact($upTo) keeps $left and the preceding term", ({ upTo, firstIndex, left }) => {
     storage.compact(upTo);
     expect(storage.firstIndex()).toBe(firstIndex);
     expect(storage.lastIndex()).toBe(5n);
@@ -115,35 +114,35 @@ describe("compaction", () => {
     expect(storage.term(firstIndex - 1n)).toBe(firstIndex - 1n);
   });
 
-  test("beyond the last entry is refused, and nothing has changed", () => {
+  test("compacting beyond the last entry throws and changes nothing", () => {
     expect(errorCodeOf(() => storage.compact(6n))).toBe("unavailable");
     expect(allOf(storage)).toEqual(["3/3", "4/4", "5/5"]);
   });
 });
 
-describe("a snapshot made here", () => {
+describe("creating a snapshot", () => {
   test.each([
     { commit: 4n, requested: 0n, position: { index: 4n, term: 4n } },
     { commit: 5n, requested: 5n, position: { index: 5n, term: 5n } },
-  ])("covers what is committed: $commit", ({ commit, requested, position }) => {
+  ])("covers the log up to commit index $commit", ({ commit, requested, position }) => {
     storage.setHardState(newHardState(5n, 0n, commit));
     const snapshot = storage.snapshot(requested, 2n);
     expect(snapshotPosition(snapshot)).toMatchObject(position);
     expect(snapshot.metadata?.confState?.voters).toEqual([1n, 2n, 3n]);
   });
 
-  test("is not to be had for more than that yet, where raft-rs relabels an older one", () => {
+  test("throws beyond the commit index, where raft-rs relabels an older snapshot", () => {
     storage.setHardState(newHardState(5n, 0n, 5n));
     expect(errorCodeOf(() => storage.snapshot(6n, 2n))).toBe("snapshotTemporarilyUnavailable");
   });
 
-  test("can be made to wait for, once", () => {
+  test("can simulate being unavailable once", () => {
     storage.triggerSnapshotUnavailable();
     expect(errorCodeOf(() => storage.snapshot(0n, 2n))).toBe("snapshotTemporarilyUnavailable");
     expect(snapshotPosition(storage.snapshot(0n, 2n)).index).toBe(2n);
   });
 
-  test("carries the body that was set, and a membership of its own", () => {
+  test("carries the configured data and a copy of the membership", () => {
     storage.setSnapshotData(Uint8Array.of(1, 2));
     const given = storage.snapshot(0n, 2n);
     expect(given.data).toEqual(Uint8Array.of(1, 2));
@@ -160,7 +159,7 @@ describe("appending", () => {
     { why: "one in the middle", at: 4n, terms: [5n], holds: ["3/3", "4/5"] },
     { why: "at the end", at: 6n, terms: [6n], holds: ["3/3", "4/4", "5/5", "6/6"] },
     { why: "nothing", at: 9n, terms: [], holds: ["3/3", "4/4", "5/5"] },
-  ])("$why leaves $holds", ({ at, terms, holds }) => {
+  ])("appending $why leaves $holds", ({ at, terms, holds }) => {
     storage.append(entriesAt(at, ...terms));
     expect(allOf(storage)).toEqual(holds);
   });
@@ -168,14 +167,14 @@ describe("appending", () => {
   test.each([
     { why: "over what is compacted", at: 2n, terms: [3n, 3n, 5n] },
     { why: "behind a gap", at: 7n, terms: [7n] },
-  ])("$why is refused, and nothing has changed", ({ at, terms }) => {
+  ])("appending $why throws and changes nothing", ({ at, terms }) => {
     expect(() => storage.append(entriesAt(at, ...terms))).toThrow(InvariantViolation);
     expect(allOf(storage)).toEqual(["3/3", "4/4", "5/5"]);
   });
 });
 
 describe("installing a snapshot", () => {
-  test("replaces the whole log, also what is behind it, and moves the hard state along", () => {
+  test("replaces the whole log and advances the hard state", () => {
     storage.applySnapshot(newSnapshot(4n, 6n, newConfState({ voters: [1n, 2n] })));
     expect(storage.firstIndex()).toBe(5n);
     expect(storage.lastIndex()).toBe(4n);
@@ -186,26 +185,26 @@ describe("installing a snapshot", () => {
     });
   });
 
-  test("hands its body on with the next snapshots made here", () => {
+  test("reuses its data for later snapshots", () => {
     const body = new Uint8Array([1, 2, 3]);
     storage.applySnapshot(newSnapshot(4n, 6n, newConfState({ voters: [1n, 2n] }), body));
     body.fill(0);
     expect(storage.snapshot(0n, 1n).data).toEqual(new Uint8Array([1, 2, 3]));
   });
 
-  test("never takes a vote back that was given in the snapshot's own term", () => {
+  test("keeps a vote cast in the snapshot's term", () => {
     storage.setHardState(newHardState(6n, 3n, 2n));
     storage.applySnapshot(newSnapshot(4n, 6n, newConfState()));
     expect(storage.initialState().hardState).toMatchObject({ term: 6n, vote: 3n, commit: 4n });
   });
 
-  test("forgets a vote of an older term than the snapshot's", () => {
+  test("clears a vote from an older term", () => {
     storage.setHardState(newHardState(5n, 3n, 2n));
     storage.applySnapshot(newSnapshot(4n, 6n, newConfState()));
     expect(storage.initialState().hardState).toMatchObject({ term: 6n, vote: 0n, commit: 4n });
   });
 
-  test("is refused when it ends before what is compacted already", () => {
+  test("throws when the snapshot ends before the compaction point", () => {
     expect(errorCodeOf(() => storage.applySnapshot(newSnapshot(1n, 1n, newConfState())))).toBe(
       "snapshotOutOfDate",
     );
@@ -213,14 +212,14 @@ describe("installing a snapshot", () => {
   });
 });
 
-test("committing moves forward only and leaves term and vote alone", () => {
+test("commitTo() only moves forward and keeps the term and vote", () => {
   storage.setHardState(newHardState(7n, 2n, 3n));
   storage.commitTo(5n);
   storage.commitTo(4n);
   expect(storage.initialState().hardState).toMatchObject({ term: 7n, vote: 2n, commit: 5n });
 });
 
-test("a group is bootstrapped at index 1 in term 1, so that a member who comes later needs its snapshot", () => {
+test("a group bootstraps at index 1 in term 1, so later members need a snapshot", () => {
   const bootstrapped = MemoryStorage.withConfState({ voters: [1n], learners: [2n] });
   expect(bootstrapped.firstIndex()).toBe(2n);
   expect(bootstrapped.term(1n)).toBe(1n);
@@ -240,11 +239,11 @@ const action = fc.oneof(
   fc.record({ kind: fc.constant("install" as const), ahead: fc.bigInt(-2n, 3n), term: fc.bigInt(1n, 5n) }),
 );
 
-test("equals a plain array of terms through any appends, compactions and snapshots", () => {
+test("matches a plain array under random appends, compactions and snapshots", () => {
   fc.assert(
     fc.property(fc.array(action, { maxLength: 20 }), (actions) => {
       const memory = new MemoryStorage();
-      /** The terms from `boundary` on; the first one is all that is known of what lies before. */
+      /** The terms from `boundary` on. The first is that of the last compacted entry. */
       let plain = { boundary: 0n, terms: [0n] };
       for (const step of actions) {
         const last = plain.boundary + BigInt(plain.terms.length) - 1n;
@@ -277,7 +276,7 @@ test("equals a plain array of terms through any appends, compactions and snapsho
   );
 });
 
-/** Compares every answer that the storage can give. */
+/** Compares the result of every query with the model. */
 function expectEqual(memory: MemoryStorage, plain: { boundary: bigint; terms: readonly bigint[] }): void {
   const { boundary, terms } = plain;
   const last = boundary + BigInt(terms.length) - 1n;

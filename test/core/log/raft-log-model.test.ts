@@ -1,6 +1,5 @@
-// RaftLog against a plain array, and against the disk: whatever is appended, replaced, handed over, written,
-// compacted or restored, in any order, the log answers as the array does, and every entry that it takes for
-// persisted is on the disk as it is in the log.
+// Compares RaftLog with a plain array under random appends, truncations, writes, compactions and restores. Every entry that the
+// log considers persisted must be on the simulated disk.
 
 import fc from "fast-check";
 import { expect, test } from "vitest";
@@ -22,7 +21,7 @@ import { propertyRuns } from "../../support/property.js";
 
 const CONTEXT: GetEntriesContext = { canAsync: false, purpose: "other" };
 
-/** A log as its terms: `terms[0]` is that of `boundary`, just before the first entry. */
+/** A log reduced to its terms. `terms[0]` is the term at `boundary`, just before the first entry. */
 class PlainLog {
   boundary = 0n;
   terms: bigint[] = [0n];
@@ -60,19 +59,19 @@ interface Write {
   readonly entries: readonly Entry[];
 }
 
-/** A log, its model, and a disk that is behind by the writes under way. */
+/** A log, its model, and a disk that lags by the writes in flight. */
 class Bench {
   readonly storage = new MemoryStorage();
   readonly log = new RaftLog(this.storage, 0n);
   readonly plain = new PlainLog();
   readonly disk = new PlainLog();
   #underWay: Write[] = [];
-  /** Which term stands before each `index/term` that there ever was. */
+  /** The term that precedes each `index/term` seen so far. */
   readonly #termBefore = new Map<string, bigint>();
   committed = 0n;
   #newestTerm = 0n;
 
-  /** A leader's append; `rise` of each entry is what its term is above the one before. */
+  /** Simulates a leader's append. Each rise is an entry's term minus that of the previous entry. */
   append(back: bigint, previousTermIsRight: boolean, rises: readonly bigint[], commit: bigint): void {
     const { log, plain } = this;
     const index = maxOf(plain.last - back, plain.boundary);
@@ -102,7 +101,7 @@ class Bench {
     this.committed = maxOf(this.committed, minOf(commit, lastNew));
   }
 
-  /** In Raft an entry's index and term tell its whole past (paper §5.3); no leader sends anything else. */
+  /** In Raft, an entry's index and term determine all earlier entries (paper §5.3). No leader violates this. */
   #keepsLogMatching(previousTerm: bigint, entries: readonly Entry[]): boolean {
     const before = entries.map((_, position) => entries[position - 1]?.term ?? previousTerm);
     const keys = places(entries);
@@ -113,7 +112,7 @@ class Bench {
     return true;
   }
 
-  /** As `ready()` and `advanceAppendAsync`: the storage serves the tail from now on, the disk will follow. */
+  /** Mirrors `ready()` and `advanceAppendAsync`: the storage serves the tail now, and the disk follows later. */
   handOver(): void {
     const { log, storage } = this;
     const { snapshot } = log.unstable;
@@ -128,7 +127,7 @@ class Bench {
     if (snapshot !== undefined || last !== undefined) this.#underWay.push({ snapshot, entries });
   }
 
-  /** As `onPersistReady`: the oldest write has reached the disk. */
+  /** Mirrors `onPersistReady`: the oldest write reaches the disk. */
   completeWrite(): void {
     const write = this.#underWay.shift();
     if (write === undefined) return;
@@ -148,7 +147,7 @@ class Bench {
     this.log.maybePersist(last.index, last.term);
   }
 
-  /** Applies what may be applied, then forgets some of it. */
+  /** Applies all applicable entries, then compacts some of them. */
   compact(back: bigint): void {
     const { log, plain, storage } = this;
     const next = log.nextEntriesSince(log.applied, NO_LIMIT).at(-1);
@@ -162,7 +161,7 @@ class Bench {
   restore(ahead: bigint): void {
     const index = this.committed + ahead;
     if (index === 0n) return;
-    // What is committed is the same everywhere; beyond, a leader of a new term may have gone on.
+    // Committed entries are the same everywhere. Later ones may come from a leader of a new term.
     this.#newestTerm += 1n;
     const term = (ahead === 0n ? this.plain.term(index) : undefined) ?? this.#newestTerm;
     this.log.restore(newSnapshot(index, term, newConfState()));
@@ -178,7 +177,7 @@ class Bench {
     expect(log.committed).toBe(this.committed);
     for (let index = plain.boundary; index <= plain.last; index += 1n) {
       expect(log.term(index)).toBe(plain.term(index));
-      // The heart of it. A snapshot on the disk stands for everything up to its index.
+      // This is the key property. A snapshot on the disk covers everything up to its index.
       if (index <= log.persisted && index > this.disk.boundary) {
         expect(this.disk.term(index), `persisted ${log.persisted}, but not ${index}`).toBe(plain.term(index));
       }
@@ -188,7 +187,7 @@ class Bench {
     expect(log.appliedIndexUpperBound()).toBe(minOf(log.committed, log.persisted));
   }
 
-  /** Every slice, as a whole and within a limit. */
+  /** Checks every slice, with and without a size limit. */
   checkSlices(maxBytes: number): void {
     const { log, plain } = this;
     const all = plain.entries();
@@ -202,7 +201,7 @@ class Bench {
     }
   }
 
-  /** The search jumps; walking down entry by entry must lead to the same place. */
+  /** The search skips entries, so it is compared with a linear scan. */
   checkConflictSearch(): void {
     const { log, plain } = this;
     for (let from = plain.boundary; from <= plain.last; from += 1n) {
@@ -253,7 +252,7 @@ function take(bench: Bench, step: Action): void {
   }
 }
 
-test("a log answers as a plain array does, and takes for persisted only what the disk holds", () => {
+test("a log matches a plain array, and its persisted entries are on the disk", () => {
   fc.assert(
     fc.property(fc.array(action, { maxLength: 30 }), (actions) => {
       const bench = new Bench();
@@ -266,7 +265,7 @@ test("a log answers as a plain array does, and takes for persisted only what the
   );
 });
 
-test("every slice of a log is that of a plain array, whole and within any limit", () => {
+test("every slice matches a plain array, with and without a size limit", () => {
   fc.assert(
     fc.property(fc.array(action, { maxLength: 15 }), fc.nat(40), (actions, maxBytes) => {
       const bench = new Bench();
@@ -277,7 +276,7 @@ test("every slice of a log is that of a plain array, whole and within any limit"
   );
 });
 
-test("the search for where two logs part finds what walking down entry by entry finds", () => {
+test("findConflictByTerm matches a linear scan", () => {
   fc.assert(
     fc.property(fc.array(action, { maxLength: 20 }), (actions) => {
       const bench = new Bench();

@@ -1,5 +1,5 @@
-// How the log moves: what an append replaces, and where committed, persisted and applied go. The promise behind all
-// of it: nothing committed is ever replaced, and nothing is handed out to be applied before it is safe.
+// Covers what an append replaces and how the committed, persisted and applied indexes move. Committed entries are never replaced,
+// and no entry is returned for applying before it is safe.
 
 import { describe, expect, test } from "vitest";
 import {
@@ -14,7 +14,7 @@ import { entriesAt, places } from "../../support/entries.js";
 
 const snapshotAt = (index: bigint, term: bigint) => newSnapshot(index, term, newConfState());
 
-/** A log whose storage holds these terms behind (boundary, term). */
+/** Returns a log whose storage holds these terms after `boundary`. */
 function logOf(boundary: readonly [index: bigint, term: bigint], ...terms: readonly bigint[]): RaftLog {
   const [index, term] = boundary;
   const storage = new MemoryStorage();
@@ -23,7 +23,7 @@ function logOf(boundary: readonly [index: bigint, term: bigint], ...terms: reado
   return new RaftLog(storage, 0n);
 }
 
-/** What an embedder does on `advanceAppendAsync`: the storage serves the tail from now on, durable or not. */
+/** Mirrors `advanceAppendAsync`: the storage serves the tail from now on, durable or not. */
 function handOver(log: RaftLog): void {
   const storage = storageOf(log);
   const { snapshot, entries } = log.unstable;
@@ -50,14 +50,14 @@ describe("appending", () => {
     { why: "at the end", at: 3n, terms: [2n], last: 3n, holds: ["1/1", "2/2", "3/2"], offset: 3n },
     { why: "over everything", at: 1n, terms: [2n], last: 1n, holds: ["1/2"], offset: 1n },
     { why: "over the last one", at: 2n, terms: [3n, 3n], last: 3n, holds: ["1/1", "2/3", "3/3"], offset: 2n },
-  ])("$why: what is replaced becomes unstable again", ({ at, terms, last, holds, offset }) => {
+  ])("appending $why updates the log and the unstable offset", ({ at, terms, last, holds, offset }) => {
     const log = logOf([0n, 0n], 1n, 2n);
     expect(log.append(entriesAt(at, ...terms))).toBe(last);
     expect(all(log)).toEqual(holds);
     expect(log.unstable.offset).toBe(offset);
   });
 
-  test("never replaces what is committed", () => {
+  test("never replaces committed entries", () => {
     const log = logOf([0n, 0n], 1n, 2n);
     log.commitTo(1n);
     expect(() => log.append(entriesAt(1n, 3n))).toThrow(InvariantViolation);
@@ -65,7 +65,7 @@ describe("appending", () => {
   });
 });
 
-describe("an append of a leader, onto 1/1 2/2 3/3 with 1 committed", () => {
+describe("maybeAppend on 1/1 2/2 3/3 with commit index 1", () => {
   const given = (): RaftLog => {
     const log = logOf([0n, 0n], 1n, 2n, 3n);
     log.commitTo(1n);
@@ -82,12 +82,15 @@ describe("an append of a leader, onto 1/1 2/2 3/3 with 1 committed", () => {
       terms: [4n],
       commit: 3n,
     },
-  ] as const)("is refused: $why", ({ previous: [index, term], at, terms, commit }) => {
-    const log = given();
-    expect(log.maybeAppend({ index, term }, commit, entriesAt(at, ...terms))).toBeUndefined();
-    expect(log).toMatchObject({ committed: 1n, persisted: 3n });
-    expect(all(log)).toEqual(["1/1", "2/2", "3/3"]);
-  });
+  ] as const)(
+    "rejects an append whose previous entry does not match: $why",
+    ({ previous: [index, term], at, terms, commit }) => {
+      const log = given();
+      expect(log.maybeAppend({ index, term }, commit, entriesAt(at, ...terms))).toBeUndefined();
+      expect(log).toMatchObject({ committed: 1n, persisted: 3n });
+      expect(all(log)).toEqual(["1/1", "2/2", "3/3"]);
+    },
+  );
 
   test.each([
     { after: [3n, 3n], terms: [], commit: 3n, matched: 3n, committed: 3n, persisted: 3n, why: "commits all" },
@@ -102,7 +105,7 @@ describe("an append of a leader, onto 1/1 2/2 3/3 with 1 committed", () => {
       why: "as far as told",
     },
     { after: [3n, 3n], terms: [], commit: 0n, matched: 3n, committed: 1n, persisted: 3n, why: "never back" },
-    // Only what this append vouches for, however long the log is.
+    // Only entries that this append confirms can be committed, however long the log is.
     { after: [0n, 0n], terms: [], commit: 3n, matched: 0n, committed: 1n, persisted: 3n, why: "nothing new" },
     { after: [3n, 3n], terms: [4n], commit: 3n, matched: 4n, committed: 3n, persisted: 3n, why: "adds one" },
     {
@@ -169,7 +172,7 @@ describe("an append of a leader, onto 1/1 2/2 3/3 with 1 committed", () => {
       why: "keeps 2",
     },
   ] as const)(
-    "after $after: $why",
+    "accepts an append after $after: $why",
     ({ after: [index, term], terms, commit, matched, committed, persisted }) => {
       const log = given();
       const entries = entriesAt(index + 1n, ...terms);
@@ -179,14 +182,14 @@ describe("an append of a leader, onto 1/1 2/2 3/3 with 1 committed", () => {
     },
   );
 
-  test("that comes late and repeats what is there truncates nothing", () => {
+  test("a late duplicate truncates nothing", () => {
     const log = given();
     expect(log.maybeAppend({ index: 0n, term: 0n }, 1n, entriesAt(1n, 1n, 2n))).toBe(2n);
     expect(all(log)).toEqual(["1/1", "2/2", "3/3"]);
     expect(log).toMatchObject({ committed: 1n, persisted: 3n });
   });
 
-  test("that contradicts what is committed stops the node", () => {
+  test("a conflict with a committed entry throws", () => {
     const log = given();
     expect(() => log.maybeAppend({ index: 0n, term: 0n }, 3n, entriesAt(1n, 4n))).toThrow(InvariantViolation);
     expect(all(log)).toEqual(["1/1", "2/2", "3/3"]);
@@ -197,14 +200,14 @@ describe("the commit index", () => {
   test.each([
     { to: 3n, committed: 3n },
     { to: 1n, committed: 2n },
-  ])("moves from 2 to $committed when told $to: never back", ({ to, committed }) => {
+  ])("commitTo($to) from 2 gives $committed", ({ to, committed }) => {
     const log = logOf([0n, 0n], 1n, 2n, 3n);
     log.commitTo(2n);
     log.commitTo(to);
     expect(log.committed).toBe(committed);
   });
 
-  test("beyond the log means that this disk has lost data: the node stops and says what to do", () => {
+  test("committing beyond the log throws and advises replacing the node", () => {
     const log = logOf([0n, 0n], 1n, 2n, 3n);
     expect(() => log.commitTo(4n)).toThrow(/Replace this node/);
     expect(log.committed).toBe(0n);
@@ -215,7 +218,7 @@ describe("the commit index", () => {
     { index: 2n, term: 3n, moves: false },
     { index: 1n, term: 1n, moves: false },
     { index: 4n, term: 0n, moves: false },
-  ])("moves to $index only if the entry there is of term $term: $moves", ({ index, term, moves }) => {
+  ])("maybeCommit($index, $term) returns $moves", ({ index, term, moves }) => {
     const log = logOf([0n, 0n], 1n, 2n, 3n);
     log.commitTo(1n);
     expect(log.maybeCommit(index, term)).toBe(moves);
@@ -223,7 +226,7 @@ describe("the commit index", () => {
   });
 });
 
-describe("the persisted index, behind a snapshot at 5/2", () => {
+describe("the persisted index", () => {
   test.each([
     { index: 6n, term: 2n, added: [], persisted: 5n },
     { index: 5n, term: 2n, added: [], persisted: 5n },
@@ -238,7 +241,7 @@ describe("the persisted index, behind a snapshot at 5/2", () => {
     { index: 5n, term: 3n, added: [2n], persisted: 5n },
     { index: 4n, term: 3n, added: [2n], persisted: 5n },
   ])(
-    "is $persisted after a write up to $index/$term, with $added behind",
+    "is $persisted after a write up to $index/$term, with $added after snapshot 5/2",
     ({ index, term, added, persisted }) => {
       const log = logOf([5n, 2n]);
       log.append(entriesAt(6n, ...added));
@@ -248,7 +251,7 @@ describe("the persisted index, behind a snapshot at 5/2", () => {
     },
   );
 
-  test("never enters entries that the storage has not been handed", () => {
+  test("never covers entries that the storage has not received", () => {
     const log = logOf([0n, 0n]);
     log.restore(snapshotAt(100n, 1n));
     for (const index of [101n, 102n]) {
@@ -258,7 +261,7 @@ describe("the persisted index, behind a snapshot at 5/2", () => {
     expect(log.persisted).toBe(0n);
   });
 
-  test("does not take A for durable when A was overwritten by B and came back, and only the first A is (ABA)", () => {
+  test("ignores the first write of an entry that was overwritten and restored (ABA)", () => {
     const log = logOf([0n, 0n], 1n);
     log.append(entriesAt(2n, 2n));
     handOver(log);
@@ -268,7 +271,7 @@ describe("the persisted index, behind a snapshot at 5/2", () => {
     expect(log.persisted).toBe(1n);
   });
 
-  test("is not moved by a late write of entries that a snapshot has taken away since, while another waits", () => {
+  test("ignores a late write of entries that successive snapshots replaced", () => {
     const log = logOf([0n, 0n]);
     log.append(entriesAt(1n, 1n, 1n));
     handOver(log);
@@ -279,7 +282,7 @@ describe("the persisted index, behind a snapshot at 5/2", () => {
     expect(log.persisted).toBe(0n);
   });
 
-  test("is not moved by a write that ends where a snapshot ends that waits to replace it", () => {
+  test("ignores a write that ends at the index of a pending snapshot", () => {
     const log = logOf([0n, 0n]);
     log.append(entriesAt(1n, 1n, 1n, 1n));
     handOver(log);
@@ -289,7 +292,7 @@ describe("the persisted index, behind a snapshot at 5/2", () => {
     expect(log.persisted).toBe(2n);
   });
 
-  test("is not moved by a write that ends where a snapshot of another term begins the log by now", () => {
+  test("ignores a write that ends at the index of a stored snapshot of another term", () => {
     const log = logOf([0n, 0n]);
     log.append(entriesAt(1n, 1n, 1n));
     handOver(log);
@@ -299,7 +302,7 @@ describe("the persisted index, behind a snapshot at 5/2", () => {
     expect(log.persisted).toBe(0n);
   });
 
-  test("does not need the term of an entry that is compacted by now", () => {
+  test("advances to an entry that has since been compacted", () => {
     const log = logOf([0n, 0n], 1n);
     log.append(entriesAt(2n, 1n, 1n, 1n));
     handOver(log);
@@ -311,7 +314,7 @@ describe("the persisted index, behind a snapshot at 5/2", () => {
 });
 
 describe("a snapshot that replaces the log", () => {
-  test("is committed at once and persisted when the disk has it", () => {
+  test("is committed at once and persisted once it is written", () => {
     const log = logOf([100n, 1n]);
     log.restore(snapshotAt(200n, 1n));
     expect(log).toMatchObject({ committed: 200n, persisted: 100n });
@@ -322,7 +325,7 @@ describe("a snapshot that replaces the log", () => {
     expect(log.persisted).toBe(202n);
   });
 
-  test("takes trust away from what was persisted beyond the old commit index", () => {
+  test("resets the persisted index to the old commit index", () => {
     const log = logOf([200n, 1n], 1n, 1n, 1n, 1n, 1n, 1n, 1n, 1n, 1n);
     expect(log.persisted).toBe(209n);
     log.restore(snapshotAt(205n, 1n));
@@ -330,7 +333,7 @@ describe("a snapshot that replaces the log", () => {
     expect(() => log.restore(snapshotAt(204n, 1n))).toThrow(InvariantViolation);
   });
 
-  test("an older one that reaches the disk later still counts", () => {
+  test("counts as persisted when it is written while a newer one is pending", () => {
     const log = logOf([0n, 0n]);
     log.restore(snapshotAt(5n, 1n));
     handOver(log);
@@ -340,7 +343,7 @@ describe("a snapshot that replaces the log", () => {
     expect(log.persisted).toBe(5n);
   });
 
-  test("that was never committed, or never handed over, cannot be on the disk", () => {
+  test("cannot be persisted before it is committed and passed to the storage", () => {
     const log = logOf([0n, 0n], 1n, 1n);
     expect(() => log.maybePersistSnapshot(3n)).toThrow(InvariantViolation);
     const longer = logOf([0n, 0n]);
@@ -358,7 +361,7 @@ describe("a snapshot that replaces the log", () => {
   });
 });
 
-describe("what may be applied, of 4 … 7 behind a snapshot at 3", () => {
+describe("the next entries to apply after a snapshot at 3", () => {
   test.each([
     { applied: 0n, persisted: 3n, committed: 3n, next: [] },
     { applied: 0n, persisted: 3n, committed: 4n, next: [] },
@@ -379,7 +382,7 @@ describe("what may be applied, of 4 … 7 behind a snapshot at 3", () => {
     { applied: 5n, persisted: 7n, committed: 7n, next: [6, 7] },
     { applied: 7n, persisted: 7n, committed: 7n, next: [] },
   ])(
-    "is $next behind $applied when $persisted are on this disk and $committed on a quorum's",
+    "applied $applied, persisted $persisted, committed $committed gives $next",
     ({ applied, persisted, committed, next }) =>
       expectNext({ applied, persisted, committed, limit: 0, next }),
   );
@@ -413,9 +416,8 @@ describe("what may be applied, of 4 … 7 behind a snapshot at 3", () => {
     { applied: 7n, persisted: 7n, committed: 7n, limit: NO_LIMIT, next: [] },
     // The limit was larger when 7 and 8 were applied.
     { applied: 8n, persisted: 6n, committed: 8n, limit: 0, next: [] },
-  ])(
-    "is $next behind $applied, $limit entries ahead of the disk at $persisted, up to commit $committed",
-    (row) => expectNext(row),
+  ])("applied $applied, persisted $persisted, committed $committed, limit $limit gives $next", (row) =>
+    expectNext(row),
   );
 
   interface Row {
@@ -439,7 +441,7 @@ describe("what may be applied, of 4 … 7 behind a snapshot at 3", () => {
     expect(places(log.nextEntriesSince(applied, NO_LIMIT))).toEqual(next.map((index) => `${index}/1`));
   }
 
-  test("goes forward only, and never beyond what is committed", () => {
+  test("the applied index never moves back or past the commit index", () => {
     const log = logOf([3n, 1n], 1n, 1n);
     log.commitTo(4n);
     log.appliedTo(4n);
@@ -449,14 +451,14 @@ describe("what may be applied, of 4 … 7 behind a snapshot at 3", () => {
   });
 });
 
-test("a vote message tells nothing of a commit index whose term the storage has compacted away", () => {
+test("commitInfo() returns zeros when the commit index has been compacted", () => {
   const log = logOf([0n, 0n], 1n, 1n, 1n);
   log.commitTo(1n);
   storageOf(log).compact(3n);
   expect(log.commitInfo()).toEqual({ index: 0n, term: 0n });
 });
 
-test("a vote message tells how far the log is committed, and in which term", () => {
+test("commitInfo() returns the commit index and its term", () => {
   const log = logOf([3n, 1n], 2n, 2n);
   expect(log.commitInfo()).toEqual({ index: 3n, term: 1n });
   log.commitTo(4n);

@@ -1,5 +1,5 @@
-// What can be read from a log that lies half in the storage and half in the unstable tail: terms, entries within
-// limits, and where two logs part. Outside of the log the answers are typed errors, never a silent zero.
+// Reads from a log that is split between the storage and the unstable tail. Reads outside the log throw typed errors and never
+// return a silent zero.
 
 import { describe, expect, test } from "vitest";
 import {
@@ -19,13 +19,13 @@ import { entriesAt, errorCodeOf, places } from "../../support/entries.js";
 const CONTEXT: GetEntriesContext = { canAsync: false, purpose: "other" };
 
 interface Given {
-  /** The last position that is compacted. */
+  /** The last compacted position. */
   readonly boundary?: { readonly index: bigint; readonly term: bigint };
   readonly stored?: readonly bigint[];
   readonly unstable?: readonly bigint[];
 }
 
-/** A log of these terms, behind `boundary`. */
+/** Returns a log with these terms after `boundary`. */
 function logOf({ boundary = { index: 0n, term: 0n }, stored = [], unstable = [] }: Given): {
   log: RaftLog;
   storage: MemoryStorage;
@@ -54,20 +54,20 @@ const read = (log: RaftLog, low: bigint, high: bigint, maxBytes = NO_LIMIT): str
 
 const all = (log: RaftLog): string[] => read(log, log.firstIndex(), log.lastIndex() + 1n);
 
-describe("a term", () => {
+describe("term()", () => {
   const { log } = logOf({
     boundary: { index: 100n, term: 1n },
     unstable: Array.from({ length: 99 }, (_, position) => BigInt(position + 1)),
   });
 
-  // raft-rs answers 0 at 99 and 200, and a message that names no term would match there.
+  // raft-rs returns 0 at 99 and 200, so a message without a log term would match there.
   test.each([
     { at: 99n, answer: "compacted", why: "before what is kept" },
     { at: 100n, answer: 1n, why: "just before the first entry" },
     { at: 150n, answer: 50n, why: "in the middle" },
     { at: 199n, answer: 99n, why: "of the last entry" },
     { at: 200n, answer: "unavailable", why: "behind the last entry" },
-  ])("at $at is $answer: $why", ({ at, answer }) => {
+  ])("index $at gives $answer: $why", ({ at, answer }) => {
     const ask = () => log.term(at);
     expect(typeof answer === "bigint" ? ask() : errorCodeOf(ask)).toBe(answer);
     expect(log.maybeTerm(at)).toBe(typeof answer === "bigint" ? answer : undefined);
@@ -79,7 +79,7 @@ describe("a term", () => {
     { at: 10_065n, term: undefined, why: "it lies between the storage and the snapshot" },
     { at: 10_068n, term: undefined, why: "it lies between the storage and the snapshot" },
     { at: 10_069n, term: 1n, why: "it is the snapshot's own" },
-  ])("at $at under a snapshot that waits is $term: $why", ({ at, term }) => {
+  ])("index $at with a pending snapshot gives $term: $why", ({ at, term }) => {
     const { log } = logOf({ boundary: { index: 10_064n, term: 1n } });
     log.restore(newSnapshot(10_069n, 1n, newConfState()));
     expect(log.maybeTerm(at)).toBe(term);
@@ -87,8 +87,8 @@ describe("a term", () => {
   });
 });
 
-describe("a log at its start", () => {
-  test("stands at what the storage holds, and nothing of it is unstable", () => {
+describe("a new log", () => {
+  test("starts from the storage's entries, with none unstable", () => {
     const { log } = logOf({ boundary: { index: 1000n, term: 1000n }, stored: [1000n, 1001n] });
     expect(all(log)).toEqual(["1001/1000", "1002/1001"]);
     expect(log).toMatchObject({ committed: 1000n, persisted: 1002n, applied: 1000n });
@@ -99,7 +99,7 @@ describe("a log at its start", () => {
   test.each([
     { stored: [1n, 2n], unstable: [], tail: [] },
     { stored: [], unstable: [1n, 2n], tail: ["1/1", "2/2"] },
-  ])("hands out as unstable what the storage lacks: $tail", ({ stored, unstable, tail }) => {
+  ])("reports entries missing from the storage as unstable: $tail", ({ stored, unstable, tail }) => {
     const { log } = logOf({ stored, unstable });
     expect(places(log.unstable.entries)).toEqual(tail);
     log.unstable.stableTo(2n, 2n);
@@ -108,11 +108,11 @@ describe("a log at its start", () => {
   });
 });
 
-describe("a tail that replaces the end of what is stored", () => {
+describe("a tail that replaces the last stored entries", () => {
   const { log } = logOf({ stored: [1n, 1n, 1n, 1n, 1n] });
   log.append(entriesAt(3n, 2n));
 
-  test("ends the log, whatever the storage still holds behind it", () => {
+  test("ends the log even though the storage holds later entries", () => {
     expect(log.lastIndex()).toBe(3n);
     expect(errorCodeOf(() => log.term(4n))).toBe("unavailable");
     expect(log.maybeTerm(4n)).toBeUndefined();
@@ -120,7 +120,7 @@ describe("a tail that replaces the end of what is stored", () => {
   });
 });
 
-test("a storage is told what each read is for", () => {
+test("the storage receives the purpose of a read", () => {
   const { storage } = logOf({ stored: [1n, 1n] });
   const contexts: GetEntriesContext[] = [];
   const read = storage.entries.bind(storage);
@@ -134,8 +134,8 @@ test("a storage is told what each read is for", () => {
   expect(contexts).toEqual([{ canAsync: false, purpose: "ready" }]);
 });
 
-describe("compaction below a log", () => {
-  test("takes nothing from the unstable tail, nor from the terms that are left", () => {
+describe("compacting the storage", () => {
+  test("keeps the unstable tail and the remaining terms", () => {
     const { log, storage } = logCountingFrom(0n, 751n, 1000n);
     expect(log.maybeCommit(1000n, 1000n)).toBe(true);
     storage.compact(500n);
@@ -147,7 +147,7 @@ describe("compaction below a log", () => {
     expect(read(log, 1001n, 1002n)).toEqual(["1001/1001"]);
   });
 
-  test("leaves what follows, and a repeated or an older one is nothing", () => {
+  test("keeps later entries and ignores a repeated or older index", () => {
     const { log, storage } = logOf({ stored: new Array<bigint>(1000).fill(1n) });
     const left = [300n, 500n, 800n, 900n, 900n, 300n].map((upTo) => {
       storage.compact(upTo);
@@ -173,7 +173,7 @@ describe("a slice", () => {
     { low: 199n, high: 200n, code: undefined },
     { low: 199n, high: 201n, code: "unavailable" },
     { low: 200n, high: 201n, code: "unavailable" },
-  ])("of [$low, $high) fails with $code", ({ low, high, code }) => {
+  ])("[$low, $high) gives error code $code", ({ low, high, code }) => {
     expect(errorCodeOf(() => log.slice(low, high, NO_LIMIT, CONTEXT))).toBe(code);
   });
 
@@ -190,11 +190,11 @@ describe("a slice", () => {
     { low: 149n, high: 152n, maxBytes: size * 3 - 1, has: [149, 150] },
     { low: 150n, high: 152n, maxBytes: size, has: [150] },
     { low: 150n, high: 152n, maxBytes: size * 2, has: [150, 151] },
-  ])("of [$low, $high) within $maxBytes bytes has $has", ({ low, high, maxBytes, has }) => {
+  ])("[$low, $high) within $maxBytes bytes returns $has", ({ low, high, maxBytes, has }) => {
     expect(read(log, low, high, maxBytes)).toEqual(has.map((index) => `${index}/${index}`));
   });
 
-  test("has nothing of what a waiting snapshot replaces, though the storage still serves it", () => {
+  test("excludes stored entries that a pending snapshot replaces", () => {
     const { log } = logOf({ stored: [1n, 1n, 1n, 1n] });
     log.restore(newSnapshot(3n, 2n, newConfState()));
     expect(errorCodeOf(() => read(log, 1n, 3n))).toBe("compacted");
@@ -202,21 +202,21 @@ describe("a slice", () => {
     expect(errorCodeOf(() => read(log, 4n, 5n))).toBe("unavailable");
   });
 
-  test("from beyond the end on is empty, like one up to where it begins", () => {
+  test("is empty when it starts beyond the last entry", () => {
     const { log } = logOf({ stored: [1n], unstable: [1n] });
     for (const low of [3n, 4n, 9n]) expect(log.entriesFrom(low, NO_LIMIT, CONTEXT)).toEqual([]);
     log.commitTo(2n);
     for (const since of [2n, 3n, 9n]) expect(log.nextEntriesSince(since, NO_LIMIT)).toEqual([]);
   });
 
-  test("never glues the tail behind a gap when the storage returned fewer than asked", () => {
+  test("omits the tail when the storage returns fewer entries than requested", () => {
     const { log } = logOf({ stored: [1n, 1n, 1n], unstable: [1n] });
     log.storage.entries = (low: bigint) => entriesAt(low, 1n);
     expect(read(log, 1n, 5n)).toEqual(["1/1"]);
   });
 });
 
-describe("looking for a membership change", () => {
+describe("hasConfChange", () => {
   class CountingStorage extends MemoryStorage {
     reads = 0;
     override entries(...args: Parameters<MemoryStorage["entries"]>): readonly Entry[] {
@@ -243,7 +243,7 @@ describe("looking for a membership change", () => {
   const size = entrySize(entryAt(1n, new Set()));
 
   test.each([0, 1, size, size + 1, 3 * size, NO_LIMIT])(
-    "finds the same in pages of %d bytes as in one piece",
+    "finds a change with a page size of %d bytes",
     (pageBytes) => {
       for (const at of [3n, 7n, 8n, 10n]) {
         const { log } = logWithChangesAt(at);
@@ -257,13 +257,13 @@ describe("looking for a membership change", () => {
     },
   );
 
-  test("stops the node when the storage returns nothing for entries that it has, instead of asking for ever", () => {
+  test("throws instead of looping when the storage returns no entries", () => {
     const { log, storage } = logWithChangesAt(10n);
     storage.entries = () => [];
     expect(() => log.hasConfChange(1n, 11n, NO_LIMIT, CONTEXT)).toThrow(InvariantViolation);
   });
 
-  test("stops at the first page that has one, and fills its pages", () => {
+  test("reads full pages and stops at the first change", () => {
     // A membership change is two bytes larger than an empty entry.
     const pageBytes = 2 * size + 2;
     const early = logWithChangesAt(2n);
@@ -276,7 +276,7 @@ describe("looking for a membership change", () => {
   });
 });
 
-describe("whether another log is at least as complete", () => {
+describe("isUpToDate", () => {
   const { log } = logOf({ unstable: [1n, 2n, 3n] });
 
   test.each([
@@ -294,7 +294,7 @@ describe("whether another log is at least as complete", () => {
   });
 });
 
-describe("the first entry that is not in the log", () => {
+describe("findConflict", () => {
   const { log } = logOf({ unstable: [1n, 2n, 3n] });
 
   test.each([
@@ -309,12 +309,12 @@ describe("the first entry that is not in the log", () => {
     { at: 1n, terms: [4n, 4n], conflict: 1n, why: "another stands there" },
     { at: 2n, terms: [1n, 4n, 4n], conflict: 2n, why: "another stands there" },
     { at: 3n, terms: [1n, 2n, 4n, 4n], conflict: 3n, why: "another stands there" },
-  ])("of $terms from $at on is at $conflict: $why", ({ at, terms, conflict }) => {
+  ])("terms $terms from index $at give $conflict: $why", ({ at, terms, conflict }) => {
     expect(log.findConflict(entriesAt(at, ...terms))).toBe(conflict);
   });
 });
 
-describe("the last place where a log of another term may agree", () => {
+describe("findConflictByTerm", () => {
   const whole = logOf({ stored: [2n, 2n], unstable: [5n, 5n, 5n] }).log;
   const compacted = logOf({
     boundary: { index: 10n, term: 3n },
@@ -332,7 +332,7 @@ describe("the last place where a log of another term may agree", () => {
     { from: 1n, term: 2n, index: 1n, known: 2n },
     { from: 1n, term: 1n, index: 0n, known: 0n },
     { from: 0n, term: 0n, index: 0n, known: 0n },
-  ])("from $from down, term $term: $index in a whole log", ({ from, term, index, known }) => {
+  ])("index $from and term $term give $index in an uncompacted log", ({ from, term, index, known }) => {
     expect(whole.findConflictByTerm(from, term)).toEqual({ index, term: known });
   });
 
@@ -349,7 +349,7 @@ describe("the last place where a log of another term may agree", () => {
     { from: 9n, term: 2n, index: 9n, known: undefined },
     { from: 4n, term: 2n, index: 4n, known: undefined },
     { from: 0n, term: 0n, index: 0n, known: undefined },
-  ])("from $from down, term $term: $index in a compacted log", ({ from, term, index, known }) => {
+  ])("index $from and term $term give $index in a compacted log", ({ from, term, index, known }) => {
     expect(compacted.findConflictByTerm(from, term)).toEqual({ index, term: known });
   });
 });

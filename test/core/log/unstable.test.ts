@@ -1,6 +1,3 @@
-// The unstable tail by itself: what it knows of the log's ends and terms, what leaves it when the storage has taken
-// over, and that its array equals a plain array whatever is appended, dropped or replaced.
-
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import {
@@ -27,13 +24,13 @@ function tail(offset: bigint, terms: readonly bigint[], snapshot?: Snapshot): Un
 
 const SNAPSHOT = snapshotAt(4n, 1n);
 
-describe("what the tail knows of the log", () => {
+describe("indexes and terms of the unstable tail", () => {
   test.each([
     { what: "entries alone", of: tail(5n, [1n]), firstIndex: undefined },
     { what: "nothing", of: tail(1n, []), firstIndex: undefined },
     { what: "a snapshot and entries", of: tail(5n, [1n], SNAPSHOT), firstIndex: 5n },
     { what: "a snapshot alone", of: tail(5n, [], SNAPSHOT), firstIndex: 5n },
-  ])("its first index comes only from a snapshot: $what", ({ of, firstIndex }) => {
+  ])("the first index comes only from a snapshot: $what", ({ of, firstIndex }) => {
     expect(of.maybeFirstIndex()).toBe(firstIndex);
   });
 
@@ -42,7 +39,7 @@ describe("what the tail knows of the log", () => {
     { what: "a snapshot and entries", of: tail(5n, [1n], SNAPSHOT), lastIndex: 5n },
     { what: "a snapshot alone", of: tail(5n, [], SNAPSHOT), lastIndex: 4n },
     { what: "nothing", of: tail(1n, []), lastIndex: undefined },
-  ])("its last index comes from the last entry, else from the snapshot: $what", ({ of, lastIndex }) => {
+  ])("the last index comes from the last entry or the snapshot: $what", ({ of, lastIndex }) => {
     expect(of.maybeLastIndex()).toBe(lastIndex);
   });
 
@@ -63,14 +60,14 @@ describe("what the tail knows of the log", () => {
 });
 
 describe("a snapshot", () => {
-  test("takes the place of everything that was there", () => {
+  test("replaces the whole tail", () => {
     const unstable = tail(5n, [1n], SNAPSHOT);
     const newer = snapshotAt(6n, 2n);
     unstable.restore(newer);
     expect(unstable).toMatchObject({ offset: 7n, entries: [], snapshot: newer });
   });
 
-  test("leaves when the storage has it, the entries behind it leave later", () => {
+  test("is dropped once it is stable, independently of later entries", () => {
     const unstable = tail(5n, [1n, 2n], SNAPSHOT);
     unstable.stableSnapshot(4n);
     unstable.stableSnapshot(4n);
@@ -80,28 +77,28 @@ describe("a snapshot", () => {
     expect(unstable).toMatchObject({ offset: 7n, entries: [] });
   });
 
-  test("stays when the storage speaks of an older one", () => {
+  test("is kept when an older snapshot becomes stable", () => {
     const unstable = tail(5n, [], SNAPSHOT);
     unstable.stableSnapshot(3n);
     expect(unstable.snapshot).toBe(SNAPSHOT);
   });
 });
 
-describe("entries leave when the storage has them", () => {
+describe("stableTo", () => {
   test.each([
     { why: "the first of two", stable: [5n, 1n], left: ["6/1"], offset: 6n },
     { why: "both", stable: [6n, 1n], left: [], offset: 7n },
     { why: "none, another term stands there now", stable: [5n, 2n], left: ["5/1", "6/1"], offset: 5n },
     { why: "none, what is there now was never written", stable: [7n, 1n], left: ["5/1", "6/1"], offset: 5n },
     { why: "none, they left long ago", stable: [4n, 1n], left: ["5/1", "6/1"], offset: 5n },
-  ] as const)("$why: up to $stable", ({ stable: [index, term], left, offset }) => {
+  ] as const)("stableTo($stable) drops $why", ({ stable: [index, term], left, offset }) => {
     const unstable = tail(5n, [1n, 1n]);
     unstable.stableTo(index, term);
     expect(places(unstable.entries)).toEqual(left);
     expect(unstable.offset).toBe(offset);
   });
 
-  test("an acknowledgement at the index of a waiting snapshot does not take the entries behind it along", () => {
+  test("keeps the entries when called with the index of a pending snapshot", () => {
     for (const offset of [5n, 6n, 7n]) {
       const unstable = tail(offset, [1n], SNAPSHOT);
       unstable.stableTo(4n, 1n);
@@ -144,11 +141,11 @@ test.each([
   { low: 4n, high: 6n },
   { low: 6n, high: 8n },
   { low: 7n, high: 6n },
-])("a slice [$low, $high) outside of the tail is refused, not cut short", ({ low, high }) => {
+])("a slice [$low, $high) outside the tail throws", ({ low, high }) => {
   expect(() => tail(5n, [1n, 1n]).slice(low, high)).toThrow(InvariantViolation);
 });
 
-/** The same in the plainest way: where it begins, and the terms from there on. */
+/** The model of a tail: its first index and its terms. */
 class PlainTail {
   first = 1n;
   terms: bigint[] = [];
@@ -165,7 +162,7 @@ class PlainTail {
   }
 }
 
-/** What is done to a tail. Places are counted from its ends, so that most of them mean something. */
+/** Operations on a tail. Positions are relative to its ends, so most of them are valid. */
 const action = fc.oneof(
   fc.record({
     kind: fc.constant("append" as const),
@@ -208,7 +205,7 @@ function take(unstable: Unstable, plain: PlainTail, step: Action): void {
   }
 }
 
-test("a tail equals a plain array of terms, and copies that left it never change", () => {
+test("a tail matches a plain array, and returned slices never change", () => {
   fc.assert(
     fc.property(fc.array(action, { maxLength: 30 }), (actions) => {
       const unstable = new Unstable(1n);

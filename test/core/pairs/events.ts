@@ -1,11 +1,11 @@
-// What can happen at any time, whatever is under way.
+// Events that can happen at any time, regardless of the features in progress.
 
 import { ConfChangeTransition, type NodeId } from "../../../src/core/index.js";
 import { change, leaveJoint } from "../../support/conf-changes.js";
 import { electAnother } from "./features.js";
 import { ELECTION_TICKS, type Play } from "./play.js";
 
-/** The others elect another leader, which commits something; then the old one is back. */
+/** Isolates the leader until a new one is elected and has committed an entry, then reconnects it. */
 function depose(play: Play): void {
   const old = play.leader;
   play.isolate(old);
@@ -15,7 +15,7 @@ function depose(play: Play): void {
   play.reconnect();
 }
 
-/** Neither side hears of the other for long enough to elect a leader of its own; all go on working. */
+/** Partitions the group long enough for an election. All nodes keep reading and proposing. */
 function part(play: Play, isOnOneSide: (id: NodeId) => boolean): void {
   const ids = [...play.group.nodes.keys()];
   for (const one of ids)
@@ -26,7 +26,7 @@ function part(play: Play, isOnOneSide: (id: NodeId) => boolean): void {
   play.reconnect();
 }
 
-/** Of the two others, one misses the leader until it campaigns; whoever has heard the leader is started anew, and votes. */
+/** One follower loses contact with the leader and campaigns. The other, which has heard from the leader, restarts and votes. */
 function electLonely(play: Play): void {
   const { leader } = play;
   const [witness, isolated] = play.followers;
@@ -39,7 +39,7 @@ function electLonely(play: Play): void {
   play.reconnect();
 }
 
-/** Whatever comes of it, the leader cannot know yet. */
+/** Releases the held messages while the leader receives nothing, so it cannot know their effect. */
 function releaseBehindLeader(play: Play): void {
   const { leader } = play;
   for (const id of play.group.nodes.keys()) play.group.blocked.add(`${id}>${leader.id}`);

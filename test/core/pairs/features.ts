@@ -1,5 +1,6 @@
-// What can be under way in a group while something else happens. Each begins on a group with a leader, and goes on until
-// the play releases what it holds back. A new feature of the core gets a line here, and meets all others by itself.
+// Operations that can be in progress in a group while something else happens. Each starts on a group with a leader and lasts
+// until the play releases what it holds back. Add each new feature of the core here: it is combined with all others
+// automatically.
 
 import { ConfChangeTransition, MessageType } from "../../../src/core/index.js";
 import { change } from "../../support/conf-changes.js";
@@ -7,7 +8,7 @@ import { ELECTION_TICKS, type Play } from "./play.js";
 
 export interface Feature {
   begin(play: Play): void;
-  /** Whether it is under way, when it alone was begun. */
+  /** Whether the feature is in progress, assuming that no other one was started. */
   isUnderWay(play: Play): boolean;
 }
 
@@ -15,12 +16,12 @@ function isHeld(...types: readonly MessageType[]): Feature["isUnderWay"] {
   return ({ late }) => types.every((type) => late.some(({ msgType }) => msgType === type));
 }
 
-/** The leader cannot see that anything was appended. */
+/** Keeps the leader from learning that entries were appended. */
 function holdAcknowledgements(play: Play): void {
   play.holdType(MessageType.MsgAppendResponse);
 }
 
-/** The other voters get what is appended now, and do not hear of its commit. */
+/** Lets the other voters receive new entries, but not the news of their commit. */
 function keepCommitsSecret(play: Play): void {
   const secret = play.leader.node.raft.log.committed + 1n;
   const { term } = play.leader.node.raft;
@@ -32,7 +33,7 @@ export const FEATURES: Readonly<Record<string, Feature>> = {
   "a read whose round is not answered": {
     begin: (play) => {
       play.holdType(MessageType.MsgHeartbeatResponse);
-      // Under a lease there is no round, until the lease has run out.
+      // Reads need no heartbeat round until the lease has expired.
       play.tick(2);
       play.read();
     },
@@ -169,7 +170,7 @@ export const FEATURES: Readonly<Record<string, Feature>> = {
   },
 };
 
-/** Somebody who hears nothing of the leader gives it up, and is elected. */
+/** Ticks until another node is elected, for at most eight election timeouts. */
 export function electAnother(play: Play): void {
   const { leader } = play;
   for (let ticks = 0; ticks < 8 * ELECTION_TICKS && play.leader === leader; ticks += 1) play.tick();

@@ -1,11 +1,11 @@
-// Every feature of the core meets every other one and every event: see pairs.ts.
+// Combines every feature of the core with every other feature and every event. See pairs.ts.
 
 import { describe, expect, test } from "vitest";
 import { FEATURES } from "./features.js";
 import { meetings, playMeeting } from "./pairs.js";
 import { Play } from "./play.js";
 
-test.each(Object.entries(FEATURES))("%s can be brought about", (name, { begin, isUnderWay }) => {
+test.each(Object.entries(FEATURES))("can set up %s", (name, { begin, isUnderWay }) => {
   for (let seed = 0; seed < 5; seed += 1) {
     const play = new Play(seed);
     begin(play);
@@ -14,8 +14,8 @@ test.each(Object.entries(FEATURES))("%s can be brought about", (name, { begin, i
   }
 });
 
-describe.each(Object.keys(FEATURES))("while there is %s", (feature) => {
-  test("no other feature and no event violates a safety property", () => {
+describe.each(Object.keys(FEATURES))("a group with %s", (feature) => {
+  test("stays safe when combined with other features and events", () => {
     for (const meeting of meetings(1 / 12)) if (meeting.one === feature) playMeeting(meeting);
   });
 });

@@ -1,4 +1,4 @@
-// Two features under way at once, and an event: whatever they are, the promises of storm-group.ts hold, and the group recovers.
+// Runs two features at once, plus an event. The safety properties of storm-group.ts must hold, and the group must recover.
 
 import { EVENTS } from "./events.js";
 import { FEATURES } from "./features.js";
@@ -13,7 +13,7 @@ export interface Meeting {
 
 const ORDERS = ["as sent", "reversed", "twice"] as const;
 
-/** Each feature before and after each other, every time with `share` of the events, so that each of these comes by. */
+/** Returns every ordered pair of features, each with a rotating `share` of the events, so every event occurs. */
 export function meetings(share: number): readonly Meeting[] {
   const [features, events] = [Object.keys(FEATURES), Object.keys(EVENTS)];
   const every = Math.round(1 / share);
@@ -28,7 +28,7 @@ export function meetings(share: number): readonly Meeting[] {
   );
 }
 
-/** @throws what was broken, and how it came to that. */
+/** @throws an error with the violated property and the history that led to it. */
 export function playMeeting({ one, other, event, seed }: Meeting): void {
   const play = new Play(seed);
   try {

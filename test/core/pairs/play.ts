@@ -1,5 +1,5 @@
-// A group of RawNodes that does at once all there is to do, except for what a feature holds back: messages that come late,
-// disks and state machines that take their time. Clocks go in step, so that leases may be trusted.
+// A group of RawNodes that does all pending work at once, except what a feature holds back: late messages, slow disks and slow
+// state machines. Clocks advance in lockstep, so leases can be trusted.
 
 import {
   type ConfChangeV2,
@@ -13,7 +13,7 @@ import { StormGroup, type StormNode } from "../../support/storm-group.js";
 import { bytes } from "../../support/test-node.js";
 
 export const ELECTION_TICKS = 6;
-/** Far more than any input leads to. */
+/** Far more rounds than any input causes. */
 const MAX_HOPS = 2_000;
 const MAX_HEALING_TICKS = 300;
 const TOLD_MESSAGES = 40;
@@ -37,13 +37,13 @@ export class Play {
   readonly #delivered: Message[] = [];
   #count = 0;
 
-  /** Node 1 leads, and has committed something. */
+  /** Starts with node 1 as leader and an entry committed. */
   constructor(readonly seed: number) {
     const random = new Random(seed);
     this.config = CONFIGS[seed % CONFIGS.length] ?? {};
     const shared = {
       electionTick: ELECTION_TICKS,
-      // Where they are short, another leader is elected as soon as can be.
+      // Short timeouts elect another leader as early as possible.
       maxElectionTick: ELECTION_TICKS + (random.chance(0.5) ? 2 : ELECTION_TICKS),
       maxInflightMsgs: random.pick([1, 2, 256]),
       ...this.config,
@@ -67,7 +67,7 @@ export class Play {
     return [...this.group.nodes.values()];
   }
 
-  /** Who leads the newest term; while nobody does: who entered it first. */
+  /** The leader with the highest term, or the first node in the highest term if there is no leader. */
   get leader(): StormNode {
     const byTerm = this.#nodes.toSorted((a, b) => Number(b.node.raft.term - a.node.raft.term));
     return byTerm.find(({ isLeader }) => isLeader) ?? this.#first(byTerm);
@@ -86,7 +86,7 @@ export class Play {
     return nodes[0] ?? this.node(1n);
   }
 
-  /** An input, and all that follows from it. */
+  /** Gives a node an input and runs the group until it is idle. */
   act(node: StormNode, input: (node: StormNode) => unknown): void {
     this.group.on(node, () => input(node));
     this.settle();
@@ -109,7 +109,7 @@ export class Play {
     this.settle();
   }
 
-  /** Everybody reads and proposes, whatever it takes itself for. */
+  /** Every node reads and proposes, regardless of its role. */
   useAll(): void {
     for (const node of this.#nodes) {
       this.read(node);
@@ -144,7 +144,7 @@ export class Play {
     this.group.blocked.clear();
   }
 
-  /** What was held back arrives; nothing is held back any more. */
+  /** Delivers the held messages and stops holding new ones. */
   release(order: "as sent" | "reversed" | "twice"): void {
     this.#holds = [];
     const late = this.late.splice(0);
@@ -156,23 +156,23 @@ export class Play {
     }
   }
 
-  /** Disks and state machines are quick again. */
+  /** Makes all disks and state machines fast again. */
   hurry(): void {
     this.slowDisks.clear();
     this.slowMachines.clear();
     this.settle();
   }
 
-  /** @throws unless the group comes to agree by itself, and then serves at once */
+  /** @throws unless the group converges by itself and then serves requests without delay. */
   heal(): void {
     this.reconnect();
     this.release("as sent");
     this.hurry();
     this.#agree();
-    // Whoever was removed and has not heard of it would campaign for ever.
+    // A node that does not know it was removed would campaign forever.
     const members = this.leader.node.raft.tracker.ids();
     for (const node of this.#nodes) if (!members.includes(node.id)) this.isolate(node);
-    // Whoever has just voted or been started may have to wait.
+    // A node that has just voted or restarted may have to wait.
     this.tick(2 * ELECTION_TICKS);
     this.#agree();
     this.#expectMore("a proposal is not committed", "commits", () => this.propose());
@@ -230,7 +230,7 @@ export class Play {
     this.group.deliver(message);
   }
 
-  /** What was said last, and where everybody stands. */
+  /** Describes the latest messages and the state of every node. */
   describe(): string {
     const said = this.#delivered
       .slice(-TOLD_MESSAGES)

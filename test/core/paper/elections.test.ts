@@ -1,5 +1,4 @@
-// The rules of §5.2 and §5.4.1 of the Raft paper: how leaders are elected, one per term, and why one that lacks
-// committed entries cannot be.
+// The rules of §5.2 and §5.4.1 of the Raft paper: at most one leader is elected per term, and it has all committed entries.
 
 import { describe, expect, test } from "vitest";
 import { MessageType, newMessage } from "../../../src/core/index.js";
@@ -9,7 +8,7 @@ import { TestNode, type TestNodeOptions } from "../../support/test-node.js";
 const VOTERS = [1n, 2n, 3n];
 const ELECTION_TICK = 10;
 
-/** A source of chance that always gives the same sequence. */
+/** Returns a deterministic random number generator. */
 function chance(seed: number): (min: number, max: number) => number {
   let state = seed;
   return (min, max) => {
@@ -19,7 +18,7 @@ function chance(seed: number): (min: number, max: number) => number {
 }
 
 describe("§5.2 heartbeats", () => {
-  test("go from a leader to every other node, without entries or a place in the log", () => {
+  test("a leader sends them to all peers, without entries or a log position", () => {
     const leader = new TestNode(1n, { voters: VOTERS }).forceLeader();
     for (let count = 0; count < 10; count += 1) leader.propose("x");
     leader.takeMessages();
@@ -40,24 +39,21 @@ describe("§5.2 heartbeats", () => {
 });
 
 describe("§5.2 an election", () => {
-  test.each(["follower", "candidate"])(
-    "is begun by a %s that hears nothing for a timeout: next term, own vote, requests to all others",
-    (role) => {
-      const node = new TestNode(1n, { voters: VOTERS, logTerms: [1n], term: 1n });
-      if (role === "candidate") node.forceCandidate();
-      const { term } = node.raft;
-      node.tick(ELECTION_TICK - 1);
-      expect(node.raft.term).toBe(term);
-      node.tick();
-      expect(node.role).toBe("candidate");
-      expect(node.node.status().hardState).toMatchObject({ term: term + 1n, vote: 1n });
-      const request = { msgType: MessageType.MsgRequestVote, term: term + 1n, index: 1n, logTerm: 1n };
-      expect(node.takeMessages()).toMatchObject([
-        { ...request, to: 2n },
-        { ...request, to: 3n },
-      ]);
-    },
-  );
+  test.each(["follower", "candidate"])("a %s that times out starts a new term and requests votes", (role) => {
+    const node = new TestNode(1n, { voters: VOTERS, logTerms: [1n], term: 1n });
+    if (role === "candidate") node.forceCandidate();
+    const { term } = node.raft;
+    node.tick(ELECTION_TICK - 1);
+    expect(node.raft.term).toBe(term);
+    node.tick();
+    expect(node.role).toBe("candidate");
+    expect(node.node.status().hardState).toMatchObject({ term: term + 1n, vote: 1n });
+    const request = { msgType: MessageType.MsgRequestVote, term: term + 1n, index: 1n, logTerm: 1n };
+    expect(node.takeMessages()).toMatchObject([
+      { ...request, to: 2n },
+      { ...request, to: 3n },
+    ]);
+  });
 
   test.each([
     { size: 1, granted: [], refused: [], role: "leader" },
@@ -74,7 +70,7 @@ describe("§5.2 an election", () => {
     { size: 5, granted: [], refused: [2n, 3n], role: "candidate" },
     { size: 5, granted: [], refused: [], role: "candidate" },
   ])(
-    "among $size with votes of $granted against $refused makes a $role",
+    "in a group of $size, votes from $granted and rejections from $refused give a $role",
     ({ size, granted, refused, role }) => {
       const node = new TestNode(1n, { voters: nodeIds(size) }).forceCandidate();
       for (const from of [...granted, ...refused]) {
@@ -93,20 +89,15 @@ describe("§5.2 an election", () => {
     { vote: 3n, asker: 3n, granted: true },
     { vote: 2n, asker: 3n, granted: false },
     { vote: 3n, asker: 2n, granted: false },
-  ])(
-    "gets one vote per term of each, first come first served: $vote has it, $asker asks",
-    ({ vote, asker, granted }) => {
-      const voter = new TestNode(1n, { voters: VOTERS, logTerms: [1n], term: 1n, vote });
-      voter.step(
-        newMessage(MessageType.MsgRequestVote, 1n, { from: asker, term: 1n, index: 1n, logTerm: 1n }),
-      );
-      expect(voter.takeMessages()).toMatchObject([
-        { msgType: MessageType.MsgRequestVoteResponse, to: asker, term: 1n, reject: !granted },
-      ]);
-    },
-  );
+  ])("grants one vote per term (voted for $vote, asked by $asker)", ({ vote, asker, granted }) => {
+    const voter = new TestNode(1n, { voters: VOTERS, logTerms: [1n], term: 1n, vote });
+    voter.step(newMessage(MessageType.MsgRequestVote, 1n, { from: asker, term: 1n, index: 1n, logTerm: 1n }));
+    expect(voter.takeMessages()).toMatchObject([
+      { msgType: MessageType.MsgRequestVoteResponse, to: asker, term: 1n, reject: !granted },
+    ]);
+  });
 
-  test.each([1n, 2n])("ends for a candidate of term 1 when it hears from a leader of term %i", (term) => {
+  test.each([1n, 2n])("a candidate of term 1 steps down for a leader of term %i", (term) => {
     const node = new TestNode(1n, { voters: VOTERS }).forceCandidate();
     node.step(newMessage(MessageType.MsgAppend, 1n, { from: 2n, term }));
     expect(node.role).toBe("follower");
@@ -125,7 +116,7 @@ describe("§5.2 election timeouts", () => {
     throw new Error("the node does not time out");
   }
 
-  /** Draws another timeout, as a follower of a new term or as a candidate. */
+  /** Makes the node draw a new timeout, as a follower of a new term or as a candidate. */
   function draw(node: TestNode, role: string): void {
     const term = node.raft.term + 1n;
     node.step(newMessage(MessageType.MsgHeartbeat, node.id, { from: 9n, term }));
@@ -133,7 +124,7 @@ describe("§5.2 election timeouts", () => {
     node.takeMessages();
   }
 
-  test.each(["follower", "candidate"])("of a %s take every value of [10, 20), and no other", (role) => {
+  test.each(["follower", "candidate"])("a %s draws exactly the values in [10, 20)", (role) => {
     const node = new TestNode(1n, { voters: VOTERS, config: { randomInt: chance(7) } });
     const seen = new Set<number>();
     for (let round = 0; round < 500; round += 1) {
@@ -144,7 +135,7 @@ describe("§5.2 election timeouts", () => {
   });
 
   // Five independent draws from ten values share their smallest one in about a quarter of all cases.
-  test.each(["follower", "candidate"])("of five %ss seldom end in the same tick", (role) => {
+  test.each(["follower", "candidate"])("five %ss rarely time out in the same tick", (role) => {
     const nodes = nodeIds(5).map(
       (id) => new TestNode(id, { voters: nodeIds(5), config: { randomInt: chance(Number(id)) } }),
     );
@@ -159,11 +150,11 @@ describe("§5.2 election timeouts", () => {
   });
 });
 
-describe("§5.4.1 a request for a vote", () => {
+describe("§5.4.1 a vote request", () => {
   test.each([
     { logTerms: [1n], index: 1n, logTerm: 1n },
     { logTerms: [1n, 2n], index: 2n, logTerm: 2n },
-  ])("names the last entry of the log $logTerms", ({ logTerms, index, logTerm }) => {
+  ])("carries the last entry of the log $logTerms", ({ logTerms, index, logTerm }) => {
     const node = new TestNode(1n, { voters: VOTERS, logTerms });
     node.timeOut();
     expect(node.takeMessages()).toMatchObject([
@@ -185,10 +176,10 @@ describe("§5.4.1 a request for a vote", () => {
     { voter: longer, logTerm: 2n, index: 1n, granted: true },
     { voter: newer, logTerm: 1n, index: 1n, granted: false },
     { voter: newer, logTerm: 1n, index: 2n, granted: false },
-    // Upstream's last row has terms that fall along a log, which cannot be; this one keeps its point.
+    // Upstream's last row has decreasing terms in one log, which is impossible. This row tests the same rule.
     { voter: longAndNewer, logTerm: 1n, index: 9n, granted: false },
   ])(
-    "for a log that ends at $index of term $logTerm, asked of $voter.logTerms: granted $granted",
+    "with last entry $index/$logTerm against the log $voter.logTerms (granted: $granted)",
     ({ voter: options, logTerm, index, granted }) => {
       const voter = new TestNode(1n, { voters: [1n, 2n], ...options });
       voter.step(newMessage(MessageType.MsgRequestVote, 1n, { from: 2n, term: 3n, logTerm, index }));

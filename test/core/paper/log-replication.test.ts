@@ -1,5 +1,4 @@
-// The rules of §5.3 and §5.4.2 of the Raft paper: how the log gets to the others, when an entry is committed, and how
-// logs that differ become equal.
+// The rules of §5.3 and §5.4.2 of the Raft paper: replication, commitment, and the repair of divergent logs.
 
 import { describe, expect, test } from "vitest";
 import {
@@ -14,13 +13,13 @@ import { bytes, TestNode } from "../../support/test-node.js";
 
 const VOTERS = [1n, 2n, 3n];
 
-/** What a follower answers that takes all of it. */
+/** Returns the response of a follower that accepts the whole append. */
 function acceptance({ to, from, term, index, entries }: Message): Message {
   const last = index + BigInt(entries.length);
   return newMessage(MessageType.MsgAppendResponse, from, { from: to, term, index: last });
 }
 
-/** Lets the given followers take what has been sent to them. */
+/** Acknowledges the pending appends on behalf of the given followers. */
 function acceptBy(leader: TestNode, followers: readonly bigint[]): void {
   const appends = leader.takeMessages().filter(({ msgType }) => msgType === MessageType.MsgAppend);
   for (const message of appends) if (followers.includes(message.to)) leader.step(acceptance(message));
@@ -41,13 +40,13 @@ function settledLeader(size = 3): TestNode {
   return leader;
 }
 
-/** Entries from `first` on, one per term. */
+/** Returns one entry for each term, starting at index `first`. */
 function entries(first: bigint, terms: readonly bigint[]): Entry[] {
   return terms.map((term, position) => newNormalEntry(term, first + BigInt(position)));
 }
 
 describe("§5.3 a leader", () => {
-  test("appends a command and sends it to all, behind the entry that precedes it", () => {
+  test("appends a command and sends it to all followers with the preceding position", () => {
     const leader = settledLeader();
     const lastIndex = leader.raft.log.lastIndex();
     leader.propose("command");
@@ -68,7 +67,7 @@ describe("§5.3 a leader", () => {
     expect(leader.raft.log.committed).toBe(lastIndex);
   });
 
-  test("commits what is on a majority, applies it, and tells the others with what it sends next", () => {
+  test("commits and applies an entry stored on a majority, then notifies followers", () => {
     const leader = settledLeader();
     const index = leader.raft.log.lastIndex() + 1n;
     leader.propose("command");
@@ -92,7 +91,7 @@ describe("§5.3 a leader", () => {
     { size: 5, accepted: [2n, 3n, 4n], committed: true },
     { size: 5, accepted: [2n, 3n, 4n, 5n], committed: true },
   ])(
-    "of $size commits with the acknowledgements of $accepted: $committed",
+    "in a group of $size with acknowledgements from $accepted (committed: $committed)",
     ({ size, accepted, committed }) => {
       const leader = settledLeader(size);
       const index = leader.raft.log.lastIndex() + 1n;
@@ -103,11 +102,11 @@ describe("§5.3 a leader", () => {
   );
 
   test.each([{ logTerms: [] }, { logTerms: [2n] }, { logTerms: [1n, 2n] }, { logTerms: [1n] }])(
-    "commits, with an entry of its own, all before it of earlier leaders: $logTerms",
+    "commits earlier leaders' entries together with its own: $logTerms",
     ({ logTerms }) => {
       const leader = new TestNode(1n, { voters: VOTERS, logTerms, term: 2n }).forceLeader();
       leader.propose("command");
-      // The probe first, and what follows on it then.
+      // The first round accepts the probe, the second the entries after it.
       acceptBy(leader, VOTERS);
       acceptBy(leader, VOTERS);
       expect(leader.committed.map(({ index, term }) => `${index}/${term}`)).toEqual(
@@ -123,7 +122,7 @@ describe("§5.3 a follower", () => {
     { data: ["a", "b"], commit: 2n },
     { data: ["b", "a"], commit: 2n },
     { data: ["a", "b"], commit: 1n },
-  ])("that is sent $data and told that $commit is committed applies so far, in order", ({ data, commit }) => {
+  ])("applies $data in order up to commit index $commit", ({ data, commit }) => {
     const follower = new TestNode(1n, { voters: VOTERS });
     const sent = data.map((text, position) => newNormalEntry(1n, BigInt(position + 1), bytes(text)));
     follower.step(newMessage(MessageType.MsgAppend, 1n, { from: 2n, term: 1n, commit, entries: sent }));
@@ -149,7 +148,7 @@ describe("§5.3 a follower", () => {
       logTerm: 3n,
       answer: { index: 3n, reject: true, rejectHint: 2n, logTerm: 2n },
     },
-  ])("takes an append only if its log matches before it: $at", ({ index, logTerm, answer }) => {
+  ])("accepts an append only if the previous entry matches: $at", ({ index, logTerm, answer }) => {
     const follower = new TestNode(1n, { voters: VOTERS, logTerms: [1n, 2n], commit: 1n });
     follower.step(newMessage(MessageType.MsgAppend, 1n, { from: 2n, term: 3n, index, logTerm }));
     expect(follower.takeMessages()).toMatchObject([
@@ -176,7 +175,7 @@ describe("§5.3 a follower", () => {
     },
     { what: "keeps what it has", index: 0n, logTerm: 0n, terms: [1n], log: ["1/1", "2/2"], stored: 0 },
     { what: "replaces all", index: 0n, logTerm: 0n, terms: [3n], log: ["1/3"], stored: 1 },
-  ])("$what: $terms behind $index", ({ index, logTerm, terms, log, stored }) => {
+  ])("$what: $terms after index $index", ({ index, logTerm, terms, log, stored }) => {
     const follower = new TestNode(1n, { voters: VOTERS, logTerms: [1n, 2n] });
     const sent = entries(index + 1n, terms);
     follower.step(
@@ -189,7 +188,7 @@ describe("§5.3 a follower", () => {
   });
 });
 
-describe("§5.3, figure 7: a new leader makes the log of a follower equal to its own", () => {
+describe("§5.3, figure 7: divergent follower logs", () => {
   const LEADER = [1n, 1n, 1n, 4n, 4n, 5n, 5n, 6n, 6n, 6n];
   test.each([
     { follower: "a, which lacks one entry", logTerms: [1n, 1n, 1n, 4n, 4n, 5n, 5n, 6n, 6n] },
@@ -201,11 +200,11 @@ describe("§5.3, figure 7: a new leader makes the log of a follower equal to its
     },
     { follower: "e, which lacks some and has others", logTerms: [1n, 1n, 1n, 4n, 4n, 4n, 4n] },
     { follower: "f, which went its own way", logTerms: [1n, 1n, 1n, 2n, 2n, 2n, 3n, 3n, 3n, 3n, 3n] },
-  ])("$follower", ({ logTerms }) => {
+  ])("a new leader repairs follower $follower", ({ logTerms }) => {
     const leader = new TestNode(1n, { voters: VOTERS, logTerms: LEADER, term: 8n });
     const follower = new TestNode(2n, { voters: VOTERS, logTerms });
     const network = Network.of([leader, follower]);
-    // The follower may be ahead and refuse; node 3 votes and says no more.
+    // The follower may be ahead and reject the vote. Node 3 votes and then stays silent.
     network.campaign(1);
     network.send(newMessage(MessageType.MsgRequestVoteResponse, 1n, { from: 3n, term: 9n }));
     network.propose(1, "");
@@ -222,7 +221,7 @@ describe("§5.4.2 an entry of an earlier term", () => {
     { acknowledged: 3n, committed: 3n },
     { acknowledged: 4n, committed: 4n },
   ])(
-    "is not committed by counting: with $acknowledged on a majority, $committed is",
+    "is committed only with a current one: a majority at $acknowledged commits $committed",
     ({ acknowledged, committed }) => {
       const leader = new TestNode(1n, { voters: [1n, 2n], logTerms: [1n, 2n] }).forceLeader();
       leader.propose("4");

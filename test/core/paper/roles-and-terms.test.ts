@@ -1,5 +1,4 @@
-// The rules of §5.1 of the Raft paper (Ongaro and Ousterhout, 2014): terms, and what a node does when it meets a
-// later or an earlier one.
+// The rules of §5.1 of the Raft paper (Ongaro and Ousterhout, 2014): how a node handles higher and stale terms.
 
 import { describe, expect, test } from "vitest";
 import { MessageType, newMessage, type MessageType as Type } from "../../../src/core/index.js";
@@ -20,17 +19,20 @@ function nodeIn(role: string): TestNode {
   return node;
 }
 
-describe("§5.1 a node that meets a later term", () => {
-  test.each(["follower", "preCandidate", "candidate", "leader"])("adopts it and follows, as a %s", (role) => {
-    const node = nodeIn(role);
-    node.step(newMessage(MessageType.MsgAppend, 1n, { from: 2n, term: 9n }));
-    expect(node.role).toBe("follower");
-    expect(node.raft.term).toBe(9n);
-    expect(node.leader).toBe(2n);
-  });
+describe("§5.1 a message with a higher term", () => {
+  test.each(["follower", "preCandidate", "candidate", "leader"])(
+    "a %s adopts the term and becomes a follower",
+    (role) => {
+      const node = nodeIn(role);
+      node.step(newMessage(MessageType.MsgAppend, 1n, { from: 2n, term: 9n }));
+      expect(node.role).toBe("follower");
+      expect(node.raft.term).toBe(9n);
+      expect(node.leader).toBe(2n);
+    },
+  );
 });
 
-describe("§5.1 a message of an earlier term", () => {
+describe("§5.1 a message with a stale term", () => {
   const types: Type[] = [
     MessageType.MsgAppend,
     MessageType.MsgHeartbeat,
@@ -42,7 +44,7 @@ describe("§5.1 a message of an earlier term", () => {
     MessageType.MsgTimeoutNow,
     MessageType.MsgReadIndexResp,
   ];
-  test.each(["follower", "candidate", "leader"])("is ignored, whatever it is, by a %s", (role) => {
+  test.each(["follower", "candidate", "leader"])("a %s ignores it, regardless of its type", (role) => {
     const node = nodeIn(role);
     node.settle();
     const before = node.node.status();
@@ -54,7 +56,7 @@ describe("§5.1 a message of an earlier term", () => {
     expect(node.takeMessages()).toEqual([]);
   });
 
-  test("is ignored by the only voter as well", () => {
+  test("a single voter ignores it", () => {
     const node = new TestNode(1n, { voters: [1n], term: 2n });
     const before = node.node.status();
     node.step(newMessage(MessageType.MsgAppend, 1n, { from: 2n, term: 1n }));
@@ -63,8 +65,8 @@ describe("§5.1 a message of an earlier term", () => {
   });
 });
 
-describe("§5.2 a node that starts", () => {
-  test.each([0n, 7n])("is a follower of nobody, in the term that it remembers (%i)", (term) => {
+describe("§5.2 startup", () => {
+  test.each([0n, 7n])("a node starts as a follower without a leader in its stored term (%i)", (term) => {
     const node = new TestNode(1n, { voters: VOTERS, term });
     expect(node.role).toBe("follower");
     expect(node.leader).toBe(0n);

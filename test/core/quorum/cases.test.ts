@@ -1,5 +1,5 @@
-// Runs the text cases beside this file. Each result is also computed with the halves exchanged, joined with nobody
-// and with itself, with slow voters slower still, and by counting; a difference would be printed into the output.
+// Runs the text cases beside this file. Each result is also computed with the halves swapped, joined with an empty half and with
+// itself, with slow voters even slower, and by counting. Any difference appears in the output.
 
 import { fileURLToPath } from "node:url";
 import { expect, test } from "vitest";
@@ -7,7 +7,7 @@ import { describeFailure, runPath } from "../../support/datadriven.js";
 import { newHandler } from "../datadriven-main.js";
 
 test.for(["majority-commit.txt", "joint-commit.txt", "group-commit.txt", "votes.txt"])(
-  "every case of %s comes out as written",
+  "every case in %s produces its expected output",
   (name) => {
     const report = runPath(fileURLToPath(new URL(name, import.meta.url)), newHandler);
     expect(report.failures.map(describeFailure).join("\n")).toBe("");

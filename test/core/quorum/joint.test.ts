@@ -1,5 +1,3 @@
-// Two majorities that must agree: against the rules for each half, and the cases in which one half says nothing.
-
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { JointConfig } from "../../../src/core/quorum/joint.js";
@@ -20,7 +18,7 @@ function joint(incoming: readonly NodeId[], outgoing: readonly NodeId[] = []): J
 }
 
 describe("a joint configuration", () => {
-  test("commits what both halves have, in groups only if both decided by groups", () => {
+  test("commits the lower index of its halves, with group commit only if both use it", () => {
     fc.assert(
       fc.property(half, half, acks, fc.boolean(), (incoming, outgoing, acked, useGroupCommit) => {
         const halves = [incoming, outgoing].map((ids) =>
@@ -42,7 +40,7 @@ describe("a joint configuration", () => {
     );
   });
 
-  test("is won when both halves are, lost when one half is, and pending otherwise", () => {
+  test("wins a vote when both halves do, and loses when either does", () => {
     fc.assert(
       fc.property(half, half, votes, (incoming, outgoing, given) => {
         const results = [incoming, outgoing].map((ids) =>
@@ -55,7 +53,7 @@ describe("a joint configuration", () => {
     );
   });
 
-  test("of a half with nobody or with itself decides as that half alone", () => {
+  test("with an empty or identical half decides like a single majority", () => {
     fc.assert(
       fc.property(half, acks, votes, fc.boolean(), (ids, acked, given, useGroupCommit) => {
         const alone = new MajorityConfig(ids);
@@ -79,7 +77,7 @@ describe("a joint configuration", () => {
     expect(Object.isFrozen(config.ids())).toBe(true);
   });
 
-  test("is a singleton only with one voter and nothing to leave", () => {
+  test("is a singleton only with one voter and no outgoing half", () => {
     expect(joint([1n]).isSingleton()).toBe(true);
     expect(joint([1n], [1n]).isSingleton()).toBe(false);
     expect(joint([1n, 2n]).isSingleton()).toBe(false);

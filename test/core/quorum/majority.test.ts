@@ -1,5 +1,4 @@
-// Majorities: what they have acknowledged and voted for, against rules written down by counting, over all sizes
-// that are sorted in different ways; and that nothing handed out reaches inside.
+// Compares majority decisions with naive counting, at sizes that cover each sorting strategy.
 
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
@@ -11,7 +10,7 @@ import { naiveCommittedIndex, naiveVoteResult } from "./naive-quorum.js";
 
 const index = fc.oneof(fc.bigInt(0n, 12n), fc.bigInt(0n, INFINITE_INDEX));
 const ack = fc.option(fc.record({ index, groupId: fc.bigInt(0n, 3n) }), { nil: undefined });
-/** Small groups mostly, as in practice, and some beyond what is sorted by insertion. */
+/** Mostly small groups, as in practice, and some too large for insertion sort. */
 const voters = <T>(value: fc.Arbitrary<T>): fc.Arbitrary<Map<NodeId, T>> =>
   fc
     .oneof(
@@ -36,7 +35,7 @@ function pair<T>(id: NodeId, values: readonly T[], at: number): [NodeId, T][] {
 }
 
 describe("the index that a majority has acknowledged", () => {
-  test("is the one that counting the holders of every index gives, with and without groups", () => {
+  test("matches naive counting, with and without group commit", () => {
     fc.assert(
       fc.property(voters<AckedIndex | undefined>(ack), fc.boolean(), (acks, useGroupCommit) => {
         const config = new MajorityConfig(acks.keys());
@@ -47,7 +46,7 @@ describe("the index that a majority has acknowledged", () => {
     );
   });
 
-  test("is the same without groups and allocations", () => {
+  test("is the same from majorityIndex() and committedIndex()", () => {
     fc.assert(
       fc.property(voters(index), (matched) => {
         const config = new MajorityConfig(matched.keys());
@@ -61,7 +60,7 @@ describe("the index that a majority has acknowledged", () => {
     );
   });
 
-  test("never falls when one voter acknowledges more", () => {
+  test("never decreases when one voter acknowledges more", () => {
     fc.assert(
       fc.property(
         voters<AckedIndex | undefined>(ack),
@@ -84,7 +83,7 @@ describe("the index that a majority has acknowledged", () => {
     );
   });
 
-  test("is the second highest of the groups' highest, in whatever order the groups come", () => {
+  test("is the second highest group maximum under group commit, in any order", () => {
     const config = new MajorityConfig([1n, 2n, 3n]);
     for (const indexes of [
       [5n, 3n, 2n],
@@ -105,13 +104,13 @@ describe("the index that a majority has acknowledged", () => {
     });
   });
 
-  test("forgets between two calls what was acknowledged before", () => {
+  test("does not depend on earlier calls", () => {
     const config = new MajorityConfig([1n, 2n, 3n]);
     expect(config.majorityIndex(() => 9n)).toBe(9n);
     expect(config.majorityIndex((id) => (id === 1n ? 4n : 0n))).toBe(0n);
   });
 
-  test("compares numbers, not their text", () => {
+  test("is compared numerically, not as text", () => {
     const matched = [2n, 10n, 9n, 100n, 30n];
     const config = new MajorityConfig([0n, 1n, 2n, 3n, 4n]);
     expect(config.majorityIndex((id) => matched[Number(id)] ?? 0n)).toBe(10n);
@@ -129,7 +128,7 @@ describe("the result of a vote", () => {
     );
   });
 
-  test("asks every voter once and nobody else", () => {
+  test("queries each voter exactly once", () => {
     const asked: NodeId[] = [];
     new MajorityConfig([5n, 3n, 9n]).voteResult((id) => {
       asked.push(id);
@@ -140,7 +139,7 @@ describe("the result of a vote", () => {
 });
 
 describe("a set of ids", () => {
-  test("holds each id once, in id order, whatever the order it was given in", () => {
+  test("holds each id once, in ascending order", () => {
     fc.assert(
       fc.property(fc.array(fc.bigInt(0n, 60n)), (ids) => {
         const set = new NodeIdSet(ids);
@@ -154,7 +153,7 @@ describe("a set of ids", () => {
     );
   });
 
-  test("cannot be changed, neither through what it was made of nor through what it hands out", () => {
+  test("cannot be mutated through its source or its ids()", () => {
     const source = new Set([1n, 2n]);
     const config = new MajorityConfig(source);
     source.add(3n);

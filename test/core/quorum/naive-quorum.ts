@@ -1,4 +1,4 @@
-// The quorum rules written down in the most direct way, by counting, to hold the fast ones against.
+// Naive, counting implementations of the quorum rules, used as a reference for the fast ones.
 
 import type { AckedIndex, CommittedIndex } from "../../../src/core/quorum/majority.js";
 import type { VoteResult } from "../../../src/core/quorum/vote-result.js";
@@ -6,7 +6,7 @@ import { maxOf } from "../../../src/core/types.js";
 
 const INFINITE = 0xffff_ffff_ffff_ffffn;
 
-/** `acks`: one element for each voter; undefined is a voter that nothing is known of. */
+/** `acks` has one element per voter; undefined means that nothing is known about the voter. */
 export function naiveCommittedIndex(
   acks: readonly (AckedIndex | undefined)[],
   useGroupCommit: boolean,

@@ -1,5 +1,5 @@
-// The commands of the quorum case files: committed, group_committed, vote. Every result is also computed in other
-// ways, and a difference is printed, so that each case checks more than its own line.
+// The commands of the quorum case files: committed, group_committed, vote. Every result is also computed in other ways, and any
+// difference is printed.
 
 import { JointConfig } from "../../../src/core/quorum/joint.js";
 import {
@@ -33,7 +33,7 @@ export function quorumCommand(current: DatadrivenCase): string {
 interface Setup {
   readonly incoming: MajorityConfig;
   readonly outgoing: MajorityConfig;
-  /** `cfgj` was given, be it as `zero`. */
+  /** Whether `cfgj` was given, even as `zero`. */
   readonly joint: boolean;
   readonly acks: ReadonlyMap<NodeId, AckedIndex>;
   readonly votes: ReadonlyMap<NodeId, boolean>;
@@ -95,7 +95,7 @@ function committed(setup: Setup): string {
   if (!joint) {
     others.push(["via zero-joint quorum", indexOf(new JointConfig(incoming, new MajorityConfig()))]);
     others.push(["via self-joint quorum", indexOf(new JointConfig(incoming, incoming))]);
-    // Whoever is below the result already cannot change it by falling back further.
+    // A voter that is already below the result cannot change it by falling further behind.
     for (const [id, acked] of acks) {
       if (acked.index >= index) continue;
       for (const lower of [acked.index - 1n, 0n]) {

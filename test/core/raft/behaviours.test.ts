@@ -1,4 +1,4 @@
-// What ports of raft-rs tend to get wrong and no scenario of its tests shows.
+// Behaviours that ports of raft-rs tend to get wrong and that its tests do not cover.
 
 import { describe, expect, test } from "vitest";
 import {
@@ -17,8 +17,8 @@ import { typesOf } from "../raw-node/support.js";
 
 const VOTERS = [1n, 2n, 3n];
 
-describe("when a leader's election timeout has passed", () => {
-  test("and nobody has spoken, it steps down first: no transfer is aborted, no heartbeat goes out", () => {
+describe("a leader's election timeout", () => {
+  test("without a quorum, the leader steps down before it does anything else", () => {
     const leader = leaderOf(VOTERS, { checkQuorum: true, heartbeatTick: 9 }, [2n]);
     leader.tick(10);
     leader.act((raw) => raw.transferLeader(2n));
@@ -30,7 +30,7 @@ describe("when a leader's election timeout has passed", () => {
     expect(leader.takeMessages()).toEqual([]);
   });
 
-  test("and a quorum has spoken, it gives a transfer up and goes on with its heartbeats in the same tick", () => {
+  test("with a quorum, the leader aborts a transfer and sends heartbeats in the same tick", () => {
     const leader = leaderOf(VOTERS, { checkQuorum: true }, [2n]);
     leader.act((raw) => raw.transferLeader(2n));
     leader.tick(9);
@@ -43,7 +43,7 @@ describe("when a leader's election timeout has passed", () => {
   });
 });
 
-test("a single voter, too, answers reads only when it has committed in its term", () => {
+test("a single voter serves reads only after committing in its term", () => {
   const leader = new TestNode(1n, { voters: [1n], logTerms: [1n, 1n], commit: 1n });
   leader.node.campaign();
   const vote = leader.node.ready();
@@ -55,7 +55,7 @@ test("a single voter, too, answers reads only when it has committed in its term"
   expect(leader.readStates.map(({ index }) => index)).toEqual([3n]);
 });
 
-test("votes are never sent without a term, and requests never with one", () => {
+test("vote messages need a term, and proposals are sent without one", () => {
   const { raft } = new TestNode(1n, { voters: VOTERS, term: 4n });
   for (const msgType of [MessageType.MsgRequestVote, MessageType.MsgRequestPreVoteResponse]) {
     expect(() => send(raft, newMessage(msgType, 2n))).toThrow(InvariantViolation);
@@ -65,7 +65,7 @@ test("votes are never sent without a term, and requests never with one", () => {
   expect(request.term).toBe(0n);
 });
 
-test("a joint configuration is left even if its entry counts as applied before it is in force", () => {
+test("a joint configuration is left even if advanceApply precedes applyConfChange", () => {
   const leader = new TestNode(1n, { voters: [1n], autoApply: false }).forceLeader();
   leader.settle();
   leader.proposeConfChange(change("v2 v3 r1"));
@@ -78,20 +78,20 @@ test("a joint configuration is left even if its entry counts as applied before i
 });
 
 describe("a new peer", () => {
-  test("is probed from the leader's last entry on, so that its first refusal tells where it stands", () => {
+  test("is probed from the leader's last entry", () => {
     const leader = leaderOf(VOTERS, {}, [2n]);
     leader.propose("x");
     leader.act((raw) => raw.applyConfChange(changeV1("v4")));
     expect(leader.progress(4)).toMatchObject({ nextIdx: 2n, matched: 0n, recentActive: true });
   });
 
-  test("of a node without a log starts at 1, behind which there is nothing to step over", () => {
+  test("starts at index 1 when the log is empty", () => {
     const node = new TestNode(1n, { voters: [1n] });
     node.act((raw) => raw.applyConfChange(changeV1("v2")));
     expect(node.progress(2).nextIdx).toBe(1n);
   });
 
-  test("that needs what is compacted gets its snapshot at once, where raft-rs waits for its first message", () => {
+  test("gets a snapshot at once if the log is compacted, unlike in raft-rs", () => {
     const storage = new MemoryStorage();
     storage.applySnapshot(snapshotOf(5n, 1n, VOTERS));
     const leader = new TestNode(1n, { storage }).forceLeader();
@@ -106,7 +106,7 @@ describe("a new peer", () => {
 });
 
 describe("an acknowledgement", () => {
-  test("that commits something is answered by the broadcast, once", () => {
+  test("that advances the commit index triggers exactly one broadcast", () => {
     const leader = leaderOf(VOTERS, {}, [2n]);
     leader.step(ack(leader, 3, 1n));
     leader.propose("x");
@@ -119,7 +119,7 @@ describe("an acknowledgement", () => {
     ]);
   });
 
-  test("of a paused peer that commits nothing brings it one append, then all that its window takes", () => {
+  test("from a paused peer resumes appends until its window is full", () => {
     const leader = leaderOf([1n, 2n, 3n], { maxSizePerMsg: 0, maxInflightMsgs: 3 }, [2n]);
     for (let count = 0; count < 6; count += 1) leader.propose("x");
     leader.takeMessages();
@@ -147,7 +147,7 @@ test("waiting for entries to be fetched does not pause a peer", () => {
   expect(leader.progress(2)).toMatchObject({ state: "Probe", paused: false });
 });
 
-test("a follower that asks for a snapshot takes the commit index of a heartbeat, and answers with its request", () => {
+test("a follower awaiting a snapshot commits on a heartbeat and repeats its request", () => {
   const follower = new TestNode(2n, { voters: VOTERS, logTerms: [1n, 1n], commit: 1n, term: 1n });
   follower.step(fromPeer(follower, 1, MessageType.MsgHeartbeat));
   follower.act((raw) => raw.requestSnapshot());
@@ -160,7 +160,7 @@ test("a follower that asks for a snapshot takes the commit index of a heartbeat,
   ]);
 });
 
-test("a read may have an empty context, which in raft-rs waits for ever", () => {
+test("a read with an empty context completes, unlike in raft-rs", () => {
   const leader = leaderOf(VOTERS, {}, [2n]);
   leader.act((raw) => raw.readIndex(new Uint8Array()));
   const [heartbeat] = ofType(leader.takeMessages(), MessageType.MsgHeartbeat);
@@ -170,7 +170,7 @@ test("a read may have an empty context, which in raft-rs waits for ever", () => 
 });
 
 describe("reads that are confirmed together", () => {
-  test("are answered each with the commit index of its own time", () => {
+  test("each read gets the commit index from when it was requested", () => {
     const leader = leaderOf(VOTERS, {}, [2n]);
     leader.act((raw) => raw.readIndex(bytes("first")));
     leader.propose("x");
@@ -187,7 +187,7 @@ describe("reads that are confirmed together", () => {
     ]);
   });
 
-  test("are confirmed by voters: a learner's answer counts for nothing", () => {
+  test("a learner's response does not count towards the quorum", () => {
     const leader = new TestNode(1n, { voters: VOTERS, learners: [4n] }).forceLeader();
     leader.step(ack(leader, 2, 1n));
     leader.takeMessages();
@@ -203,7 +203,7 @@ describe("reads that are confirmed together", () => {
   });
 });
 
-test("a node whose commit index is beyond its log has lost entries, and does not start", () => {
+test("a node whose commit index is beyond its log refuses to start", () => {
   const storage = new MemoryStorage();
   storage.setConfState(newConfState({ voters: VOTERS }));
   storage.setHardState(newHardState(1n, 0n, 3n));

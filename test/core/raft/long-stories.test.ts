@@ -1,4 +1,4 @@
-// Stories that take several elections, losses or limits to tell, most of them known from etcd/raft's interaction tests.
+// Scenarios with several elections, losses or limits, mostly from etcd/raft's interaction tests.
 
 import { describe, expect, test } from "vitest";
 import { type Message, MessageType } from "../../../src/core/index.js";
@@ -14,7 +14,7 @@ function between(one: bigint, other: bigint, messages: readonly Message[]): stri
     .map(({ from, msgType }) => `${from} ${MessageType[msgType]}`);
 }
 
-test("a follower whose acknowledgement was lost learns of the commit within a heartbeat and one and a half round trips", () => {
+test("a follower whose acknowledgement was lost learns the commit after one heartbeat", () => {
   const network = Network.ofSize(3);
   network.campaign(1);
   const follower = network.node(3);
@@ -34,13 +34,13 @@ test("a follower whose acknowledgement was lost learns of the commit within a he
     "3 MsgHeartbeatResponse",
     "1 MsgAppend",
   ]);
-  // The heartbeat could not tell it: the leader did not know that the follower has the entry.
+  // The heartbeat could not carry the commit: the leader did not know that the follower has the entry.
   expect(ofType(heard, MessageType.MsgHeartbeat).find(({ to }) => to === 3n)?.commit).toBe(1n);
   expect(follower.raft.log.committed).toBe(2n);
 });
 
-describe("under pre-vote and check-quorum", () => {
-  test("one node alone cannot replace a leader that lives, two that have both given it up can", () => {
+describe("pre-vote with check-quorum", () => {
+  test("replacing a live leader takes two nodes that have timed out", () => {
     const network = Network.ofSize(3, { config: SAFE });
     network.campaign(1);
     network.propose(1, "x");
@@ -54,7 +54,7 @@ describe("under pre-vote and check-quorum", () => {
     expect(network.nodes.map(({ role }) => role)).toEqual(["follower", "follower", "leader"]);
   });
 
-  test("a follower that was told to forget its leader votes for another at once", () => {
+  test("after forgetLeader(), a follower votes for another node at once", () => {
     const network = Network.ofSize(3, { config: SAFE });
     network.campaign(1);
     network.campaign(2);
@@ -65,7 +65,7 @@ describe("under pre-vote and check-quorum", () => {
     expect(network.node(1).role).toBe("follower");
   });
 
-  test("a follower that was told to forget its leader still refuses a log that lacks something", () => {
+  test("after forgetLeader(), a follower still rejects an incomplete log", () => {
     const network = Network.ofSize(3, { config: SAFE });
     network.campaign(1);
     network.isolate(2);
@@ -78,7 +78,7 @@ describe("under pre-vote and check-quorum", () => {
   });
 });
 
-test("appends keep to their limit of bytes and make use of it, whatever is proposed and lost", () => {
+test("appends use but never exceed maxSizePerMsg", () => {
   const maxSizePerMsg = 2_048;
   const network = Network.ofSize(3, { config: { maxSizePerMsg } });
   network.campaign(1);

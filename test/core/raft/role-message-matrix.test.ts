@@ -1,5 +1,5 @@
-// What becomes of each type of message in each role, of earlier, the same and later terms: one table, complete by type,
-// asserted on the real core. Lease and pre-vote change a few of its fields; the last tests say which.
+// The outcome of every message type in every role, with a lower, equal and higher term. The lease and pre-vote change a few
+// cells, which the last tests cover.
 
 import { describe, expect, test } from "vitest";
 import { type Message, MessageType, newMessage, newNormalEntry } from "../../../src/core/index.js";
@@ -15,12 +15,9 @@ const ROLES = ["follower", "leaderless", "preCandidate", "candidate", "leader", 
 type Role = (typeof ROLES)[number];
 
 /**
- * - `handled`: it changes something, but neither role nor term.
- * - `answered`: its sender gets an answer, and role and term stay.
- * - `forwarded`: the leader gets it, in the name of who sent it first.
- * - `stepsDown`: the node follows in the message's term.
- * - `campaigns`: the node asks for votes.
- * - `ignored`, `dropped`: nothing has changed; the sender of what is dropped is told why.
+ * The outcomes: `handled` changes state, but neither role nor term. `answered` sends a response and keeps role and term.
+ * `forwarded` passes the message to the leader with its original sender. `stepsDown` makes the node a follower in the message's
+ * term. `campaigns` requests votes. `ignored` and `dropped` change nothing, and `dropped` returns a reason.
  */
 type Fate = "handled" | "answered" | "forwarded" | "stepsDown" | "campaigns" | "ignored" | "dropped";
 /** In the order of {@link ROLES}. */
@@ -30,7 +27,7 @@ const TERMS = ["none", "lower", "equal", "higher"] as const;
 type Terms = (typeof TERMS)[number];
 type Fields = NonNullable<Parameters<typeof newMessage>[2]>;
 
-/** A message that says something to a node of `term`; of no term if it is local or a request. */
+/** `fields` makes the message meaningful to a node in `term`. Local messages and requests have no term. */
 type Row = { readonly fields?: (term: bigint) => Fields } & (
   | { readonly none: Fates }
   | { readonly lower: Fates; readonly equal: Fates; readonly higher: Fates }
@@ -120,7 +117,7 @@ const TABLE: Record<MessageType, Row> = {
     equal: all("answered"),
     higher: all("answered"),
   },
-  // A grant; what a refusal does is below.
+  // This row is for a grant. A test below covers a rejection.
   [MessageType.MsgRequestPreVoteResponse]: {
     lower: all("ignored"),
     equal: ["ignored", "ignored", "handled", "ignored", "ignored", "ignored"],
@@ -163,7 +160,7 @@ function nodeAs(role: Role, config: { checkQuorum?: boolean } = {}): TestNode {
       node.forceLeader();
       node.settle();
       node.step(ack(node, 2, 4n));
-      // Three of five have spoken, and one waits for a snapshot.
+      // Three of five nodes are active, and one waits for a snapshot.
       node.step(ack(node, 3, 3n));
       node.progress(3).becomeSnapshot(4n);
   }
@@ -181,7 +178,7 @@ function messageFor(node: TestNode, msgType: MessageType, terms: Terms): Message
 }
 
 function expectFate(node: TestNode, message: Message, fate: Fate): void {
-  // An image takes most of the time of a test.
+  // Taking an image dominates the run time, so it is skipped where possible.
   const imageOf = () => (["handled", "ignored", "dropped"].includes(fate) ? stateImage(node.node) : "");
   const before = { image: imageOf(), role: node.role, term: node.raft.term };
   const { accepted } = node.step(message);
@@ -230,14 +227,14 @@ const cells = Object.values(MessageType)
   );
 
 describe.each(ROLES.map((role, column) => ({ role, column })))("a $role", ({ role, column }) => {
-  test.each(cells)("meets $name, term: $terms", ({ msgType, terms, fates }) => {
+  test.each(cells)("treats $name (term: $terms) as the table specifies", ({ msgType, terms, fates }) => {
     const fate = fates[column];
     if (fate === undefined) throw new Error("the table has a hole");
     const node = nodeAs(role);
     expectFate(node, messageFor(node, msgType, terms), fate);
   });
 
-  test("steps down when a pre-vote is refused by somebody in a later term", () => {
+  test("steps down on a pre-vote rejection with a higher term", () => {
     const node = nodeAs(role);
     const refusal = messageFor(node, MessageType.MsgRequestPreVoteResponse, "higher");
     refusal.reject = true;
@@ -245,7 +242,7 @@ describe.each(ROLES.map((role, column) => ({ role, column })))("a $role", ({ rol
   });
 
   test.each([MessageType.MsgAppend, MessageType.MsgHeartbeat])(
-    "without pre-vote and check-quorum ignores what a deposed leader sends (%i)",
+    "ignores a deposed leader without pre-vote and check-quorum (%i)",
     (msgType) => {
       const node = nodeAs(role);
       node.raft.settings.preVote = false;
@@ -254,7 +251,7 @@ describe.each(ROLES.map((role, column) => ({ role, column })))("a $role", ({ rol
   );
 
   test.each([MessageType.MsgRequestVote, MessageType.MsgRequestPreVote])(
-    "under check-quorum ignores candidates of a later term as long as it knows a leader (%i)",
+    "ignores vote requests under check-quorum only while it knows a leader (%i)",
     (msgType) => {
       const node = nodeAs(role, { checkQuorum: true });
       const knowsLeader = ["follower", "leader", "learner"].includes(role);
@@ -265,7 +262,7 @@ describe.each(ROLES.map((role, column) => ({ role, column })))("a $role", ({ rol
   );
 });
 
-test("the table has a row for every type, and a field for every role", () => {
+test("the table has a row for every type and a cell for every role", () => {
   expect(cells).toHaveLength(7 + 3 * 12);
   for (const { fates } of cells) expect(fates).toHaveLength(ROLES.length);
 });

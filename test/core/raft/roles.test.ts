@@ -1,5 +1,4 @@
-// What each role does with a vote request and with a message of a higher term, and which role may follow on which.
-// One node is put into a role and spoken to; the peers are played by the test.
+// How each role handles vote requests and higher terms, and which role transitions are allowed. The test plays the peers.
 
 import { describe, expect, test } from "vitest";
 import { InvariantViolation, MessageType, type NodeId, newMessage } from "../../../src/core/index.js";
@@ -25,7 +24,7 @@ const VOTES = [
   },
 ];
 
-/** Node 1 of three in the given role; a follower follows 3. What it said on the way is thrown away. */
+/** Returns node 1 of three in the given role, with its messages discarded. A follower follows node 3. */
 function nodeAs(role: RoleName, options: TestNodeOptions = {}): TestNode {
   const node = new TestNode(1n, { voters: [1n, 2n, 3n], ...options });
   switch (role) {
@@ -48,7 +47,7 @@ function nodeAs(role: RoleName, options: TestNodeOptions = {}): TestNode {
 }
 
 describe.each(VOTES)("a $name", ({ request, response, name }) => {
-  test.each(ROLES)("for a later term, of a log that is far ahead, is granted by a %s", (role) => {
+  test.each(ROLES)("for a higher term and a newer log is granted by a %s", (role) => {
     const node = nodeAs(role, { term: 1n });
     const before = { role: node.role, term: node.raft.term, vote: node.raft.vote, leader: node.leader };
     const term = before.term + 1n;
@@ -58,14 +57,14 @@ describe.each(VOTES)("a $name", ({ request, response, name }) => {
       expect(node.role).toBe("follower");
       expect(node.raft).toMatchObject({ term, vote: 2n });
     } else {
-      // Asking around changes nobody.
+      // A pre-vote changes no state.
       expect(node.leader).toBe(before.leader);
       expect(node.role).toBe(before.role);
       expect(node.raft).toMatchObject({ term: before.term, vote: before.vote });
     }
   });
 
-  // The log of the node that is asked is 1/2 2/2.
+  // The voter's log is 1/2 2/2.
   test.each([
     { index: 0n, logTerm: 0n, vote: 0n, granted: false },
     { index: 0n, logTerm: 1n, vote: 0n, granted: false },
@@ -86,7 +85,7 @@ describe.each(VOTES)("a $name", ({ request, response, name }) => {
     { index: 3n, logTerm: 2n, vote: 2n, granted: true },
     { index: 3n, logTerm: 2n, vote: 3n, granted: false },
   ])(
-    "for a log that ends at $index/$logTerm, when the term's vote went to $vote: granted is $granted",
+    "for last entry $index/$logTerm after a vote for $vote (granted: $granted)",
     ({ index, logTerm, vote, granted }) => {
       const term = logTerm > 2n ? logTerm : 2n;
       const node = new TestNode(1n, { voters: [1n, 2n, 3n], logTerms: [2n, 2n], term, vote });
@@ -96,7 +95,7 @@ describe.each(VOTES)("a $name", ({ request, response, name }) => {
   );
 
   test.each(["candidate", "leader"] as const)(
-    "for its own term is refused by a %s: it has voted for itself",
+    "in the same term is rejected by a %s, which voted for itself",
     (role) => {
       const node = nodeAs(role, { logTerms: [2n, 2n] });
       node.step(fromPeer(node, 2, request, { index: 9n, logTerm: node.raft.term }));
@@ -105,7 +104,7 @@ describe.each(VOTES)("a $name", ({ request, response, name }) => {
     },
   );
 
-  test("for its own term is refused by a pre-candidate that has voted in it", () => {
+  test("in the same term is rejected by a pre-candidate that has voted", () => {
     const node = nodeAs("preCandidate", { logTerms: [2n, 2n], vote: 1n });
     node.step(fromPeer(node, 2, request, { index: 9n, logTerm: 2n }));
     expect(node.takeMessages()).toMatchObject([{ msgType: response, reject: true, term: 2n }]);
@@ -116,19 +115,19 @@ describe.each(ROLES)("a %s", (role) => {
   test.each([
     { type: MessageType.MsgRequestVote, name: "a vote request", leader: 0n },
     { type: MessageType.MsgAppend, name: "an append", leader: 2n },
-  ])("follows into a higher term on $name, and then knows leader $leader", ({ type, leader }) => {
+  ])("adopts a higher term from $name, with leader id $leader", ({ type, leader }) => {
     const node = nodeAs(role, { term: 1n });
     const log = node.logSummary();
     node.step(fromPeer(node, 2, type, { term: 3n, logTerm: 3n }));
     expect(node.role).toBe("follower");
     expect(node.raft.term).toBe(3n);
     expect(node.leader).toBe(leader);
-    // Neither says anything about entries that it holds.
+    // Neither message affects the log.
     expect(node.logSummary()).toEqual(log);
   });
 });
 
-describe("the ways between the roles", () => {
+describe("role transitions", () => {
   interface Arrival {
     readonly term: bigint;
     readonly leader: NodeId;
@@ -158,7 +157,7 @@ describe("the ways between the roles", () => {
     { from: "candidate", to: "candidate", arrives: next },
     { from: "candidate", to: "leader", arrives: leads },
     { from: "leader", to: "follower", arrives: next },
-  ] as const)("lead from $from to $to", ({ from, to, arrives }) => {
+  ] as const)("a $from can become a $to", ({ from, to, arrives }) => {
     const node = nodeAs(from);
     const expected = arrives(node.raft);
     node.act(() => ways[to](node.raft));
@@ -170,7 +169,7 @@ describe("the ways between the roles", () => {
     { from: "follower", to: "leader" },
     { from: "leader", to: "preCandidate" },
     { from: "leader", to: "candidate" },
-  ] as const)("never lead from $from to $to", ({ from, to }) => {
+  ] as const)("a $from cannot become a $to", ({ from, to }) => {
     const node = nodeAs(from);
     const before = node.node.status();
     expect(() => ways[to](node.raft)).toThrow(InvariantViolation);

@@ -1,11 +1,11 @@
-// Random storms over whole clusters of RawNodes, for the tests of a range of seeds: see test/support/storm.ts.
+// Runs random storms over whole clusters of RawNodes for a range of seeds. See test/support/storm.ts.
 
 import { expect } from "vitest";
 import { Storm } from "../../support/storm.js";
 
 const EVENTS = Number(process.env["STORM_EVENTS"] ?? 3_000);
 
-/** Each seed is one storm, exactly: it breaks no invariant, and the group recovers. */
+/** Runs one deterministic storm per seed, and expects no broken invariant and a recovery. */
 export function expectRecovery(firstSeed: number, seeds: number): void {
   const seen = { elections: 0, commits: 0, reads: 0, crashes: 0, confChanges: 0, snapshots: 0 };
   for (let seed = firstSeed; seed < firstSeed + seeds; seed += 1) {

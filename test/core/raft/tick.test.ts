@@ -1,5 +1,4 @@
-// What `tick()` says: whether there is probably something to do now, so that an embedder with a thousand groups need
-// not ask each of them for a Ready.
+// `tick()` returns whether there is probably work to do, so an embedder with a thousand groups need not poll each for a Ready.
 
 import { describe, expect, test } from "vitest";
 import { newMessage } from "../../../src/core/messages.js";
@@ -8,7 +7,6 @@ import { TestNode, type TestNodeOptions } from "../../support/test-node.js";
 
 const VOTERS = [1n, 2n, 3n];
 
-/** One tick. */
 const ticked = (node: TestNode): boolean => node.act((raw) => raw.tick());
 
 function leaderOf(config: TestNodeOptions["config"]): TestNode {
@@ -17,8 +15,8 @@ function leaderOf(config: TestNodeOptions["config"]): TestNode {
   return leader;
 }
 
-describe("a tick brings work", () => {
-  test("to a leader when heartbeats are due, and only then", () => {
+describe("tick()", () => {
+  test("returns true on a leader only when heartbeats are due", () => {
     const leader = leaderOf({ heartbeatTick: 3 });
     for (let round = 0; round < 5; round += 1) {
       const withWork = [1, 2, 3].filter(() => ticked(leader));
@@ -27,7 +25,7 @@ describe("a tick brings work", () => {
     }
   });
 
-  test("to a leader when it asks whether it has a quorum, whatever the answer", () => {
+  test("returns true when a quorum check fails", () => {
     const leader = leaderOf({ heartbeatTick: 9, checkQuorum: true });
     const brought = Array.from({ length: 10 }, () => ticked(leader));
     expect(leader.role).toBe("follower");
@@ -35,7 +33,7 @@ describe("a tick brings work", () => {
     expect(due).toEqual([9, 10]);
   });
 
-  test("to a leader that keeps its quorum too", () => {
+  test("returns true when a quorum check succeeds", () => {
     const leader = leaderOf({ heartbeatTick: 9, checkQuorum: true });
     const due: number[] = [];
     for (let tick = 1; tick <= 20; tick += 1) {
@@ -46,14 +44,14 @@ describe("a tick brings work", () => {
     expect(due).toEqual([9, 10, 18, 20]);
   });
 
-  test("to a voter when its election timeout ends, whether it may campaign or not; to a learner without a leader never", () => {
+  test("returns true on a voter's election timeout, but never on a leaderless learner", () => {
     const voter = new TestNode(1n, { voters: VOTERS });
     expect(Array.from({ length: 10 }, () => ticked(voter))).toEqual([...new Array(9).fill(false), true]);
     const learner = new TestNode(1n, { voters: [2n, 3n], learners: [1n] });
     expect(Array.from({ length: 40 }, () => ticked(learner))).not.toContain(true);
   });
 
-  test("to a learner once, when it has heard nothing of its leader for an election timeout and so has none", () => {
+  test("returns true once when a learner's leader times out", () => {
     const learner = new TestNode(1n, { voters: [2n, 3n], learners: [1n] });
     for (const _silence of ["first", "second"]) {
       learner.step(newMessage(MessageType.MsgHeartbeat, 1n, { from: 2n, term: 1n }));

@@ -1,5 +1,5 @@
-// Handing out committed entries: each once and in order, as many at a time as the budget allows, and only what is
-// durable here unless the node may apply ahead of its disk.
+// Committed entries are returned once, in order, and within the size budget. They must be durable locally unless the node may
+// apply unpersisted entries.
 
 import { describe, expect, test } from "vitest";
 import {
@@ -20,7 +20,7 @@ import { appendOf, entriesOf, range, store } from "./support.js";
 
 const START = { index: 0n, term: 0n };
 
-/** A follower of three that holds ten durable entries, committed up to `commit`, and has been handed none. */
+/** Returns a follower with ten durable entries, committed up to `commit`, none of them delivered yet. */
 function followerOf(limitBytes: number, commit = 10n): TestNode {
   const storage = new MemoryStorage();
   storage.setConfState(newConfState({ voters: [1n, 2n, 3n] }));
@@ -39,7 +39,7 @@ function takeCommitted(node: TestNode): string {
 }
 
 describe("committed entries", () => {
-  test("come in order however far the state machine is", () => {
+  test("are returned in order, however far the state machine lags", () => {
     const leader = new TestNode(1n, { voters: [1n], autoApply: false }).forceLeader();
     leader.settle();
     let last = 1n;
@@ -58,7 +58,7 @@ describe("committed entries", () => {
     }
   });
 
-  test("are at least one at a time, and the rest comes when there is room", () => {
+  test("are returned at least one at a time, and the rest when the limit is raised", () => {
     const node = new TestNode(1n, { voters: [1n, 2n, 3n], autoApply: false });
     node.step(appendOf(1n, START, entriesOf(1n, 1n, 8n), 8n));
     const ready = node.node.ready();
@@ -74,7 +74,7 @@ describe("committed entries", () => {
     expect(node.node.hasReady()).toBe(false);
   });
 
-  test("are not more than the budget, over all Readys, until some of them are applied", () => {
+  test("share one budget across Readys until they are applied", () => {
     const node = followerOf(4 * ONE_ENTRY);
     expect(takeCommitted(node)).toBe("1..4");
     expect(node.node.hasReady()).toBe(false);
@@ -89,7 +89,7 @@ describe("committed entries", () => {
     expect(node.node.hasReady()).toBe(false);
   });
 
-  test("fill up what is left of the budget, and no more, while others are being applied", () => {
+  test("fill only the remaining budget while others are being applied", () => {
     const node = followerOf(4 * ONE_ENTRY, 3n);
     expect(takeCommitted(node)).toBe("1..3");
     node.step(newMessage(MessageType.MsgHeartbeat, 1n, { from: 2n, term: 1n, commit: 10n }));
@@ -97,7 +97,7 @@ describe("committed entries", () => {
     expect(node.node.hasReady()).toBe(false);
   });
 
-  test("of a leader keep to the same budget while acknowledgements pour in", () => {
+  test("respect the budget on a leader with a stream of acknowledgements", () => {
     const config = { maxCommittedSizePerReady: 100 };
     const leader = new TestNode(1n, { voters: [1n, 2n], autoApply: false, config }).forceLeader();
     leader.settle();
@@ -119,7 +119,7 @@ describe("committed entries", () => {
     );
   });
 
-  test("are all handed out after a restart on a storage that pages differently", () => {
+  test("are all returned after a restart on a storage that ignores the size limit", () => {
     class Generous extends MemoryStorage {
       override entries(
         low: bigint,
@@ -150,7 +150,7 @@ describe("committed entries", () => {
 });
 
 describe("the applied index", () => {
-  test("never goes back, and never beyond what is committed", () => {
+  test("never moves back or past the commit index", () => {
     const node = followerOf(NO_LIMIT);
     takeCommitted(node);
     node.act((raw) => raw.advanceApplyTo(5n));
@@ -159,7 +159,7 @@ describe("the applied index", () => {
     expect(node.node.status().applied).toBe(5n);
   });
 
-  test("of advance() is what was handed out before it, not what comes with its answer", () => {
+  test("after advance() excludes the entries of the returned LightReady", () => {
     const node = new TestNode(1n, { voters: [1n, 2n], autoApply: false });
     node.step(appendOf(1n, START, entriesOf(1n, 1n, 3n), 3n));
     const ready = node.node.ready();
@@ -172,7 +172,7 @@ describe("the applied index", () => {
   });
 });
 
-describe("applying ahead of the own disk", () => {
+describe("applying unpersisted entries", () => {
   /** A leader whose entries 2 to 11 are committed by the others and not on its disk. */
   function leaderAheadOfItsDisk(
     limit: number,
@@ -200,12 +200,12 @@ describe("applying ahead of the own disk", () => {
     { limit: 3, expected: "1..4" },
     { limit: 100, expected: "1..11" },
     { limit: NO_LIMIT, expected: "1..11" },
-  ])("may go $limit entries beyond it: $expected", ({ limit, expected }) => {
+  ])("a limit of $limit returns $expected", ({ limit, expected }) => {
     const leader = leaderAheadOfItsDisk(limit, "set while leading");
     expect(range(leader.node.ready().committedEntries)).toBe(expected);
   });
 
-  test("is a leader's privilege, whoever it is granted to and when", () => {
+  test("never happens on a follower", () => {
     const storage = new MemoryStorage();
     storage.setConfState(newConfState({ voters: [1n, 2n, 3n] }));
     const follower = new TestNode(1n, { storage, autoApply: false });
@@ -219,17 +219,17 @@ describe("applying ahead of the own disk", () => {
     expect(follower.node.hasReady(), "before its disk has them").toBe(false);
   });
 
-  test("can be configured, which raft-rs forgets at the first election", () => {
+  test("a configured limit survives the first election, unlike in raft-rs", () => {
     const leader = leaderAheadOfItsDisk(3, "configured");
     expect(range(leader.node.ready().committedEntries)).toBe("1..4");
   });
 
-  test("can be allowed to a node that leads later", () => {
+  test("a limit set on a follower applies once it leads", () => {
     const leader = leaderAheadOfItsDisk(3, "set before");
     expect(range(leader.node.ready().committedEntries)).toBe("1..4");
   });
 
-  test("ends with the leadership: what was handed out stays so, and nothing more comes", () => {
+  test("stops when the leader steps down, and returned entries stay valid", () => {
     const leader = leaderAheadOfItsDisk(3, "set while leading");
     const ready = leader.node.ready();
     leader.act((raw) => raw.advanceAppendAsync(ready));
@@ -239,7 +239,7 @@ describe("applying ahead of the own disk", () => {
     expect(leader.raft.log).toMatchObject({ applied: 4n, persisted: 1n });
   });
 
-  test("may be forbidden while it is ahead", () => {
+  test("can be disabled while the node is ahead of its disk", () => {
     const leader = leaderAheadOfItsDisk(3, "set while leading");
     leader.node.ready();
     leader.act((raw) => raw.setMaxApplyUnpersistedLogLimit(0));

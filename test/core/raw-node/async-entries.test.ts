@@ -1,5 +1,5 @@
-// A storage that has to fetch entries says so; the leader goes on when it is told that they can be read, unless it has
-// lost its leadership or its peer by then.
+// A storage can fetch entries asynchronously. The leader resumes when notified, unless it has lost its leadership or the peer by
+// then.
 
 import { describe, expect, test } from "vitest";
 import {
@@ -18,7 +18,7 @@ interface Fetching {
   readonly context: GetEntriesContext;
 }
 
-/** The leader has eleven entries, node 2 has taken the first two, and the storage is fetching the rest. */
+/** The leader has eleven entries, node 2 has acknowledged the first two, and the storage is fetching the rest. */
 function fetching(): Fetching {
   const storage = MemoryStorage.withConfState({ voters: [1n, 2n] });
   const leader = new TestNode(1n, { storage, config: { maxSizePerMsg: 2_048 } }).forceLeader();
@@ -35,8 +35,8 @@ function fetching(): Fetching {
   return { leader, context };
 }
 
-describe("entries that have to be fetched", () => {
-  test("are sent when they are there, as many messages as the limits ask for", () => {
+describe("asynchronously fetched entries", () => {
+  test("are sent on arrival, split by the size limit", () => {
     const { leader, context } = fetching();
     expect(context).toMatchObject({ canAsync: true, purpose: "sendAppend", to: 2n, term: 2n });
     leader.act((raw) => raw.onEntriesFetched(context));
@@ -51,7 +51,7 @@ describe("entries that have to be fetched", () => {
     ]);
   });
 
-  test("do not hold up other peers, heartbeats, or committing", () => {
+  test("do not block heartbeats or commits", () => {
     const { leader } = fetching();
     leader.storage.triggerLogUnavailable(true);
     leader.tick();
@@ -76,7 +76,7 @@ describe("entries that have to be fetched", () => {
     expect(leader.takeMessages()).toEqual([]);
   });
 
-  test("are not sent by the same node in a later leadership, which waits for a read of its own", () => {
+  test("are not sent in a later term, which waits for its own fetch", () => {
     const { leader, context } = fetching();
     leader.step(newMessage(MessageType.MsgHeartbeat, 1n, { from: 2n, term: 3n }));
     leader.takeMessages();
@@ -96,7 +96,7 @@ describe("entries that have to be fetched", () => {
     expect(typesOf(leader.takeMessages())).toEqual(["MsgAppend"]);
   });
 
-  test("are asked for by whoever may wait only: any other context is the embedder's mistake", () => {
+  test("throw when reported with a synchronous context", () => {
     const { leader } = fetching();
     expect(() => leader.node.onEntriesFetched({ canAsync: false, purpose: "ready" })).toThrow(
       InvariantViolation,

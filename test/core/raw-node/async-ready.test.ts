@@ -1,5 +1,5 @@
-// Asynchronous Readys: stored now, durable later. What a node may count, apply and answer follows from what is durable,
-// in the order in which that becomes known, whatever else has happened meanwhile.
+// An asynchronous Ready is stored now and becomes durable later. What a node may count, apply and acknowledge depends only on
+// what is reported as durable.
 
 import { describe, expect, test } from "vitest";
 import {
@@ -13,13 +13,13 @@ import {
 import { snapshotOf, TestNode } from "../../support/test-node.js";
 import { appendOf, entriesOf, range, store, typesOf } from "./support.js";
 
-/** Node 1 of `size`, bootstrapped at (1, 1), which does nothing by itself. */
+/** Returns node 1 of `size`, bootstrapped at (1, 1), which applies nothing automatically. */
 function nodeOf(size: number): TestNode {
   const voters = Array.from({ length: size }, (_, position) => BigInt(position + 1));
   return new TestNode(1n, { storage: MemoryStorage.withConfState({ voters }), autoApply: false });
 }
 
-/** Takes the next Ready and stores it, as far as reading goes. */
+/** Takes the next Ready and makes it readable from the storage, but not durable. */
 function takeAsync(node: TestNode): Ready {
   const ready = node.act((raw) => raw.ready());
   store(node.storage, ready);
@@ -41,7 +41,7 @@ function snapshotMessage(index: bigint): Message {
 }
 
 describe("a leader with asynchronous Readys", () => {
-  /** Leads since index 2, which is stored; node 2 takes appends without being waited for. */
+  /** The leader's first entry is stored at index 2, and node 2 is in Replicate. */
   function leaderOfThree(): TestNode {
     const leader = nodeOf(3).forceLeader();
     leader.settle();
@@ -58,7 +58,7 @@ describe("a leader with asynchronous Readys", () => {
     });
   }
 
-  test("sends before its own disk has anything, and every Ready has the next number", () => {
+  test("sends appends before they are durable, in consecutively numbered Readys", () => {
     const leader = leaderOfThree();
     const readys = proposeAHundred(leader);
     const first = readys[0]?.number ?? 0;
@@ -70,7 +70,7 @@ describe("a leader with asynchronous Readys", () => {
     }
   });
 
-  test("counts itself for what its disk has, and the others for what they say", () => {
+  test("counts itself in the quorum only up to its persisted index", () => {
     const leader = leaderOfThree();
     const readys = proposeAHundred(leader);
     const numberOf = (position: number): number => readys[position - 1]?.number ?? 0;
@@ -95,7 +95,7 @@ describe("a leader with asynchronous Readys", () => {
     expect(light.messages).not.toEqual([]);
   });
 
-  test("commits without its own disk, and applies only with it", () => {
+  test("commits before its own write is durable, but applies only after it", () => {
     const leader = leaderOfThree();
     for (let count = 0; count < 10; count += 1) leader.propose("hello world!");
     const proposed = takeAsync(leader);
@@ -116,7 +116,7 @@ describe("a leader with asynchronous Readys", () => {
     expect(range(light.committedEntries)).toBe("3..12");
   });
 
-  test("does not count, in a later leadership, what it stored in an earlier one until that is durable", () => {
+  test("persists but does not commit an entry after it steps down", () => {
     const leader = leaderOfThree();
     leader.propose("3");
     const early = takeAsync(leader);
@@ -129,7 +129,7 @@ describe("a leader with asynchronous Readys", () => {
 });
 
 describe("a follower with asynchronous Readys", () => {
-  test("answers and applies as its disk catches up, over many Readys and a snapshot between them", () => {
+  test("applies entries as they become durable, across many Readys and a snapshot", () => {
     const node = nodeOf(2);
     let last = { index: 1n, term: 1n };
     for (let round = 0; round < 3; round += 1) {
@@ -177,7 +177,7 @@ describe("a follower with asynchronous Readys", () => {
     expect(range(node.node.ready().committedEntries)).toBe("97..99");
   });
 
-  test("takes note of an older snapshot that becomes durable while a newer one is pending", () => {
+  test("records an older snapshot as durable while a newer one is pending", () => {
     const node = nodeOf(2);
     node.step(snapshotMessage(10n));
     node.step(appendOf(2n, { index: 10n, term: 2n }, entriesOf(2n, 11n, 13n), 12n));
@@ -205,7 +205,7 @@ describe("a follower with asynchronous Readys", () => {
     expect(node.node.hasReady()).toBe(false);
   });
 
-  test("does not take a snapshot for durable before it is", () => {
+  test("does not count a snapshot as persisted before it is durable", () => {
     const node = nodeOf(2);
     node.step(appendOf(2n, { index: 1n, term: 1n }, entriesOf(2n, 2n, 5n), 3n));
     node.settle();
@@ -218,8 +218,8 @@ describe("a follower with asynchronous Readys", () => {
     expect(node.raft.log.persisted).toBe(10n);
   });
 
-  describe("whose entries are overwritten while they are on their way to the disk", () => {
-    /** Entry 2 of term 2 is stored, then entry 2 of term 3 in its place; neither is durable. */
+  describe("entries overwritten before they are durable", () => {
+    /** Entry 2 of term 2 is stored, then replaced by entry 2 of term 3. Neither is durable. */
     function overwritten(): { readonly node: TestNode; readonly first: Ready; readonly second: Ready } {
       const node = nodeOf(3);
       node.step(appendOf(2n, { index: 1n, term: 1n }, entriesOf(2n, 2n, 2n), 1n));
@@ -229,7 +229,7 @@ describe("a follower with asynchronous Readys", () => {
       return { node, first, second };
     }
 
-    test("counts the later write, not the earlier", () => {
+    test("only the later write counts", () => {
       const { node, first, second } = overwritten();
       node.act((raw) => raw.onPersistReady(first.number));
       expect(node.raft.log.persisted).toBe(1n);
@@ -237,7 +237,7 @@ describe("a follower with asynchronous Readys", () => {
       expect(node.raft.log.persisted).toBe(2n);
     });
 
-    test("does not take the first write for the third when the third restores what the first had (A, B, A)", () => {
+    test("the first write does not count for a third that restores it (A, B, A)", () => {
       const { node, first, second } = overwritten();
       // The leader of term 4 has the entry of term 2 in its log, and commits it.
       node.step(
@@ -247,7 +247,7 @@ describe("a follower with asynchronous Readys", () => {
       expect(third.committedEntries).toEqual([]);
       for (const ready of [first, second]) {
         node.act((raw) => raw.onPersistReady(ready.number));
-        // On the disk is, or will be next, the entry of term 3: it must not be applied as if it were the other.
+        // The disk holds, or soon will, the entry of term 3, which must not be applied in place of the other.
         expect(node.raft.log.persisted).toBe(1n);
         expect(node.node.hasReady()).toBe(false);
       }
@@ -258,7 +258,7 @@ describe("a follower with asynchronous Readys", () => {
       ]);
     });
 
-    test("does not count a write as durable while a Ready after the next one replaces its entries", () => {
+    test("a write does not count while any later Ready replaces its entries", () => {
       const node = nodeOf(3);
       const previous = { index: 1n, term: 1n };
       node.step(appendOf(2n, previous, entriesOf(2n, 2n, 2n), 1n));
@@ -276,7 +276,7 @@ describe("a follower with asynchronous Readys", () => {
       expect(node.raft.log.persisted).toBe(2n);
     });
 
-    test("counts all of them when they become durable together", () => {
+    test("all writes count when they become durable together", () => {
       const { node, second } = overwritten();
       node.step(appendOf(4n, { index: 1n, term: 1n }, entriesOf(2n, 2n, 2n), 2n));
       const third = takeAsync(node);
@@ -288,7 +288,7 @@ describe("a follower with asynchronous Readys", () => {
 });
 
 describe("a candidate with asynchronous Readys", () => {
-  test("lets votes and refusals wait for its disk, and sends its first appends at once when it has won", () => {
+  test("holds votes and rejections until durable, but sends appends at once as leader", () => {
     const storage = new MemoryStorage();
     storage.applySnapshot(snapshotOf(5n, 5n, [1n, 2n, 3n]));
     const node = new TestNode(1n, { storage });

@@ -1,5 +1,3 @@
-// Changes of membership through RawNode, by hand: proposed, found in the log bit by bit, applied, and left.
-
 import { create, toBinary } from "@bufbuild/protobuf";
 import { describe, expect, test } from "vitest";
 import {
@@ -31,7 +29,7 @@ function encoded(confChange: ConfChange | ConfChangeV2): Uint8Array {
     : toBinary(ConfChangeV2Schema, confChange);
 }
 
-/** A leader alone that applies nothing by itself. */
+/** Returns a single-voter leader that applies nothing automatically. */
 function singleton(): TestNode {
   const leader = new TestNode(1n, { voters: [1n], autoApply: false }).forceLeader();
   leader.settle();
@@ -45,7 +43,7 @@ function lastEntries(node: TestNode, count: bigint): readonly Entry[] {
   return log.slice(end - count, end, Number.POSITIVE_INFINITY, { canAsync: false, purpose: "other" });
 }
 
-describe("a change that is proposed behind a command", () => {
+describe("a proposed membership change", () => {
   const swap = "v2 l1 l3";
   const swapped = { voters: [2n], learners: [3n], votersOutgoing: [1n], learnersNext: [1n] };
   const swapLeft = { voters: [2n], learners: [1n, 3n] };
@@ -105,7 +103,7 @@ describe("a change that is proposed behind a command", () => {
       expect(leader.raft.log.lastIndex()).toBe(proposedAt);
       return;
     }
-    // Left by itself, or by a proposal that names who has asked for it.
+    // The configuration is left automatically, or by a proposal with a context.
     const context = entered.autoLeave === true ? "" : "manual";
     if (context !== "") {
       expect(leader.raft.log.lastIndex()).toBe(proposedAt);
@@ -117,11 +115,11 @@ describe("a change that is proposed behind a command", () => {
     const leave = decodeConfChange(leaving.entryType, leaving.data);
     expect(leave.changes).toEqual([]);
     expect(text(leave.context)).toBe(context);
-    // As if it were committed: the other voters do not exist.
+    // Applied as if it were committed, because the other voters do not exist.
     expect(leader.act((raw) => raw.applyConfChange(leave))).toMatchObject({ ...PLAIN_MEMBERS, ...left });
   });
 
-  test("that is a duplicate is no obstacle to the next", () => {
+  test("that is a duplicate does not block the next one", () => {
     const leader = singleton();
     for (const confChange of [changeV1("v1"), changeV1("v1"), changeV1("v2")]) {
       leader.proposeConfChange(confChange);
@@ -136,14 +134,14 @@ describe("a change that is proposed behind a command", () => {
     expect(leader.confStates.at(-1)?.voters).toEqual([1n, 2n]);
   });
 
-  test("is told, with its context, to whoever applies it", () => {
+  test("keeps its context in the committed entry", () => {
     const leader = singleton();
     leader.act((raw) => raw.proposeConfChange(bytes("asked by 7"), changeV1("l2")));
     leader.settle();
     expect(text(leader.committed.at(-1)?.context ?? bytes(""))).toBe("asked by 7");
   });
 
-  test("may be turned down by the application, which then does not apply it: the next one goes through", () => {
+  test("that the application skips does not block the next one", () => {
     const leader = singleton();
     leader.proposeConfChange(changeV1("l2"));
     leader.settle();
@@ -153,7 +151,7 @@ describe("a change that is proposed behind a command", () => {
     expect(lastEntries(leader, 1n)[0]?.data).toEqual(encoded(changeV1("l3")));
   });
 
-  test("with data that is no change is refused whole", () => {
+  test("with malformed data causes the whole proposal to be rejected", () => {
     const leader = singleton();
     const before = leader.raft.log.lastIndex();
     const [valid] = lastEntries(singleton(), 1n);
@@ -167,7 +165,7 @@ describe("a change that is proposed behind a command", () => {
   });
 });
 
-test("a joint configuration that was entered by a leader deposed in between is left when it leads again", () => {
+test("a deposed leader leaves its joint configuration when it leads again", () => {
   const node = singleton();
   node.propose("somedata");
   node.proposeConfChange(change("l2", Implicit));

@@ -1,6 +1,3 @@
-// The inputs of RawNode: which messages it takes, how requests find the leader, what can be changed while it runs, and
-// what its status tells.
-
 import { describe, expect, test } from "vitest";
 import {
   isLocalMessage,
@@ -27,7 +24,7 @@ const RESPONSES = [
 
 describe("step", () => {
   test.each(ALL_TYPES.map((msgType) => ({ msgType, name: MessageType[msgType] })))(
-    "takes $name from the network only if it is made to travel",
+    "accepts $name only if it is not a local message",
     ({ msgType, name }) => {
       const local = LOCAL.includes(name);
       expect(isLocalMessage(msgType)).toBe(local);
@@ -44,7 +41,7 @@ describe("step", () => {
     },
   );
 
-  test("takes answers from members only, and requests from anybody", () => {
+  test("accepts responses only from members, and requests from any node", () => {
     const node = new TestNode(1n, { voters: VOTERS });
     for (const msgType of ALL_TYPES) {
       const name = MessageType[msgType];
@@ -59,7 +56,7 @@ describe("step", () => {
     { what: "without a term", fields: { from: 2n, term: 0n } },
     { what: "has no sender", fields: { from: 0n, term: 9n } },
     { what: "in the name of the node itself", fields: { from: 1n, term: 9n } },
-  ])("ignores what comes $what, whatever the type and the role: it cannot come from a peer", ({ fields }) => {
+  ])("ignores an invalid message of any type in any role ($what)", ({ fields }) => {
     const requests = ["MsgPropose", "MsgReadIndex", "MsgTransferLeader"];
     for (const msgType of ALL_TYPES.filter((type) => !requests.includes(MessageType[type] ?? ""))) {
       for (const role of ["follower", "candidate", "leader"]) {
@@ -74,7 +71,7 @@ describe("step", () => {
     }
   });
 
-  test("takes the wish of another node to lead, and of nobody: those who pass it on name a term", () => {
+  test("accepts a forwarded transfer request only if it has a term", () => {
     const leader = new TestNode(1n, { voters: VOTERS }).forceLeader();
     leader.takeMessages();
     const wish = (from: bigint, term: bigint) =>
@@ -83,14 +80,14 @@ describe("step", () => {
     wish(2n, 0n);
     expect(leader.trace.at(-1)).toMatchObject({ type: "messageIgnored", reason: "malformed" });
     expect(leader.node.status().leadTransferee).toBeUndefined();
-    // A follower may pass on that this node is to lead, which it does.
+    // A follower may forward a transfer to this node, which already leads.
     wish(1n, term);
     expect(leader.trace.at(-1)).toMatchObject({ type: "messageIgnored", reason: "alreadyThere" });
     wish(2n, term);
     expect(leader.node.status().leadTransferee).toBe(2n);
   });
 
-  test("of a response with a later term from a non-member changes nothing", () => {
+  test("ignores a non-member's response with a higher term", () => {
     const node = new TestNode(1n, { voters: VOTERS }).forceLeader();
     const before = node.node.status();
     const stranger = newMessage(MessageType.MsgHeartbeatResponse, 1n, { from: 9n, term: 99n });
@@ -100,7 +97,7 @@ describe("step", () => {
 });
 
 describe("a read", () => {
-  test("of the leader itself comes out of one Ready", () => {
+  test("on a single-voter leader completes in one Ready", () => {
     const node = new TestNode(1n, { storage: MemoryStorage.withConfState({ voters: [1n] }) }).forceLeader();
     node.settle();
     node.act((raw) => raw.readIndex(bytes("somedata")));
@@ -112,7 +109,7 @@ describe("a read", () => {
     expect(node.node.ready().readStates).toEqual([]);
   });
 
-  test("that finds a deposed leader goes on to the new one, in the name of who asked, without a term", () => {
+  test("is forwarded by a deposed leader with its original sender and no term", () => {
     const network = Network.ofSize(3);
     network.campaign(1);
     const forwarded: Message[] = [];
@@ -141,7 +138,7 @@ describe("a read", () => {
         entries: [{ data: bytes("testdata") }],
       },
     ]);
-    // The answer goes to node 2, not to the node in between.
+    // The response goes to node 2, not to the intermediate node.
     for (const message of forwarded.slice(0, 1)) deposed.act((raw) => raw.step(message));
     network.settle();
     expect(network.node(2).readStates.map(({ requestCtx }) => text(requestCtx))).toEqual(["testdata"]);
@@ -150,7 +147,7 @@ describe("a read", () => {
 });
 
 describe("a proposal", () => {
-  test("of a follower reaches the leader, unless that follower is told not to pass it on", () => {
+  test("is forwarded by a follower unless forwarding is disabled", () => {
     const network = Network.of(
       VOTERS.map(
         (id) => new TestNode(id, { voters: VOTERS, config: { disableProposalForwarding: id === 3n } }),
@@ -163,7 +160,7 @@ describe("a proposal", () => {
     expect(network.node(3).committedData()).toEqual(["passed on", "of the leader"]);
   });
 
-  test("of a leader is taken even if it is told not to pass on any", () => {
+  test("is accepted by a leader even if forwarding is disabled", () => {
     const node = new TestNode(1n, {
       voters: [1n],
       config: { disableProposalForwarding: true },
@@ -171,14 +168,14 @@ describe("a proposal", () => {
     expect(node.propose("x")).toMatchObject({ accepted: true });
   });
 
-  test("of a node without a leader is refused", () => {
+  test("is rejected by a node without a leader", () => {
     const node = new TestNode(1n, { voters: VOTERS });
     expect(node.propose("x")).toEqual({ accepted: false, reason: "noLeader" });
     node.forceCandidate();
     expect(node.propose("x")).toEqual({ accepted: false, reason: "noLeader" });
   });
 
-  test("of a leader that is cut off is refused when too much is uncommitted, and taken again after a commit", () => {
+  test("is rejected at the uncommitted limit, and accepted after a commit", () => {
     const config = { maxUncommittedSize: 12, maxSizePerMsg: 12 };
     const node = new TestNode(1n, { voters: [1n], config }).forceLeader();
     node.settle();
@@ -188,7 +185,7 @@ describe("a proposal", () => {
     expect(node.propose("hello world!")).toMatchObject({ accepted: true });
   });
 
-  test("says where its last entry was put", () => {
+  test("returns the position of its last entry", () => {
     const node = new TestNode(1n, { voters: [1n] }).forceLeader();
     const command = (data: string) => ({ context: bytes(""), data: bytes(data) });
     expect(node.act((raw) => raw.proposeBatch([command("2"), command("3")]))).toEqual({
@@ -197,7 +194,7 @@ describe("a proposal", () => {
     });
   });
 
-  test("is the leader's own: the caller may change its bytes afterwards", () => {
+  test("is copied, so the caller may reuse its bytes", () => {
     const node = new TestNode(1n, { voters: [1n] }).forceLeader();
     const data = bytes("before");
     node.act((raw) => raw.propose(data, data));
@@ -213,7 +210,7 @@ describe("skipBcastCommit", () => {
     return network.nodes.map(({ raft }) => raft.log.committed);
   }
 
-  test("lets followers learn of commits late, with whatever is sent next, but for changes of membership", () => {
+  test("delays commit notifications, except for membership changes", () => {
     const network = Network.of(
       VOTERS.map((id) => new TestNode(id, { voters: VOTERS, config: { skipBcastCommit: id === 1n } })),
     );
@@ -239,15 +236,15 @@ describe("skipBcastCommit", () => {
   });
 });
 
-describe("while it runs", () => {
-  test.each([0n, 1n, 5n, 10_000n, -3n])("a node takes the priority %i", (priority) => {
+describe("runtime controls", () => {
+  test.each([0n, 1n, 5n, 10_000n, -3n])("setPriority(%i) applies to the next campaign", (priority) => {
     const node = new TestNode(1n, { voters: VOTERS });
     node.act((raw) => raw.setPriority(priority));
     node.act((raw) => raw.campaign());
     expect(node.takeMessages()).toMatchObject([{ priority }, { priority }]);
   });
 
-  test("a leader can be made to send heartbeats, others not", () => {
+  test("ping() sends heartbeats only on a leader", () => {
     const node = new TestNode(1n, { voters: VOTERS });
     node.act((raw) => raw.ping());
     expect(node.takeMessages()).toEqual([]);
@@ -256,7 +253,7 @@ describe("while it runs", () => {
     expect(typesOf(node.takeMessages())).toEqual(["MsgHeartbeat", "MsgHeartbeat"]);
   });
 
-  test("a follower can be made to forget its leader, and votes for another at once", () => {
+  test("forgetLeader() lets a follower vote for another node at once", () => {
     const config = { checkQuorum: true };
     const node = new TestNode(1n, { voters: VOTERS, config });
     const request = newMessage(MessageType.MsgRequestVote, 1n, {
@@ -275,7 +272,7 @@ describe("while it runs", () => {
     expect(node.takeMessages()).toMatchObject([{ to: 3n, reject: false }]);
   });
 
-  test("a follower that has no leader to forget keeps its election timer: it would never campaign", () => {
+  test("forgetLeader() does not reset the election timer of a leaderless follower", () => {
     const node = new TestNode(1n, { voters: VOTERS });
     node.tick(9);
     node.act((raw) => raw.forgetLeader());
@@ -283,7 +280,7 @@ describe("while it runs", () => {
     expect(node.role).toBe("candidate");
   });
 
-  test.each(["leader", "candidate", "leaseBased"])("forgetLeader is nothing to a %s", (what) => {
+  test.each(["leader", "candidate", "leaseBased"])("forgetLeader() has no effect on a %s node", (what) => {
     const lease = what === "leaseBased" ? ({ checkQuorum: true, readOnlyOption: "leaseBased" } as const) : {};
     const node = new TestNode(1n, { voters: VOTERS, config: lease });
     if (what === "leader") node.forceLeader();
@@ -305,7 +302,7 @@ describe("while it runs", () => {
 });
 
 describe("the status", () => {
-  test("of a follower tells its state and nothing of others; of a leader also every member's progress", () => {
+  test("includes every member's progress only on a leader", () => {
     const node = new TestNode(1n, { voters: [1n, 2n], learners: [3n] });
     expect(node.node.status()).toMatchObject({
       id: 1n,
@@ -335,7 +332,7 @@ describe("the status", () => {
     ]);
   });
 
-  test("is a copy that never shows a later state, and cannot change the node", () => {
+  test("is a copy that is independent of the node", () => {
     const node = new TestNode(1n, { voters: [1n, 2n] }).forceLeader();
     const status = node.node.status();
     status.confState.voters.push(9n);
@@ -347,7 +344,7 @@ describe("the status", () => {
   });
 });
 
-test("a proposal that a follower passes on keeps its entries as they came", () => {
+test("a follower forwards a proposal's entries unchanged", () => {
   const network = Network.ofSize(2);
   network.campaign(1);
   const entries = [newNormalEntry(0n, 0n, bytes("data"), bytes("context"))];

@@ -1,5 +1,4 @@
-// What a Ready holds, field by field: after a start, a restart, an election, a proposal, a snapshot, an overwritten
-// log. The storage is in memory and does only what the test says.
+// Checks a Ready field by field. The storage is in memory and is written only by the test.
 
 import { describe, expect, test } from "vitest";
 import {
@@ -30,7 +29,7 @@ const NOTHING = {
 
 const QUIET_LIGHT = { commitIndex: undefined, committedEntries: [], messages: [] };
 
-/** Takes a Ready, stores and applies it; what follows from that is in the LightReady. */
+/** Stores and advances a Ready, and returns the resulting LightReady. */
 function storeAndAdvance(node: TestNode, ready: Ready) {
   store(node.storage, ready);
   return node.act((raw) => raw.advance(ready));
@@ -40,15 +39,15 @@ function singleton(): TestNode {
   return new TestNode(1n, { storage: MemoryStorage.withConfState({ voters: [1n] }) });
 }
 
-describe("a node that starts alone", () => {
-  test("has nothing to do, is elected, commits its first entry and then a command, Ready by Ready", () => {
+describe("a single voter", () => {
+  test("produces the expected Readys from startup to its first committed command", () => {
     const node = singleton();
     expect(node.node.hasReady()).toBe(false);
     const first = node.node.ready();
     expect(first).toEqual({ ...NOTHING, number: 1 });
     expect(storeAndAdvance(node, first)).toEqual(QUIET_LIGHT);
 
-    // Upstream's singleton leads at once; here its vote for itself counts when it is durable.
+    // Upstream's single voter leads at once. Here its own vote counts only once it is durable.
     node.act((raw) => raw.campaign());
     const vote = node.node.ready();
     expect(vote).toEqual({
@@ -82,7 +81,7 @@ describe("a node that starts alone", () => {
     expect(proposed).toEqual({
       ...NOTHING,
       number: 4,
-      // The commit index that the LightReady before it told.
+      // This is the commit index that the previous LightReady reported.
       hardState: newHardState(2n, 1n, 2n),
       entries: command,
       mustSync: true,
@@ -97,7 +96,7 @@ describe("a node that starts alone", () => {
 });
 
 describe("a node that restarts", () => {
-  test("is handed the committed entries that it has not applied, and nothing to store", () => {
+  test("gets its unapplied committed entries, and nothing to store", () => {
     const storage = new MemoryStorage();
     storage.setConfState(newConfState({ voters: [1n, 2n] }));
     storage.append(entriesOf(1n, 1n, 2n));
@@ -109,7 +108,7 @@ describe("a node that restarts", () => {
     expect(node.node.hasReady()).toBe(false);
   });
 
-  test("goes on behind the snapshot that its log begins with", () => {
+  test("resumes after the snapshot at the start of its log", () => {
     const storage = new MemoryStorage();
     storage.applySnapshot(snapshotOf(2n, 1n, [1n, 2n]));
     storage.append(entriesOf(1n, 3n, 3n));
@@ -121,7 +120,7 @@ describe("a node that restarts", () => {
     expect(node.node.hasReady()).toBe(false);
   });
 
-  test("is handed nothing that it says it has applied", () => {
+  test("gets no entries up to config.applied", () => {
     const storage = new MemoryStorage();
     storage.setConfState(newConfState({ voters: [1n, 2n] }));
     storage.append(entriesOf(1n, 1n, 5n));
@@ -130,7 +129,7 @@ describe("a node that restarts", () => {
     expect(range(node.node.ready().committedEntries)).toBe("4..4");
   });
 
-  test("with a state machine ahead of its log gets the missing entries to store, and only newer ones to apply", () => {
+  test("with its state machine ahead of its log stores missing entries without reapplying", () => {
     const storage = new MemoryStorage();
     storage.setConfState(newConfState({ voters: [1n, 2n, 3n] }));
     storage.append(entriesOf(1n, 1n, 8n));
@@ -147,7 +146,7 @@ describe("a node that restarts", () => {
     expect(node.node.status().applied).toBe(12n);
   });
 
-  test("with a state machine ahead of its log applies anew what lies behind a snapshot that is older", () => {
+  test("with its state machine ahead of its log reapplies entries after an older snapshot", () => {
     const storage = new MemoryStorage();
     storage.setConfState(newConfState({ voters: [1n, 2n, 3n] }));
     storage.append(entriesOf(1n, 1n, 5n));
@@ -158,7 +157,7 @@ describe("a node that restarts", () => {
     node.step(appendOf(2n, { index: 8n, term: 1n }, entriesOf(1n, 9n, 10n), 10n));
     const ready = node.node.ready();
     expect(ready).toMatchObject({ snapshot, committedEntries: [] });
-    // Until the snapshot is applied, nothing behind it is.
+    // No later entry is returned until the snapshot is applied.
     store(node.storage, ready);
     expect(node.act((raw) => raw.advanceAppend(ready)).committedEntries).toEqual([]);
     node.act((raw) => raw.advanceApplyTo(8n));
@@ -166,8 +165,8 @@ describe("a node that restarts", () => {
   });
 });
 
-test("whose log holds a second membership change knows after a crash that the first one is committed", () => {
-  // Its membership and its state machine are rebuilt from the log, and no LightReady's commit index is stored.
+test("storing a second membership change also stores the commit of the first", () => {
+  // The membership and the state machine are rebuilt from the log, and no LightReady's commit index is stored.
   const storage = MemoryStorage.withConfState({ voters: [1n] });
   const node = new TestNode(1n, { storage });
   const work = () => {
@@ -185,7 +184,7 @@ test("whose log holds a second membership change knows after a crash that the fi
   node.proposeConfChange(changeV1("v3"));
   storeAndAdvance(node, node.node.ready());
   const restarted = new TestNode(1n, { storage });
-  // Alone it would win, while 2 and 3 may have elected another.
+  // The node would win alone, while 2 and 3 may have elected another leader.
   expect(restarted.act((raw) => raw.campaign())).toEqual({ accepted: false, reason: "pendingConfChange" });
 });
 
@@ -217,7 +216,7 @@ describe("mustSync", () => {
     },
     { what: "a commit index alone", message: heard({ commit: 1n }), mustSync: false },
     { what: "an answer alone", message: heard({}), mustSync: false },
-  ])("of a Ready with $what is $mustSync", ({ message, mustSync }) => {
+  ])("is $mustSync for a Ready with $what", ({ message, mustSync }) => {
     const node = new TestNode(1n, { voters: VOTERS, logTerms: [1n, 2n], term: 2n });
     node.step(message);
     expect(node.node.ready().mustSync).toBe(mustSync);
@@ -230,7 +229,7 @@ describe("a follower's Ready", () => {
     return new TestNode(1n, { storage: MemoryStorage.withConfState({ voters: [1n, 2n] }), autoApply: false });
   }
 
-  test("with a snapshot has the entries behind it and no committed ones: those wait until it is applied", () => {
+  test("withholds committed entries until its snapshot is applied", () => {
     const node = follower();
     const early = entriesOf(2n, 2n, 19n);
     node.step(appendOf(2n, { index: 1n, term: 1n }, early, 5n));
@@ -264,14 +263,14 @@ describe("a follower's Ready", () => {
     });
     expect(typesOf(second.persistedMessages)).toEqual(["MsgAppendResponse", "MsgAppendResponse"]);
     store(node.storage, second);
-    // Upstream hands out committed entries here, beside a snapshot that is still being applied.
+    // Upstream returns committed entries here, while the snapshot is still being applied.
     expect(node.act((raw) => raw.advanceAppend(second))).toEqual(QUIET_LIGHT);
     expect(node.node.hasReady()).toBe(false);
     node.act((raw) => raw.advanceApplyTo(10n));
     expect(node.node.ready().committedEntries).toEqual(late.slice(0, 2));
   });
 
-  test("holds a snapshot, as it does entries, until it is told that the storage has it", () => {
+  test("repeats a snapshot until the Ready is advanced", () => {
     const node = follower();
     const snapshot = newSnapshot(10n, 3n, newConfState({ voters: [1n, 2n] }));
     node.step(newMessage(MessageType.MsgSnapshot, 1n, { from: 2n, term: 3n, snapshot }));
@@ -283,7 +282,7 @@ describe("a follower's Ready", () => {
     expect(node.node.hasReady()).toBe(false);
   });
 
-  test("hands out of an overwritten log only what is still on the disk", () => {
+  test("lists as committed only the durable entries of an overwritten log", () => {
     const storage = MemoryStorage.withConfState({ voters: [1n, 2n, 3n] });
     const node = new TestNode(1n, { storage, autoApply: false });
     const old = entriesOf(2n, 2n, 4n);
@@ -303,7 +302,7 @@ describe("a follower's Ready", () => {
 });
 
 describe("a Ready", () => {
-  test("holds what is new since the one before, once", () => {
+  test("contains each update once", () => {
     const node = new TestNode(1n, { voters: [1n, 2n], logTerms: [1n], term: 1n });
     node.step(newMessage(MessageType.MsgHeartbeat, 1n, { from: 2n, term: 2n, commit: 1n }));
     expect(node.node.ready()).toMatchObject({ hardState: newHardState(2n, 0n, 1n), messages: [{ to: 2n }] });
@@ -311,7 +310,7 @@ describe("a Ready", () => {
     expect(node.node.ready()).toEqual({ ...NOTHING, number: 2 });
   });
 
-  test("that is advanced a second time is old news", () => {
+  test("can be advanced twice without effect", () => {
     const node = new TestNode(1n, { voters: [1n] });
     node.act((raw) => raw.campaign());
     const ready = node.node.ready();
@@ -322,7 +321,7 @@ describe("a Ready", () => {
     expect(node.raft.log.unstable.entries).toEqual(entries);
   });
 
-  test("does not lose a message that is made before the one before it has been advanced", () => {
+  test("does not lose a message created between ready() and advanceAppend()", () => {
     const node = new TestNode(1n, { voters: [1n, 2n] });
     node.step(newMessage(MessageType.MsgHeartbeat, 1n, { from: 2n, term: 2n }));
     const ready = node.node.ready();
@@ -334,7 +333,7 @@ describe("a Ready", () => {
     ]);
   });
 
-  test("belongs to the embedder: the node goes on whatever is done to its lists", () => {
+  test("can be mutated without affecting the node", () => {
     const node = singleton();
     node.forceLeader();
     node.settle();
@@ -350,7 +349,7 @@ describe("a Ready", () => {
     expect(node.raft.term).toBe(2n);
   });
 
-  test("is announced by hasReady, which says no when there is nothing in it", () => {
+  test("is empty exactly when hasReady() is false", () => {
     const node = new TestNode(1n, { voters: [1n, 2n] });
     for (let round = 0; round < 200; round += 1) {
       node.tick();

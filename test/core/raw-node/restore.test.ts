@@ -1,4 +1,4 @@
-// Taking over a snapshot that no peer has sent: how a node that waits with an empty log begins a group while it runs.
+// Restoring a snapshot that no peer has sent lets a running node with an empty log start a group.
 
 import { expect, test } from "vitest";
 import { MemoryStorage, newConfState, newHardState, newSnapshot } from "../../../src/core/index.js";
@@ -10,7 +10,7 @@ function waiting(): TestNode {
   return new TestNode(1n, { storage: new MemoryStorage(), config: PLAIN });
 }
 
-test("a node with an empty log comes out of it as if it had been started with its members", () => {
+test("restoring a snapshot bootstraps a node with an empty log", () => {
   const node = waiting();
   expect(node.act((raw) => raw.restore(newSnapshot(1n, 1n, ALONE)))).toBe(true);
   node.settle();
@@ -21,13 +21,13 @@ test("a node with an empty log comes out of it as if it had been started with it
   expect([node.storage.firstIndex(), node.storage.lastIndex()]).toEqual([2n, 1n]);
   const { leaderId, raftState } = node.node.status().softState;
   expect([leaderId, raftState]).toEqual([0n, "follower"]);
-  // It holds an election alone, and the group is there.
+  // The node wins an election alone, which starts the group.
   node.timeOut();
   node.settle();
   expect(node.role).toBe("leader");
 });
 
-test("a term that is higher already stays, and nobody leads it", () => {
+test("restoring keeps a higher term and its vote", () => {
   const storage = new MemoryStorage();
   storage.setHardState(newHardState(5n, 2n, 0n));
   const node = new TestNode(1n, { storage, config: PLAIN });
@@ -37,7 +37,7 @@ test("a term that is higher already stays, and nobody leads it", () => {
   expect(node.leader).toBe(0n);
 });
 
-test("one that names other members only, or lies behind what is committed, is not taken", () => {
+test("a snapshot that excludes the node or is behind the commit index is ignored", () => {
   const stranger = waiting();
   const others = newConfState({ voters: [2n, 3n] });
   expect(stranger.act((raw) => raw.restore(newSnapshot(1n, 1n, others)))).toBe(false);
@@ -49,7 +49,7 @@ test("one that names other members only, or lies behind what is committed, is no
   expect(member.storage.lastIndex()).toBe(3n);
 });
 
-test.each(["candidate", "leader"])("a %s does not give its log up for one of its own term", (role) => {
+test.each(["candidate", "leader"])("a %s ignores a snapshot of its own term", (role) => {
   const node = new TestNode(1n, { voters: [1n, 2n] });
   if (role === "leader") node.forceLeader();
   else node.forceCandidate();

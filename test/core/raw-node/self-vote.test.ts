@@ -1,5 +1,5 @@
-// What a node says to itself counts only when it is on its disk: its vote as a candidate, its acknowledgement as a
-// leader. Otherwise a crash could take back what an election or a commit was built on.
+// A candidate's own vote and a leader's own acknowledgement count only once they are durable. Otherwise a crash could undo the
+// basis of an election or a commit.
 
 import { describe, expect, test } from "vitest";
 import { MemoryStorage, MessageType, newMessage } from "../../../src/core/index.js";
@@ -13,7 +13,7 @@ function answer(node: TestNode, from: bigint, reject: boolean, term = node.raft.
 }
 
 describe("a candidate's vote for itself", () => {
-  test("counts when it is durable, and not before", () => {
+  test("counts only once it is durable", () => {
     const node = new TestNode(1n, { voters: VOTERS });
     node.act((raw) => raw.campaign());
     const ready = node.node.ready();
@@ -25,7 +25,7 @@ describe("a candidate's vote for itself", () => {
     expect(node.role).toBe("leader");
   });
 
-  test("counts also when a later Ready without it is the one that is said to be durable", () => {
+  test("counts when a later Ready is reported as durable", () => {
     const node = new TestNode(1n, { voters: VOTERS });
     node.act((raw) => raw.campaign());
     const first = node.node.ready();
@@ -41,7 +41,7 @@ describe("a candidate's vote for itself", () => {
     expect(node.role).toBe("leader");
   });
 
-  test("makes nobody leader by itself alone, unless it is the only voter", () => {
+  test("suffices only for a single voter", () => {
     for (const { voters, role } of [
       { voters: [1n], role: "leader" },
       { voters: [1n, 2n], role: "candidate" },
@@ -57,7 +57,7 @@ describe("a candidate's vote for itself", () => {
   });
 
   test.each([{ preVote: false }, { preVote: true }])(
-    "that becomes durable after the election was lost does not bring it back (pre-vote: $preVote)",
+    "does not revive a lost election when it becomes durable (pre-vote: $preVote)",
     ({ preVote }) => {
       const node = new TestNode(1n, { voters: VOTERS, config: { preVote } });
       node.act((raw) => raw.campaign());
@@ -76,7 +76,7 @@ describe("a candidate's vote for itself", () => {
     },
   );
 
-  test("of an earlier campaign is no vote in the next", () => {
+  test("from an earlier campaign does not count in the next", () => {
     const node = new TestNode(1n, { voters: VOTERS });
     node.act((raw) => raw.campaign());
     const first = node.node.ready();
@@ -98,14 +98,14 @@ describe("a candidate's vote for itself", () => {
     node.act((raw) => raw.campaign());
     node.step(newMessage(MessageType.MsgRequestPreVoteResponse, 1n, { from: 2n, term: 1n }));
     expect(node.role).toBe("candidate");
-    // The answer to the pre-vote is no vote: nobody but the node itself has voted.
+    // A pre-vote response is not a vote, so only the node itself has voted.
     node.settle();
     expect(node.role).toBe("candidate");
   });
 });
 
 describe("a leader", () => {
-  test("of one voter and a learner sends nothing of a term that its disk does not know", () => {
+  test("with one learner sends nothing until its term is durable", () => {
     const storage = MemoryStorage.withConfState({ voters: [1n], learners: [2n] });
     const node = new TestNode(1n, { storage });
     node.act((raw) => raw.campaign());
@@ -118,7 +118,7 @@ describe("a leader", () => {
     expect(storage.initialState().hardState).toMatchObject({ term: 2n, vote: 1n });
   });
 
-  test("of one voter commits nothing that is not on its disk", () => {
+  test("that is the only voter commits only durable entries", () => {
     const leader = new TestNode(1n, { voters: [1n] }).forceLeader();
     leader.settle();
     leader.propose("x");
@@ -132,7 +132,7 @@ describe("a leader", () => {
     expect(leader.raft.log.committed).toBe(2n);
   });
 
-  test("does not count entries of an earlier leadership that were replaced before they were durable", () => {
+  test("does not count its entries as persisted if they were replaced first", () => {
     const node = new TestNode(1n, { voters: VOTERS }).forceLeader();
     node.propose("lost");
     const early = node.node.ready();

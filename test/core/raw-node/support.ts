@@ -1,4 +1,4 @@
-// For tests that go through Ready by hand: what an embedder does with one, step by step.
+// Helpers for tests that process each Ready by hand.
 
 import {
   type Entry,
@@ -11,7 +11,7 @@ import {
 } from "../../../src/core/index.js";
 import { bytes } from "../../support/test-node.js";
 
-/** Stores all that a Ready holds, in the order that is asked for. */
+/** Stores the contents of a Ready in the required order. */
 export function store(storage: MemoryStorage, ready: Ready): void {
   if (ready.snapshot !== undefined) storage.applySnapshot(ready.snapshot);
   storage.append(ready.entries);
@@ -37,7 +37,7 @@ export function appendOf(
   return newMessage(MessageType.MsgAppend, 1n, { from: 2n, term, index, logTerm, entries, commit });
 }
 
-/** `from..to`, or nothing: the indexes of neighbouring entries. */
+/** Formats the indexes of consecutive entries as `from..to`, or as an empty string. */
 export function range(entries: readonly Entry[]): string {
   const [first, last] = [entries[0], entries.at(-1)];
   return first === undefined || last === undefined ? "" : `${first.index}..${last.index}`;

@@ -1,5 +1,5 @@
-// The window of unanswered appends: against a plain array, and the cases that have gone wrong elsewhere (an empty
-// window freed, a byte count that survives a reset, a ring that grows while it wraps).
+// Compares the inflight window with a plain array, and covers bugs of other implementations: freeing an empty window, a byte
+// count that survives a reset, and growing a wrapped ring.
 
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
@@ -14,7 +14,7 @@ function filled(capacity: number, upTo: bigint): Inflights {
   return inflights;
 }
 
-/** Frees one after another and notes after which indexes the count went down: the content, oldest first. */
+/** Empties the window and returns the indexes that it held, oldest first. */
 function drain(inflights: Inflights, upTo: bigint): bigint[] {
   const content: bigint[] = [];
   for (let index = 0n; index <= upTo; index++) {
@@ -34,7 +34,7 @@ describe("a window", () => {
     expect(inflights.count).toBe(10);
   });
 
-  test("refuses to take in more than its capacity, and keeps what it has", () => {
+  test("throws when adding beyond its capacity", () => {
     const inflights = filled(3, 3n);
     expect(() => inflights.add(4n, 1)).toThrow(InvariantViolation);
     expect(inflights.count).toBe(3);
@@ -52,7 +52,7 @@ describe("a window", () => {
     expect(drain(inflights, 20n)).toEqual([14n, 15n]);
   });
 
-  test("is not moved by an acknowledgement that is older than its content", () => {
+  test("ignores a stale acknowledgement", () => {
     const inflights = filled(10, 10n);
     inflights.freeTo(5n);
     inflights.freeTo(3n);
@@ -73,7 +73,7 @@ describe("a window", () => {
     expect(closed.full()).toBe(true);
   });
 
-  test("takes a message of several entries as one slot", () => {
+  test("counts a message of several entries as one slot", () => {
     const inflights = new Inflights(2, NO_LIMIT);
     inflights.add(100n, 5_000);
     expect([inflights.count, inflights.bytes, inflights.full()]).toEqual([1, 5_000, false]);
@@ -84,8 +84,8 @@ describe("a window", () => {
   });
 });
 
-describe("a message that grows before it has left", () => {
-  test("stays one message, is freed by its new last index, and counts its new size", () => {
+describe("growLast", () => {
+  test("updates the last message's index and size without using a slot", () => {
     const inflights = filled(3, 2n);
     inflights.growLast(5n, 40);
     expect([inflights.count, inflights.bytes]).toEqual([2, 42]);
@@ -95,7 +95,7 @@ describe("a message that grows before it has left", () => {
     expect([inflights.count, inflights.bytes]).toEqual([0, 0]);
   });
 
-  test("may be in a full window, and in one that has wrapped around", () => {
+  test("works in a full window that has wrapped around", () => {
     const inflights = filled(3, 3n);
     inflights.freeTo(2n);
     inflights.add(4n, 1);
@@ -105,7 +105,7 @@ describe("a message that grows before it has left", () => {
     expect(drain(inflights, 20n)).toEqual([3n, 4n, 9n]);
   });
 
-  test("must be under way", () => {
+  test("throws on an empty window", () => {
     expect(() => new Inflights(3, NO_LIMIT).growLast(1n, 1)).toThrow(InvariantViolation);
   });
 });
@@ -127,7 +127,7 @@ describe("the byte limit", () => {
     if (full) expect(() => inflights.add(9n, 1)).toThrow(InvariantViolation);
   });
 
-  test("counts from nothing again after a reset, so that a window never stays full of what is gone", () => {
+  test("starts from zero after a reset", () => {
     const inflights = new Inflights(10, 100);
     inflights.add(1n, 60);
     inflights.add(2n, 60);
@@ -138,14 +138,14 @@ describe("the byte limit", () => {
     expect([inflights.bytes, inflights.full()]).toEqual([60, false]);
   });
 
-  test("gives its memory back with a reset", () => {
+  test("releases its buffer on a reset", () => {
     const inflights = filled(100, 20n);
     expect(inflights.bufferCapacity).toBe(32);
     inflights.reset();
     expect(inflights.bufferCapacity).toBe(0);
   });
 
-  test("counts the right size for each message when a ring that has wrapped around grows", () => {
+  test("keeps each message's size when a wrapped ring grows", () => {
     const inflights = new Inflights(100, NO_LIMIT);
     const sizeOf = (index: bigint): number => 2 ** Number(index);
     for (let index = 1n; index <= 16n; index++) inflights.add(index, sizeOf(index));
@@ -159,7 +159,7 @@ describe("the byte limit", () => {
     expect(inflights.bytes).toBe(0);
   });
 
-  test("is freed with the messages, each by its own size", () => {
+  test("frees each message's own size", () => {
     const inflights = new Inflights(10, 100);
     inflights.add(1n, 10);
     inflights.add(2n, 20);
@@ -169,8 +169,8 @@ describe("the byte limit", () => {
   });
 });
 
-describe("a change of capacity", () => {
-  test("to more has room at once", () => {
+describe("setCapacity", () => {
+  test("growing frees slots at once", () => {
     const inflights = filled(3, 3n);
     inflights.setCapacity(5);
     expect(inflights.full()).toBe(false);
@@ -180,7 +180,7 @@ describe("a change of capacity", () => {
     expect(drain(inflights, 9n)).toEqual([1n, 2n, 3n, 4n, 5n]);
   });
 
-  test("to more keeps the order of a ring that has wrapped around", () => {
+  test("growing keeps the order of a wrapped ring", () => {
     const inflights = filled(4, 4n);
     inflights.freeTo(3n);
     inflights.add(5n, 1);
@@ -190,7 +190,7 @@ describe("a change of capacity", () => {
     expect(drain(inflights, 30n)).toEqual(Array.from({ length: 17 }, (_, at) => BigInt(at + 4)));
   });
 
-  test("to less stays full until it has come below, and gives memory back when drained", () => {
+  test("shrinking keeps the window full until it drains, then releases memory", () => {
     const inflights = filled(1_024, 100n);
     const before = inflights.bufferCapacity;
     inflights.setCapacity(8);
@@ -205,7 +205,7 @@ describe("a change of capacity", () => {
     expect([inflights.count, inflights.bufferCapacity, inflights.capacity]).toEqual([0, 8, 8]);
   });
 
-  test("to less and back before it has drained leaves nothing behind", () => {
+  test("shrinking and growing again restores the full capacity", () => {
     const inflights = filled(1_024, 16n);
     inflights.setCapacity(8);
     inflights.setCapacity(1_024);
@@ -214,7 +214,7 @@ describe("a change of capacity", () => {
     expect(inflights.full()).toBe(true);
   });
 
-  test("to nothing closes the window for good, even when everything is answered or forgotten", () => {
+  test("a capacity of 0 keeps the window full, even when it is empty", () => {
     const inflights = filled(4, 2n);
     inflights.setCapacity(0);
     inflights.freeTo(2n);
@@ -227,19 +227,16 @@ describe("a change of capacity", () => {
     expect(inflights.count).toBe(1);
   });
 
-  test.for([-1, 1.5, Number.NaN, Number.POSITIVE_INFINITY])(
-    "to %s is refused, and changes nothing",
-    (bad) => {
-      const inflights = filled(4, 4n);
-      expect(() => inflights.setCapacity(bad)).toThrow(ConfigInvalid);
-      expect([inflights.capacity, inflights.full()]).toEqual([4, true]);
-      expect(() => new Inflights(bad, NO_LIMIT)).toThrow(ConfigInvalid);
-    },
-  );
+  test.for([-1, 1.5, Number.NaN, Number.POSITIVE_INFINITY])("throws on %s and changes nothing", (bad) => {
+    const inflights = filled(4, 4n);
+    expect(() => inflights.setCapacity(bad)).toThrow(ConfigInvalid);
+    expect([inflights.capacity, inflights.full()]).toEqual([4, true]);
+    expect(() => new Inflights(bad, NO_LIMIT)).toThrow(ConfigInvalid);
+  });
 });
 
-describe("the memory of a window", () => {
-  test("is none before the first message, grows with the need, and is never more than the capacity", () => {
+describe("a window's buffer", () => {
+  test("is allocated lazily and grows up to the capacity", () => {
     const inflights = new Inflights(100, NO_LIMIT);
     expect(inflights.bufferCapacity).toBe(0);
     inflights.add(1n, 1);
@@ -248,7 +245,7 @@ describe("the memory of a window", () => {
     expect(inflights.bufferCapacity).toBe(100);
   });
 
-  test("stays as it is when it drains, and is given back as far as a smaller capacity has no need of it", () => {
+  test("is kept when the window drains, and shrinks with the capacity", () => {
     const inflights = filled(100, 20n);
     expect(inflights.bufferCapacity).toBe(32);
     inflights.freeTo(20n);
@@ -259,7 +256,7 @@ describe("the memory of a window", () => {
     expect(inflights.bufferCapacity).toBe(8);
   });
 
-  test("is given back when asked, if nothing is in flight", () => {
+  test("is freed by maybeFreeBuffer() only if nothing is in flight", () => {
     const inflights = filled(10, 2n);
     const allocated = inflights.bufferCapacity;
     inflights.maybeFreeBuffer();
@@ -273,7 +270,7 @@ describe("the memory of a window", () => {
   });
 });
 
-test("in any order of calls a window holds what a plain array would", () => {
+test("a window matches a plain array under any sequence of calls", () => {
   type Call =
     | { readonly kind: "add"; readonly step: bigint; readonly bytes: number }
     | { readonly kind: "growLast"; readonly step: bigint; readonly bytes: number }

@@ -1,5 +1,3 @@
-// Votes, quorums and members: what counts, what does not, and that what is handed out cannot reach inside.
-
 import { describe, expect, test } from "vitest";
 import { JointConfig } from "../../../src/core/quorum/joint.js";
 import { MajorityConfig } from "../../../src/core/quorum/majority.js";
@@ -48,7 +46,7 @@ function progressOf(tracker: ProgressTracker, id: NodeId): Progress {
 }
 
 describe("votes", () => {
-  test("count by the first answer of each voter", () => {
+  test("count only the first response of each voter", () => {
     const tracker = trackerOf({ incoming: [1n, 2n, 3n] });
     tracker.recordVote(1n, true);
     tracker.recordVote(2n, false);
@@ -73,7 +71,7 @@ describe("votes", () => {
     expect(tracker.tallyVotes()).toEqual({ granted: 4, rejected: 0, result: "won" });
   });
 
-  test("of one election say nothing in the next", () => {
+  test("are cleared by resetVotes()", () => {
     const tracker = trackerOf({ incoming: [1n, 2n] });
     tracker.recordVote(1n, false);
     expect(tracker.tallyVotes().result).toBe("lost");
@@ -99,7 +97,7 @@ describe("votes", () => {
 });
 
 describe("a quorum", () => {
-  test("is of voters, in both halves, and learners do not help", () => {
+  test("needs a majority of both halves, without learners", () => {
     const tracker = trackerOf({ incoming: [1n, 2n, 3n], outgoing: [1n, 4n, 5n], learners: [6n] });
     expect(tracker.hasQuorum(new Set([1n, 2n]))).toBe(false);
     expect(tracker.hasQuorum(new Set([1n, 2n, 6n]))).toBe(false);
@@ -108,7 +106,7 @@ describe("a quorum", () => {
     expect(tracker.hasQuorum(new Set())).toBe(false);
   });
 
-  test("was recently active if its members have spoken since the last time this was asked", () => {
+  test("is recently active if its members responded since the last check", () => {
     const tracker = trackerOf({ incoming: [1n, 2n, 3n, 4n, 5n] });
     expect(tracker.quorumRecentlyActive(1n), "new members count as active").toBe(true);
     expect(tracker.quorumRecentlyActive(1n), "and only the first time").toBe(false);
@@ -132,14 +130,14 @@ describe("a quorum", () => {
     expect(tracker.quorumRecentlyActive(1n)).toBe(true);
   });
 
-  test("always counts the asker, even before it has counted anything", () => {
+  test("always counts the checking node as active", () => {
     const tracker = trackerOf({ incoming: [1n, 2n] });
     for (const id of tracker.ids()) progressOf(tracker, id).recentActive = false;
     progressOf(tracker, 2n).recentActive = true;
     expect(tracker.quorumRecentlyActive(1n)).toBe(true);
   });
 
-  test("does not count the asker when it is a learner or gone", () => {
+  test("does not count the checking node if it is a learner or removed", () => {
     const tracker = trackerOf({ incoming: [1n, 2n, 3n], learners: [4n] });
     tracker.quorumRecentlyActive(4n);
     for (const self of [4n, 9n]) {
@@ -157,7 +155,7 @@ describe("a quorum", () => {
 });
 
 describe("the index that may be committed", () => {
-  test("is what a majority of the voters matches; learners do not count", () => {
+  test("is the index matched by a majority of voters, without learners", () => {
     const tracker = trackerOf({ incoming: [1n, 2n, 3n], learners: [4n, 5n] });
     for (const [id, matched] of [
       [1n, 9n],
@@ -171,7 +169,7 @@ describe("the index that may be committed", () => {
     expect(tracker.maximalCommittedIndex()).toEqual({ index: 4n, usedGroupCommit: false });
   });
 
-  test("must be in two groups when group commit is on, and then only", () => {
+  test("must be in two groups only when group commit is on", () => {
     const tracker = trackerOf({ incoming: [1n, 2n, 3n] });
     for (const [id, matched, groupId] of [
       [1n, 9n, 1n],
@@ -190,7 +188,7 @@ describe("the index that may be committed", () => {
 });
 
 describe("members", () => {
-  test("are listed in id order, and a list stays as it was when members change", () => {
+  test("are listed in id order, in an immutable array", () => {
     const tracker = trackerOf({ incoming: [9n, 1n, 5n], learners: [3n] });
     const before = tracker.ids();
     expect(before).toEqual([1n, 3n, 5n, 9n]);
@@ -209,7 +207,7 @@ describe("members", () => {
     expect(tracker.get(9n)).toBeUndefined();
   });
 
-  test("that are new start where they are told, count as active, and have the tracker's limits", () => {
+  test("that are new start active, with the given next index and the tracker's limits", () => {
     const tracker = new ProgressTracker(3, 500);
     tracker.applyConf(configuration({ incoming: [1n] }), [{ id: 1n, kind: "add" }], 42n);
     expect(progressOf(tracker, 1n)).toMatchObject({
@@ -223,7 +221,7 @@ describe("members", () => {
     expect(progressOf(tracker, 1n).inflights.full()).toBe(true);
   });
 
-  test("that stay keep their progress, and are learners as the configuration says", () => {
+  test("that stay keep their progress when their role changes", () => {
     const tracker = trackerOf({ incoming: [1n, 2n] });
     const before = progressOf(tracker, 2n);
     before.matched = 7n;
@@ -234,7 +232,7 @@ describe("members", () => {
     expect(before.isLearner).toBe(false);
   });
 
-  test("that are removed and added in one change start anew", () => {
+  test("that are removed and re-added in one change get fresh progress", () => {
     const tracker = trackerOf({ incoming: [1n, 2n] });
     progressOf(tracker, 2n).matched = 7n;
     progressOf(tracker, 2n).commitGroupId = 3n;
@@ -263,7 +261,7 @@ describe("members", () => {
     expect(progressOf(tracker, 3n).isLearner, "it votes until the joint configuration is left").toBe(false);
   });
 
-  test("are reported in id order, in messages that nobody else holds", () => {
+  test("are reported in id order, in a fresh ConfState", () => {
     const tracker = trackerOf({
       incoming: [9n, 10n, 1n],
       outgoing: [3n, 2n],
@@ -285,7 +283,7 @@ describe("members", () => {
     expect(tracker.isVoter(77n)).toBe(false);
   });
 
-  test("are all gone after clearing, and so are votes", () => {
+  test("are removed by clear(), along with their votes", () => {
     const tracker = trackerOf({ incoming: [1n], learners: [2n] });
     tracker.recordVote(1n, true);
     tracker.groupCommit = true;

@@ -1,5 +1,4 @@
-// What a leader knows of one peer: each transition and each rule for late messages, and that no sequence of calls
-// makes it send what is known to be there.
+// Covers each state transition of a Progress and each rule for stale messages. No sequence of calls may resend matched entries.
 
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
@@ -34,7 +33,7 @@ function given({
 }
 
 describe("a new progress", () => {
-  test("probes from where it is told, knows nothing, and may be sent to", () => {
+  test("starts unpaused in Probe at the given index", () => {
     const progress = new Progress(7n, 256, NO_LIMIT);
     expect(progress).toMatchObject({
       state: "Probe",
@@ -48,14 +47,14 @@ describe("a new progress", () => {
   });
 });
 
-describe("a change of state", () => {
+describe("state transitions", () => {
   test.for([
     { from: "Replicate", pendingSnapshot: NO_INDEX, nextIdx: 2n, why: "forgets what is under way" },
     { from: "Snapshot", pendingSnapshot: 10n, nextIdx: 11n, why: "continues behind a snapshot that arrived" },
     { from: "Snapshot", pendingSnapshot: NO_INDEX, nextIdx: 2n, why: "does not trust one that failed" },
     { from: "Probe", pendingSnapshot: NO_INDEX, nextIdx: 2n, why: "starts over" },
   ] as const)(
-    "from $from (snapshot $pendingSnapshot) to Probe $why",
+    "becomeProbe() from $from (snapshot $pendingSnapshot) $why",
     ({ from, pendingSnapshot, nextIdx }) => {
       const progress = given({ state: from, matched: 1n, nextIdx: 5n, pendingSnapshot });
       progress.pause();
@@ -70,19 +69,19 @@ describe("a change of state", () => {
     },
   );
 
-  test("to Probe does not go back behind what a peer matches beyond its snapshot", () => {
+  test("becomeProbe() resumes after the matched index if that is past the snapshot", () => {
     const progress = given({ state: "Snapshot", matched: 15n, pendingSnapshot: 10n });
     progress.becomeProbe();
     expect(progress.nextIdx).toBe(16n);
   });
 
-  test("to Replicate starts behind what is known, whatever was probed", () => {
+  test("becomeReplicate() resumes after the matched index", () => {
     const progress = given({ matched: 1n, nextIdx: 5n });
     progress.becomeReplicate();
     expect(progress).toMatchObject({ state: "Replicate", matched: 1n, nextIdx: 2n });
   });
 
-  test("to Snapshot says where to go on when it has arrived, and sends nothing until then", () => {
+  test("becomeSnapshot() pauses and sets the next index after the snapshot", () => {
     const progress = given({ matched: 1n, nextIdx: 5n });
     progress.becomeSnapshot(10n);
     expect(progress).toMatchObject({ state: "Snapshot", matched: 1n, pendingSnapshot: 10n, nextIdx: 11n });
@@ -94,7 +93,7 @@ describe("a change of state", () => {
     );
   });
 
-  test("empties the window", () => {
+  test("a transition empties the inflight window", () => {
     const progress = given({ state: "Replicate", capacity: 2, maxBytes: 10 });
     progress.sentEntries(1, 9);
     progress.sentEntries(1, 9);
@@ -105,7 +104,7 @@ describe("a change of state", () => {
     expect(progress.isPaused()).toBe(false);
   });
 
-  test("is caught up with its snapshot only in state Snapshot, from the snapshot's index on", () => {
+  test("isSnapshotCaughtUp() holds only in Snapshot, once the snapshot is matched", () => {
     const progress = given({ state: "Snapshot", matched: 9n, pendingSnapshot: 10n });
     expect(progress.isSnapshotCaughtUp()).toBe(false);
     progress.maybeUpdate(10n);
@@ -114,7 +113,7 @@ describe("a change of state", () => {
     expect(progress.isSnapshotCaughtUp()).toBe(false);
   });
 
-  test("after a failed snapshot probes from what is known", () => {
+  test("a failed snapshot resumes probing after the matched index", () => {
     const progress = given({ matched: 3n });
     progress.becomeSnapshot(10n);
     progress.snapshotFailure();
@@ -124,7 +123,7 @@ describe("a change of state", () => {
 });
 
 describe("a reset", () => {
-  test("forgets the peer's log, keeps the reported commit index and the commit group, and takes new limits", () => {
+  test("clears replication state but keeps the commit index and commit group", () => {
     const progress = given({ state: "Replicate", matched: 4n, nextIdx: 9n, capacity: 8 });
     progress.sentEntries(1, 5);
     progress.pendingRequestSnapshot = 3n;
@@ -148,7 +147,7 @@ describe("a reset", () => {
     expect(progress.inflights).toMatchObject({ count: 0, bytes: 0, capacity: 2 });
   });
 
-  test("forgets that a probe or a snapshot was under way: to a new leader the peer is silent for no reason", () => {
+  test("clears a pending probe or snapshot", () => {
     const probed = given({ matched: 2n, nextIdx: 3n });
     probed.sentEntries(1, 5);
     const fed = given({ state: "Replicate", matched: 2n, nextIdx: 3n });
@@ -169,7 +168,7 @@ describe("an acknowledgement", () => {
     { index: 3n, matched: 3n, nextIdx: 5n, isNews: false },
     { index: 4n, matched: 4n, nextIdx: 5n, isNews: true },
     { index: 5n, matched: 5n, nextIdx: 6n, isNews: true },
-  ])("of $index by a peer that matches 3 and is sent 5 next", ({ index, matched, nextIdx, isNews }) => {
+  ])("of $index advances a peer matched at 3 only if it is higher", ({ index, matched, nextIdx, isNews }) => {
     const progress = given({ matched: 3n, nextIdx: 5n });
     progress.pause();
     expect(progress.maybeUpdate(index)).toBe(isNews);
@@ -189,7 +188,7 @@ describe("an acknowledgement", () => {
   });
 });
 
-describe("a refusal", () => {
+describe("a rejection", () => {
   test.for<{
     readonly why: string;
     readonly state: "Probe" | "Replicate";
@@ -328,14 +327,14 @@ describe("a refusal", () => {
     if (state === "Probe") expect(progress.paused).toBe(!taken);
   });
 
-  test("while a snapshot is on its way is stale, so that the snapshot's place is kept", () => {
+  test("is stale while a snapshot is in flight", () => {
     const progress = given({ matched: 2n });
     progress.becomeSnapshot(10n);
     expect(progress.maybeDecrTo(10n, 2n, NO_INDEX)).toBe(false);
     expect(progress.nextIdx).toBe(11n);
   });
 
-  test("with a request for a snapshot is taken even if it is not about the last probe", () => {
+  test("with a snapshot request is accepted even if it is not for the last probe", () => {
     const progress = given({ matched: 2n, nextIdx: 10n });
     progress.pause();
     expect(progress.maybeDecrTo(5n, 5n, 7n)).toBe(true);
@@ -344,7 +343,7 @@ describe("a refusal", () => {
     expect(progress.pendingRequestSnapshot, "the first request stands").toBe(7n);
   });
 
-  test("with a request for a snapshot is stale in Replicate below what is matched, and taken at it", () => {
+  test("with a snapshot request is stale in Replicate only below the matched index", () => {
     const progress = given({ state: "Replicate", matched: 5n, nextIdx: 10n });
     expect(progress.maybeDecrTo(4n, 4n, 5n)).toBe(false);
     expect(progress.pendingRequestSnapshot).toBe(NO_INDEX);
@@ -361,13 +360,16 @@ describe("flow control", () => {
     { state: "Replicate", paused: true, isPaused: false },
     { state: "Snapshot", paused: false, isPaused: true },
     { state: "Snapshot", paused: true, isPaused: true },
-  ] as const)("with room, in $state with paused = $paused: $isPaused", ({ state, paused, isPaused }) => {
-    const progress = given({ state });
-    progress.paused = paused;
-    expect(progress.isPaused()).toBe(isPaused);
-  });
+  ] as const)(
+    "isPaused() in $state with free slots and paused = $paused is $isPaused",
+    ({ state, paused, isPaused }) => {
+      const progress = given({ state });
+      progress.paused = paused;
+      expect(progress.isPaused()).toBe(isPaused);
+    },
+  );
 
-  test("lets one append with entries to a probing peer, and does not reckon with its arrival", () => {
+  test("allows one append in Probe, without advancing the next index", () => {
     const progress = given({ matched: 2n, nextIdx: 3n });
     progress.sentEntries(4, 100);
     expect(progress).toMatchObject({ nextIdx: 3n, paused: true });
@@ -377,13 +379,13 @@ describe("flow control", () => {
     expect(progress.isPaused()).toBe(false);
   });
 
-  test("is not paused by an append without entries to a probing peer", () => {
+  test("does not pause Probe after an empty append", () => {
     const progress = given();
     progress.sentEntries(0, 0);
     expect(progress.isPaused()).toBe(false);
   });
 
-  test("reckons in Replicate with the arrival of every append, one slot each", () => {
+  test("advances the next index and uses one slot per append in Replicate", () => {
     const progress = given({ state: "Replicate", nextIdx: 3n, capacity: 2 });
     progress.sentEntries(4, 100);
     expect(progress).toMatchObject({ nextIdx: 7n, paused: false });
@@ -395,7 +397,7 @@ describe("flow control", () => {
     expect(progress.isPaused()).toBe(false);
   });
 
-  test("reckons with entries added to the last append, which stays one message", () => {
+  test("counts entries added to the last append in the same slot", () => {
     const progress = given({ state: "Replicate", nextIdx: 3n, capacity: 2, maxBytes: 100 });
     progress.sentEntries(1, 10);
     progress.addedToLastAppend(0, 0);
@@ -411,7 +413,7 @@ describe("flow control", () => {
     expect(progress.isPaused()).toBe(false);
   });
 
-  test("is not paused by nothing added to the last append, though the window is full", () => {
+  test("does not pause when no entries are added to the last append", () => {
     const progress = given({ state: "Replicate", capacity: 1 });
     progress.sentEntries(1, 10);
     progress.resume();
@@ -419,7 +421,7 @@ describe("flow control", () => {
     expect(progress.isPaused()).toBe(false);
   });
 
-  test("takes entries added to an append that no window counted as a sending of its own", () => {
+  test("counts entries added to an untracked append as a new append", () => {
     const empty = given({ state: "Replicate", nextIdx: 3n });
     empty.addedToLastAppend(2, 10);
     expect(empty.nextIdx).toBe(5n);
@@ -429,7 +431,7 @@ describe("flow control", () => {
     expect(probing).toMatchObject({ nextIdx: 3n, paused: true });
   });
 
-  test("is paused by bytes as by messages", () => {
+  test("pauses at the byte limit", () => {
     const progress = given({ state: "Replicate", capacity: 100, maxBytes: 1_000 });
     progress.sentEntries(1, 999);
     expect(progress.isPaused()).toBe(false);
@@ -437,7 +439,7 @@ describe("flow control", () => {
     expect(progress.isPaused()).toBe(true);
   });
 
-  test("lets one message without entries through a full window after the peer has spoken, and no entries", () => {
+  test("allows one empty append through a full window after a response", () => {
     const progress = given({ state: "Replicate", capacity: 1 });
     progress.sentEntries(1, 10);
     expect(progress.isPaused()).toBe(true);
@@ -454,7 +456,7 @@ describe("flow control", () => {
     expect(progress.nextIdx, "a refused append must not be reckoned with").toBe(before);
   });
 
-  test("silences a peer whose window has no capacity, whatever it says, until it has some again", () => {
+  test("pauses while the window's capacity is 0", () => {
     const progress = given({ state: "Replicate", capacity: 4 });
     progress.sentEntries(1, 10);
     progress.inflights.setCapacity(0);
@@ -466,7 +468,7 @@ describe("flow control", () => {
     expect(progress.isPaused()).toBe(false);
   });
 
-  test("sends no probe either to a peer whose window has no capacity", () => {
+  test("pauses probes too while the window's capacity is 0", () => {
     const progress = given({ capacity: 1 });
     progress.inflights.setCapacity(0);
     expect(progress.isPaused()).toBe(true);
@@ -474,7 +476,7 @@ describe("flow control", () => {
     expect(progress.isPaused()).toBe(false);
   });
 
-  test("goes on at once when a full window is made larger", () => {
+  test("resumes at once when a full window is enlarged", () => {
     const progress = given({ state: "Replicate", capacity: 1 });
     progress.sentEntries(1, 10);
     progress.inflights.setCapacity(2);
@@ -482,7 +484,7 @@ describe("flow control", () => {
   });
 });
 
-describe("in any order of acknowledgements, refusals, sendings and changes of state", () => {
+describe("random sequences of calls", () => {
   const index = fc.bigInt(0n, 30n);
   type Call = (progress: Progress) => void;
   const call: fc.Arbitrary<Call> = fc.oneof(
@@ -492,7 +494,7 @@ describe("in any order of acknowledgements, refusals, sendings and changes of st
         (progress: Progress) =>
           void progress.maybeDecrTo(rejected, hint, request),
     ),
-    // A refusal of exactly the last append, which random indexes would seldom hit.
+    // A rejection of exactly the last append, which random indexes would rarely hit.
     fc.tuple(index).map(
       ([hint]) =>
         (progress: Progress) =>
@@ -517,7 +519,7 @@ describe("in any order of acknowledgements, refusals, sendings and changes of st
     ),
   );
 
-  test("what is matched never goes back and is never sent again", () => {
+  test("the matched index never decreases and stays below the next index", () => {
     fc.assert(
       fc.property(fc.array(call, { maxLength: 60 }), (calls) => {
         const progress = new Progress(1n, 4, 100);

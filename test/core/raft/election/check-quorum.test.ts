@@ -1,5 +1,5 @@
-// Check-quorum (thesis §6.2, §6.4.1): a leader that hears from no quorum steps down, and nodes that hear from their
-// leader help nobody to depose it.
+// Check-quorum (thesis §6.2, §6.4.1): a leader that hears from no quorum steps down, and nodes that hear from their leader do not
+// vote to depose it.
 
 import { describe, expect, test } from "vitest";
 import { MessageType, newMessage } from "../../../../src/core/index.js";
@@ -28,7 +28,7 @@ describe("check-quorum", () => {
     expect(leader.role).toBe("follower");
   });
 
-  test("asks every fixed election timeout, not every random one", () => {
+  test("uses the fixed election timeout, not the randomised one", () => {
     const config = { checkQuorum: true, randomInt: (_min: number, max: number) => max - 1 };
     const leader = new TestNode(1n, { voters: VOTERS, config }).forceLeader();
     leader.tick(9);
@@ -37,7 +37,7 @@ describe("check-quorum", () => {
     expect(leader.role).toBe("follower");
   });
 
-  test("leaves a leader alone that a quorum answers", () => {
+  test("keeps a leader only while a quorum responds", () => {
     const network = Network.ofSize(3, { config: { checkQuorum: true } });
     network.campaign(1);
     network.isolate(3);
@@ -48,7 +48,7 @@ describe("check-quorum", () => {
     expect(network.node(1).role).toBe("follower");
   });
 
-  test("makes a leader forget its transfer and its pending reads when it steps down", () => {
+  test("drops the transfer and pending reads when the leader steps down", () => {
     const leader = new TestNode(1n, { voters: VOTERS, config: { checkQuorum: true } }).forceLeader();
     leader.act((raw) => raw.readIndex(new Uint8Array([1])));
     leader.act((raw) => raw.transferLeader(2n));
@@ -60,7 +60,7 @@ describe("check-quorum", () => {
   });
 });
 
-describe("the lease of a leader", () => {
+describe("the leader lease", () => {
   function request(voter: TestNode, fields: object = {}): void {
     const { term, log } = voter.raft;
     voter.step(
@@ -81,7 +81,7 @@ describe("the lease of a leader", () => {
     return voter;
   }
 
-  test("makes its followers ignore votes for others, without an answer and without taking their term", () => {
+  test("makes followers ignore vote requests without adopting their term", () => {
     const voter = followerOfThree();
     voter.tick(9);
     request(voter);
@@ -90,7 +90,7 @@ describe("the lease of a leader", () => {
     expect(voter.trace.at(-1)).toMatchObject({ type: "messageIgnored", reason: "leaderLease" });
   });
 
-  test("ends one election timeout after its last message", () => {
+  test("ends one election timeout after the leader's last message", () => {
     const voter = followerOfThree();
     voter.raft.randomizedElectionTimeout = 19;
     voter.tick(10);
@@ -100,7 +100,7 @@ describe("the lease of a leader", () => {
     ]);
   });
 
-  test("does not hold against an election that the leader itself has asked for", () => {
+  test("does not block a leadership transfer", () => {
     const voter = followerOfThree();
     request(voter, { context: new TextEncoder().encode("CampaignTransfer") });
     expect(voter.takeMessages()).toMatchObject([
@@ -108,13 +108,13 @@ describe("the lease of a leader", () => {
     ]);
   });
 
-  test("is not given to a leader that a node has not heard from since it started", () => {
+  test("does not apply until a node has heard from a leader", () => {
     const voter = new TestNode(1n, { voters: VOTERS, logTerms: [1n], config: { checkQuorum: true } });
     request(voter);
     expect(voter.takeMessages()).toMatchObject([{ reject: false }]);
   });
 
-  test("is still honoured by a node that restarts within it, when reads rely on it", () => {
+  test("is honoured after a restart when reads are lease-based", () => {
     const config = { checkQuorum: true, readOnlyOption: "leaseBased" } as const;
     const voter = new TestNode(1n, { voters: VOTERS, logTerms: [2n], config });
     request(voter);
@@ -126,7 +126,7 @@ describe("the lease of a leader", () => {
   });
 });
 
-test("a pre-candidate forgets the leader, so that it can vote for a node that has lost it too", () => {
+test("a pre-candidate forgets its leader, so it can vote for another node", () => {
   const network = Network.ofSize(3, { term: 1n, ...BOTH });
   network.campaign(1);
   network.isolate(3);
@@ -142,7 +142,7 @@ test("a pre-candidate forgets the leader, so that it can vote for a node that ha
   expect(roles(network)).toEqual(["leader", "follower", "preCandidate"]);
   expect(network.nodes.map(({ raft }) => raft.term)).toEqual([4n, 4n, 2n]);
 
-  // Node 1 dies. Node 3 still knows it as the leader of term 2, but has given it up.
+  // Node 1 dies. Node 3 knew it as the leader of term 2, but has forgotten it.
   network.heal();
   network.isolate(1);
   network.node(3).timeOut();

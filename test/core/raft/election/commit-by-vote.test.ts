@@ -1,6 +1,5 @@
-// Vote requests and refusals tell what their sender knows to be committed (etcd-io/etcd#12359). Without that, a
-// group can be left without any node that could win: one has the newest log and does not know that it has become a
-// voter, the others know and lack its entries.
+// Vote requests and rejections carry their sender's commit index (etcd-io/etcd#12359). Without that, a group can have no node
+// that can win: one has the newest log but does not know that it has become a voter, and the others know but lack its entries.
 
 import { describe, expect, test } from "vitest";
 import {
@@ -30,7 +29,7 @@ function fourNodes(options: {
   );
 }
 
-/** Node 1 leads and proposes the change; everybody has it, nobody commits it, and node 4 has one entry more. */
+/** Leader 1 proposes the change. Every node has it, none has committed it, and node 4 has one more entry. */
 function proposeAndFavourFour(network: Network, confChange: ConfChange | ConfChangeV2): Stranded {
   network.campaign(1);
   for (const node of network.nodes) node.applyCommitted();
@@ -46,7 +45,7 @@ function proposeAndFavourFour(network: Network, confChange: ConfChange | ConfCha
   return { network, changeIndex };
 }
 
-/** A late acknowledgement of node 2 commits the change on the leader, whose heartbeats tell whom they reach. */
+/** A late acknowledgement from node 2 commits the change on the leader, whose heartbeats notify the reachable nodes. */
 function commitOnLeader({ network, changeIndex }: Stranded): void {
   const { term } = network.node(1).raft;
   network.send(
@@ -58,11 +57,11 @@ function commitOnLeader({ network, changeIndex }: Stranded): void {
 describe.each([
   { by: "a vote", preVote: false },
   { by: "a pre-vote", preVote: true },
-])("a node that learns from $by of a committed change", ({ preVote }) => {
+])("learning of a committed change from $by", ({ preVote }) => {
   test.each([
     { what: "makes it a voter", confChange: changeV1("v4") },
     { what: "makes it a voter jointly", confChange: change("l3 v4") },
-  ])("that $what, from a request, can win then", ({ confChange }) => {
+  ])("a learner can win after a request reveals a change that $what", ({ confChange }) => {
     const stranded = proposeAndFavourFour(
       fourNodes({ voters: [1n, 2n, 3n], learners: [4n], preVote }),
       confChange,
@@ -93,37 +92,40 @@ describe.each([
   test.each([
     { what: "removes the one that refuses it", joint: false, confChange: changeV1("r4") },
     { what: "ends a joint configuration", joint: true, confChange: leaveJoint() },
-  ])("that $what, from the refusal, steps back, applies it and wins", ({ joint, confChange }) => {
-    const network = fourNodes({ voters: [1n, 2n, 3n, 4n], preVote });
-    if (joint) {
-      const enter = change("v3 l4", ConfChangeTransition.Explicit);
-      for (const node of network.nodes) node.act((raw) => raw.applyConfChange(enter));
-    }
-    const stranded = proposeAndFavourFour(network, confChange);
-    const { changeIndex } = stranded;
-    commitOnLeader(stranded);
-    network.heal();
-    network.isolate(1);
-    const [second, fourth] = [network.node(2), network.node(4)];
-    expect(fourth.raft.log.committed).toBeGreaterThanOrEqual(changeIndex);
-    fourth.applyCommitted();
-    fourth.timeOut();
-    expect(fourth.role).toBe("follower");
-    expect(second.raft.log.committed).toBeLessThan(changeIndex);
+  ])(
+    "a candidate steps down, then wins, after a rejection reveals a change that $what",
+    ({ joint, confChange }) => {
+      const network = fourNodes({ voters: [1n, 2n, 3n, 4n], preVote });
+      if (joint) {
+        const enter = change("v3 l4", ConfChangeTransition.Explicit);
+        for (const node of network.nodes) node.act((raw) => raw.applyConfChange(enter));
+      }
+      const stranded = proposeAndFavourFour(network, confChange);
+      const { changeIndex } = stranded;
+      commitOnLeader(stranded);
+      network.heal();
+      network.isolate(1);
+      const [second, fourth] = [network.node(2), network.node(4)];
+      expect(fourth.raft.log.committed).toBeGreaterThanOrEqual(changeIndex);
+      fourth.applyCommitted();
+      fourth.timeOut();
+      expect(fourth.role).toBe("follower");
+      expect(second.raft.log.committed).toBeLessThan(changeIndex);
 
-    network.campaign(2);
-    expect(second.role).toBe("follower");
-    expect(second.raft.log.committed).toBe(changeIndex);
-    second.applyCommitted();
-    network.campaign(2);
-    expect(second.role).toBe("leader");
-  });
+      network.campaign(2);
+      expect(second.role).toBe("follower");
+      expect(second.raft.log.committed).toBe(changeIndex);
+      second.applyCommitted();
+      network.campaign(2);
+      expect(second.role).toBe("leader");
+    },
+  );
 });
 
-describe("what a vote tells of the commit index", () => {
+describe("the commit index in vote messages", () => {
   const VOTERS = [1n, 2n, 3n];
 
-  test("is the sender's commit index and the term of the entry there", () => {
+  test("is sent together with the term of its entry", () => {
     const node = new TestNode(1n, { voters: VOTERS, logTerms: [1n, 2n, 3n], commit: 2n });
     node.act((raw) => raw.campaign());
     expect(node.takeMessages()).toMatchObject([
@@ -140,13 +142,13 @@ describe("what a vote tells of the commit index", () => {
     { what: "no index", fields: { commit: 0n, commitTerm: 3n }, committed: 0n },
     { what: "no term", fields: { commit: 2n, commitTerm: 0n }, committed: 0n },
     { what: "an entry that this log has too", fields: { commit: 2n, commitTerm: 2n }, committed: 2n },
-  ])("with $what leaves the receiver at $committed", ({ fields, committed }) => {
+  ])("a request with $what leaves the receiver at commit index $committed", ({ fields, committed }) => {
     const node = new TestNode(1n, { voters: VOTERS, logTerms: [1n, 2n, 3n] });
     node.step(newMessage(MessageType.MsgRequestVote, 1n, { from: 2n, term: 9n, ...fields }));
     expect(node.raft.log.committed).toBe(committed);
   });
 
-  test("is nothing to a leader, who knows best", () => {
+  test("is ignored by a leader", () => {
     const leader = new TestNode(1n, { voters: VOTERS, logTerms: [1n] }).forceLeader();
     leader.takeMessages();
     const { term } = leader.raft;
@@ -155,7 +157,7 @@ describe("what a vote tells of the commit index", () => {
     expect(leader.takeMessages()).toMatchObject([{ to: 2n, reject: true }]);
   });
 
-  test("does not stop a candidate when it uncovers no change of membership", () => {
+  test("does not stop a candidate when it reveals no membership change", () => {
     const node = new TestNode(1n, { voters: VOTERS, logTerms: [1n, 1n] }).forceCandidate();
     const { term } = node.raft;
     node.step(
@@ -171,7 +173,7 @@ describe("what a vote tells of the commit index", () => {
     expect(node.raft.log.committed).toBe(2n);
   });
 
-  test("is told to the trace, and costs a follower nothing: it keeps its leader whatever it uncovers", () => {
+  test("is traced by a follower, which keeps its leader", () => {
     const network = fourNodes({ voters: VOTERS, preVote: false });
     network.campaign(1);
     for (const node of network.nodes) node.applyCommitted();
@@ -188,7 +190,7 @@ describe("what a vote tells of the commit index", () => {
     expect(follower.trace).toContainEqual({ type: "committed", index });
   });
 
-  test("makes a candidate look at what it uncovers only, and for no other purpose", () => {
+  test("makes a candidate scan only the newly committed entries", () => {
     const purposes: unknown[] = [];
     const node = new TestNode(1n, { voters: VOTERS, logTerms: [1n, 1n, 1n], commit: 1n });
     const read = node.storage.entries.bind(node.storage);

@@ -1,5 +1,4 @@
-// Nodes that come back with a higher term, and leaders that nobody hears: what check-quorum, the lease and pre-vote
-// do about them. Three nodes in memory whose clocks are ticked one by one.
+// How check-quorum, the lease and pre-vote handle nodes that return with a higher term, and isolated leaders.
 
 import { describe, expect, test } from "vitest";
 import { MessageType, newMessage } from "../../../../src/core/index.js";
@@ -11,7 +10,7 @@ import { TestNode } from "../../../support/test-node.js";
 const VOTERS = [1n, 2n, 3n];
 const ELECTION_TICK = 10;
 
-/** Timeouts are drawn longer than a lease, so that a lease can run out before anybody campaigns. */
+/** Timeouts are longer than a lease, so a lease can expire before any node campaigns. */
 const PATIENT = { checkQuorum: true, randomInt: (_min: number, max: number) => max - 1 };
 
 const rolesOf = (network: Network): string[] => network.nodes.map((node) => node.role);
@@ -20,7 +19,7 @@ const termsOf = (network: Network): bigint[] => network.nodes.map((node) => node
 describe("a leader under check-quorum", () => {
   const leaderOfThree = () => new TestNode(1n, { voters: VOTERS, config: PATIENT }).forceLeader();
 
-  test("stays while one of two followers answers", () => {
+  test("stays leader while one of two followers responds", () => {
     const leader = leaderOfThree();
     for (let tick = 0; tick <= 2 * ELECTION_TICK; tick += 1) {
       leader.step(heartbeatResponse(leader, 2));
@@ -29,7 +28,7 @@ describe("a leader under check-quorum", () => {
     expect(leader.role).toBe("leader");
   });
 
-  test("steps down when nobody has answered for an election timeout, and applies no more ahead of its disk", () => {
+  test("steps down after an election timeout without responses", () => {
     const leader = leaderOfThree();
     leader.act((raw) => raw.setMaxApplyUnpersistedLogLimit(7));
     expect(leader.raft.log.maxApplyUnpersistedLogLimit).toBe(7);
@@ -42,11 +41,11 @@ describe("a leader under check-quorum", () => {
     expect(leader.raft.log.maxApplyUnpersistedLogLimit).toBe(0);
   });
 
-  test("is not superseded within its lease, and is after it", () => {
+  test("can be replaced only after its lease expires", () => {
     const network = Network.ofSize(3, { config: PATIENT });
     network.campaign(1);
     network.campaign(3);
-    // Node 2 has heard from the leader just now and does not even answer.
+    // Node 2 has just heard from the leader and does not even respond.
     expect(rolesOf(network)).toEqual(["leader", "follower", "candidate"]);
 
     network.node(2).tick(ELECTION_TICK);
@@ -55,7 +54,7 @@ describe("a leader under check-quorum", () => {
     expect(termsOf(network)).toEqual([3n, 3n, 3n]);
   });
 
-  test("needs no lease to have run out when there was no leader yet; when all have timed out another one wins", () => {
+  test("is elected without waiting for a lease, and replaced once all have timed out", () => {
     const network = Network.ofSize(3, { config: PATIENT });
     network.campaign(1);
     expect(rolesOf(network)).toEqual(["leader", "follower", "follower"]);
@@ -67,8 +66,8 @@ describe("a leader under check-quorum", () => {
   });
 });
 
-describe("a candidate whose term has run ahead", () => {
-  test("is stuck behind the lease, until the leader's own heartbeat is answered with its higher term", () => {
+describe("a candidate with a higher term", () => {
+  test("is blocked by the lease until it responds to a heartbeat with its term", () => {
     const network = Network.ofSize(3, { config: PATIENT });
     network.campaign(1);
     network.isolate(1);
@@ -96,21 +95,21 @@ describe("a candidate whose term has run ahead", () => {
     return network;
   }
 
-  test("without pre-vote deposes a healthy leader when a heartbeat comes a tick too late", () => {
+  test("deposes a healthy leader after a late heartbeat when pre-vote is off", () => {
     const network = ledByOne(false);
     const late = network.node(3);
     late.tick(late.raft.randomizedElectionTimeout);
     expect(late.role).toBe("candidate");
     expect(termsOf(network)).toEqual([2n, 2n, 3n]);
 
-    // The votes it asks for are not on their way yet: its answer to the heartbeat is.
+    // Only its heartbeat response is delivered, not its vote requests.
     network.filter(({ msgType }) => msgType !== MessageType.MsgRequestVote);
     network.send(newMessage(MessageType.MsgHeartbeat, 3n, { from: 1n, term: 2n }));
     expect(rolesOf(network)).toEqual(["follower", "follower", "candidate"]);
     expect(termsOf(network)).toEqual([3n, 2n, 3n]);
   });
 
-  test("with pre-vote has not run ahead, and a late heartbeat disturbs nobody", () => {
+  test("does not arise with pre-vote, so a late heartbeat is harmless", () => {
     const network = ledByOne(true);
     network.isolate(3);
     for (const data of ["a", "b", "c"]) network.propose(1, data);
@@ -125,12 +124,12 @@ describe("a candidate whose term has run ahead", () => {
   });
 });
 
-test("a follower that may not campaign lets another take over from a dead leader, whatever timeouts they have drawn", () => {
+test("a follower that may not campaign does not keep another from being elected", () => {
   const timeouts = [12, 10, 11];
   const network = Network.of(
     VOTERS.map((id, position) => {
       const randomInt = () => timeouts[position] ?? 0;
-      // Node 2 does not get round to applying the change, so it must not stand for election.
+      // Node 2 never applies the change, so it must not campaign.
       return new TestNode(id, {
         voters: VOTERS,
         autoApply: id !== 2n,
@@ -148,7 +147,7 @@ test("a follower that may not campaign lets another take over from a dead leader
   expect(network.node(3).role).toBe("leader");
 });
 
-test("a node that is no voter of its own membership never campaigns, and follows", () => {
+test("a node that is not a voter in its own membership follows and never campaigns", () => {
   const network = Network.of([
     new TestNode(1n, { voters: [1n, 2n], config: PATIENT }),
     new TestNode(2n, { voters: [1n], config: PATIENT }),

@@ -1,5 +1,4 @@
-// Who wins an election, and what it does to the others: several nodes in memory, messages carried between them until
-// it is quiet, some nodes dead or behind. Each case runs with and without pre-vote.
+// Elections among in-memory nodes, some of them dead or behind, with and without pre-vote.
 
 import { describe, expect, test } from "vitest";
 import { MessageType, newMessage } from "../../../../src/core/index.js";
@@ -41,17 +40,14 @@ describe.each(WITH_AND_WITHOUT_PRE_VOTE)("a first election, pre-vote $preVote", 
   test.each([
     { size: 3, alive: [1] },
     { size: 4, alive: [1, 4] },
-  ])(
-    "stays open with $alive of $size alive; a pre-candidate has not even raised its term",
-    ({ size, alive }) => {
-      const network = groupOf(size, alive, preVote);
-      network.campaign(1);
-      expect(network.node(1).role).toBe(preVote ? "preCandidate" : "candidate");
-      expect(network.node(1).raft.term).toBe(preVote ? 0n : 1n);
-    },
-  );
+  ])("stays undecided with $alive of $size alive", ({ size, alive }) => {
+    const network = groupOf(size, alive, preVote);
+    network.campaign(1);
+    expect(network.node(1).role).toBe(preVote ? "preCandidate" : "candidate");
+    expect(network.node(1).raft.term).toBe(preVote ? 0n : 1n);
+  });
 
-  test("is lost to those whose logs are longer, and they know the term already", () => {
+  test("is lost against longer logs, and the loser learns their term", () => {
     const network = groupOf(5, [1, 2, 3, 4, 5], preVote, {
       2: { logTerms: [1n] },
       3: { logTerms: [1n] },
@@ -64,7 +60,7 @@ describe.each(WITH_AND_WITHOUT_PRE_VOTE)("a first election, pre-vote $preVote", 
 });
 
 describe.each(WITH_AND_WITHOUT_PRE_VOTE)("later elections, pre-vote $preVote", ({ preVote }) => {
-  test("each of three nodes can win in its turn, and the others follow", () => {
+  test("each of three nodes can win in turn", () => {
     const network = groupOf(3, [1, 2, 3], preVote);
     for (const id of [1, 2, 3, 1]) {
       network.campaign(id);
@@ -73,8 +69,8 @@ describe.each(WITH_AND_WITHOUT_PRE_VOTE)("later elections, pre-vote $preVote", (
     expect(termsOf(network)).toEqual([4n, 4n, 4n]);
   });
 
-  // Node 1 won term 1 and reached node 2 with one entry; node 3 won term 2 with the votes of 4 and 5 and reached nobody.
-  test("may be won by an older entry over a newer one, as long as that is not committed (§5.4.1)", () => {
+  // Node 1 won term 1 and replicated one entry to node 2. Node 3 won term 2 with the votes of 4 and 5 and replicated nothing.
+  test("a new leader may overwrite an uncommitted entry of a later term (§5.4.1)", () => {
     const network = groupOf(5, [1, 2, 3, 4, 5], preVote, {
       1: { logTerms: [1n] },
       2: { logTerms: [1n] },
@@ -95,7 +91,7 @@ describe.each(WITH_AND_WITHOUT_PRE_VOTE)("later elections, pre-vote $preVote", (
 
 describe("a single voter", () => {
   test.each(WITH_AND_WITHOUT_PRE_VOTE)(
-    "elects itself when its own vote is on its disk, and not before; pre-vote $preVote",
+    "elects itself only once its vote is durable, pre-vote $preVote",
     ({ preVote }) => {
       const node = new TestNode(1n, { voters: [1n], config: { preVote } });
       node.act((raw) => raw.campaign());
@@ -120,7 +116,7 @@ describe("two candidates that cannot reach each other", () => {
   const positionsOf = (network: Network) =>
     network.nodes.map(({ raft }) => [raft.log.committed, raft.log.lastIndex()]);
 
-  test("without pre-vote the loser comes back, deposes the leader, and nobody leads", () => {
+  test("without pre-vote, the returning loser deposes the leader", () => {
     const network = duel(false);
     expect(network.node(3).role).toBe("candidate");
     network.heal();
@@ -134,9 +130,9 @@ describe("two candidates that cannot reach each other", () => {
     ]);
   });
 
-  test("with pre-vote it comes back and disturbs nobody", () => {
+  test("with pre-vote, the returning loser causes no disruption", () => {
     const network = duel(true);
-    // Node 2 refuses in term 1; the asker is still in term 0 and follows into it.
+    // Node 2 rejects with term 1, which node 3, still in term 0, adopts.
     expect(network.node(3).role).toBe("follower");
     network.heal();
     network.campaign(3);
@@ -150,8 +146,8 @@ describe("two candidates that cannot reach each other", () => {
   });
 });
 
-describe("a candidate that was cut off", () => {
-  test("gives up when it hears from the leader of its term, and catches up", () => {
+describe("an isolated candidate", () => {
+  test("steps down and catches up when it hears from the leader of its term", () => {
     const network = groupOf(3, [1, 2, 3], false);
     network.isolate(1);
     network.campaign(1);
@@ -171,7 +167,7 @@ describe("a candidate that was cut off", () => {
   test.each([
     { type: MessageType.MsgHeartbeat, name: "a heartbeat" },
     { type: MessageType.MsgAppend, name: "an append" },
-  ])("follows a leader of its own, higher term at once: $name", ({ type }) => {
+  ])("follows a leader of a higher term on $name", ({ type }) => {
     const network = groupOf(3, [1, 2, 3], false);
     network.campaign(1);
     network.isolate(3);
@@ -192,7 +188,7 @@ describe("a candidate that was cut off", () => {
   });
 });
 
-test("the timeout is drawn from [min, max): of ten draws, so many have fired after so many ticks", () => {
+test("the election timeout is drawn from [min, max) and fires on that tick", () => {
   const draws = Array.from({ length: 10 }, (_, position) => 10 + position);
   const firedAfter = (ticks: number): number =>
     draws.filter((draw) => {
@@ -214,8 +210,8 @@ test("the timeout is drawn from [min, max): of ten draws, so many have fired aft
   expect(asked).toEqual([[10, 20]]);
 });
 
-describe("before a campaign the node looks for a committed change of membership that it has not applied", () => {
-  test("in those entries only, and says what for", () => {
+describe("the scan for unapplied membership changes before a campaign", () => {
+  test("reads only committed, unapplied entries and states its purpose", () => {
     const node = new TestNode(1n, { voters: [1n, 2n], logTerms: [1n, 1n, 1n], commit: 3n, autoApply: false });
     node.settle();
     node.act((raw) => raw.advanceApplyTo(1n));
@@ -231,7 +227,7 @@ describe("before a campaign the node looks for a committed change of membership 
 });
 
 describe("a new leader", () => {
-  test("counts itself for what its disk holds, and for what it knows to be committed, before its first entry", () => {
+  test("initialises its own progress from its persisted and commit indexes", () => {
     const node = new TestNode(1n, { voters: [1n, 2n], logTerms: [1n, 1n, 1n], commit: 2n });
     node.forceCandidate();
     const { term } = node.raft;
@@ -240,7 +236,7 @@ describe("a new leader", () => {
     expect(own).toMatchObject({ id: 1n, state: "Replicate", matched: 3n, committedIndex: 2n });
   });
 
-  test("has a whole election timeout to hear from a quorum, however long it was a candidate", () => {
+  test("gets a full election timeout to hear from a quorum", () => {
     const node = new TestNode(1n, { voters: [1n, 2n, 3n], config: { checkQuorum: true } });
     node.forceCandidate();
     node.tick(9);
@@ -254,7 +250,7 @@ describe("a new leader", () => {
   });
 });
 
-test("a vote for itself that reaches the disk after another has won that term elects nobody", () => {
+test("a candidate's own vote is void if it becomes durable after another node has won", () => {
   const node = new TestNode(1n, { voters: [1n] });
   node.act((raw) => raw.campaign());
   const { term } = node.raft;
@@ -273,7 +269,7 @@ describe("a node whose state machine restores a snapshot", () => {
     return node;
   }
 
-  test("takes over from no leader before it is done", () => {
+  test("refuses a leadership transfer until the restore is done", () => {
     const node = restoring();
     const timeoutNow = newMessage(MessageType.MsgTimeoutNow, 2n, { from: 1n, term: 1n });
     expect(node.step(timeoutNow)).toEqual({ accepted: false, reason: "notPromotable" });
@@ -282,13 +278,13 @@ describe("a node whose state machine restores a snapshot", () => {
     expect(node.role).toBe("candidate");
   });
 
-  test("does not wait for others where these would begin its time again: without pre-votes", () => {
+  test("does not delay its campaign when pre-vote is off", () => {
     const node = restoring(false);
     node.tick(20);
     expect(node.role).toBe("candidate");
   });
 
-  test("gives others the time of three timeouts to become leader, and votes for them", () => {
+  test("waits three timeouts before it campaigns, and votes meanwhile", () => {
     const node = restoring();
     node.tick(29);
     expect(node.role).toBe("follower");

@@ -1,5 +1,5 @@
-// Pre-votes (thesis §9.6): asking whether an election could be won before disturbing anybody. Here: mixed terms,
-// nodes that have been away, and a group that is being moved to pre-votes while it runs.
+// Pre-vote (thesis §9.6) checks whether an election could be won before it disrupts the group. These tests cover mixed terms,
+// returning nodes, and enabling pre-vote in a running group.
 
 import { describe, expect, test } from "vitest";
 import { MessageType, newMessage } from "../../../../src/core/index.js";
@@ -17,7 +17,7 @@ function terms(network: Network): bigint[] {
   return network.nodes.map(({ raft }) => raft.term);
 }
 
-describe("a request for a pre-vote", () => {
+describe("a pre-vote request", () => {
   // The voter's log ends with entry 2 of term 2.
   test.each([
     { index: 0n, logTerm: 0n, granted: false },
@@ -36,10 +36,10 @@ describe("a request for a pre-vote", () => {
     { index: 3n, logTerm: 1n, granted: false },
     { index: 3n, logTerm: 2n, granted: true },
     { index: 3n, logTerm: 3n, granted: true },
-  ])("of a log that ends at $index of term $logTerm: granted $granted", ({ index, logTerm, granted }) => {
+  ])("with last entry $index/$logTerm (granted: $granted)", ({ index, logTerm, granted }) => {
     const voter = new TestNode(1n, { voters: VOTERS, logTerms: [2n, 2n], term: 3n, ...PRE_VOTE });
     voter.step(newMessage(MessageType.MsgRequestPreVote, 1n, { from: 2n, term: 4n, index, logTerm }));
-    // A grant names the term that was asked for, a refusal the voter's own.
+    // A grant carries the requested term, a rejection the voter's own.
     expect(voter.takeMessages()).toMatchObject([
       { msgType: MessageType.MsgRequestPreVoteResponse, to: 2n, reject: !granted, term: granted ? 4n : 3n },
     ]);
@@ -49,31 +49,28 @@ describe("a request for a pre-vote", () => {
   test.each([
     { vote: 2n, granted: true },
     { vote: 3n, granted: false },
-  ])("for the term that the voter is in follows its vote for $vote", ({ vote, granted }) => {
+  ])("in the voter's current term respects its vote for $vote", ({ vote, granted }) => {
     const voter = new TestNode(1n, { voters: VOTERS, logTerms: [2n, 2n], term: 2n, vote, ...PRE_VOTE });
     voter.step(newMessage(MessageType.MsgRequestPreVote, 1n, { from: 2n, term: 2n, index: 3n, logTerm: 2n }));
     expect(voter.takeMessages()).toMatchObject([{ reject: !granted }]);
   });
 
-  test.each(["preCandidate", "candidate", "leader"])(
-    "for the term that it is in is refused by a %s",
-    (role) => {
-      const node = new TestNode(1n, { voters: VOTERS, logTerms: [2n, 2n], term: 2n, ...PRE_VOTE });
-      if (role === "leader") node.forceLeader();
-      else if (role === "candidate") node.forceCandidate();
-      else node.act((raw) => raw.campaign());
-      node.takeMessages();
-      // A pre-candidate has not voted, so that its term is one that others may still ask for.
-      const term = role === "preCandidate" ? node.raft.term - 1n : node.raft.term;
-      node.step(newMessage(MessageType.MsgRequestPreVote, 1n, { from: 2n, term, index: 9n, logTerm: 2n }));
-      expect(node.takeMessages()).toMatchObject([{ to: 2n, reject: true, term: node.raft.term }]);
-      expect(node.role).toBe(role);
-    },
-  );
+  test.each(["preCandidate", "candidate", "leader"])("without a higher term is rejected by a %s", (role) => {
+    const node = new TestNode(1n, { voters: VOTERS, logTerms: [2n, 2n], term: 2n, ...PRE_VOTE });
+    if (role === "leader") node.forceLeader();
+    else if (role === "candidate") node.forceCandidate();
+    else node.act((raw) => raw.campaign());
+    node.takeMessages();
+    // A pre-candidate has not voted, so others may still request its term.
+    const term = role === "preCandidate" ? node.raft.term - 1n : node.raft.term;
+    node.step(newMessage(MessageType.MsgRequestPreVote, 1n, { from: 2n, term, index: 9n, logTerm: 2n }));
+    expect(node.takeMessages()).toMatchObject([{ to: 2n, reject: true, term: node.raft.term }]);
+    expect(node.role).toBe(role);
+  });
 });
 
-describe("with pre-votes", () => {
-  test("a node that missed a term and one that did not elect a leader when the last one is gone", () => {
+describe("elections with pre-vote", () => {
+  test("nodes in different terms elect a new leader when the old one is gone", () => {
     const network = Network.ofSize(3, { term: 1n, ...PRE_VOTE });
     network.isolate(3);
     network.campaign(1);
@@ -103,7 +100,7 @@ describe("with pre-votes", () => {
     expect(terms(network).slice(1)).toEqual([4n, 4n]);
   });
 
-  test("a campaign that nobody answers changes neither term nor vote, however often it is tried", () => {
+  test("repeated campaigns without responses change neither term nor vote", () => {
     const network = Network.ofSize(3, PRE_VOTE);
     network.isolate(3);
     for (let attempt = 0; attempt < 5; attempt += 1) network.node(3).timeOut();
@@ -111,7 +108,7 @@ describe("with pre-votes", () => {
     expect(network.node(3).node.status().hardState).toMatchObject({ term: 0n, vote: 0n });
   });
 
-  test("a node that everybody refuses follows again, at its own term", () => {
+  test("a node that all peers reject becomes a follower in the same term", () => {
     const network = Network.ofSize(3, { ...PRE_VOTE, term: 1n });
     network.campaign(1);
     network.isolate(3);
@@ -122,7 +119,7 @@ describe("with pre-votes", () => {
     expect(terms(network)).toEqual([2n, 2n, 2n]);
   });
 
-  test("answers of the other phase count for nothing", () => {
+  test("responses for the other phase are ignored", () => {
     const node = new TestNode(1n, { voters: VOTERS, ...PRE_VOTE });
     node.act((raw) => raw.campaign());
     node.step(newMessage(MessageType.MsgRequestVoteResponse, 1n, { from: 2n, term: node.raft.term }));
@@ -134,8 +131,8 @@ describe("with pre-votes", () => {
   });
 });
 
-describe("while pre-votes are being switched on", () => {
-  /** 1 leads in term 2 and 2 follows; 3, the last without pre-votes, came to term 4 alone and now has them too. */
+describe("enabling pre-vote in a running group", () => {
+  /** Node 1 leads in term 2 and node 2 follows. Node 3 reached term 4 in isolation and is the last to enable pre-vote. */
   function halfMigrated(): Network {
     const network = Network.of(
       VOTERS.map((id) => new TestNode(id, { voters: VOTERS, term: 1n, config: { preVote: id !== 3n } })),
@@ -152,7 +149,7 @@ describe("while pre-votes are being switched on", () => {
     return network;
   }
 
-  test("a node of a higher term with a shorter log and one of a lower term elect a leader", () => {
+  test("a leader is elected despite a node with a higher term and a shorter log", () => {
     const network = halfMigrated();
     network.isolate(1);
     network.campaign(3);
@@ -163,7 +160,7 @@ describe("while pre-votes are being switched on", () => {
     expect(network.node(2).role).toBe("leader");
   });
 
-  test("a node of a higher term that cannot win is set free when it hears of the leader", () => {
+  test("a stuck node with a higher term rejoins when it hears from the leader", () => {
     const network = halfMigrated();
     network.campaign(3);
     network.campaign(3);

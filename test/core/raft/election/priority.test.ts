@@ -7,7 +7,7 @@ import { TestNode } from "../../../support/test-node.js";
 
 const VOTERS = [1n, 2n, 3n];
 
-/** Three nodes; a long log has one entry more, of the same term. */
+/** Three nodes. A long log has one more entry of the same term. */
 function networkOf(priorities: readonly bigint[], long: readonly boolean[] = []): Network {
   return Network.of(
     VOTERS.map((id, position) => {
@@ -17,7 +17,7 @@ function networkOf(priorities: readonly bigint[], long: readonly boolean[] = [])
   );
 }
 
-describe("node 1 campaigns", () => {
+describe("a campaign of node 1", () => {
   test.each([
     { long: [true, false, false], priorities: [3n, 1n, 1n], wins: true },
     { long: [true, false, false], priorities: [2n, 2n, 2n], wins: true },
@@ -30,7 +30,7 @@ describe("node 1 campaigns", () => {
     { long: [false, true, true], priorities: [1n, 3n, 3n], wins: false },
     { long: [false, false, true], priorities: [1n, 3n, 1n], wins: false },
     { long: [false, false, true], priorities: [1n, 1n, 3n], wins: true },
-  ])("among long logs $long with priorities $priorities: wins $wins", ({ long, priorities, wins }) => {
+  ])("with long logs $long and priorities $priorities (wins: $wins)", ({ long, priorities, wins }) => {
     const network = networkOf(priorities, long);
     network.campaign(1);
     expect(network.node(1).role).toBe(wins ? "leader" : "follower");
@@ -38,7 +38,7 @@ describe("node 1 campaigns", () => {
 });
 
 describe("a priority", () => {
-  test("can be changed while running, and counts from the next election on", () => {
+  test("can be changed at runtime and applies from the next election", () => {
     const network = networkOf([0n, 2n, 3n]);
     const node = network.node(1);
     network.campaign(1);
@@ -60,7 +60,7 @@ describe("a priority", () => {
     }
   });
 
-  test("does not stand against a log with a newer last term, however short", () => {
+  test("does not outweigh a newer last term, however short that log is", () => {
     const voter = new TestNode(1n, { voters: VOTERS, logTerms: [1n, 1n], config: { priority: 9n } });
     voter.step(newMessage(MessageType.MsgRequestVote, 1n, { from: 2n, term: 3n, index: 2n, logTerm: 2n }));
     voter.step(newMessage(MessageType.MsgRequestVote, 1n, { from: 3n, term: 4n, index: 1n, logTerm: 2n }));
@@ -70,7 +70,7 @@ describe("a priority", () => {
     ]);
   });
 
-  test("may be negative: such a node is voted for only when its log is ahead", () => {
+  test("may be negative, so the node wins only with a longer log", () => {
     const network = networkOf([-1n, 0n, 0n]);
     network.campaign(1);
     expect(network.node(1).role).toBe("follower");
@@ -83,13 +83,13 @@ describe("a priority", () => {
     { priority: 7n, deprecatedPriority: 7n },
     { priority: 0n, deprecatedPriority: 0n },
     { priority: -7n, deprecatedPriority: 0n },
-  ])("of $priority is told in both fields, as far as the older one can hold it", (fields) => {
+  ])("of $priority is sent in both fields, clamped to 0 in the deprecated one", (fields) => {
     const node = new TestNode(1n, { voters: VOTERS, config: { priority: fields.priority } });
     node.act((raw) => raw.campaign());
     expect(node.takeMessages()).toMatchObject([fields, fields]);
   });
 
-  test("that an older node tells in the older field alone counts", () => {
+  test("is honoured when an older node sends only the deprecated field", () => {
     const voter = new TestNode(1n, { voters: VOTERS, config: { priority: 5n } });
     voter.step(newMessage(MessageType.MsgRequestVote, 1n, { from: 2n, term: 1n, deprecatedPriority: 4n }));
     voter.step(newMessage(MessageType.MsgRequestVote, 1n, { from: 3n, term: 2n, deprecatedPriority: 5n }));

@@ -1,5 +1,4 @@
-// Transfers leadership to a chosen voter (thesis §3.10): to one that is up to date, one that is behind, one that never
-// answers, and those that cannot lead at all.
+// Leadership transfer (thesis §3.10).
 
 import { describe, expect, test } from "vitest";
 import { MessageType, newMessage } from "../../../../src/core/index.js";
@@ -18,7 +17,7 @@ function transfer(network: Network, to: number, askedOf = 1): void {
   network.settle();
 }
 
-/** Who leads as far as node 1 knows, and to whom it is transferring leadership. */
+/** Returns node 1's role, its leader and its transfer target. */
 function seenByOne(network: Network): { role: string; leader: bigint; target: bigint | undefined } {
   const { role, leader, node } = network.node(1);
   return { role, leader, target: node.status().leadTransferee };
@@ -27,11 +26,11 @@ function seenByOne(network: Network): { role: string; leader: bigint; target: bi
 const STILL_LEADS = { role: "leader", leader: 1n, target: undefined };
 const LED_BY = (leader: bigint) => ({ role: "follower", leader, target: undefined });
 
-describe("a transfer", () => {
+describe("a leadership transfer", () => {
   test.each([
     { what: "asked of the leader", first: 1, second: 2 },
     { what: "asked of a follower, which passes it on", first: 2, second: 1 },
-  ])("to a voter that is up to date happens at once, there and back ($what)", ({ first, second }) => {
+  ])("to an up-to-date voter completes at once ($what)", ({ first, second }) => {
     const network = ledByOne(3);
     transfer(network, 2, first);
     expect(seenByOne(network)).toEqual(LED_BY(2n));
@@ -41,7 +40,7 @@ describe("a transfer", () => {
     expect(network.node(3).committedData()).toEqual(["between"]);
   });
 
-  test("needs no pre-vote and no lapse of the leader's lease", () => {
+  test("skips pre-vote and ignores the leader lease", () => {
     const network = ledByOne(3, { config: { checkQuorum: true, preVote: true } });
     expect(network.leader?.id).toBe(1n);
     network.delivered.length = 0;
@@ -52,7 +51,7 @@ describe("a transfer", () => {
     expect(seenByOne(network)).toEqual(STILL_LEADS);
   });
 
-  test("to a voter that is behind sends it what it lacks first", () => {
+  test("to a lagging voter first sends the missing entries", () => {
     const network = ledByOne(3);
     network.isolate(3);
     network.propose(1, "missed");
@@ -76,7 +75,7 @@ describe("a transfer", () => {
     expect(network.node(3).raft.log.firstIndex()).toBeGreaterThan(1n);
   });
 
-  test("refuses proposals until it has ended", () => {
+  test("blocks proposals until it ends", () => {
     const network = ledByOne(3);
     network.isolate(3);
     transfer(network, 3);
@@ -88,7 +87,7 @@ describe("a transfer", () => {
     expect(leader.propose("yes")).toMatchObject({ accepted: true });
   });
 
-  test("ends with the leadership", () => {
+  test("ends when the leader is deposed", () => {
     const network = ledByOne(3);
     network.isolate(3);
     transfer(network, 3);
@@ -96,7 +95,7 @@ describe("a transfer", () => {
     expect(seenByOne(network)).toEqual(LED_BY(2n));
   });
 
-  test.each(["r3", "l3"])("ends when %s takes the target's vote away", (text) => {
+  test.each(["r3", "l3"])("ends when %s removes the target from the voters", (text) => {
     const network = ledByOne(3);
     network.ignore(MessageType.MsgTimeoutNow);
     transfer(network, 3);
@@ -106,34 +105,34 @@ describe("a transfer", () => {
   });
 });
 
-describe("nothing happens when leadership is transferred", () => {
-  test("to the leader itself", () => {
+describe("invalid leadership transfers", () => {
+  test("a transfer to the leader itself has no effect", () => {
     const network = ledByOne(3);
     transfer(network, 1);
     expect(seenByOne(network)).toEqual(STILL_LEADS);
   });
 
-  test("to a non-member", () => {
+  test("a transfer to a non-member has no effect", () => {
     const network = ledByOne(3);
     transfer(network, 4);
     expect(seenByOne(network)).toEqual(STILL_LEADS);
   });
 
-  test("to a learner", () => {
+  test("a transfer to a learner has no effect", () => {
     const network = Network.of([1n, 2n].map((id) => new TestNode(id, { voters: [1n], learners: [2n] })));
     network.campaign(1);
     transfer(network, 2);
     expect(seenByOne(network)).toEqual(STILL_LEADS);
   });
 
-  test.each([1, 2])("to nobody, asked of node %i", (askedOf) => {
+  test.each([1, 2])("a transfer to id 0 through node %i has no effect", (askedOf) => {
     const network = ledByOne(3);
     transfer(network, 0, askedOf);
     expect(seenByOne(network)).toEqual(STILL_LEADS);
     expect(network.node(2).role).toBe("follower");
   });
 
-  test("by a node that knows no leader", () => {
+  test("a node without a leader rejects a transfer", () => {
     const node = new TestNode(1n, { voters: [1n, 2n] });
     expect(node.act((raw) => raw.transferLeader(2n))).toEqual({ accepted: false, reason: "noLeader" });
     node.forceCandidate();
@@ -141,7 +140,7 @@ describe("nothing happens when leadership is transferred", () => {
   });
 });
 
-describe("a target that does not answer", () => {
+describe("a transfer to an unresponsive target", () => {
   function waitingForThree(): Network {
     const network = ledByOne(3);
     network.isolate(3);
@@ -149,7 +148,7 @@ describe("a target that does not answer", () => {
     return network;
   }
 
-  test("is given up after one election timeout", () => {
+  test("is aborted after one election timeout", () => {
     const network = waitingForThree();
     network.node(1).tick(9);
     expect(seenByOne(network)).toMatchObject({ target: 3n });
@@ -157,7 +156,7 @@ describe("a target that does not answer", () => {
     expect(seenByOne(network)).toEqual(STILL_LEADS);
   });
 
-  test("gets no more time by being asked for again", () => {
+  test("is not extended by a repeated request", () => {
     const network = waitingForThree();
     network.node(1).tick(9);
     transfer(network, 3);
@@ -165,7 +164,7 @@ describe("a target that does not answer", () => {
     expect(seenByOne(network)).toEqual(STILL_LEADS);
   });
 
-  test("makes way for another, with a deadline of its own", () => {
+  test("is replaced by a new transfer with its own deadline", () => {
     const network = waitingForThree();
     network.node(1).tick(9);
     network.isolate(2);
@@ -177,20 +176,20 @@ describe("a target that does not answer", () => {
     expect(seenByOne(network)).toEqual(STILL_LEADS);
   });
 
-  test("makes way for another that does", () => {
+  test("is replaced by a transfer to a responsive target", () => {
     const network = waitingForThree();
     transfer(network, 2);
     expect(seenByOne(network)).toEqual(LED_BY(2n));
   });
 
-  test("is called off by a transfer to the leader itself", () => {
+  test("is cancelled by a transfer to the leader itself", () => {
     const network = waitingForThree();
     transfer(network, 1);
     expect(seenByOne(network)).toEqual(STILL_LEADS);
     expect(network.node(1).propose("goes on")).toMatchObject({ accepted: true });
   });
 
-  test("may still win later, so that lease reads are over for this leadership", () => {
+  test("disables lease reads for the term, because the target may still win", () => {
     const config = { checkQuorum: true, readOnlyOption: "leaseBased" } as const;
     const network = ledByOne(3, { config });
     network.tick(2);
@@ -208,7 +207,7 @@ describe("a target that does not answer", () => {
 });
 
 describe("MsgTimeoutNow", () => {
-  test("does nothing at a node that has been removed, even if others vote for it", () => {
+  test("is ignored by a removed node, even if others vote for it", () => {
     const node = new TestNode(1n, { voters: [2n, 3n, 4n], term: 1n });
     node.step(newMessage(MessageType.MsgTimeoutNow, 1n, { from: 2n, term: 1n }));
     for (const from of [2n, 3n]) {

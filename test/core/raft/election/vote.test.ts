@@ -1,5 +1,5 @@
-// Votes, seen from both sides: who is asked, whose answer counts, what asking and voting do to the election clock.
-// Which logs win is in the tests of the paper's §5.4.1.
+// Voting from both sides: which nodes are asked, which responses count, and the effect on the election timer. The tests of the
+// paper's §5.4.1 cover the comparison of logs.
 
 import { describe, expect, test } from "vitest";
 import { type Message, MessageType, newMessage } from "../../../../src/core/index.js";
@@ -19,7 +19,7 @@ function answer(from: bigint, term: bigint, reject = false): Message {
 
 describe("a campaign", () => {
   test.each([{ preVote: false }, { preVote: true }])(
-    "is nothing to a leader (pre-vote: $preVote)",
+    "has no effect on a leader (pre-vote: $preVote)",
     ({ preVote }) => {
       const network = Network.ofSize(1, { config: { preVote } });
       network.campaign(1);
@@ -32,14 +32,14 @@ describe("a campaign", () => {
     },
   );
 
-  test("asks every voter of both halves, and nobody else", () => {
+  test("asks exactly the voters of both halves", () => {
     const node = new TestNode(1n, { voters: VOTERS, learners: [4n] });
     node.act((raw) => raw.applyConfChange(change("v5 r3")));
     node.act((raw) => raw.campaign());
     expect(node.takeMessages().map(({ to }) => to)).toEqual([2n, 3n, 5n]);
   });
 
-  test("is decided by voters alone: learners and non-members may answer as they like", () => {
+  test("ignores responses from learners and non-members", () => {
     const node = new TestNode(1n, { voters: VOTERS, learners: [4n, 5n] }).forceCandidate();
     for (const from of [4n, 5n, 6n, 7n]) node.step(answer(from, 1n));
     expect(node.role).toBe("candidate");
@@ -48,7 +48,7 @@ describe("a campaign", () => {
     expect(node.role).toBe("leader");
   });
 
-  test("goes by the first answer of each voter", () => {
+  test("counts only the first response of each voter", () => {
     const node = new TestNode(1n, { voters: [1n, 2n, 3n, 4n, 5n] }).forceCandidate();
     node.step(answer(2n, 1n, true));
     node.step(answer(2n, 1n));
@@ -58,7 +58,7 @@ describe("a campaign", () => {
     expect(node.role).toBe("leader");
   });
 
-  test("that is lost ends at the same term, with the vote still given", () => {
+  test("that is lost keeps the term and the candidate's own vote", () => {
     const node = new TestNode(1n, { voters: VOTERS }).forceCandidate();
     for (const from of [2n, 3n]) node.step(answer(from, 1n, true));
     expect(node.role).toBe("follower");
@@ -71,20 +71,20 @@ describe("a vote", () => {
   test.each([
     { what: "a learner", options: { voters: [2n, 3n], learners: [1n] } },
     { what: "a node that is no member of its own configuration", options: { voters: [2n, 3n] } },
-  ])("is given by $what too: it may not know yet that it has become a voter", ({ options }) => {
+  ])("is granted by $what, which may be a voter by now", ({ options }) => {
     const voter = new TestNode(1n, options);
     voter.step(voteRequest(1n, 2n, 1n));
     expect(voter.takeMessages()).toMatchObject([{ to: 2n, reject: false }]);
     expect(voter.node.status().hardState).toMatchObject({ term: 1n, vote: 2n });
   });
 
-  test("for a later term is given, and told, again and again to the same node", () => {
+  test("is granted again when the same node repeats its request", () => {
     const voter = new TestNode(1n, { voters: VOTERS });
     for (let times = 0; times < 3; times += 1) voter.step(voteRequest(1n, 2n, 1n));
     expect(voter.takeMessages()).toMatchObject([{ reject: false }, { reject: false }, { reject: false }]);
   });
 
-  test("is not given in a term whose leader is known, even to a longer log", () => {
+  test("is refused in a term whose leader is known, even to a longer log", () => {
     const voter = new TestNode(1n, { voters: VOTERS, term: 1n });
     voter.step(newMessage(MessageType.MsgHeartbeat, 1n, { from: 3n, term: 1n }));
     voter.takeMessages();
@@ -92,14 +92,14 @@ describe("a vote", () => {
     expect(voter.takeMessages()).toMatchObject([{ to: 2n, reject: true }]);
   });
 
-  test("of an earlier term is answered with silence", () => {
+  test("request with a stale term gets no response", () => {
     const voter = new TestNode(1n, { voters: VOTERS, term: 5n });
     voter.step(voteRequest(1n, 2n, 4n));
     expect(voter.takeMessages()).toEqual([]);
     expect(voter.trace.at(-1)).toMatchObject({ type: "messageIgnored", reason: "staleTerm" });
   });
 
-  test("that was given before a crash binds the node after it", () => {
+  test("survives a crash", () => {
     const voter = new TestNode(1n, { voters: VOTERS });
     voter.step(voteRequest(1n, 2n, 1n));
     voter.takeMessages();
@@ -113,8 +113,8 @@ describe("a vote", () => {
   });
 });
 
-describe("the election clock", () => {
-  test("starts again when a vote is given, and not when one is refused or a pre-vote is given", () => {
+describe("the election timer", () => {
+  test("resets on a granted vote, but not on a rejection or a pre-vote", () => {
     const voter = new TestNode(1n, { voters: VOTERS, logTerms: [1n], config: { randomInt: () => 19 } });
     voter.tick(5);
     voter.step(newMessage(MessageType.MsgRequestPreVote, 1n, { from: 2n, term: 2n, index: 9n, logTerm: 1n }));
@@ -125,7 +125,7 @@ describe("the election clock", () => {
     expect(voter.raft.electionElapsed).toBe(0);
   });
 
-  test("starts again when a campaign is refused: the node waits for another whole timeout", () => {
+  test("resets when a campaign is refused", () => {
     const network = Network.ofSize(3, { autoApply: false });
     network.campaign(1);
     network.node(1).applyCommitted();
@@ -141,7 +141,7 @@ describe("the election clock", () => {
     expect(node.role).toBe("candidate");
   });
 
-  test("of a pre-candidate keeps the timeout that was drawn; a candidate draws another", () => {
+  test("keeps its timeout for a pre-candidate and draws a new one for a candidate", () => {
     let drawn = 10;
     const randomInt = (): number => drawn++;
     const node = new TestNode(1n, { voters: VOTERS, config: { preVote: true, randomInt } });

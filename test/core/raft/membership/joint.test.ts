@@ -1,5 +1,4 @@
-// Joint configurations (thesis §4.3): entered and left by the log, left by themselves when asked to, whoever leads
-// by then. Every node applies what is committed at once unless a test says otherwise.
+// Joint configurations (thesis §4.3). Every node applies committed entries at once unless a test says otherwise.
 
 import { describe, expect, test } from "vitest";
 import {
@@ -17,7 +16,7 @@ import { TestNode } from "../../../support/test-node.js";
 const { Auto, Explicit, Implicit } = ConfChangeTransition;
 const VOTERS = [1n, 2n, 3n];
 
-/** `1 2 && 1 3 | 4 > 3`: voters, outgoing voters, learners and those that learn when it is left. */
+/** Formats voters, outgoing voters, learners and next learners as `1 2 && 1 3 | 4 > 3`. */
 function membershipOf(node: TestNode): string {
   const { voters, votersOutgoing, learners, learnersNext } = node.node.status().confState;
   return [
@@ -69,14 +68,14 @@ describe("a joint configuration", () => {
     },
     { why: "one change, explicitly", confChange: change("v4", Explicit), expected: ["1 2 3 4 && 1 2 3"] },
     { why: "one change needs none", confChange: change("v4"), expected: ["1 2 3 4"] },
-  ])("is entered for $why", ({ confChange, expected }) => {
+  ])("is entered only when needed: $why", ({ confChange, expected }) => {
     const network = networkOf();
     proposeChange(network, confChange);
     expect(history(network.node(1))).toEqual(expected);
     expect(history(network.node(3))).toEqual(expected);
   });
 
-  test("is left by itself exactly once, and another change goes through after it", () => {
+  test("is left automatically exactly once, and then allows another change", () => {
     const network = networkOf();
     proposeChange(network, change("v4 v5"));
     proposeChange(network, change("r2 r3"));
@@ -91,7 +90,7 @@ describe("a joint configuration", () => {
     expect(leaveEntries(network.node(1))).toBe(2);
   });
 
-  test("that is explicit waits for somebody to leave it, and refuses everything else until then", () => {
+  test("that is explicit blocks other changes until it is left", () => {
     const network = networkOf();
     const leader = network.node(1);
     proposeChange(network, change("v4", Explicit));
@@ -130,7 +129,7 @@ describe("a joint configuration", () => {
     network.isolate(5);
     network.isolate(3);
     network.propose(1, "of the old half only");
-    // The older one has by now been taken in by both halves.
+    // By now, both halves have accepted the older entry.
     expect(leader.committedData()).toEqual(["of the new half only"]);
     network.heal();
     network.tick(2);
@@ -150,7 +149,7 @@ describe("a joint configuration", () => {
   });
 });
 
-describe("leaving by itself", () => {
+describe("auto-leave", () => {
   test("is broadcast at once, without waiting for a proposal or a heartbeat", () => {
     const leader = new TestNode(1n, { voters: [1n], learners: [2n] });
     leader.forceLeader();
@@ -165,7 +164,7 @@ describe("leaving by itself", () => {
     expect(membershipOf(leader)).toBe("1 | 2 3");
   });
 
-  test("is taken over by whoever leads when the change is applied", () => {
+  test("is proposed by a new leader once it has applied the change", () => {
     const network = networkOf({}, false);
     const [leader, heir] = [network.node(1), network.node(2)];
     leader.applyCommitted();
@@ -201,7 +200,7 @@ describe("leaving by itself", () => {
     expect(network.node(2).takeMessages()).toEqual([]);
   });
 
-  test("that a transfer of leadership gets in the way of is made up for with a heartbeat", () => {
+  test("is retried on a heartbeat after a leadership transfer blocked it", () => {
     const leader = new TestNode(1n, { voters: [1n, 2n], autoApply: false }).forceLeader();
     const acknowledge = (): void => {
       const index = leader.raft.log.lastIndex();
@@ -222,7 +221,7 @@ describe("leaving by itself", () => {
     expect(leader.raft.log.lastIndex()).toBe(lastIndex + 1n);
   });
 
-  test("counts no bytes, so that the limit on uncommitted data cannot keep a group joint", () => {
+  test("is exempt from the limit on uncommitted data", () => {
     const leader = new TestNode(1n, {
       voters: [1n, 2n],
       autoApply: false,
@@ -245,7 +244,7 @@ describe("leaving by itself", () => {
 });
 
 describe("replacing the leader", () => {
-  test("in one joint change it steps down when the joint configuration is left, and a new voter can lead", () => {
+  test("the leader steps down when the joint configuration is left", () => {
     const network = networkOf();
     proposeChange(network, change("v4 r1"));
     expect(membershipOf(network.node(2))).toBe("2 3 4");
@@ -254,7 +253,7 @@ describe("replacing the leader", () => {
     expect(network.node(4).role).toBe("leader");
   });
 
-  test("in a joint configuration it can transfer leadership before it is left", () => {
+  test("the leader can transfer leadership while the configuration is joint", () => {
     const network = networkOf();
     proposeChange(network, change("v4 r1", Explicit));
     network.tick(2);
@@ -267,7 +266,7 @@ describe("replacing the leader", () => {
 });
 
 describe("a proposed change", () => {
-  /** A leader whose peer never answers, so that nothing is committed. */
+  /** A leader whose peer never responds, so nothing is committed. */
   function isolatedLeader(): TestNode {
     const leader = new TestNode(1n, { voters: [1n, 2n] }).forceLeader();
     leader.settle();
@@ -302,7 +301,7 @@ describe("a proposed change", () => {
   });
 
   test.each([Explicit, Implicit])(
-    "leaves when it holds no changes, whatever transition it names (%s): propose and apply agree",
+    "without changes leaves the joint configuration, even with transition %s",
     (transition) => {
       const network = networkOf();
       proposeChange(network, change("v4", Explicit));
@@ -311,7 +310,7 @@ describe("a proposed change", () => {
     },
   );
 
-  test("that is refused for its size does not block later ones", () => {
+  test("that is rejected for its size does not block later ones", () => {
     const leader = new TestNode(1n, {
       voters: [1n, 2n],
       config: { maxUncommittedSize: 10, maxSizePerMsg: 10 },
@@ -328,13 +327,13 @@ describe("a proposed change", () => {
     expect(lastEntry(leader)).toEqual({ entryType: EntryType.EntryConfChangeV2, empty: false });
   });
 
-  test("is taken by a new leader only after everything it inherited is applied", () => {
+  test("is accepted by a new leader only after its inherited entries are applied", () => {
     const leader = new TestNode(1n, { voters: [1n, 2n], logTerms: [1n] }).forceLeader();
     leader.proposeConfChange(changeV1("v3"));
     expect(lastEntry(leader)).toEqual({ entryType: EntryType.EntryNormal, empty: true });
   });
 
-  test("that adds a voter twice is no obstacle to the next", () => {
+  test("that adds an existing voter does not block the next one", () => {
     const network = networkOf();
     for (const text of ["v2", "v2", "v4"]) proposeChange(network, change(text));
     expect(history(network.node(3))).toEqual(["1 2 3", "1 2 3", "1 2 3 4"]);

@@ -1,5 +1,4 @@
-// What a change of membership does to the nodes of a group: who counts from then on, who may campaign, and what
-// becomes of a leader that has to go. Changes are applied where they are committed; the wires are in memory.
+// The effect of a membership change on quorums, campaigns and a removed leader. Nodes apply changes as they commit them.
 
 import { describe, expect, test } from "vitest";
 import { ConfChangeError, MemoryStorage, MessageType, newMessage } from "../../../../src/core/index.js";
@@ -9,13 +8,13 @@ import { bytes, TestNode, text } from "../../../support/test-node.js";
 
 const VOTERS = [1n, 2n, 3n];
 
-/** The membership that a node goes by. */
+/** Returns the node's current membership. */
 function membershipOf(node: TestNode): { voters: bigint[]; learners: bigint[] } {
   const { voters, learners } = node.node.status().confState;
   return { voters, learners };
 }
 
-describe("a change that is applied", () => {
+describe("an applied change", () => {
   test.each([
     { what: "adds a voter", before: [1n], text: "v2", voters: [1n, 2n], learners: [] },
     { what: "adds a learner", before: [1n], text: "l2", voters: [1n], learners: [2n] },
@@ -35,7 +34,7 @@ describe("a change that is applied", () => {
     expect(membershipOf(node)).toEqual({ voters: [1n], learners: [] });
   });
 
-  test("promotes a learner and keeps what is known of its log", () => {
+  test("promotes a learner and keeps its progress", () => {
     const leader = new TestNode(1n, { voters: [1n], learners: [2n] }).forceLeader();
     leader.progress(2).maybeUpdate(1n);
     leader.act((raw) => raw.applyConfChange(changeV1("v2")));
@@ -47,14 +46,14 @@ describe("a change that is applied", () => {
     { what: "the only voter", learners: [], text: "r1" },
     { what: "the only voter while there is a learner", learners: [2n], text: "r1" },
     { what: "the only voter by demoting it", learners: [2n], text: "l1" },
-  ])("never takes away $what: it is refused and nothing has changed", ({ learners, text }) => {
+  ])("throws and changes nothing if it removes $what", ({ learners, text }) => {
     const node = new TestNode(1n, { voters: [1n], learners });
     expect(() => node.act((raw) => raw.applyConfChange(changeV1(text)))).toThrow(ConfChangeError);
     expect(membershipOf(node)).toEqual({ voters: [1n], learners });
     expect(node.raft.promotable).toBe(true);
   });
 
-  test("lets what waited for a larger quorum commit (§6 of the paper)", () => {
+  test("commits entries that waited for the larger quorum (paper §6)", () => {
     const leader = new TestNode(1n, { voters: [1n, 2n] }).forceLeader();
     leader.proposeConfChange(changeV1("r2"));
     leader.settle();
@@ -96,7 +95,7 @@ describe("a new member", () => {
     expect(leader.role).toBe("follower");
   });
 
-  test("joins with a blank log, is brought up by a snapshot and commits what the others commit", () => {
+  test("joins with a blank log and catches up through a snapshot", () => {
     const bootstrap = { voters: [1n] };
     const leader = new TestNode(1n, { storage: MemoryStorage.withConfState(bootstrap) });
     const blank = new TestNode(2n, { storage: new MemoryStorage() });
@@ -114,19 +113,19 @@ describe("a new member", () => {
   });
 });
 
-describe("only a voter of its own configuration", () => {
+describe("eligibility to campaign", () => {
   test.each([
     { voters: [1n], promotable: true },
     { voters: VOTERS, promotable: true },
     { voters: [], promotable: false },
     { voters: [2n, 3n], promotable: false },
-  ])("may campaign: in $voters node 1 may: $promotable", ({ voters, promotable }) => {
+  ])("node 1 with voters $voters (promotable: $promotable)", ({ voters, promotable }) => {
     const node = new TestNode(1n, { voters });
     expect(node.raft.promotable).toBe(promotable);
     expect(node.act((raw) => raw.campaign()).accepted).toBe(promotable);
   });
 
-  test.each(["tick", "MsgHup", "MsgTimeoutNow"])("may campaign: a learner ignores %s", (how) => {
+  test.each(["tick", "MsgHup", "MsgTimeoutNow"])("a learner does not campaign on %s", (how) => {
     const learner = new TestNode(2n, { voters: [1n], learners: [2n], term: 1n });
     if (how === "tick") learner.tick(100);
     else if (how === "MsgHup") learner.step(newMessage(MessageType.MsgHup, 2n));
@@ -136,7 +135,7 @@ describe("only a voter of its own configuration", () => {
     expect(learner.takeMessages()).toEqual([]);
   });
 
-  test("may campaign: a snapshot that waits to be stored comes first", () => {
+  test("a node does not campaign until its pending snapshot is stored", () => {
     const node = new TestNode(1n, { voters: VOTERS });
     const snapshot = new TestNode(2n, { voters: VOTERS, logTerms: [1n], commit: 1n }).storage.snapshot(
       1n,
@@ -148,7 +147,7 @@ describe("only a voter of its own configuration", () => {
     expect(node.act((raw) => raw.campaign())).toEqual({ accepted: true });
   });
 
-  test("lists its members in id order, whatever the order they were given in", () => {
+  test("the membership lists voters in id order", () => {
     expect(membershipOf(new TestNode(1n, { voters: [3n, 2n, 1n] })).voters).toEqual(VOTERS);
   });
 });
@@ -158,7 +157,7 @@ describe("a learner", () => {
     return Network.of([1n, 2n].map((id) => new TestNode(id, { voters: [1n], learners: [2n] })));
   }
 
-  test("receives the log and commits it, without a say in it", () => {
+  test("replicates the log but is not needed for commits", () => {
     const network = voterAndLearner();
     network.campaign(1);
     network.propose(1, "news");
@@ -181,7 +180,7 @@ describe("a learner", () => {
     expect(network.nodes.map(({ role }) => role)).toEqual(["follower", "leader"]);
   });
 
-  test("that does not know of its promotion is asked and its vote counts", () => {
+  test("votes for a candidate that has applied its promotion first", () => {
     const membership = { voters: [1n, 2n], learners: [3n] };
     const candidate = new TestNode(1n, membership);
     const learner = new TestNode(3n, membership);
@@ -200,7 +199,7 @@ describe("a committed change that is not applied", () => {
   test.each([
     { form: "V1", confChange: changeV1("r3") },
     { form: "V2", confChange: change("r3") },
-  ])("keeps a node from campaigning, whoever asks for it ($form)", ({ confChange }) => {
+  ])("blocks campaigns, including leadership transfers ($form)", ({ confChange }) => {
     const network = Network.ofSize(3, { autoApply: false });
     const [leader, second] = [network.node(1), network.node(2)];
     network.campaign(1);
@@ -261,7 +260,7 @@ describe("a leader that is no longer a voter", () => {
     expect(leader.committedData()).toEqual(["by both others"]);
   });
 
-  test("finishes what it has begun when it is removed and keeps leading, and takes nothing new", () => {
+  test("commits pending entries but rejects new ones without stepDownOnRemoval", () => {
     const leader = new TestNode(1n, { voters: VOTERS, config: { stepDownOnRemoval: false } }).forceLeader();
     const acknowledge = (from: bigint, index: bigint): void => {
       const { term } = leader.raft;

@@ -1,5 +1,4 @@
-// The membership that comes with a snapshot: it replaces the node's own, whatever that was, unless the node is no
-// part of it.
+// A snapshot's membership replaces the node's own, unless it does not include the node.
 
 import { describe, expect, test } from "vitest";
 import {
@@ -31,7 +30,7 @@ function blank(id: bigint): TestNode {
 }
 
 describe("a restored membership", () => {
-  test("has voters and learners, and the log ends where the snapshot does", () => {
+  test("sets voters and learners, and the log ends at the snapshot", () => {
     const node = new TestNode(3n, { voters: [1n, 2n], learners: [3n] });
     restoreInto(node, { voters: [1n, 2n], learners: [3n] });
     expect(node.node.status().confState).toMatchObject({ voters: [1n, 2n], learners: [3n] });
@@ -44,7 +43,7 @@ describe("a restored membership", () => {
     expect(node.raft.promotable).toBe(false);
   });
 
-  test("is taken over once: the same snapshot again changes nothing", () => {
+  test("is not changed by a second snapshot at the same index", () => {
     const node = new TestNode(3n, { voters: [1n, 2n], learners: [3n] });
     restoreInto(node, { voters: [1n, 2n], learners: [3n] });
     node.settle();
@@ -56,7 +55,7 @@ describe("a restored membership", () => {
   test.each([
     { what: "a learner becomes a voter", before: { voters: [1n, 2n], learners: [3n] }, learns: false },
     { what: "a voter becomes a learner", before: { voters: [1n, 2n, 3n] }, learns: true },
-  ])("changes what a node is: $what", ({ before, learns }) => {
+  ])("can change the node's role: $what", ({ before, learns }) => {
     const node = new TestNode(3n, before);
     expect(node.raft.promotable).toBe(learns);
     restoreInto(node, learns ? { voters: [1n, 2n], learners: [3n] } : { voters: [1n, 2n, 3n] });
@@ -64,7 +63,7 @@ describe("a restored membership", () => {
     expect(node.progress(3).isLearner).toBe(learns);
   });
 
-  test("makes a blank node the learner that it names", () => {
+  test("can make a blank node a learner", () => {
     const node = blank(3n);
     restoreInto(node, { voters: [1n, 2n], learners: [3n] });
     expect(node.raft.promotable).toBe(false);
@@ -95,7 +94,7 @@ describe("a restored membership", () => {
       because: "malformedMembership",
     },
     { what: "has no voter", membership: { learners: [3n] }, because: "malformedMembership" },
-  ])("is refused with its snapshot when it $what, and nothing has changed", ({ membership, because }) => {
+  ])("is rejected with its snapshot when it $what", ({ membership, because }) => {
     const node = new TestNode(3n, { voters: [1n, 2n, 3n] });
     restoreInto(node, membership);
     expect(node.trace).toContainEqual({ type: "snapshotIgnored", index: 11n, because });
@@ -104,7 +103,7 @@ describe("a restored membership", () => {
     expect(node.takeMessages()).toMatchObject([{ msgType: MessageType.MsgAppendResponse, index: 0n }]);
   });
 
-  test("is the node's own: the snapshot that waits to be stored cannot be changed from outside", () => {
+  test("cannot be mutated through the message or snap()", () => {
     const node = blank(3n);
     const message = snapshotMessage(3n, { voters: [1n, 2n, 3n] });
     node.step(message);
@@ -115,7 +114,7 @@ describe("a restored membership", () => {
   });
 });
 
-test("a learner that lags behind the leader's log is brought up by a snapshot", () => {
+test("a learner behind the leader's first index catches up through a snapshot", () => {
   const storage = new MemoryStorage();
   storage.applySnapshot(newSnapshot(11n, 11n, newConfState({ voters: [1n], learners: [2n] })));
   const leader = new TestNode(1n, { storage });

@@ -1,5 +1,4 @@
-// Linearizable reads without the log (thesis §6.4): who is answered, with which index, when, and what a lost message
-// or a change of leader does to it. Groups in memory; `network.delivered` shows what a read has cost.
+// Linearizable reads that bypass the log (thesis §6.4). `network.delivered` shows which messages a read needed.
 
 import { describe, expect, test } from "vitest";
 import {
@@ -22,13 +21,13 @@ function ledByOne(size: number, options: TestNodeOptions = {}): Network {
   return network;
 }
 
-/** Asks at a node, and lets all that follows happen. */
+/** Requests reads at a node and runs the network until it is idle. */
 function read(network: Network, at: number, ...contexts: readonly string[]): void {
   for (const context of contexts) network.node(at).act((raw) => raw.readIndex(bytes(context)));
   network.settle();
 }
 
-/** The reads that a node was answered since this was asked last. */
+/** Returns the reads completed at a node since the last call. */
 function answersAt(network: Network, id: number): { context: string; index: bigint }[] {
   return network
     .node(id)
@@ -40,34 +39,31 @@ function proposeTen(network: Network): void {
   for (let count = 0; count < 10; count += 1) network.propose(1, "x");
 }
 
-/** How a read travels. */
+/** Wraps a read context in an entry, as on the wire. */
 const asked = (context: string): Entry => newNormalEntry(0n, 0n, bytes(context));
 
-/** What a leader has kept of reads that wait. */
+/** Returns the number of pending reads at a leader. */
 function waitingAt({ raft }: TestNode): number | undefined {
   return raft.role.kind === "leader" ? raft.role.reads.size : undefined;
 }
 
 describe("a read", () => {
-  test.each([1, 2, 3])(
-    "at node %d is answered there with the commit index of now, each request once",
-    (at) => {
-      const network = ledByOne(3);
-      for (const index of [11n, 21n]) {
-        proposeTen(network);
-        // A context is the caller's own business: the same one twice is two reads.
-        read(network, at, "a", "a", "b");
-        expect(answersAt(network, at)).toEqual([
-          { context: "a", index },
-          { context: "a", index },
-          { context: "b", index },
-        ]);
-      }
-      expect(waitingAt(network.node(1))).toBe(0);
-    },
-  );
+  test.each([1, 2, 3])("at node %d completes there once, with the current commit index", (at) => {
+    const network = ledByOne(3);
+    for (const index of [11n, 21n]) {
+      proposeTen(network);
+      // Contexts are opaque: the same one twice makes two reads.
+      read(network, at, "a", "a", "b");
+      expect(answersAt(network, at)).toEqual([
+        { context: "a", index },
+        { context: "a", index },
+        { context: "b", index },
+      ]);
+    }
+    expect(waitingAt(network.node(1))).toBe(0);
+  });
 
-  test.each([1, 2, 3])("at node %d that nobody has confirmed yet is released by the next round", (at) => {
+  test.each([1, 2, 3])("at node %d whose round is lost is released by the next round", (at) => {
     const network = ledByOne(3);
     proposeTen(network);
     network.ignore(MessageType.MsgHeartbeatResponse);
@@ -78,7 +74,7 @@ describe("a read", () => {
     network.heal();
     network.propose(1, "later");
     read(network, at, "b");
-    // Each with the commit index of the moment it was asked.
+    // Each read has the commit index from when it was requested.
     expect(answersAt(network, at)).toEqual([
       { context: "a", index: 11n },
       { context: "a", index: 11n },
@@ -88,14 +84,14 @@ describe("a read", () => {
     expect(waitingAt(network.node(1))).toBe(0);
   });
 
-  test("leaves nothing behind at the leader when it has been answered", () => {
+  test("leaves no state at the leader once it completes", () => {
     const leader = ledByOne(2).node(1);
     leader.step(fromPeer(leader, 2, MessageType.MsgReadIndex, { term: 0n, entries: [asked("ctx")] }));
     const [heartbeat] = leader.takeMessages();
     expect(heartbeat?.msgType).toBe(MessageType.MsgHeartbeat);
     expect(waitingAt(leader)).toBe(1);
     const context = heartbeat?.context ?? bytes("");
-    // What travels is a token of the leader's own, never the caller's context.
+    // The heartbeat carries the leader's own token, never the caller's context.
     expect(text(context)).not.toContain("ctx");
     leader.step(heartbeatResponse(leader, 2, { context }));
     expect(waitingAt(leader)).toBe(0);
@@ -104,7 +100,7 @@ describe("a read", () => {
     ]);
   });
 
-  test("is not confirmed by a late answer to the round of an earlier one, even of the same context", () => {
+  test("is not confirmed by a late response to an earlier read with the same context", () => {
     const leader = ledByOne(3).node(1);
     const askAndSend = (): Message | undefined => {
       leader.act((raw) => raw.readIndex(bytes("same")));
@@ -118,7 +114,7 @@ describe("a read", () => {
     expect(waitingAt(leader)).toBe(1);
   });
 
-  test("needs no round in a group of one voter, wherever it is asked", () => {
+  test("needs no heartbeat round in a group of one voter", () => {
     const members = { voters: [1n], learners: [2n] };
     const network = Network.of([new TestNode(1n, members), new TestNode(2n, members)]);
     network.campaign(1);
@@ -137,7 +133,7 @@ describe("a read", () => {
   });
 });
 
-describe("a read that comes before its time", () => {
+describe("a read that cannot be served yet", () => {
   // Node 1 does not know yet that 2 is committed, but its log is as long as the others'.
   function ledByALaggard(): Network {
     const group = { voters: [1n, 2n, 3n], logTerms: [1n, 1n] };
@@ -148,13 +144,13 @@ describe("a read that comes before its time", () => {
     ]);
     network.ignore(MessageType.MsgAppend);
     network.campaign(1);
-    // Its heartbeats get through, so that the others know it.
+    // Its heartbeats get through, so the others know their leader.
     network.tick();
     expect(network.node(2).leader).toBe(1n);
     return network;
   }
 
-  test("waits at a new leader for its first commit, where raft-rs drops it", () => {
+  test("waits for a new leader's first commit, where raft-rs drops it", () => {
     const network = ledByALaggard();
     read(network, 1, "own");
     read(network, 2, "other");
@@ -173,14 +169,14 @@ describe("a read that comes before its time", () => {
     expect(answersAt(network, 1)).toEqual([{ context: "again", index: 4n }]);
   });
 
-  test("of a follower that leads when its question comes back to it is answered on the spot", () => {
+  test("is served locally if the forwarding node has become leader", () => {
     const network = ledByOne(3);
     const returned = newMessage(MessageType.MsgReadIndex, 1n, { from: 1n, entries: [asked("a")] });
     network.send(returned);
     expect(answersAt(network, 1)).toEqual([{ context: "a", index: 1n }]);
   });
 
-  test("waits in a limited queue only", () => {
+  test("is rejected beyond maxPendingReads", () => {
     const leader = new TestNode(1n, { voters: [1n, 2n], config: { maxPendingReads: 2 } }).forceLeader();
     const outcomes = ["a", "b", "c"].map((context) => leader.act((raw) => raw.readIndex(bytes(context))));
     expect(outcomes).toEqual([
@@ -190,7 +186,7 @@ describe("a read that comes before its time", () => {
     ]);
   });
 
-  test("is refused where no leader is known, and dies with a leader that is deposed", () => {
+  test("is rejected without a leader, and dropped when the leader is deposed", () => {
     const follower = new TestNode(1n, { voters: [1n, 2n] });
     expect(follower.act((raw) => raw.readIndex(bytes("a")))).toEqual({ accepted: false, reason: "noLeader" });
 
@@ -212,7 +208,7 @@ describe("a lease read", () => {
   const heartbeatsSince = (network: Network, mark: number): number =>
     ofType(network.delivered.slice(mark), MessageType.MsgHeartbeat).length;
 
-  test.each([1, 2, 3])("at node %d costs no round while a quorum has answered lately", (at) => {
+  test.each([1, 2, 3])("at node %d needs no round while a quorum has responded recently", (at) => {
     const network = ledByOne(3, { config: LEASE });
     network.tick();
     for (const [context, index] of [
@@ -227,7 +223,7 @@ describe("a lease read", () => {
     }
   });
 
-  test("is confirmed by a round when the lease is not there yet, or over, where raft-rs answers blindly", () => {
+  test("falls back to a heartbeat round without a valid lease, unlike in raft-rs", () => {
     const network = ledByOne(3, { config: LEASE });
     let mark = network.delivered.length;
     read(network, 1, "none yet");
@@ -253,11 +249,11 @@ describe("a lease read", () => {
     expect(heartbeatsSince(network, mark)).toBe(2);
   });
 
-  test("cannot be had without check-quorum: nobody would honour the lease", () => {
+  test("requires check-quorum", () => {
     const config = { ...LEASE, checkQuorum: false };
     expect(() => new TestNode(1n, { voters: [1n, 2n, 3n], config })).toThrow(ConfigInvalid);
 
-    // Switched off while running, it is no lease any more: reads are confirmed like others.
+    // Disabling check-quorum at runtime ends the lease, so reads need a round.
     const network = ledByOne(3, { config: LEASE });
     network.tick();
     for (const node of network.nodes) node.act((raw) => raw.setCheckQuorum(false));
@@ -268,15 +264,15 @@ describe("a lease read", () => {
   });
 });
 
-describe("the answer to a follower's read", () => {
-  test("tells it what is committed, if it has that entry", () => {
+describe("the response to a follower's read", () => {
+  test("advances its commit index if it has the entry", () => {
     const network = ledByOne(5);
     for (const id of [3, 4, 5]) network.cut(1, id);
     network.propose(1, "a");
     network.propose(1, "b");
     network.heal();
     network.cut(1, 2);
-    // The others answer a round of heartbeats, get what they lack, and it is committed.
+    // The others respond to a heartbeat round and get the missing entries, which commits them.
     read(network, 3, "c");
     expect(network.node(1).raft.log.committed).toBe(3n);
     expect(network.node(2).raft.log.committed).toBe(1n);
@@ -293,7 +289,7 @@ describe("the answer to a follower's read", () => {
     expect(network.node(2).committedData()).toEqual(["a", "b"]);
   });
 
-  test("says nothing about what is committed to one that does not have the entry", () => {
+  test("does not advance its commit index if it lacks the entry", () => {
     const follower = new TestNode(2n, { voters: [1n, 2n], logTerms: [1n] });
     const fields = { index: 3n, entries: [asked("a")] };
     follower.step(fromPeer(follower, 1, MessageType.MsgReadIndexResp, fields));
@@ -303,7 +299,7 @@ describe("the answer to a follower's read", () => {
   });
 
   test.each([{ entries: [] }, { entries: [asked("a"), asked("b")] }])(
-    "names one read: one with $entries.length of them is ignored",
+    "is ignored if it carries $entries.length contexts instead of one",
     ({ entries }) => {
       const follower = new TestNode(2n, { voters: [1n, 2n], logTerms: [1n], term: 1n });
       const fields = { index: 1n, entries };

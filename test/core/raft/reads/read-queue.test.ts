@@ -1,5 +1,3 @@
-// The queue of reads that wait for a quorum, by itself: which answers confirm which rounds, and how much is remembered.
-
 import { describe, expect, test } from "vitest";
 import { JointConfig } from "../../../../src/core/quorum/joint.js";
 import { MajorityConfig } from "../../../../src/core/quorum/majority.js";
@@ -8,7 +6,7 @@ import { decodeToken, encodeToken, ReadQueue } from "../../../../src/core/raft/r
 const SELF = 1n;
 const VOTERS = new JointConfig(new MajorityConfig([1n, 2n, 3n]));
 
-/** A queue with so many reads, at commit indexes 1, 2, … */
+/** Returns a queue with this many reads, at commit indexes 1, 2, … */
 function queueOf(reads: number): ReadQueue {
   const queue = new ReadQueue();
   for (let nth = 1; nth <= reads; nth += 1)
@@ -18,8 +16,8 @@ function queueOf(reads: number): ReadQueue {
 
 const confirmed = (queue: ReadQueue): bigint[] => queue.takeConfirmed(SELF, VOTERS).map(({ index }) => index);
 
-describe("a read is confirmed", () => {
-  test("by the echo of a token that was given out with it or later", () => {
+describe("read confirmation", () => {
+  test("an echoed token confirms all reads up to it", () => {
     const queue = queueOf(3);
     queue.recordAck(2n, 2n);
     expect(confirmed(queue)).toEqual([1n, 2n]);
@@ -29,14 +27,14 @@ describe("a read is confirmed", () => {
     expect(queue.size).toBe(0);
   });
 
-  test("no less because an older echo arrives behind a newer one", () => {
+  test("a late echo of an older token does not undo a newer one", () => {
     const queue = queueOf(3);
     queue.recordAck(2n, 3n);
     queue.recordAck(2n, 1n);
     expect(confirmed(queue)).toEqual([1n, 2n, 3n]);
   });
 
-  test("never by a token that was not given out yet when it was echoed", () => {
+  test("a token that is echoed before it is issued confirms nothing", () => {
     const queue = queueOf(1);
     queue.recordAck(2n, 1n);
     queue.recordAck(2n, 2n);
@@ -47,8 +45,8 @@ describe("a read is confirmed", () => {
   });
 });
 
-describe("the lease starts", () => {
-  test("when the newest round was sent that a quorum has answered, not when it was answered", () => {
+describe("the start of the lease", () => {
+  test("is the send time of the newest round that a quorum has acknowledged", () => {
     const queue = new ReadQueue();
     const tokens = [10, 20, 30].map((tick) => queue.beginLeaseRound(tick, 100));
     expect(queue.leaseStartTick).toBeUndefined();
@@ -62,7 +60,7 @@ describe("the lease starts", () => {
     expect(queue.leaseStartTick, "an older round").toBe(20);
   });
 
-  test("also when more rounds have begun since than are remembered, if they began in the same tick", () => {
+  test("is not evicted by many rounds within one tick", () => {
     const queue = new ReadQueue();
     const first = queue.beginLeaseRound(10, 2);
     const second = queue.beginLeaseRound(11, 2);
@@ -75,7 +73,7 @@ describe("the lease starts", () => {
     expect(queue.leaseStartTick).toBe(11);
   });
 
-  test("with no round that is too old to be remembered: so many are, and the oldest is forgotten first", () => {
+  test("ignores rounds that were evicted, oldest first", () => {
     const queue = new ReadQueue();
     const tokens = [10, 20, 30, 40].map((tick) => queue.beginLeaseRound(tick, 2));
     queue.recordAck(2n, tokens[1] ?? 0n);
@@ -87,7 +85,7 @@ describe("the lease starts", () => {
   });
 });
 
-test("a token travels as eight bytes, and nothing else is taken for one", () => {
+test("a token is encoded as exactly eight bytes", () => {
   for (const token of [0n, 1n, 255n, 2n ** 40n, 2n ** 64n - 1n])
     expect(decodeToken(encodeToken(token))).toBe(token);
   expect([...encodeToken(258n)]).toEqual([0, 0, 0, 0, 0, 0, 1, 2]);

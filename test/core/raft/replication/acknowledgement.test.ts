@@ -1,12 +1,12 @@
-// What a leader concludes from one answer of a peer, and what it must not conclude: node 1 leads, the test plays the
-// peers. Found by mutants of the core that no scenario noticed.
+// What a leader may and may not conclude from one response. Node 1 leads, and the test plays its peers. These cases kill mutants
+// that no scenario caught.
 
 import { describe, expect, test } from "vitest";
 import { type Message, MessageType, newMessage, StorageError } from "../../../../src/core/index.js";
 import { ack, heartbeatResponse, ofType, rejection } from "../../../support/peer-messages.js";
 import { TestNode, type TestNodeOptions } from "../../../support/test-node.js";
 
-/** Node 1, leading in term 2, with five entries of term 1, all committed, before its own at 6. */
+/** Returns node 1 as leader in term 2, with five committed entries of term 1 and its own at index 6. */
 function leaderOf(voters: readonly bigint[], options: TestNodeOptions = {}): TestNode {
   const leader = new TestNode(1n, { voters, logTerms: [1n, 1n, 1n, 1n, 1n], commit: 5n, ...options });
   leader.settle();
@@ -20,7 +20,7 @@ function receive(leader: TestNode, message: Message): Message[] {
   return leader.takeMessages();
 }
 
-test("a late acknowledgement proves nothing of a peer that is probed again; that of all it holds does", () => {
+test("a stale acknowledgement does not end probing, but a current one does", () => {
   const leader = leaderOf([1n, 2n, 3n]);
   receive(leader, ack(leader, 2, 6n));
   leader.act((raw) => raw.reportUnreachable(2n));
@@ -30,7 +30,7 @@ test("a late acknowledgement proves nothing of a peer that is probed again; that
   expect(leader.progress(2)).toMatchObject({ state: "Replicate", matched: 6n });
 });
 
-test("the target of a transfer is told to campaign when it, and nobody else, has everything", () => {
+test("MsgTimeoutNow is sent only once the transfer target has caught up", () => {
   const leader = leaderOf([1n, 2n, 3n]);
   for (const peer of [2, 3]) receive(leader, ack(leader, peer, 6n));
   leader.propose("a");
@@ -44,8 +44,8 @@ test("the target of a transfer is told to campaign when it, and nobody else, has
   expect(urged(ack(leader, 3, 8n))).toMatchObject([{ to: 3n }]);
 });
 
-describe("a peer that a snapshot is on its way to", () => {
-  test("is fed from the log again as soon as the log reaches back to what it holds, and not before", () => {
+describe("a peer with a snapshot in flight", () => {
+  test("resumes replication as soon as it reaches the leader's log", () => {
     const leader = leaderOf([1n, 2n, 3n]);
     leader.storage.compact(4n);
     receive(leader, heartbeatResponse(leader, 2));
@@ -57,12 +57,12 @@ describe("a peer that a snapshot is on its way to", () => {
   });
 });
 
-describe("a peer that asks for a snapshot", () => {
-  /** It holds something else than the leader at the end of its log, so that nothing is concluded from that. */
+describe("a peer that requests a snapshot", () => {
+  /** Its last entry differs from the leader's, so the request acknowledges nothing. */
   const request = (leader: TestNode, fields = {}) =>
     ack(leader, 2, 5n, { reject: true, requestSnapshot: 5n, rejectHint: 5n, logTerm: 9n, ...fields });
 
-  test("still waits for it when it acknowledges less than it has asked for", () => {
+  test("keeps its request pending until it acknowledges the requested index", () => {
     const leader = leaderOf([1n, 2n, 3n]);
     expect(ofType(receive(leader, request(leader)), MessageType.MsgSnapshot)).toHaveLength(1);
     expect(leader.progress(2).matched).toBe(0n);
@@ -72,7 +72,7 @@ describe("a peer that asks for a snapshot", () => {
     expect(leader.progress(2)).toMatchObject({ state: "Replicate", pendingRequestSnapshot: 0n });
   });
 
-  test("is given it as soon as there is one, even if a late acknowledgement makes it look healthy meanwhile", () => {
+  test("gets it once it is available, even after a late acknowledgement", () => {
     const leader = leaderOf([1n, 2n, 3n]);
     const makeSnapshot = leader.storage.snapshot.bind(leader.storage);
     leader.storage.snapshot = () => {
@@ -86,7 +86,7 @@ describe("a peer that asks for a snapshot", () => {
     expect(ofType(sent, MessageType.MsgSnapshot)).toMatchObject([{ to: 2n }]);
   });
 
-  test("counts for what its log proves to hold, and so lets the leader commit", () => {
+  test("counts towards the commit quorum with its matching entries", () => {
     const leader = leaderOf([1n, 2n]);
     expect(leader.raft.log.committed).toBe(5n);
     receive(leader, request(leader, { rejectHint: 6n, logTerm: 1n }));
@@ -95,7 +95,7 @@ describe("a peer that asks for a snapshot", () => {
     expect(leader.raft.log.committed).toBe(6n);
   });
 
-  test("frees the window of what its log holds, and of no more", () => {
+  test("frees the inflight window up to its last matching entry", () => {
     const leader = leaderOf([1n, 2n, 3n]);
     receive(leader, ack(leader, 2, 6n));
     for (const data of ["a", "b", "c"]) {
@@ -104,14 +104,14 @@ describe("a peer that asks for a snapshot", () => {
     }
     expect(leader.progress(2)).toMatchObject({ state: "Replicate", nextIdx: 10n });
     expect(leader.progress(2).inflights.count).toBe(3);
-    // The request is older than what is known by now, so that it leads to no snapshot.
+    // The request is stale, so it causes no snapshot.
     receive(leader, request(leader, { rejectHint: 8n, logTerm: 2n }));
     expect(leader.progress(2)).toMatchObject({ state: "Replicate", matched: 8n });
     expect(leader.progress(2).inflights.count).toBe(1);
   });
 });
 
-test("a campaign is in the leader's name only if its mark is the whole mark", () => {
+test("only the exact transfer context bypasses the leader lease", () => {
   const mark = "CampaignTransfer";
   const heard = (context: string): boolean => {
     const node = new TestNode(1n, { voters: [1n, 2n, 3n], config: { checkQuorum: true } });

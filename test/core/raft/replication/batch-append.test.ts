@@ -35,14 +35,14 @@ describe("batched appends", () => {
     expect(leader.progress(2).inflights.count).toBe(1);
   });
 
-  test("can be switched off while running", () => {
+  test("can be disabled at runtime", () => {
     const leader = leaderOfThree();
     leader.act((raw) => raw.setBatchAppend(false));
     propose(leader, 2);
     expect(summary(leader.takeMessages())).toEqual(["2: 1+1", "3: 1+1", "2: 2+1", "3: 2+1"]);
   });
 
-  test("join nothing that was made before it was switched on", () => {
+  test("do not extend messages created while batching was disabled", () => {
     const leader = leaderOfThree();
     leader.act((raw) => raw.setBatchAppend(false));
     propose(leader, 1);
@@ -51,11 +51,11 @@ describe("batched appends", () => {
     expect(summary(leader.takeMessages())).toEqual(["2: 1+1", "3: 1+1", "2: 2+2", "3: 2+2"]);
   });
 
-  test("that join an append without entries make it a message of the window", () => {
+  test("count an empty append as inflight once entries are added to it", () => {
     const leader = leaderOfThree();
     propose(leader, 1);
     leader.takeMessages();
-    // Committed by the other peer, which tells peer 2 so in an append without entries.
+    // Peer 3 commits the entry, and the leader notifies peer 2 with an empty append.
     leader.step(newMessage(MessageType.MsgAppendResponse, 1n, { from: 3n, term: 1n, index: 2n }));
     expect(leader.raft.log.committed).toBe(2n);
     propose(leader, 1);
@@ -65,7 +65,7 @@ describe("batched appends", () => {
     expect(leader.progress(2).inflights.count).toBe(1);
   });
 
-  test("do not keep a peer whose window is free again from getting all that fits into it", () => {
+  test("fill a peer's whole window once it is free again", () => {
     const leader = leaderOfThree({ maxSizePerMsg: 50, maxInflightMsgs: 2, skipBcastCommit: true });
     propose(leader, 10);
     expect(summary(leader.takeMessages()).filter((line) => line.startsWith("2"))).toEqual([
@@ -73,13 +73,13 @@ describe("batched appends", () => {
       "2: 4+1",
     ]);
     const { term } = leader.raft;
-    // Answered while the window is full, by an append without entries.
+    // The window is full, so this response triggers an empty append.
     leader.step(newMessage(MessageType.MsgHeartbeatResponse, 1n, { from: 2n, term }));
     leader.step(newMessage(MessageType.MsgAppendResponse, 1n, { from: 2n, term, index: 5n }));
     expect(summary(leader.takeMessages())).toEqual(["2: 5+3", "2: 8+3"]);
   });
 
-  test("start a new message when what is to be sent does not follow on the last one", () => {
+  test("start a new message when the entries are not contiguous", () => {
     const leader = leaderOfThree();
     propose(leader, 3);
     leader.step(
@@ -95,7 +95,7 @@ describe("batched appends", () => {
     expect(summary(leader.takeMessages())).toEqual(["2: 1+3", "3: 1+3", "2: 1+3"]);
   });
 
-  test("keep to the limit on the size of a message, which raft-rs ignores", () => {
+  test("respect maxSizePerMsg, which raft-rs ignores", () => {
     const leader = leaderOfThree({ maxSizePerMsg: 50 });
     propose(leader, 6);
     const messages = leader.takeMessages().filter(({ to }) => to === 2n);
@@ -116,7 +116,7 @@ describe("batched appends", () => {
     ]);
   });
 
-  test("never touch a message that has been taken", () => {
+  test("never modify a message that a Ready has returned", () => {
     const leader = leaderOfThree();
     propose(leader, 1);
     const ready = leader.node.ready();

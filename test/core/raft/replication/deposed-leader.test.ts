@@ -1,5 +1,5 @@
-// What a node must not do with what it learnt as a leader once it leads no more: what peers acknowledged was said of
-// its log as it was then. The tracker still remembers it until the next election is won.
+// A former leader must not use old acknowledgements, which refer to its log as it was then. The tracker keeps them until the node
+// wins another election.
 
 import { describe, expect, test } from "vitest";
 import { type Entry, MessageType, newMessage, newNormalEntry } from "../../../../src/core/index.js";
@@ -9,9 +9,9 @@ import { bytes, TestNode } from "../../../support/test-node.js";
 
 const VOTERS = [1n, 2n, 3n];
 
-describe("what peers acknowledged to a former leader", () => {
-  // Figure 8 of the paper: entries of an old term are on a majority, and are replaced all the same.
-  test("commits nothing when its own disk catches up with another leader's log", () => {
+describe("acknowledgements to a former leader", () => {
+  // Figure 8 of the paper: entries of an old term are on a majority and are still replaced.
+  test("commit nothing when it persists another leader's entries", () => {
     const node = new TestNode(1n, { voters: VOTERS, logTerms: [1n, 1n, 1n], term: 2n, commit: 1n });
     node.settle();
     node.forceLeader();
@@ -20,7 +20,7 @@ describe("what peers acknowledged to a former leader", () => {
     expect(node.progress(2).matched).toBe(3n);
     expect(node.raft.log.committed, "entries of term 1 are not counted").toBe(1n);
 
-    // Node 3 has an entry of term 2 at index 2, so it could win term 4 with the vote of a fourth that knew of none.
+    // Node 3 has an entry of term 2 at index 2, so it could win term 4 with the vote of a fourth node that has none.
     const entries: Entry[] = [2n, 4n, 4n, 4n].map((term, position) =>
       newNormalEntry(term, BigInt(position + 2), bytes("new")),
     );
@@ -31,7 +31,7 @@ describe("what peers acknowledged to a former leader", () => {
     expect(node.raft.log.committed).toBe(1n);
   });
 
-  test("commits nothing when a rule that held it back is lifted", () => {
+  test("commit nothing when group commit is disabled later", () => {
     const node = new TestNode(1n, { voters: VOTERS });
     node.node.enableGroupCommit(true);
     const groups = VOTERS.map((id) => ({ id, groupId: id === 3n ? 2n : 1n }));
@@ -39,7 +39,7 @@ describe("what peers acknowledged to a former leader", () => {
     node.forceLeader();
     node.step(ack(node, 2, 1n));
     node.settle();
-    // It steps down in its own term, as a leader does that hears from no quorum.
+    // The leader steps down in its own term because it hears from no quorum.
     node.step(newMessage(MessageType.MsgCheckQuorum, 1n, { from: 1n }));
     node.step(newMessage(MessageType.MsgCheckQuorum, 1n, { from: 1n }));
     expect(node.role).toBe("follower");
@@ -49,7 +49,7 @@ describe("what peers acknowledged to a former leader", () => {
     expect(node.takeMessages()).toEqual([]);
   });
 
-  test("does not tell whether what is committed is in two groups", () => {
+  test("are not used by checkGroupCommitConsistent()", () => {
     const node = new TestNode(1n, { voters: VOTERS });
     node.node.enableGroupCommit(true);
     node.act((raw) => raw.assignCommitGroups(VOTERS.map((id) => ({ id, groupId: id }))));
@@ -64,8 +64,8 @@ describe("what peers acknowledged to a former leader", () => {
   });
 });
 
-describe("a candidate that is removed by a change it applies meanwhile", () => {
-  test("may still win, and then leads a group that it is no member of, without counting itself", () => {
+describe("a candidate that applies its own removal", () => {
+  test("can still win, and does not count itself in the quorum", () => {
     const node = new TestNode(1n, { voters: VOTERS, autoApply: false });
     node.forceCandidate();
     node.act((raw) => raw.applyConfChange(changeV1("r1")));

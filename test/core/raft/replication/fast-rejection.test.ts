@@ -1,5 +1,5 @@
-// A follower that refuses an append says where the logs may agree, so that a leader needs at most one probe per term
-// to find out (raft-rs: fast log rejection).
+// A follower that rejects an append hints where the logs may agree, so the leader needs at most one probe per term (raft-rs: fast
+// log rejection).
 
 import { describe, expect, test } from "vitest";
 import { type Message, MessageType, newMessage } from "../../../../src/core/index.js";
@@ -23,7 +23,7 @@ function only(messages: readonly Message[], to: bigint): Message {
   return first;
 }
 
-describe("a refused append", () => {
+describe("a rejected append", () => {
   test.each([
     {
       why: "the leader skips a term that the follower does not have",
@@ -81,17 +81,20 @@ describe("a refused append", () => {
       hint: { rejectHint: 1n, logTerm: 2n },
       next: { index: 1n, logTerm: 2n },
     },
-  ])("$why", ({ leader: leaderLog, follower: followerLog, hint, next }) => {
-    const leader = new TestNode(1n, { voters: VOTERS, logTerms: terms(leaderLog), term: 5n }).forceLeader();
-    const follower = new TestNode(2n, { voters: VOTERS, logTerms: terms(followerLog) });
-    follower.step(only(leader.takeMessages(), 2n));
-    const refusal = only(follower.takeMessages(), 1n);
-    expect(refusal).toMatchObject({ msgType: MessageType.MsgAppendResponse, reject: true, ...hint });
-    leader.step(refusal);
-    expect(only(leader.takeMessages(), 2n)).toMatchObject({ msgType: MessageType.MsgAppend, ...next });
-  });
+  ])(
+    "sets the next probe from the hint: $why",
+    ({ leader: leaderLog, follower: followerLog, hint, next }) => {
+      const leader = new TestNode(1n, { voters: VOTERS, logTerms: terms(leaderLog), term: 5n }).forceLeader();
+      const follower = new TestNode(2n, { voters: VOTERS, logTerms: terms(followerLog) });
+      follower.step(only(leader.takeMessages(), 2n));
+      const refusal = only(follower.takeMessages(), 1n);
+      expect(refusal).toMatchObject({ msgType: MessageType.MsgAppendResponse, reject: true, ...hint });
+      leader.step(refusal);
+      expect(only(leader.takeMessages(), 2n)).toMatchObject({ msgType: MessageType.MsgAppend, ...next });
+    },
+  );
 
-  test("costs one probe per term, not per entry, and the logs end up equal", () => {
+  test("costs one probe per term, not per entry", () => {
     const ours = [...entries(100, 1n), ...entries(100, 3n), ...entries(100, 5n)];
     const theirs = [...entries(50, 1n), ...entries(150, 2n), ...entries(300, 4n)];
     const leader = new TestNode(1n, { voters: VOTERS, logTerms: ours, term: 9n });
@@ -108,15 +111,15 @@ describe("a refused append", () => {
   });
 });
 
-describe("a late refusal", () => {
-  test("in Probe never leads to sending again what is known to be there", () => {
+describe("a late rejection", () => {
+  test("in Probe never resends matched entries", () => {
     const leader = new TestNode(1n, { voters: VOTERS, logTerms: [1n, 1n, 1n, 1n] }).forceLeader();
     const { term } = leader.raft;
     leader.step(newMessage(MessageType.MsgAppendResponse, 1n, { from: 2n, term, index: 4n }));
     leader.act((raw) => raw.reportUnreachable(2n));
     leader.takeMessages();
     expect(leader.progress(2)).toMatchObject({ state: "Probe", matched: 4n, nextIdx: 5n });
-    // Sent before the acknowledgement, with a hint that lies below it.
+    // This rejection was sent before the acknowledgement, and its hint is lower.
     leader.step(
       newMessage(MessageType.MsgAppendResponse, 1n, {
         from: 2n,
@@ -131,12 +134,12 @@ describe("a late refusal", () => {
     expect(only(leader.takeMessages(), 2n)).toMatchObject({ index: 4n });
   });
 
-  test("does not stop replication, in whatever order refusals and acknowledgements arrive", () => {
+  test("does not stall replication when it follows an acknowledgement", () => {
     const leader = new TestNode(1n, { voters: [1n, 2n], logTerms: [1n, 1n, 1n] }).forceLeader();
     const follower = new TestNode(2n, { voters: [1n, 2n], logTerms: [1n] });
     const [probe] = leader.takeMessages();
     if (probe === undefined) throw new Error("the leader does not probe");
-    // The same probe arrives twice, the second answer is held back.
+    // The same probe arrives twice, and the second response is delayed.
     follower.step(probe);
     const [refusal] = follower.takeMessages();
     if (refusal === undefined) throw new Error("the follower does not respond");
@@ -152,7 +155,7 @@ describe("a late refusal", () => {
     expect(leader.progress(2)).toMatchObject({ state: "Replicate", matched: 5n });
   });
 
-  test("with a hint beyond the leader's log, or with nonsense in it, is survived", () => {
+  test("with an invalid hint never raises the next index", () => {
     const leader = new TestNode(1n, { voters: VOTERS, logTerms: [1n, 1n, 1n] }).forceLeader();
     const { term } = leader.raft;
     for (const rejectHint of [0n, 3n, 4n, 99n, 2n ** 64n - 1n]) {

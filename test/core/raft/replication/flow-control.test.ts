@@ -1,5 +1,5 @@
-// How much a leader sends to a peer that does not answer: a window of messages and bytes, which only acknowledgements
-// open again. The peers are played by the test.
+// A leader limits unacknowledged appends by a window of messages and bytes, which only acknowledgements free. The test plays the
+// peers.
 
 import { describe, expect, test } from "vitest";
 import { type Message, MessageType } from "../../../../src/core/index.js";
@@ -20,7 +20,7 @@ function fill(leader: TestNode): void {
 }
 
 describe("a full window", () => {
-  test("lets nothing more out, whatever is proposed", () => {
+  test("blocks further appends", () => {
     const leader = leaderOf([1n, 2n]);
     fill(leader);
     for (let count = 0; count < 10; count += 1) {
@@ -29,7 +29,7 @@ describe("a full window", () => {
     }
   });
 
-  test("moves on with each acknowledgement, and not with those that come late", () => {
+  test("advances on new acknowledgements, but not on stale ones", () => {
     const leader = leaderOf([1n, 2n]);
     fill(leader);
     for (let index = 2n; index < 40n; index += 1n) {
@@ -47,8 +47,8 @@ describe("a full window", () => {
     }
   });
 
-  // In raft-rs each of these answers frees a slot, so that a stuck peer is sent entries without end.
-  test("stays full when heartbeats are answered; each answer lets one append without entries through", () => {
+  // In raft-rs each response frees a slot, so a stuck peer is sent entries without limit.
+  test("stays full on a heartbeat response, which triggers one empty append", () => {
     const leader = leaderOf([1n, 2n]);
     fill(leader);
     leader.propose("x");
@@ -59,14 +59,14 @@ describe("a full window", () => {
       leader.propose("x");
       expect(appendsOf(leader)).toEqual([]);
     }
-    // The empty append shows what has been lost on the way, and the peer says so.
+    // The peer rejects the empty append, which reveals the lost entries.
     leader.step(ack(leader, 2, 257n, { reject: true, rejectHint: 1n }));
     expect(leader.progress(2)).toMatchObject({ state: "Probe", matched: 1n, nextIdx: 2n });
     expect(appendsOf(leader)).toMatchObject([{ index: 1n }]);
   });
 });
 
-test("a probe is one message; then the window's worth; then what is left, each of limited size", () => {
+test("a leader sends one probe, then a full window, then the rest", () => {
   const leader = new TestNode(1n, {
     voters: [1n, 2n],
     config: { maxInflightMsgs: 3, maxSizePerMsg: 2048 },
@@ -78,7 +78,7 @@ test("a probe is one message; then the window's worth; then what is left, each o
   const sizesOf = (messages: readonly Message[]) =>
     messages.map(({ entries }) => entries.map(({ data }) => data.length));
 
-  // The empty entry of the election and the first proposal: the others came while the probe was out.
+  // The probe holds the leader's empty entry and the first proposal. The others came while it was in flight.
   expect(sizesOf(appendsOf(leader))).toEqual([[0, 1000]]);
   leader.step(ack(leader, 2, 2n));
   const window = appendsOf(leader);
@@ -91,7 +91,7 @@ test("a probe is one message; then the window's worth; then what is left, each o
   expect(sizesOf(appendsOf(leader))).toEqual([[1000, 1000], [1000]]);
 });
 
-test("a window of bytes fills before that of messages", () => {
+test("the byte limit can fill a window before the message limit", () => {
   const leader = leaderOf([1n, 2n], { maxSizePerMsg: 1024, maxInflightBytes: 4096 });
   const sent: number[] = [];
   for (let count = 0; count < 10; count += 1) {
@@ -103,8 +103,8 @@ test("a window of bytes fills before that of messages", () => {
   expect(appendsOf(leader).map(({ entries }) => entries.length)).toEqual([1, 1]);
 });
 
-describe("the memory of a window", () => {
-  test("is taken when something is sent, and given back when a quiet window is asked for it", () => {
+describe("a window's buffer", () => {
+  test("is allocated on the first send, and freed on request when it is empty", () => {
     const leader = leaderOf([1n, 2n, 3n]);
     const windows = () => [2, 3].map((id) => leader.progress(id).inflights);
     const shape = () => windows().map(({ count, bufferCapacity }) => ({ count, taken: bufferCapacity > 0 }));
@@ -132,8 +132,8 @@ describe("the memory of a window", () => {
   });
 });
 
-describe("a window that is changed while the leader runs", () => {
-  test("of no messages silences a peer, heartbeats aside; a larger one lets it go on", () => {
+describe("resizing a window at runtime", () => {
+  test("size 0 stops appends but not heartbeats, until it is raised", () => {
     const leader = leaderOf([1n, 2n]);
     leader.act((raw) => raw.adjustMaxInflightMsgs(2n, 0));
     for (let count = 0; count < 3; count += 1) leader.propose("x");
@@ -147,7 +147,7 @@ describe("a window that is changed while the leader runs", () => {
     expect(appendsOf(leader)).toMatchObject([{ index: 1n, entries: { length: 4 } }]);
   });
 
-  test("of no messages silences a peer that is being probed as well, whatever it answers", () => {
+  test("size 0 also stops probes", () => {
     const leader = leaderOf([1n, 2n]);
     leader.act((raw) => raw.adjustMaxInflightMsgs(2n, 0));
     leader.act((raw) => raw.reportUnreachable(2n));
@@ -161,7 +161,7 @@ describe("a window that is changed while the leader runs", () => {
     expect(appendsOf(leader)).toHaveLength(1);
   });
 
-  test("made smaller, is full until acknowledgements bring it below", () => {
+  test("a shrunk window stays full until enough appends are acknowledged", () => {
     const leader = leaderOf([1n, 2n]);
     for (let count = 0; count < 4; count += 1) leader.propose("x");
     leader.act((raw) => raw.adjustMaxInflightMsgs(2n, 2));

@@ -1,5 +1,5 @@
-// Group commit (raft-rs): an entry is committed when a majority holds it and it is in at least two groups, data
-// centres for instance. Node 1 leads; the others acknowledge as the rows say.
+// Group commit (raft-rs): an entry is committed when a majority holds it and it is in at least two groups, such as data centres.
+// Node 1 leads, and the rows give the peers' acknowledgements.
 
 import { describe, expect, test } from "vitest";
 import { ConfigInvalid, MessageType, newMessage } from "../../../../src/core/index.js";
@@ -12,7 +12,7 @@ interface Row {
   readonly groups: readonly bigint[];
 }
 
-/** The leader of term 1 whose log has as many entries as it matches itself, with nothing acknowledged yet. */
+/** Returns the leader of term 1 with `matched[0]` entries, none of them acknowledged yet. */
 function leaderOf({ matched, groups }: Row): TestNode {
   const voters = matched.map((_, position) => BigInt(position + 1));
   const leader = new TestNode(1n, { voters });
@@ -39,7 +39,7 @@ function acknowledge(leader: TestNode, matched: readonly bigint[]): void {
   leader.settle();
 }
 
-describe("what is committed", () => {
+describe("the commit index", () => {
   test.each([
     { matched: [1n], groups: [0n], byGroups: 1n, plainly: 1n },
     { matched: [1n], groups: [1n], byGroups: 1n, plainly: 1n },
@@ -55,7 +55,7 @@ describe("what is committed", () => {
     { matched: [4n, 2n, 1n, 3n], groups: [1n, 1n, 2n, 1n], byGroups: 1n, plainly: 2n },
     { matched: [4n, 2n, 1n, 3n], groups: [1n, 2n, 1n, 1n], byGroups: 2n, plainly: 2n },
     { matched: [4n, 2n, 1n, 3n], groups: [4n, 3n, 2n, 1n], byGroups: 2n, plainly: 2n },
-  ])("of $matched in groups $groups: $byGroups, and $plainly once groups do not count", (row) => {
+  ])("is $byGroups for $matched in groups $groups, and $plainly without group commit", (row) => {
     const leader = leaderOf(row);
     acknowledge(leader, row.matched);
     expect(leader.raft.log.committed).toBe(row.byGroups);
@@ -63,7 +63,7 @@ describe("what is committed", () => {
     expect(leader.raft.log.committed).toBe(row.plainly);
   });
 
-  test("grows at once, and is told to the others, when groups are assigned", () => {
+  test("advances and is broadcast as soon as groups are assigned", () => {
     const leader = leaderOf({ matched: [2n, 2n, 1n], groups: [1n, 1n, 0n] });
     acknowledge(leader, [2n, 2n, 1n]);
     expect(leader.raft.log.committed).toBe(1n);
@@ -76,7 +76,7 @@ describe("what is committed", () => {
     ]);
   });
 
-  test("does not change on a follower that groups are assigned on", () => {
+  test("does not change when groups are assigned on a follower", () => {
     const follower = new TestNode(1n, { voters: [1n, 2n, 3n], logTerms: [1n, 1n] });
     follower.node.enableGroupCommit(true);
     assign(follower, [1n, 2n, 3n]);
@@ -84,7 +84,7 @@ describe("what is committed", () => {
     expect(follower.raft.log.committed).toBe(0n);
   });
 
-  test("waits for the other data centre in a running group, and goes on without it on demand", () => {
+  test("waits for a second data centre until group commit is disabled", () => {
     const network = Network.ofSize(3);
     network.campaign(1);
     const leader = network.node(1);
@@ -103,14 +103,14 @@ describe("what is committed", () => {
 });
 
 describe("commit groups", () => {
-  test("belong to the node that they were assigned on and are lost with its memory", () => {
+  test("are lost on restart", () => {
     const node = new TestNode(1n, { voters: [1n, 2n] });
     assign(node, [1n, 2n]);
     expect(node.progress(2).commitGroupId).toBe(2n);
     expect(node.restart().progress(2).commitGroupId).toBe(0n);
   });
 
-  test("outlive elections, and are lost when a snapshot brings another membership", () => {
+  test("survive elections but are cleared by a snapshot", () => {
     const node = new TestNode(1n, { voters: [1n, 2n] });
     assign(node, [1n, 2n]);
     node.forceLeader();
@@ -120,7 +120,7 @@ describe("commit groups", () => {
     expect(node.progress(2).commitGroupId).toBe(0n);
   });
 
-  test("can be cleared, all at once", () => {
+  test("are all removed by clearCommitGroup()", () => {
     const node = new TestNode(1n, { voters: [1n, 2n, 3n] });
     assign(node, [1n, 2n, 3n]);
     node.act((raw) => raw.clearCommitGroup());
@@ -128,7 +128,7 @@ describe("commit groups", () => {
     expect([1, 2, 3].map((id) => node.progress(id).commitGroupId)).toEqual([0n, 0n, 0n]);
   });
 
-  test("have no number 0, and non-members are in none", () => {
+  test("reject group id 0 and ignore non-members", () => {
     const node = new TestNode(1n, { voters: [1n, 2n] });
     const groups = [
       { id: 1n, groupId: 1n },
@@ -141,7 +141,7 @@ describe("commit groups", () => {
   });
 });
 
-describe("whether all that is committed is in two groups", () => {
+describe("checkGroupCommitConsistent", () => {
   /** Five entries of term 1, then three of term 2, in which node 1 leads. */
   function leaderOfTermTwo({ matched, groups }: Row, applied: bigint): TestNode {
     const voters = matched.map((_, position) => BigInt(position + 1));
@@ -184,14 +184,14 @@ describe("whether all that is committed is in two groups", () => {
       applied: 6n,
       expected: false,
     },
-  ])("is $expected: $why", ({ applied, expected, ...row }) => {
+  ])("returns $expected: $why", ({ applied, expected, ...row }) => {
     const leader = leaderOfTermTwo(row, applied);
     expect(leader.node.checkGroupCommitConsistent()).toBe(expected);
     leader.act((raw) => raw.enableGroupCommit(false));
     expect(leader.node.checkGroupCommitConsistent()).toBe(expected === undefined ? undefined : false);
   });
 
-  test("is no while more is committed than two groups have, as when groups begin to count later", () => {
+  test("returns false until two groups have the entries committed earlier", () => {
     const leader = leaderOfTermTwo({ matched: [8n, 6n, 2n], groups: [1n, 1n, 2n] }, 0n);
     leader.act((raw) => raw.enableGroupCommit(false));
     leader.settle();
@@ -203,7 +203,7 @@ describe("whether all that is committed is in two groups", () => {
     expect(leader.node.checkGroupCommitConsistent()).toBe(true);
   });
 
-  test.each(["follower", "preCandidate", "candidate"])("is unknown to a %s", (role) => {
+  test.each(["follower", "preCandidate", "candidate"])("returns undefined on a %s", (role) => {
     const leader = leaderOfTermTwo({ matched: [8n, 2n, 6n], groups: [1n, 1n, 2n] }, 6n);
     expect(leader.node.checkGroupCommitConsistent()).toBe(true);
     leader.step(newMessage(MessageType.MsgHeartbeat, 1n, { from: 2n, term: 3n }));

@@ -1,5 +1,4 @@
-// What heartbeats tell and what their answers set going. A heartbeat carries no entries and promises nothing; its
-// answer shows that a peer lives.
+// A heartbeat carries no entries and promises nothing. Its response shows that a peer is alive.
 
 import { describe, expect, test } from "vitest";
 import { InvariantViolation, MemoryStorage, MessageType, newMessage } from "../../../../src/core/index.js";
@@ -9,7 +8,7 @@ import { snapshotOf, TestNode } from "../../../support/test-node.js";
 const VOTERS = [1n, 2n, 3n];
 
 describe("a heartbeat", () => {
-  test("names no place in the log, and a commit index that its receiver can have", () => {
+  test("carries no log position, and a commit index capped at the peer's match", () => {
     const storage = new MemoryStorage();
     storage.applySnapshot(snapshotOf(1000n, 1n, VOTERS));
     const leader = new TestNode(1n, { storage }).forceLeader();
@@ -29,7 +28,7 @@ describe("a heartbeat", () => {
     ]);
   });
 
-  test("tells a peer nothing of the commit index that has not said what it holds", () => {
+  test("carries commit index 0 to a peer that has acknowledged nothing", () => {
     const leader = new TestNode(1n, { voters: VOTERS, logTerms: [1n, 1n], commit: 2n }).forceLeader();
     leader.takeMessages();
     leader.act((raw) => raw.ping());
@@ -43,14 +42,14 @@ describe("a heartbeat", () => {
     { role: "leader", beats: 2 },
     { role: "candidate", beats: 0 },
     { role: "follower", beats: 0 },
-  ] as const)("is due on a $role: $beats are sent", ({ role, beats }) => {
+  ] as const)("triggered on a $role produces $beats messages", ({ role, beats }) => {
     const node = new TestNode(1n, { voters: VOTERS, logTerms: [0n, 1n], term: 1n });
     if (role === "leader") node.forceLeader();
     if (role === "candidate") node.forceCandidate();
     node.takeMessages();
     node.step(newMessage(MessageType.MsgBeat, 1n, { from: 1n }));
     node.act((raw) => raw.ping());
-    // Once for each of the two ways to ask for it.
+    // MsgBeat and ping() each trigger one round.
     expect(ofType(node.takeMessages(), MessageType.MsgHeartbeat)).toHaveLength(2 * beats);
   });
 
@@ -66,13 +65,13 @@ describe("a heartbeat", () => {
   });
 });
 
-describe("a follower that hears one", () => {
+describe("a follower that receives a heartbeat", () => {
   const follower = () => new TestNode(1n, { voters: [1n, 2n], logTerms: [1n, 2n, 3n], term: 3n, commit: 2n });
 
   test.each([
     { told: 3n, committed: 3n },
     { told: 1n, committed: 2n },
-  ])("told of commit $told, goes to $committed: never back", ({ told, committed }) => {
+  ])("with commit index $told ends at $committed", ({ told, committed }) => {
     const node = follower();
     node.step(fromPeer(node, 2, MessageType.MsgHeartbeat, { commit: told }));
     expect(node.raft.log.committed).toBe(committed);
@@ -82,7 +81,7 @@ describe("a follower that hears one", () => {
     expect(node.leader).toBe(2n);
   });
 
-  test("echoes its context, and answers before its disk does: the answer promises nothing", () => {
+  test("echoes the context without waiting for its disk", () => {
     const node = follower();
     node.step(fromPeer(node, 2, MessageType.MsgHeartbeat, { context: Uint8Array.of(7) }));
     const { messages, persistedMessages } = node.node.ready();
@@ -92,7 +91,7 @@ describe("a follower that hears one", () => {
     expect(persistedMessages).toEqual([]);
   });
 
-  test("told of more than it has must have lost entries that it acknowledged: it stops", () => {
+  test("throws if the commit index is beyond its log", () => {
     const node = follower();
     expect(() => node.step(fromPeer(node, 2, MessageType.MsgHeartbeat, { commit: 4n }))).toThrow(
       InvariantViolation,
@@ -100,8 +99,8 @@ describe("a follower that hears one", () => {
   });
 });
 
-describe("an answer to a heartbeat", () => {
-  test("brings a peer that is behind what it lacks, each time, until it acknowledges", () => {
+describe("a heartbeat response", () => {
+  test("makes the leader resend missing entries until they are acknowledged", () => {
     const leader = new TestNode(1n, { voters: [1n, 2n], logTerms: [1n, 2n, 3n] }).forceLeader();
     leader.takeMessages();
     for (const attempt of [1, 2]) {
@@ -116,7 +115,7 @@ describe("an answer to a heartbeat", () => {
     expect(leader.takeMessages()).toEqual([]);
   });
 
-  test("ends the probing of a peer that lacks nothing, by an empty append", () => {
+  test("ends the probing of a caught-up peer through an empty append", () => {
     const leader = new TestNode(1n, { voters: [1n, 2n] }).forceLeader();
     leader.takeMessages();
     leader.step(ack(leader, 2, 1n));

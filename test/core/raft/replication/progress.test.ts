@@ -1,5 +1,4 @@
-// What a leader knows about each peer and what it therefore sends: the peers are played by the test, message by
-// message.
+// How a peer's progress decides what the leader sends. The test plays the peers.
 
 import { describe, expect, test } from "vitest";
 import { type Message, MessageType } from "../../../../src/core/index.js";
@@ -14,7 +13,7 @@ import {
 } from "../../../support/peer-messages.js";
 import { TestNode, type TestNodeOptions } from "../../../support/test-node.js";
 
-/** Node 1, leading; what its election made it send is thrown away. */
+/** Returns node 1 as leader, with the messages of its election discarded. */
 function leaderOf(voters: readonly bigint[], options: TestNodeOptions = {}): TestNode {
   const leader = new TestNode(1n, { voters, ...options }).forceLeader();
   leader.takeMessages();
@@ -27,7 +26,7 @@ const appendsOf = (messages: readonly Message[]): string[] =>
 describe("the commit index that peers report", () => {
   const reported = (leader: TestNode): bigint[] => [1, 2, 3].map((id) => leader.progress(id).committedIndex);
 
-  test("follows their answers through losses, refusals and leaders", () => {
+  test("is tracked through losses, rejections and leader changes", () => {
     const network = Network.ofSize(3);
     network.campaign(1);
     const first = network.node(1);
@@ -56,7 +55,7 @@ describe("the commit index that peers report", () => {
     expect(reported(second)).toEqual([7n, 7n, 7n]);
   });
 
-  test("is also learnt from a refusal and from a heartbeat's answer, and never goes back on a late message", () => {
+  test("is taken from any response and never decreases", () => {
     const leader = leaderOf([1n, 2n, 3n], { logTerms: [1n, 1n, 1n, 1n] });
     leader.step(rejection(leader, 2, 4n, 2n));
     expect(leader.progress(2).committedIndex).toBe(0n);
@@ -70,7 +69,7 @@ describe("the commit index that peers report", () => {
   });
 });
 
-test("the leader's own progress streams and grows with each proposal that reaches its disk", () => {
+test("the leader's own progress advances when a proposal is persisted", () => {
   const leader = leaderOf([1n, 2n]);
   for (let index = 1n; index <= 5n; index += 1n) {
     expect(leader.progress(1)).toMatchObject({ state: "Replicate", matched: index, nextIdx: index + 1n });
@@ -80,7 +79,7 @@ test("the leader's own progress streams and grows with each proposal that reache
   }
 });
 
-describe("a peer that is being probed", () => {
+describe("a peer in Probe", () => {
   test("gets one append for three proposals", () => {
     const leader = leaderOf([1n, 2n]);
     leader.progress(2).resume();
@@ -88,7 +87,7 @@ describe("a peer that is being probed", () => {
     expect(appendsOf(leader.takeMessages())).toEqual(["1→2 after 0/0: 1/1 2/1, commit 0"]);
   });
 
-  test("stays paused when a heartbeat is sent to it, and not when it answers one", () => {
+  test("is resumed by a heartbeat response, not by a sent heartbeat", () => {
     const leader = leaderOf([1n, 2n]);
     expect(leader.progress(2).isPaused()).toBe(true);
     leader.act((raw) => raw.ping());
@@ -97,7 +96,7 @@ describe("a peer that is being probed", () => {
 
     leader.step(heartbeatResponse(leader, 2));
     expect(appendsOf(leader.takeMessages())).toEqual(["1→2 after 0/0: 1/1, commit 0"]);
-    // What it was sent now is the next probe.
+    // That append is the next probe.
     expect(leader.progress(2).isPaused()).toBe(true);
   });
 
@@ -117,7 +116,7 @@ describe("a peer that is being probed", () => {
     }
   });
 
-  test("is set free by its own answer only, not by that of another", () => {
+  test("is resumed only by its own acknowledgement", () => {
     const leader = leaderOf([1n, 2n, 3n]);
     leader.step(ack(leader, 2, 1n));
     expect(leader.raft.log.committed).toBe(1n);
@@ -130,11 +129,11 @@ describe("a peer that is being probed", () => {
   });
 });
 
-describe("what the next append begins with", () => {
+describe("a peer's next index", () => {
   test.each([
     { state: "Replicate", nextIdx: 2n, nextAfter: 6n, why: "streaming reckons with its arrival" },
     { state: "Probe", nextIdx: 2n, nextAfter: 2n, why: "a probe has to be answered first" },
-  ] as const)("after a proposal, in $state: $why", ({ state, nextIdx, nextAfter }) => {
+  ] as const)("after a proposal in $state: $why", ({ state, nextIdx, nextAfter }) => {
     const leader = leaderOf([1n, 2n], { logTerms: [1n, 1n, 1n] });
     const progress = leader.progress(2);
     progress.matched = 1n;
@@ -145,7 +144,7 @@ describe("what the next append begins with", () => {
     expect(progress.nextIdx).toBe(nextAfter);
   });
 
-  // Entries 1 and 2 are old, 3 is the leader's own; the probe in flight stands behind 2.
+  // Entries 1 and 2 are old and 3 is the leader's own. The probe in flight follows entry 2.
   test.each([
     {
       answer: (leader: TestNode) => rejection(leader, 2, 3n, 3n),
@@ -169,7 +168,7 @@ describe("what the next append begins with", () => {
       committed: 0n,
     },
     {
-      // Peer 3 has not answered its own probe and hears of the commit with the next one.
+      // Peer 3 has not responded to its probe and learns of the commit with the next one.
       answer: (leader: TestNode) => ack(leader, 2, 3n),
       what: "an acknowledgement that commits",
       known: { matched: 3n, nextIdx: 4n },
@@ -179,12 +178,12 @@ describe("what the next append begins with", () => {
     {
       answer: (leader: TestNode) => ack(leader, 2, 0n, { commit: 0n }),
       what: "an acknowledgement of nothing",
-      // It does answer, and that ends the probing; raft-rs stays in Probe here.
+      // Any acknowledgement ends the probing. raft-rs stays in Probe here.
       known: { matched: 0n, nextIdx: 4n },
       sent: ["1→2 after 0/0: 1/1 2/1 3/2, commit 0"],
       committed: 0n,
     },
-  ])("after $what", ({ answer, known, sent, committed }) => {
+  ])("is correct after $what", ({ answer, known, sent, committed }) => {
     const leader = leaderOf([1n, 2n, 3n], { logTerms: [1n, 1n] });
     leader.step(answer(leader));
     expect(leader.progress(2)).toMatchObject(known);
@@ -193,7 +192,7 @@ describe("what the next append begins with", () => {
   });
 });
 
-describe("a peer that is being streamed to", () => {
+describe("a peer in Replicate", () => {
   test("gets an append for each proposal", () => {
     const leader = leaderOf([1n, 2n]);
     leader.step(ack(leader, 2, 1n));
@@ -204,7 +203,7 @@ describe("a peer that is being streamed to", () => {
     }
   });
 
-  test("is probed again, behind what it is known to hold, when the transport could not deliver", () => {
+  test("returns to Probe after its matched index when reported unreachable", () => {
     const leader = leaderOf([1n, 2n], { logTerms: [1n, 1n, 1n] });
     leader.step(ack(leader, 2, 3n));
     leader.propose("x");
@@ -213,7 +212,7 @@ describe("a peer that is being streamed to", () => {
     expect(leader.progress(2)).toMatchObject({ state: "Probe", matched: 3n, nextIdx: 4n });
   });
 
-  test.each(["Probe", "Snapshot"] as const)("only then: a report of %s changes nothing", (state) => {
+  test.each(["Probe", "Snapshot"] as const)("an unreachable report has no effect in state %s", (state) => {
     const leader = leaderOf([1n, 2n]);
     if (state === "Snapshot") leader.progress(2).becomeSnapshot(1n);
     const before = leader.node.status();
@@ -232,7 +231,7 @@ test("a peer that waits for a snapshot gets no append", () => {
   }
 });
 
-test("an answer of a non-member is ignored", () => {
+test("a response from a non-member is ignored", () => {
   const leader = leaderOf([1n, 2n]);
   const before = leader.node.status();
   leader.step(fromPeer(leader, 9, MessageType.MsgAppendResponse, { index: 1n }));

@@ -1,5 +1,4 @@
-// What becomes of a proposal: appended, passed on, or dropped with a reason and without a trace; and how a leader
-// lets one membership change through at a time.
+// A proposal is appended, forwarded, or dropped with a reason. A leader allows one pending membership change at a time.
 
 import { describe, expect, test } from "vitest";
 import { encodeConfChange } from "../../../../src/core/confchange/conf-change.js";
@@ -35,7 +34,7 @@ describe("a proposal", () => {
   test.each([
     { size: 3, alive: [1] },
     { size: 4, alive: [1, 4] },
-  ])("is dropped while $alive of $size elect nobody, and nothing is logged", ({ size, alive }) => {
+  ])("is dropped when $alive of $size cannot elect a leader", ({ size, alive }) => {
     const network = groupOf(size, alive);
     network.campaign(1);
     expect(network.node(1).propose("a")).toEqual({ accepted: false, reason: "noLeader" });
@@ -45,11 +44,11 @@ describe("a proposal", () => {
   });
 
   test.each([{ alive: [1, 2, 3] }, { alive: [1, 2] }])(
-    "made at a follower is passed on to the leader, with $alive alive",
+    "at a follower is forwarded to the leader, with $alive alive",
     ({ alive }) => {
       const network = groupOf(3, alive);
       network.campaign(1);
-      // Where it will stand is the leader's to decide, so the follower cannot say.
+      // The leader decides the index, so the follower cannot return it.
       expect(network.node(2).propose("a")).toEqual({ accepted: true });
       network.settle();
       for (const node of network.nodes) {
@@ -60,7 +59,7 @@ describe("a proposal", () => {
   );
 });
 
-test("what comes by a follower stands in the log as if the leader had been asked itself", () => {
+test("a forwarded proposal produces the same entries as a direct one", () => {
   const [asked, passedOn] = [1, 2].map((id) => {
     const network = groupOf(3, [1, 2, 3]);
     network.campaign(1);
@@ -79,7 +78,7 @@ test("what comes by a follower stands in the log as if the leader had been asked
   expect(asked?.map(({ context }) => text(context))).toEqual(["", "why", "", "who"]);
 });
 
-test("a proposal of nothing is taken, and nothing comes of it, even while proposals are refused", () => {
+test("an empty batch is accepted as a no-op, even during a transfer", () => {
   const leader = new TestNode(1n, { voters: [1n, 2n] }).forceLeader();
   leader.step(ack(leader, 2, 1n));
   leader.takeMessages();
@@ -101,7 +100,7 @@ describe("a membership change", () => {
 
   const lastEntryOf = ({ raft }: TestNode) => raft.log.unstable.entries.at(-1);
 
-  test("is appended like anything else, and then pending", () => {
+  test("is appended and becomes pending", () => {
     const leader = stuckLeader();
     expect(pendingIndexOf(leader)).toBe(0n);
     const last = leader.raft.log.lastIndex();
@@ -111,7 +110,7 @@ describe("a membership change", () => {
     expect(pendingIndexOf(leader)).toBe(last + 1n);
   });
 
-  test("proposed while another is pending becomes an empty entry in its place, and the first stays pending", () => {
+  test("becomes an empty entry while another is pending", () => {
     const leader = stuckLeader();
     leader.proposeConfChange(change("v3"));
     const pending = pendingIndexOf(leader);
@@ -125,7 +124,7 @@ describe("a membership change", () => {
     expect(leader.trace.at(-1)).toMatchObject({ type: "confChangeRefused", index: 3n });
   });
 
-  test("may come between commands in one proposal, and pends at its own place", () => {
+  test("between commands in one proposal is pending at its own index", () => {
     const leader = stuckLeader();
     const { entryType, data } = encodeConfChange(change("v3"));
     const entries = [
@@ -144,7 +143,7 @@ describe("a membership change", () => {
     expect(pendingIndexOf(leader)).toBe(3n);
   });
 
-  test("becomes an empty entry also behind another one in the same proposal", () => {
+  test("becomes an empty entry after another change in the same proposal", () => {
     const leader = stuckLeader();
     const entries = ["v3", "v4"].map((which) => {
       const { entryType, data } = encodeConfChange(change(which));
@@ -158,7 +157,7 @@ describe("a membership change", () => {
     expect(pendingIndexOf(leader)).toBe(2n);
   });
 
-  test("that leaves no joint configuration is refused with that reason", () => {
+  test("is refused if there is no joint configuration to leave", () => {
     const leader = stuckLeader();
     leader.proposeConfChange(leaveJoint());
     expect(lastEntryOf(leader)).toMatchObject({ entryType: EntryType.EntryNormal });
@@ -171,7 +170,7 @@ describe("a membership change", () => {
   test.each([
     { logTerms: [], pending: 0n, what: "nothing" },
     { logTerms: [1n], pending: 1n, what: "an entry that may be a change, for all it knows" },
-  ])("has to wait, under a new leader, for $what", ({ logTerms, pending }) => {
+  ])("under a new leader waits for $what", ({ logTerms, pending }) => {
     const leader = stuckLeader(logTerms);
     expect(pendingIndexOf(leader)).toBe(pending);
     leader.proposeConfChange(change("v3"));

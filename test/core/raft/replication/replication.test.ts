@@ -1,5 +1,4 @@
-// How entries reach everybody and when they are committed (paper §5.3, §5.4): whole groups in memory, a leader whose
-// followers the test plays, and a follower whose leader the test plays.
+// Replication and commitment (paper §5.3, §5.4), in whole groups and with the test playing the followers or the leader.
 
 import { describe, expect, test } from "vitest";
 import { MessageType, newMessage } from "../../../../src/core/index.js";
@@ -11,7 +10,7 @@ import { TestNode } from "../../../support/test-node.js";
 const committedOf = (network: Network): bigint[] => network.nodes.map(({ raft }) => raft.log.committed);
 
 describe("a log", () => {
-  test("is the same and committed everywhere", () => {
+  test("is replicated and committed on every node", () => {
     const network = Network.ofSize(3);
     network.campaign(1);
     network.propose(1, "a");
@@ -19,7 +18,7 @@ describe("a log", () => {
     for (const node of network.nodes) expect(node.committedData()).toEqual(["a"]);
   });
 
-  test("goes on under another leader", () => {
+  test("continues under a new leader", () => {
     const network = Network.ofSize(3);
     network.campaign(1);
     network.propose(1, "a");
@@ -32,7 +31,7 @@ describe("a log", () => {
     }
   });
 
-  test("of a single voter commits what is on its own disk", () => {
+  test("is committed by a single voter alone", () => {
     const network = Network.ofSize(1);
     network.campaign(1);
     network.propose(1, "a");
@@ -41,7 +40,7 @@ describe("a log", () => {
     expect(network.node(1).committedData()).toEqual(["a", "b"]);
   });
 
-  test("is not touched by an append of a leader of the past", () => {
+  test("is not changed by an append with a stale term", () => {
     const network = Network.ofSize(3);
     for (const id of [1, 2, 1]) network.campaign(id);
     expect(network.node(1).raft.term).toBe(3n);
@@ -55,7 +54,7 @@ describe("a log", () => {
 });
 
 describe("entries of an earlier leader", () => {
-  /** Five nodes; the first leader left two entries on itself and node 2 only, and can reach everybody again. */
+  /** Five nodes. The first leader replicated two entries to node 2 only, and the partition has healed. */
   function leftBehind(): Network {
     const network = Network.ofSize(5);
     network.campaign(1);
@@ -67,7 +66,7 @@ describe("entries of an earlier leader", () => {
     return network;
   }
 
-  test("are committed only behind an entry of the new leader's own term (§5.4.2)", () => {
+  test("are committed only with an entry of the new leader's term (§5.4.2)", () => {
     const network = leftBehind();
     network.ignore(MessageType.MsgAppend);
     network.campaign(2);
@@ -83,16 +82,16 @@ describe("entries of an earlier leader", () => {
     expect(network.node(5).committedData()).toEqual(["a", "b", "c"]);
   });
 
-  test("need no proposal for that: the empty entry of the election is enough (§8)", () => {
+  test("are committed by the new leader's empty entry, without a proposal (§8)", () => {
     const network = leftBehind();
     network.campaign(2);
     expect(committedOf(network)).toEqual([4n, 4n, 4n, 4n, 4n]);
   });
 });
 
-// Entries 1 and 2 are of term 1, 3 is the empty entry of the leader's own term 2, 4 a proposal in it. All four are on
-// the leader's own disk; the acknowledgements are the followers'.
-describe("a leader commits what a quorum holds, if that is of its own term", () => {
+// Entries 1 and 2 are of term 1. Entry 3 is the leader's empty entry in term 2, and 4 is a proposal. The leader has persisted all
+// four, and `acks` are the followers'.
+describe("a leader's commit index", () => {
   test.each([
     { size: 1, acks: [], committed: 4n },
     { size: 2, acks: [2n], committed: 0n },
@@ -108,7 +107,7 @@ describe("a leader commits what a quorum holds, if that is of its own term", () 
     { size: 4, acks: [4n, 3n, 2n], committed: 3n },
     { size: 4, acks: [4n, 4n, 2n], committed: 4n },
     { size: 4, acks: [2n, 2n, 2n], committed: 0n },
-  ])("$size nodes, followers at $acks: $committed", ({ size, acks, committed }) => {
+  ])("is $committed with $size nodes and followers at $acks", ({ size, acks, committed }) => {
     const voters = Array.from({ length: size }, (_, position) => BigInt(position + 1));
     const leader = new TestNode(1n, { voters, logTerms: [1n, 1n] }).forceLeader();
     leader.propose("x");
@@ -119,7 +118,7 @@ describe("a leader commits what a quorum holds, if that is of its own term", () 
     expect(leader.raft.log.committed).toBe(committed);
   });
 
-  test("also what its own disk does not hold yet: the others are enough, but applying it has to wait", () => {
+  test("can pass the leader's persisted index, but applying waits", () => {
     const leader = new TestNode(1n, { voters: [1n, 2n, 3n] }).forceLeader();
     expect(leader.progress(1).matched).toBe(0n);
     leader.step(ack(leader, 2, 1n));
@@ -132,14 +131,14 @@ describe("a leader commits what a quorum holds, if that is of its own term", () 
   });
 });
 
-// The follower's log is 1/1 2/2, nothing of it known to be committed; all appends are of term 2.
-describe("a follower answers an append", () => {
+// The follower's log is 1/1 2/2 with nothing committed. All appends are of term 2.
+describe("a follower that receives an append", () => {
   const follower = () => new TestNode(1n, { voters: [1n, 2n], logTerms: [1n, 2n] });
 
   test.each([
     { after: [2n, 3n], terms: [], commit: 3n, why: "another term stands there" },
     { after: [3n, 3n], terms: [], commit: 3n, why: "nothing stands there" },
-  ] as const)("after $after with a refusal: $why", ({ after: [index, logTerm], commit }) => {
+  ] as const)("rejects it after $after: $why", ({ after: [index, logTerm], commit }) => {
     const node = follower();
     node.step(fromPeer(node, 2, MessageType.MsgAppend, { index, logTerm, commit }));
     expect(node.takeMessages()).toMatchObject([
@@ -168,7 +167,7 @@ describe("a follower answers an append", () => {
     { after: [2n, 2n], terms: [], commit: 3n, matched: 2n, last: 2n, committed: 2n, why: "vouches for 2" },
     { after: [2n, 2n], terms: [], commit: 4n, matched: 2n, last: 2n, committed: 2n, why: "to its end" },
   ] as const)(
-    "after $after with $terms and commit $commit: matches to $matched, commits $committed: $why",
+    "acknowledges $matched and commits $committed for $terms after $after with commit $commit: $why",
     ({ after: [index, logTerm], terms, commit, matched, last, committed }) => {
       const node = follower();
       const entries = entriesAt(index + 1n, ...terms);
@@ -181,7 +180,7 @@ describe("a follower answers an append", () => {
     },
   );
 
-  test("that lies before its commit index by telling how far that is, and ignores the entries", () => {
+  test("responds with its commit index if the append starts below it", () => {
     const node = new TestNode(1n, { voters: [1n, 2n], logTerms: [1n, 2n], commit: 2n });
     const entries = entriesAt(2n, 3n);
     node.step(fromPeer(node, 2, MessageType.MsgAppend, { term: 3n, index: 1n, logTerm: 1n, entries }));

@@ -1,5 +1,5 @@
-// A follower asks its leader for a snapshot (raft-rs: request_snapshot): because its state machine is damaged, not its
-// log. Nodes 1 to 3 hold five entries, all committed and applied; node 1 leads and node 2 asks.
+// A follower requests a snapshot from its leader (raft-rs: request_snapshot) because its state machine is damaged, not its log.
+// Nodes 1 to 3 hold five entries, all committed and applied. Node 1 leads and node 2 makes the request.
 
 import { describe, expect, test } from "vitest";
 import { type Message, MessageType, newMessage, newNormalEntry } from "../../../../src/core/index.js";
@@ -30,7 +30,7 @@ function snapshotsTo(messages: readonly Message[], to: bigint): Message[] {
   return messages.filter((message) => message.to === to && message.msgType === MessageType.MsgSnapshot);
 }
 
-describe("a request for a snapshot", () => {
+describe("a snapshot request", () => {
   test("names the follower's last entry, and is served with a snapshot that covers it", () => {
     const { leader, asker } = groupOfThree();
     const request = ask(asker);
@@ -63,7 +63,7 @@ describe("a request for a snapshot", () => {
     expect(leader.progress(2).state).toBe("Replicate");
   });
 
-  test("is repeated to every append and heartbeat until it is served", () => {
+  test("is repeated on every append and heartbeat until it is served", () => {
     const { asker } = groupOfThree();
     const request = ask(asker);
     asker.step(newMessage(MessageType.MsgHeartbeat, 2n, { from: 1n, term: 1n }));
@@ -71,7 +71,7 @@ describe("a request for a snapshot", () => {
     expect(asker.takeMessages()).toEqual([request, request]);
   });
 
-  test("waits in Probe while the leader has no snapshot, and is not stale when it is repeated", () => {
+  test("keeps the peer in Probe until a retry finds a snapshot available", () => {
     const { leader, asker } = groupOfThree();
     const request = ask(asker);
     for (let attempt = 0; attempt < 2; attempt += 1) {
@@ -84,7 +84,7 @@ describe("a request for a snapshot", () => {
   });
 
   // A follower of another implementation asks before it knows what is committed.
-  test("older than what the leader knows is stale; the answer to the next heartbeat is not", () => {
+  test("is ignored when stale, and served when repeated with a current index", () => {
     const { network, leader } = groupOfThree();
     network.filter(({ to, commit }) => to !== 2n || commit < 6n);
     network.propose(1, "6");
@@ -107,7 +107,7 @@ describe("a request for a snapshot", () => {
     expect(leader.progress(2).state).toBe("Snapshot");
   });
 
-  test("is taken while the leader is probing", () => {
+  test("is accepted while the peer is in Probe", () => {
     const { leader, asker } = groupOfThree();
     leader.act((raw) => raw.reportUnreachable(2n));
     expect(leader.progress(2).state).toBe("Probe");
@@ -116,7 +116,7 @@ describe("a request for a snapshot", () => {
     expect(leader.progress(2).pendingRequestSnapshot).toBe(5n);
   });
 
-  test("is answered once, even if the follower acknowledges before the transport reports", () => {
+  test("is served once, even if the follower acknowledges before the transport reports", () => {
     const { network, leader, asker } = groupOfThree();
     leader.step(ask(asker));
     network.delivered.length = 0;
@@ -130,17 +130,17 @@ describe("a request for a snapshot", () => {
   });
 });
 
-describe("a request is refused", () => {
+describe("requestSnapshot()", () => {
   const REFUSED = { accepted: false, reason: "requestSnapshotDropped" };
 
-  test("while another is under way, whose answer will do", () => {
+  test("is refused while another request is pending", () => {
     const { asker } = groupOfThree();
     ask(asker);
     expect(asker.act((raw) => raw.requestSnapshot())).toEqual(REFUSED);
     expect(asker.takeMessages()).toEqual([]);
   });
 
-  test("while a snapshot waits to be installed", () => {
+  test("is refused while a snapshot waits to be installed", () => {
     const { asker } = groupOfThree();
     const snapshot = snapshotOf(7n, 1n, [1n, 2n, 3n]);
     asker.step(newMessage(MessageType.MsgSnapshot, 2n, { from: 1n, term: 1n, snapshot }));
@@ -151,7 +151,7 @@ describe("a request is refused", () => {
   });
 });
 
-describe("a request that is not served", () => {
+describe("a pending snapshot request", () => {
   test("is kept by a follower that hears from its leader again", () => {
     const { leader, asker } = groupOfThree();
     ask(asker);
@@ -159,9 +159,9 @@ describe("a request that is not served", () => {
     expect(asker.raft.pendingRequestSnapshot).toBe(5n);
   });
 
-  // Upstream keeps the request over a term that its log does not reach, and takes no appends meanwhile: a new leader
-  // that needs this node to commit anything could never serve it.
-  test("becomes a wish when the term changes, which the next leader grants", () => {
+  // Upstream keeps the request in a term that the log does not reach, and accepts no appends meanwhile. A new leader that needs
+  // this node to commit anything could never serve it.
+  test("is deferred when the term changes, and served by the next leader", () => {
     const { network, asker } = groupOfThree();
     network.isolate(2);
     network.propose(1, "6");
@@ -178,7 +178,7 @@ describe("a request that is not served", () => {
     expect(asker.raft.log.committed).toBe(network.node(3).raft.log.committed);
   });
 
-  test.each(["candidate", "leader"])("is dropped by a %s, whose log needs no mending", (role) => {
+  test.each(["candidate", "leader"])("is dropped when the node becomes a %s", (role) => {
     const { asker } = groupOfThree();
     ask(asker);
     if (role === "leader") asker.forceLeader();
@@ -189,7 +189,7 @@ describe("a request that is not served", () => {
     expect(asker.takeMessages().map(({ msgType }) => msgType)).toEqual([MessageType.MsgHeartbeatResponse]);
   });
 
-  /** Node 2 has asked leader 1 in term 1, and meets node 3 as the leader of term 5. */
+  /** Node 2 made its request to leader 1 in term 1 and now follows node 3 in term 5. */
   function wishing(): TestNode {
     const { asker } = groupOfThree();
     ask(asker);
@@ -199,7 +199,7 @@ describe("a request that is not served", () => {
     return asker;
   }
 
-  /** The leader's entry of its own term, behind `index`, which lets the node ask it for a snapshot. */
+  /** Appends an entry of the leader's term after `index`, which lets the node request a snapshot. */
   const appendBehind = (index: bigint, logTerm: bigint, term = 5n): Message =>
     newMessage(MessageType.MsgAppend, 2n, {
       from: 3n,
@@ -209,7 +209,7 @@ describe("a request that is not served", () => {
       entries: [newNormalEntry(term, index + 1n)],
     });
 
-  test("is no wish any more when the next leader sends a snapshot unasked", () => {
+  test("that was deferred is cleared by an unsolicited snapshot", () => {
     const asker = wishing();
     const snapshot = snapshotOf(9n, 4n, [1n, 2n, 3n]);
     asker.step(newMessage(MessageType.MsgSnapshot, 2n, { from: 3n, term: 5n, snapshot }));
@@ -219,7 +219,7 @@ describe("a request that is not served", () => {
     expect(asker.raft.pendingRequestSnapshot).toBe(0n);
   });
 
-  test("is no wish any more when the node has campaigned for itself, whose log needs no mending then", () => {
+  test("that was deferred is cleared when the node campaigns", () => {
     const asker = wishing();
     asker.forceCandidate();
     asker.step(appendBehind(5n, 1n, asker.raft.term));
@@ -227,7 +227,7 @@ describe("a request that is not served", () => {
     expect(asker.raft.pendingRequestSnapshot).toBe(0n);
   });
 
-  test("is kept by a follower that forgets its leader: the term is the same, so the leader will be too", () => {
+  test("survives forgetLeader(), because the term is unchanged", () => {
     const { asker } = groupOfThree();
     const request = ask(asker);
     asker.act((raw) => raw.forgetLeader());
@@ -236,7 +236,7 @@ describe("a request that is not served", () => {
     expect(asker.takeMessages()).toEqual([request]);
   });
 
-  test("is kept by a pre-candidate, who has given nothing up yet", () => {
+  test("is kept by a pre-candidate", () => {
     const { asker } = groupOfThree();
     ask(asker);
     asker.raft.settings.preVote = true;

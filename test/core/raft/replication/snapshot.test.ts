@@ -1,5 +1,4 @@
-// Bringing a peer up by a snapshot (paper §7): when a leader sends one, what it sends meanwhile, how that ends, and
-// what a follower makes of it.
+// Catching a peer up with a snapshot (paper §7), on the leader and on the follower.
 
 import { describe, expect, test } from "vitest";
 import { MemoryStorage, type Message, MessageType, type Snapshot } from "../../../../src/core/index.js";
@@ -7,21 +6,21 @@ import { Network } from "../../../support/network.js";
 import { ack, fromPeer, heartbeatResponse, ofType, rejection } from "../../../support/peer-messages.js";
 import { snapshotOf, TestNode } from "../../../support/test-node.js";
 
-/** Storage of a node whose log begins behind (11, 11) in a group of nodes 1 and 2. */
+/** Returns the storage of a node in a group of nodes 1 and 2, compacted up to (11, 11). */
 function compactedAtEleven(): MemoryStorage {
   const storage = new MemoryStorage();
   storage.applySnapshot(snapshotOf(11n, 11n, [1n, 2n]));
   return storage;
 }
 
-/** Node 1, leading node 2 in term 12 with an empty entry at 12 behind its snapshot at 11. */
+/** Returns node 1 as leader in term 12, with a snapshot at 11 and its empty entry at 12. */
 function compactedLeader(): TestNode {
   const leader = new TestNode(1n, { storage: compactedAtEleven() }).forceLeader();
   leader.takeMessages();
   return leader;
 }
 
-/** The same, when peer 2 has turned out to need the snapshot and has been sent it. */
+/** Returns the same leader after it has sent peer 2 the snapshot. */
 function leaderSendingSnapshot(): TestNode {
   const leader = compactedLeader();
   leader.step(rejection(leader, 2, 11n, 0n));
@@ -32,8 +31,8 @@ function leaderSendingSnapshot(): TestNode {
 
 const snapshotsIn = (messages: readonly Message[]) => ofType(messages, MessageType.MsgSnapshot);
 
-describe("a leader sends a snapshot", () => {
-  test("to a peer that lacks what is compacted, and remembers which", () => {
+describe("sending a snapshot", () => {
+  test("a peer that lacks compacted entries gets a snapshot", () => {
     const leader = compactedLeader();
     leader.step(rejection(leader, 2, 11n, 0n));
     expect(leader.takeMessages()).toMatchObject([
@@ -42,7 +41,7 @@ describe("a leader sends a snapshot", () => {
     expect(leader.progress(2)).toMatchObject({ state: "Snapshot", pendingSnapshot: 11n });
   });
 
-  test("not to a peer that has not been heard of: it would be built and shipped for nothing", () => {
+  test("an inactive peer gets no snapshot until it responds", () => {
     const leader = compactedLeader();
     const progress = leader.progress(2);
     progress.nextIdx = 11n;
@@ -56,7 +55,7 @@ describe("a leader sends a snapshot", () => {
     expect(snapshotsIn(leader.takeMessages())).toHaveLength(1);
   });
 
-  test("later, if the storage has none yet: the next answer of the peer asks again", () => {
+  test("an unavailable snapshot is retried on the peer's next response", () => {
     const leader = compactedLeader();
     leader.storage.triggerSnapshotUnavailable();
     leader.step(rejection(leader, 2, 11n, 0n));
@@ -66,7 +65,7 @@ describe("a leader sends a snapshot", () => {
     expect(snapshotsIn(leader.takeMessages())).toHaveLength(1);
   });
 
-  test("and nothing else until that has ended", () => {
+  test("nothing else is sent to the peer while a snapshot is in flight", () => {
     const leader = leaderSendingSnapshot();
     leader.propose("x");
     leader.step(heartbeatResponse(leader, 2));
@@ -74,8 +73,8 @@ describe("a leader sends a snapshot", () => {
   });
 });
 
-describe("a snapshot on its way ends", () => {
-  test("with a report of its failure: probing starts over, when the peer has shown that it lives", () => {
+describe("a snapshot in flight", () => {
+  test("is resent after a failure report, once the peer responds", () => {
     const leader = leaderSendingSnapshot();
     leader.act((raw) => raw.reportSnapshot(2n, "failure"));
     expect(leader.progress(2)).toMatchObject({
@@ -90,7 +89,7 @@ describe("a snapshot on its way ends", () => {
     expect(snapshotsIn(leader.takeMessages())).toHaveLength(1);
   });
 
-  test("with a report of its delivery: probing goes on behind it, when the peer has said something", () => {
+  test("leaves the peer in a paused Probe after a success report", () => {
     const leader = leaderSendingSnapshot();
     leader.act((raw) => raw.reportSnapshot(2n, "finish"));
     expect(leader.progress(2)).toMatchObject({
@@ -106,14 +105,14 @@ describe("a snapshot on its way ends", () => {
     ]);
   });
 
-  test("with the peer's acknowledgement, report or not: streaming goes on behind it", () => {
+  test("is completed by the peer's acknowledgement, without a report", () => {
     const leader = leaderSendingSnapshot();
     leader.step(ack(leader, 2, 11n));
     expect(leader.progress(2)).toMatchObject({
       state: "Replicate",
       matched: 11n,
       pendingSnapshot: 0n,
-      // The entry behind it has been sent already.
+      // The next entry has already been sent.
       nextIdx: 13n,
     });
     const after = leader.node.status();
@@ -121,7 +120,7 @@ describe("a snapshot on its way ends", () => {
     expect(leader.node.status()).toEqual(after);
   });
 
-  test("with any acknowledgement from which the log can go on, whichever snapshot that was", () => {
+  test("is completed by any acknowledgement that reaches the leader's log", () => {
     const leader = leaderSendingSnapshot();
     leader.progress(2).becomeSnapshot(12n);
     leader.step(ack(leader, 2, 10n));
@@ -131,8 +130,8 @@ describe("a snapshot on its way ends", () => {
   });
 });
 
-describe("a snapshot that a follower has asked for", () => {
-  /** Peer 2 streams, matches 11, and asks for a snapshot of that much. */
+describe("a requested snapshot", () => {
+  /** Peer 2 is in Replicate and matches index 11, for which it will request a snapshot. */
   function askedLeader(): TestNode {
     const leader = compactedLeader();
     leader.step(ack(leader, 2, 11n));
@@ -144,7 +143,7 @@ describe("a snapshot that a follower has asked for", () => {
   const request = (leader: TestNode, index: bigint): Message =>
     ack(leader, 2, index, { reject: true, rejectHint: 0n, requestSnapshot: 11n });
 
-  test("can be asked for only by a follower that knows its leader", () => {
+  test("can be requested only by a follower that knows its leader", () => {
     const node = new TestNode(1n, { storage: compactedAtEleven() });
     const refused = { accepted: false, reason: "requestSnapshotDropped" };
     expect(node.act((raw) => raw.requestSnapshot())).toEqual(refused);
@@ -152,14 +151,14 @@ describe("a snapshot that a follower has asked for", () => {
     expect(node.act((raw) => raw.requestSnapshot())).toEqual(refused);
   });
 
-  test("is not sent for a request that came late: the peer has acknowledged more since", () => {
+  test("is not sent for a stale request", () => {
     const leader = askedLeader();
     leader.step(request(leader, 9n));
     expect(leader.progress(2).state).toBe("Replicate");
     expect(leader.takeMessages()).toEqual([]);
   });
 
-  test("is sent, and ends with a report of its delivery, not with old acknowledgements", () => {
+  test("is completed by a success report, not by old acknowledgements", () => {
     const leader = askedLeader();
     leader.step(request(leader, 11n));
     const onItsWay = { state: "Snapshot", pendingSnapshot: 11n, nextIdx: 12n };
@@ -187,7 +186,7 @@ describe("a follower that receives a snapshot", () => {
   const given = (node: TestNode, what: Snapshot, term = 12n): Message =>
     fromPeer(node, 1, MessageType.MsgSnapshot, { term, snapshot: what });
 
-  test("takes over its place, its term and its members, and learns who leads", () => {
+  test("adopts its index, term and membership, and learns the leader", () => {
     const node = new TestNode(2n, { voters: [1n, 2n] });
     node.step(given(node, snapshot));
     expect(node.leader).toBe(1n);
@@ -202,7 +201,7 @@ describe("a follower that receives a snapshot", () => {
     expect(node.raft.log.committed).toBe(11n);
   });
 
-  test("hears its leader in it, in its own term as well, and starts its election timer again", () => {
+  test("resets its election timer, also within the same term", () => {
     const node = new TestNode(2n, { voters: [1n, 2n], term: 12n });
     node.tick(9);
     node.step(given(node, snapshot));
@@ -214,7 +213,7 @@ describe("a follower that receives a snapshot", () => {
     expect(node.role).toBe("candidate");
   });
 
-  test("has no use for it a second time, and says how far it is", () => {
+  test("ignores a duplicate and responds with its index", () => {
     const node = new TestNode(2n, { voters: [1n, 2n] });
     node.step(given(node, snapshot));
     node.takeMessages();
@@ -230,7 +229,7 @@ describe("a follower that receives a snapshot", () => {
     { index: 1n, committed: 1n, because: "alreadyInLog", why: "it is what is committed" },
     { index: 2n, committed: 2n, because: "alreadyInLog", why: "the log has all of it, committed or not" },
   ])(
-    "keeps its log, and commits up to $committed, given one at $index: $why",
+    "keeps its log and commits $committed for a snapshot at $index: $why",
     ({ index, committed, because }) => {
       const node = new TestNode(2n, { voters: [1n, 2n], logTerms: [1n, 1n, 1n], commit: 1n });
       node.step(given(node, snapshotOf(index, 1n, [1n, 2n]), 1n));
@@ -242,8 +241,8 @@ describe("a follower that receives a snapshot", () => {
   );
 });
 
-describe("a peer that is brought up", () => {
-  test("after it was away for long gets the snapshot, then what came after it", () => {
+describe("catching up", () => {
+  test("a peer that was away long gets the snapshot, then the later entries", () => {
     const network = Network.ofSize(3);
     network.campaign(1);
     network.isolate(3);
@@ -262,7 +261,7 @@ describe("a peer that is brought up", () => {
   });
 
   test.each([{ preVote: false }, { preVote: true }])(
-    "blank cannot miss how its group was bootstrapped, as that is only in a snapshot, pre-vote $preVote",
+    "a blank peer gets the bootstrap membership by snapshot, pre-vote $preVote",
     ({ preVote }) => {
       const config = { preVote };
       const network = Network.of([

@@ -1,5 +1,5 @@
-// What a leader does with each answer of its storage: entries that are gone make it send a snapshot, those that have
-// to be fetched make it wait, a snapshot that is not there is asked for later, and whatever else stops the node.
+// How a leader handles storage errors. Compacted entries cause a snapshot, temporarily unavailable entries and snapshots are
+// retried later, and any other error stops the node.
 
 import { create } from "@bufbuild/protobuf";
 import { describe, expect, test } from "vitest";
@@ -18,7 +18,7 @@ import { changeV1 } from "../../../support/conf-changes.js";
 import { ack, heartbeatResponse, ofType, rejection } from "../../../support/peer-messages.js";
 import { TestNode } from "../../../support/test-node.js";
 
-/** Node 1 leads in term 2, behind five entries of term 1; node 2 has refused its first append, and holds nothing. */
+/** Node 1 leads in term 2, after five entries of term 1. Node 2 holds nothing and will reject the first append. */
 function leaderOfEmptyPeer(): TestNode {
   const config = { maxSizePerMsg: 0 };
   const leader = new TestNode(1n, {
@@ -40,7 +40,7 @@ function receive(leader: TestNode, message: Message): Message[] {
   return leader.takeMessages();
 }
 
-/** Whenever entries are read for a peer, this happens. */
+/** Calls `answer` whenever entries are read for a peer. */
 function onRead(storage: MemoryStorage, answer: (context: GetEntriesContext) => void): void {
   const read = storage.entries.bind(storage);
   storage.entries = (low, high, maxBytes, context) => {
@@ -49,8 +49,8 @@ function onRead(storage: MemoryStorage, answer: (context: GetEntriesContext) => 
   };
 }
 
-describe("entries", () => {
-  test("that were compacted a moment ago are made up for by a snapshot", () => {
+describe("reading entries for a peer", () => {
+  test("falls back to a snapshot if they were just compacted", () => {
     const leader = leaderOfEmptyPeer();
     onRead(leader.storage, () => {
       throw new StorageError("compacted");
@@ -63,7 +63,7 @@ describe("entries", () => {
     new StorageError("unavailable"),
     new StorageError("snapshotOutOfDate"),
     new RangeError("a bug"),
-  ])("that the storage fails to read for another reason stop the node: $message", (failure) => {
+  ])("rethrows any other error: $message", (failure) => {
     const leader = leaderOfEmptyPeer();
     onRead(leader.storage, () => {
       throw failure;
@@ -71,7 +71,7 @@ describe("entries", () => {
     expect(() => leader.step(EMPTY_PEER(leader))).toThrow(failure);
   });
 
-  test("are read for one message, except after an acknowledgement, which may free a whole window", () => {
+  test("is aggressive only after an acknowledgement, which may free a whole window", () => {
     const leader = leaderOfEmptyPeer();
     const reads: { aggressively: boolean }[] = [];
     onRead(leader.storage, (context) => {
@@ -86,20 +86,20 @@ describe("entries", () => {
     expect(reads).toContainEqual({ aggressively: true });
   });
 
-  test("that were fetched for one message are sent as one", () => {
+  test("sends one message after a fetch for one message", () => {
     const leader = leaderOfEmptyPeer();
     leader.storage.triggerLogUnavailable(true);
     expect(receive(leader, EMPTY_PEER(leader))).toEqual([]);
     leader.storage.triggerLogUnavailable(false);
     const context = leader.storage.takeGetEntriesContext();
     if (context === undefined) throw new Error("the leader did not ask the storage");
-    // Replicating by now, so that nothing but the context keeps the leader from sending more.
+    // In Replicate, only the context keeps the leader from sending more.
     leader.progress(2).becomeReplicate();
     leader.act((raw) => raw.onEntriesFetched(context));
     expect(leader.takeMessages().map(({ index, entries }) => [index, entries.length])).toEqual([[0n, 1]]);
   });
 
-  test("that were fetched for a peer silent since, and are compacted by now, are neither sent nor tried for ever", () => {
+  test("gives up if fetched entries are compacted and the peer is inactive", () => {
     const leader = leaderOfEmptyPeer();
     receive(leader, EMPTY_PEER(leader));
     leader.storage.triggerLogUnavailable(true);
@@ -113,9 +113,9 @@ describe("entries", () => {
   });
 });
 
-describe("a snapshot", () => {
+describe("creating a snapshot for a peer", () => {
   test.each([new StorageError("compacted"), new StorageError("unavailable"), new RangeError("a bug")])(
-    "that the storage fails to make stops the node: $message",
+    "rethrows a storage failure: $message",
     (failure) => {
       const leader = leaderOfEmptyPeer();
       leader.storage.compact(4n);
@@ -129,7 +129,7 @@ describe("a snapshot", () => {
   test.each([
     { what: "of nothing", empty: newSnapshot(0n, 0n, newConfState()) },
     { what: "without metadata", empty: create(SnapshotSchema) },
-  ])("$what is a mistake of the storage: sent, it would make a peer lose its log", ({ empty }) => {
+  ])("throws on a snapshot $what, which would erase the peer's log", ({ empty }) => {
     const leader = leaderOfEmptyPeer();
     leader.storage.compact(4n);
     leader.storage.snapshot = () => empty;

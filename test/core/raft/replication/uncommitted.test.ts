@@ -1,4 +1,4 @@
-// The limit on uncommitted data: a leader that cannot commit does not fill its log without end (raft-rs:
+// The limit on uncommitted data keeps a leader that cannot commit from growing its log without bound (raft-rs:
 // max_uncommitted_size). Here the limit is twelve bytes, one greeting.
 
 import { describe, expect, test } from "vitest";
@@ -31,7 +31,7 @@ function leaderOfThree(): TestNode {
   return leader;
 }
 
-/** A follower has everything, so all of it is committed and handed out. */
+/** Acknowledges the whole log from one follower, which commits it. */
 function commitAll(leader: TestNode): void {
   const index = leader.raft.log.lastIndex();
   const { term } = leader.raft;
@@ -41,7 +41,7 @@ function commitAll(leader: TestNode): void {
 }
 
 describe("a proposal", () => {
-  test("that would exceed the limit is refused and leaves no trace in the log", () => {
+  test("that would exceed the limit is rejected and not appended", () => {
     const leader = leaderOfThree();
     expect(leader.propose(GREETING)).toMatchObject(TAKEN);
     const lastIndex = leader.raft.log.lastIndex();
@@ -59,7 +59,7 @@ describe("a proposal", () => {
     expect(leader.propose(GREETING)).toMatchObject(TAKEN);
   });
 
-  test("without data is always taken", () => {
+  test("without data is always accepted", () => {
     const leader = leaderOfThree();
     leader.propose(GREETING);
     expect(leader.propose("")).toMatchObject(TAKEN);
@@ -67,7 +67,7 @@ describe("a proposal", () => {
     expect(uncommittedBytes(leader)).toBe(12);
   });
 
-  test("larger than the limit is taken by a leader with nothing uncommitted, and then none", () => {
+  test("larger than the limit is accepted only when nothing is uncommitted", () => {
     const leader = leaderOfThree();
     expect(leader.propose("hello world and raft")).toMatchObject(TAKEN);
     expect(leader.propose("hello world and raft")).toEqual(REFUSED);
@@ -76,7 +76,7 @@ describe("a proposal", () => {
     expect(leader.propose("hello world and raft")).toMatchObject(TAKEN);
   });
 
-  test("of several commands is taken whole or refused whole", () => {
+  test("batch is accepted or rejected as a whole", () => {
     const leader = leaderOfThree();
     const batch = (...commands: string[]) =>
       leader.act((raw) =>
@@ -89,7 +89,7 @@ describe("a proposal", () => {
     expect(batch("9", "012")).toMatchObject({ accepted: true, appended: { index: lastIndex + 2n } });
   });
 
-  test("up to the limit goes on for ever when everything is committed in turn", () => {
+  test("at the limit is always accepted when the previous one is committed", () => {
     const leader = leaderOfThree();
     for (let round = 0; round < 1_024; round += 1) {
       expect(leader.propose(GREETING)).toMatchObject(TAKEN);
@@ -98,7 +98,7 @@ describe("a proposal", () => {
     expect(uncommittedBytes(leader)).toBe(0);
   });
 
-  test("that a follower passes on is refused by the leader in silence: nothing comes of it", () => {
+  test("forwarded by a follower is silently dropped at the limit", () => {
     const network = Network.ofSize(3, { config: TWELVE_BYTES });
     network.campaign(1);
     network.ignore(MessageType.MsgAppendResponse);
@@ -112,8 +112,8 @@ describe("a proposal", () => {
   });
 });
 
-describe("a leader that is cut off", () => {
-  test("stops growing its log, and goes on when it is heard again", () => {
+describe("an isolated leader", () => {
+  test("stops growing its log, and resumes when it is reconnected", () => {
     const network = Network.ofSize(3, { config: TWELVE_BYTES });
     network.campaign(1);
     network.isolate(1);
@@ -127,7 +127,7 @@ describe("a leader that is cut off", () => {
 });
 
 describe("a new leader", () => {
-  test("starts counting at zero, whatever it inherits: the limit is a soft one", () => {
+  test("does not count inherited entries towards the limit", () => {
     const network = Network.ofSize(5, { config: TWELVE_BYTES });
     network.campaign(1);
     for (const id of [3, 4, 5]) network.cut(1, id);
@@ -140,12 +140,12 @@ describe("a new leader", () => {
     expect(uncommittedBytes(network.node(2))).toBe(0);
   });
 
-  test("does not give back what it never counted: entries of earlier leaders", () => {
+  test("does not free capacity when inherited entries are committed", () => {
     const storage = new MemoryStorage();
     storage.setConfState(newConfState({ voters: VOTERS }));
     storage.append([1n, 2n].map((index) => newNormalEntry(1n, index, bytes(GREETING))));
     storage.setHardState(newHardState(1n, 0n, 2n));
-    // One committed entry is handed out at a time, so that the second one comes only when this node leads.
+    // Committed entries are returned one at a time, so the second arrives only once this node leads.
     const config = { ...TWELVE_BYTES, maxCommittedSizePerReady: 1 };
     const leader = new TestNode(1n, { storage, autoApply: false, config }).forceLeader();
     expect(leader.committed).toHaveLength(1);
