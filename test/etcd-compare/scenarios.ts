@@ -45,16 +45,7 @@ const SCENARIOS: Readonly<Record<string, Scenario>> = {
     return (await lease.leaseTimeToLive({ ID })).grantedTTL;
   },
   "a lease that is too long": ({ lease }) => lease.leaseGrant({ TTL: 9_000_000_001n }),
-  "many keys": async ({ kv }) => {
-    for (let first = 0; first < MANY_KEYS; first += 128) {
-      const success = Array.from({ length: 128 }, (_, at) => {
-        const value = { key: Buffer.from(`many/${first + at}`), value: Buffer.alloc(100) };
-        return { request: { case: "requestPut", value } } as const;
-      });
-      await kv.txn({ success });
-    }
-    return (await kv.range({ ...MANY, countOnly: true })).count;
-  },
+  "many keys": ({ kv }) => putMany(kv, 0n),
   "a streamed range": streamed({}),
   "a streamed range with a limit": streamed({ limit: 7_000n }),
   "a streamed range at an earlier revision": streamed({ revision: 50n }),
@@ -65,6 +56,13 @@ const SCENARIOS: Readonly<Record<string, Scenario>> = {
   "a deletion of many keys has one revision": async ({ kv }) => {
     const { deleted, header } = await kv.deleteRange(MANY);
     return [deleted, header?.revision];
+  },
+  "a lease with many keys, which a deletion returns": async ({ kv, lease }) => {
+    const { ID } = await lease.leaseGrant({ TTL: 600n });
+    await putMany(kv, ID);
+    const { keys } = await lease.leaseTimeToLive({ ID, keys: true });
+    const { prevKvs, header } = await kv.deleteRange({ ...MANY, prevKv: true });
+    return [keys.length, prevKvs.length, header?.revision];
   },
   "a watch from a negative revision": watched([watchFrom(-1n)]),
   "a watch from an earlier revision": watched([watchFrom(3n)]),
@@ -135,4 +133,15 @@ export async function compareScenarios(servers: Servers): Promise<readonly Diffe
 
 function shown(result: unknown): string {
   return JSON.stringify(result, (_, value: unknown) => (typeof value === "bigint" ? String(value) : value));
+}
+
+async function putMany(kv: Clients["kv"], lease: bigint): Promise<bigint> {
+  for (let first = 0; first < MANY_KEYS; first += 128) {
+    const success = Array.from({ length: 128 }, (_, at) => {
+      const value = { key: Buffer.from(`many/${first + at}`), value: Buffer.alloc(100), lease };
+      return { request: { case: "requestPut", value } } as const;
+    });
+    await kv.txn({ success });
+  }
+  return (await kv.range({ ...MANY, countOnly: true })).count;
 }

@@ -1,7 +1,8 @@
 // etcd's KV service.
 
-import type { ServiceImpl } from "@connectrpc/connect";
+import type { HandlerContext, ServiceImpl } from "@connectrpc/connect";
 import type { KV } from "../../gen/etcd/rpc_pb.js";
+import { lazyContextOf } from "../../services/leader/lazy-call-context.js";
 import { streamWithEtcdErrors, withEtcdErrors } from "./etcd-errors.js";
 import type { EtcdParts } from "./etcd-parts.js";
 import { rangeStream } from "./etcd-range-stream.js";
@@ -9,11 +10,20 @@ import type { EtcdStore } from "./etcd-store.js";
 
 export function etcdKv(parts: EtcdParts, store: EtcdStore): ServiceImpl<typeof KV> {
   return {
-    range: (request, context) => withEtcdErrors(() => store.range(request, context)),
+    range: (request, context) =>
+      withEtcdErrors(() =>
+        store.range(request, context, request.rangeEnd.length > 0 && usesBinaryCodec(context)),
+      ),
     rangeStream: (request, context) => streamWithEtcdErrors(rangeStream(parts, store, request, context)),
     txn: (request, context) => withEtcdErrors(() => store.txn(request, context)),
     compact: (request, context) => withEtcdErrors(() => store.compact(request, context)),
     put: (request, context) => withEtcdErrors(() => store.put(request, context)),
     deleteRange: (request, context) => withEtcdErrors(() => store.deleteRange(request, context)),
   };
+}
+
+/** Whether the built-in server passes the response to its binary codec, without an interceptor that could read it. */
+function usesBinaryCodec(context: HandlerContext): boolean {
+  if (context.protocolName !== "grpc" || lazyContextOf(context) === undefined) return false;
+  return /^application\/grpc(\+proto)?$/.test(context.requestHeader.get("content-type") ?? "");
 }

@@ -5,13 +5,16 @@ import { KeyValueSchema } from "../../gen/etcd/kv_pb.js";
 import {
   type RangeRequest,
   type RangeResponse,
+  RangeResponseSchema,
   type RequestOp,
   RequestOpSchema,
+  type ResponseHeader,
   type TxnRequest,
   type TxnResponse,
 } from "../../gen/etcd/rpc_pb.js";
 import { RaftNodeError } from "../../node/errors.js";
 import { crc32 } from "../../storage/checksum.js";
+import { encodeMessage } from "../../util/protobuf/codec.js";
 import {
   ETCD_ENTRY_BYTES,
   etcdKeyValue,
@@ -20,6 +23,8 @@ import {
 } from "../kv/commands/kv-etcd-range.js";
 import { etcdTransaction, etcdTxnResponse } from "../kv/commands/kv-etcd-txn.js";
 import { readTransaction, type TransactionResult } from "../kv/commands/kv-transaction.js";
+import { encodeRangeEntries } from "../kv/commands/kv-wire.js";
+import { concatInSlices, encodeInSlices } from "../kv/commands/sliced-protobuf.js";
 import { prefixSpan } from "../kv/kv-key-range.js";
 import { MAX_VALUE_BYTES } from "../kv/kv-limits.js";
 import type { KvReadView } from "../kv/kv-state.js";
@@ -47,6 +52,39 @@ export function* readEtcdRange(view: KvReadView, request: RangeRequest): Work<Ra
   const range = yield* readRange(readerAt(view, request.revision), query);
   requireUsable(query, range);
   return yield* etcdRangeResponse(range);
+}
+
+/**
+ * Like `readEtcdRange`, for a caller that only needs the binary encoding. It encodes each chunk of records as it is read, which
+ * takes a fraction of the time and memory of building messages.
+ */
+export function* encodeEtcdRange(
+  view: KvReadView,
+  request: RangeRequest,
+  header: ResponseHeader,
+): Work<Uint8Array> {
+  const { span, limit, keysOnly, filter, sortBy, descending } = etcdRangeQuery(request, ETCD_ENTRY_BYTES);
+  if (limit === 0 || filter !== undefined || sortBy !== undefined)
+    return yield* encodeInSlices(RangeResponseSchema, { ...(yield* readEtcdRange(view, request)), header });
+  const reader = readerAt(view, request.revision);
+  const pieces = [encodeMessage(RangeResponseSchema, { header })];
+  let [entries, bytes, more] = [0, 0, false];
+  for (const chunk of reader.scanBinary(span, { reverse: descending, expected: limit + 1 })) {
+    const first = entries;
+    for (const { key, record } of chunk) {
+      more = entries >= limit || bytes >= MAX_RANGE_BYTES;
+      if (more) break;
+      entries += 1;
+      bytes += ETCD_ENTRY_BYTES + key.length + (keysOnly ? 0 : record.value.length);
+    }
+    pieces.push(encodeRangeEntries(chunk.slice(0, entries - first), keysOnly));
+    if (more) break;
+    yield;
+  }
+  if (more && !Number.isFinite(limit)) throw responseTooLarge();
+  const count = BigInt(more ? yield* reader.count(span) : entries);
+  pieces.push(encodeMessage(RangeResponseSchema, { more, count }));
+  return yield* concatInSlices(pieces);
 }
 
 /** Executes a read-only transaction. @throws the errors of `readEtcdRange` */
@@ -154,7 +192,11 @@ function isCut({ limit }: RangeQuery, { entries, more }: RangeResult): boolean {
 /** A client that gave a limit expects `more`, and continues after the last entry. Any other would miss the rest. */
 function requireUsable(query: RangeQuery, range: RangeResult): void {
   if (!isCut(query, range) || (Number.isFinite(query.limit) && range.entries.length > 0)) return;
-  throw new RaftNodeError("tooLarge", "the response would exceed 64 MiB: read it in parts, with a limit");
+  throw responseTooLarge();
+}
+
+function responseTooLarge(): RaftNodeError {
+  return new RaftNodeError("tooLarge", "the response would exceed 64 MiB: read it in parts, with a limit");
 }
 
 function requireAllUsable({ results }: TransactionResult): void {

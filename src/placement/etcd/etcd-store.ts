@@ -29,6 +29,7 @@ import {
 import { ReadConsistency } from "../../gen/service_pb.js";
 import { RaftNodeError } from "../../node/errors.js";
 import type { ProposeOptions } from "../../node/requests/proposals.js";
+import { withEncoder } from "../../rpc/protocols/shared-encoding.js";
 import { ServiceError } from "../../services/connect-errors.js";
 import { callUnary } from "../../services/unary.js";
 import {
@@ -50,6 +51,7 @@ import { type EtcdParts, etcdHeader } from "./etcd-parts.js";
 import {
   type Checksum,
   type EarlierRanges,
+  encodeEtcdRange,
   readChecksum,
   readEarlierRanges,
   readEtcdRange,
@@ -66,8 +68,11 @@ type Operation = RequestOp["request"];
 export class EtcdStore {
   constructor(private readonly parts: EtcdParts) {}
 
-  /** Reads from the local state. Unless the request is `serializable`, the leader first confirms that the state is current. */
-  async range(request: RangeRequest, context: HandlerContext): Promise<RangeResponse> {
+  /**
+   * Reads from the local state. Unless the request is `serializable`, the leader first confirms that the state is current.
+   * @param isEncodedOnly the response goes straight to the binary codec, so its fields may stay empty
+   */
+  async range(request: RangeRequest, context: HandlerContext, isEncodedOnly = false): Promise<RangeResponse> {
     const { calls, machine, reauthorize } = this.parts;
     calls.local("read", context, () => refuse(etcdRangeProblem(request)));
     if (machine.revision === 0n) {
@@ -78,7 +83,9 @@ export class EtcdStore {
     const consistency = request.serializable ? ReadConsistency.SERIALIZABLE : ReadConsistency.LINEARIZABLE;
     return calls.read(context, { consistency }, () => {
       if (isPlainGet(request)) return this.#get(request.key);
-      return this.#read(context, (view) => this.#rangeResponse(view, request));
+      return this.#read(context, (view) =>
+        isEncodedOnly ? this.#encodedRange(view, request) : this.#rangeResponse(view, request),
+      );
     });
   }
 
@@ -87,6 +94,11 @@ export class EtcdStore {
     const response = yield* readEtcdRange(view, request);
     response.header = etcdHeader(this.parts, view.revision);
     return yield* preEncoded(RangeResponseSchema, response, response.kvs.length);
+  }
+
+  *#encodedRange(view: KvReadView, request: RangeRequest): Work<RangeResponse> {
+    const encoded = yield* encodeEtcdRange(view, request, etcdHeader(this.parts, view.revision));
+    return withEncoder(create(RangeResponseSchema), () => encoded);
   }
 
   /**

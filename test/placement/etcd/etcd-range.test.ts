@@ -1,7 +1,7 @@
 // Ranges of many pages, and checksums of the whole store, while others write: all of an answer is of one revision. And ranges whose
 // bounds are longer than any key.
 
-import { create, type MessageInitShape, toBinary } from "@bufbuild/protobuf";
+import { create, fromBinary, type MessageInitShape, toBinary } from "@bufbuild/protobuf";
 import { Code, createClient } from "@connectrpc/connect";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { KeyValueSchema } from "../../../src/gen/etcd/kv_pb.js";
@@ -9,16 +9,20 @@ import {
   Compare_CompareResult,
   Compare_CompareTarget,
   KV,
+  Lease,
   Maintenance,
   RangeRequest_SortOrder,
   RangeRequest_SortTarget,
   RangeRequestSchema,
   type RangeResponse,
+  RangeResponseSchema,
   RequestOpSchema,
+  ResponseHeaderSchema,
   TxnRequestSchema,
 } from "../../../src/gen/etcd/rpc_pb.js";
 import { KvRecordSchema } from "../../../src/gen/records_pb.js";
-import { readEtcdRange } from "../../../src/placement/etcd/etcd-reads.js";
+import { encodeEtcdRange, readEtcdRange } from "../../../src/placement/etcd/etcd-reads.js";
+import { encodeAllowFormat, NEWEST_COMMAND_FORMAT } from "../../../src/placement/kv/commands/kv-command.js";
 import { finish } from "../../../src/placement/kv/kv-work.js";
 import { KvReader } from "../../../src/placement/kv/tables/kv-reader.js";
 import { crc32 } from "../../../src/storage/checksum.js";
@@ -96,13 +100,43 @@ test("a range has as many keys as its limit allows, however many pages are read 
   }
 });
 
+test("a range that is encoded as it is read has the bytes of one that is built as a message", async () => {
+  const { transport, parts } = await startMemoryNode(onTestFinished);
+  await parts.node.propose(encodeAllowFormat(NEWEST_COMMAND_FORMAT));
+  const kv = createClient(KV, transport);
+  const { ID: lease } = await createClient(Lease, transport).leaseGrant({ ID: -7n, TTL: 600n });
+  const keys = ["ä", "\xff", "k".repeat(3_000), "k".repeat(2_999)].map((key) => Buffer.from(key, "latin1"));
+  for (const key of keys) await kv.put({ key, value: key, lease });
+  const { header = expect.fail() } = await kv.put({ key: bytes("empty") });
+  await parts.machine.flush();
+  await Promise.all(
+    Array.from({ length: 300 }, (_, at) => kv.put({ key: bytes(`k${at}`), value: bytes("v") })),
+  );
+  await kv.deleteRange({ key: bytes("empty") });
+  const limits = [1n, 256n, 304n].map((limit) => ({ limit }));
+  for (const shape of [
+    ...SHAPES,
+    ...limits,
+    { keysOnly: true },
+    { countOnly: true },
+    { revision: header.revision },
+  ]) {
+    const request = create(RangeRequestSchema, { key: bytes("\0"), rangeEnd: bytes("\0"), ...shape });
+    const encoded = finish(parts.machine.read((view) => encodeEtcdRange(view, request, header)));
+    const message = { ...finish(parts.machine.read((view) => readEtcdRange(view, request))), header };
+    expect(Buffer.compare(encoded, toBinary(RangeResponseSchema, message)), Object.keys(shape).join()).toBe(
+      0,
+    );
+  }
+});
+
 test("a range of more than 64 MiB is cut if it has a limit, and refused if it has none", async () => {
   const { transport, parts } = await startMemoryNode(onTestFinished);
   const kv = createClient(KV, transport);
   await kv.put({ key: bytes("a") });
   const record = create(KvRecordSchema, { value: new Uint8Array(8 * 2 ** 20) });
   const chunks = Array.from({ length: 10 }, (_, at) => [{ key: `k${at}`, record }]);
-  const scan = vi.spyOn(KvReader.prototype, "scan").mockImplementation(function* () {
+  const scan = vi.spyOn(KvReader.prototype, "scanBinary").mockImplementation(function* () {
     yield* chunks;
   });
   onTestFinished(() => scan.mockRestore());
@@ -112,10 +146,15 @@ test("a range of more than 64 MiB is cut if it has a limit, and refused if it ha
   await expect(kv.txn({ success: [{ request: { case: "requestRange", value: keys } }] })).rejects.toThrow(
     refusal,
   );
-  const page = finish(
-    parts.machine.read((view) => readEtcdRange(view, create(RangeRequestSchema, { ...keys, limit: 100n }))),
-  );
-  expect([page.kvs.length, page.more]).toEqual([8, true]);
+  const encodedWith = (limit: bigint): Uint8Array => {
+    const request = create(RangeRequestSchema, { ...keys, limit });
+    return finish(parts.machine.read((view) => encodeEtcdRange(view, request, create(ResponseHeaderSchema))));
+  };
+  expect(() => encodedWith(0n)).toThrow(refusal);
+  const request = create(RangeRequestSchema, { ...keys, limit: 100n });
+  const message = finish(parts.machine.read((view) => readEtcdRange(view, request)));
+  for (const { kvs, more } of [message, fromBinary(RangeResponseSchema, encodedWith(100n))])
+    expect([kvs.length, more]).toEqual([8, true]);
 });
 
 test("a checksum is of the revision that its answer names, whatever is written meanwhile", async () => {

@@ -4,10 +4,10 @@
 import { fromBinary } from "@bufbuild/protobuf";
 import { BinaryReader } from "@bufbuild/protobuf/wire";
 import { NO_BYTES } from "../../../core/messages.js";
-import type { KeyValue } from "../../../gen/etcd/kv_pb.js";
 import { KvPastPageSchema, type KvRecord, KvRecordSchema } from "../../../gen/records_pb.js";
 import { PlainReader } from "../../../transport/wire/plain-reader.js";
 import { binaryKey, keyLength, keyText } from "../kv-key.js";
+import type { KeyRecord } from "../tables/kv-reader.js";
 
 // Field number and wire type.
 const RECORD_VALUE = (1 << 3) | 2;
@@ -78,27 +78,28 @@ function readRecordFields(reader: PlainReader, end: number): KvRecord {
   return record;
 }
 
-/** Encodes the field `kvs` of etcd's RangeResponse. */
-export function encodeRangeEntries(kvs: readonly KeyValue[]): Uint8Array {
-  const sizes = kvs.map(
-    ({ key, createRevision, modRevision, version, value, lease }) =>
+/** Encodes the field `kvs` of etcd's RangeResponse. @param entries have keys in the form of `binaryKey` */
+export function encodeRangeEntries(entries: readonly KeyRecord[], keysOnly: boolean): Uint8Array {
+  const sizes = entries.map(
+    ({ key, record }) =>
       fieldBytes(key.length) +
-      numberBytes(createRevision) +
-      numberBytes(modRevision) +
-      numberBytes(version) +
-      fieldBytes(value.length) +
-      numberBytes(BigInt.asUintN(64, lease)),
+      numberBytes(record.createRevision) +
+      numberBytes(record.modRevision) +
+      numberBytes(record.version) +
+      (keysOnly ? 0 : fieldBytes(record.value.length)) +
+      numberBytes(record.leaseId),
   );
   const target = Buffer.allocUnsafe(sizes.reduce((sum, size) => sum + 1 + varintBytes(size) + size, 0));
-  let at = 0;
-  for (const [index, entry] of kvs.entries()) {
-    at = putVarint(target, putTag(target, at, RANGE_ENTRY), sizes[index] ?? 0);
-    at = putBytes(target, at, ENTRY_KEY, entry.key);
-    at = putNumber(target, at, ENTRY_CREATE_REVISION, entry.createRevision);
-    at = putNumber(target, at, ENTRY_MOD_REVISION, entry.modRevision);
-    at = putNumber(target, at, ENTRY_VERSION, entry.version);
-    at = putBytes(target, at, ENTRY_VALUE, entry.value);
-    at = putNumber(target, at, ENTRY_LEASE, BigInt.asUintN(64, entry.lease));
+  let [at, index] = [0, 0];
+  for (const { key, record } of entries) {
+    at = putVarint(target, putTag(target, at, RANGE_ENTRY), sizes[index++] ?? 0);
+    at = putVarint(target, putTag(target, at, ENTRY_KEY), key.length);
+    for (let unit = 0; unit < key.length; unit += 1) target[at++] = key.charCodeAt(unit);
+    at = putNumber(target, at, ENTRY_CREATE_REVISION, record.createRevision);
+    at = putNumber(target, at, ENTRY_MOD_REVISION, record.modRevision);
+    at = putNumber(target, at, ENTRY_VERSION, record.version);
+    if (!keysOnly) at = putBytes(target, at, ENTRY_VALUE, record.value);
+    at = putNumber(target, at, ENTRY_LEASE, record.leaseId);
   }
   return target;
 }

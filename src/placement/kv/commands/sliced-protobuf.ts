@@ -7,7 +7,6 @@ import {
   type DescMessage,
   type DescMethodUnary,
   fromBinary,
-  isMessage,
   type MessageShape,
   mergeFromBinary,
   toBinary,
@@ -16,16 +15,15 @@ import { isReflectMessage, type ReflectMessage, reflect } from "@bufbuild/protob
 import { BinaryReader, BinaryWriter, WireType } from "@bufbuild/protobuf/wire";
 import { EmptySchema } from "@bufbuild/protobuf/wkt";
 import type { Transport } from "@connectrpc/connect";
-import type { KeyValue } from "../../../gen/etcd/kv_pb.js";
-import { RangeResponseSchema, type TxnResponse } from "../../../gen/etcd/rpc_pb.js";
+import type { TxnResponse } from "../../../gen/etcd/rpc_pb.js";
 import type { KvResult } from "../../../gen/records_pb.js";
 import type { TxnResponse as OwnTxnResponse } from "../../../gen/service_pb.js";
 import type { Clock } from "../../../node/ports.js";
 import { withEncoder } from "../../../rpc/protocols/shared-encoding.js";
 import type { ForwardOptions } from "../../../services/leader/forwarding.js";
 import { callUnary } from "../../../services/unary.js";
+import { encodeMessage } from "../../../util/protobuf/codec.js";
 import { runInTurns, type Work } from "../kv-work.js";
-import { encodeRangeEntries } from "./kv-wire.js";
 
 /** A message with fewer entries costs less when it is encoded at once. */
 export const MANY_ENTRIES = 32;
@@ -37,10 +35,10 @@ export function* encodeInSlices<D extends DescMessage>(
   schema: D,
   message: MessageShape<D>,
 ): Work<Uint8Array> {
-  return yield* concatInSlices(yield* encodeMessage(reflect(schema, message)));
+  return yield* concatInSlices(yield* piecesOf(reflect(schema, message)));
 }
 
-function* concatInSlices(pieces: readonly Uint8Array[]): Work<Uint8Array> {
+export function* concatInSlices(pieces: readonly Uint8Array[]): Work<Uint8Array> {
   const joined = Buffer.allocUnsafe(pieces.reduce((sum, { length }) => sum + length, 0));
   let end = 0;
   for (const piece of pieces) {
@@ -136,11 +134,11 @@ export function entriesOfTxn({ responses }: TxnResponse): number {
   return count;
 }
 
-function* encodeMessage(message: ReflectMessage): Work<Uint8Array[]> {
+function* piecesOf(message: ReflectMessage): Work<Uint8Array[]> {
   const parts: Uint8Array[][] = [];
   for (const field of message.sortedFields) {
     if (!message.isSet(field)) continue;
-    if (field.fieldKind === "message") parts.push(asField(field, yield* encodeMessage(message.get(field))));
+    if (field.fieldKind === "message") parts.push(asField(field, yield* piecesOf(message.get(field))));
     else if (field.fieldKind === "list" && !field.packed) parts.push(yield* encodeList(message, field));
     else parts.push([encodeField(message, field)]);
   }
@@ -151,37 +149,29 @@ function* encodeList(
   message: ReflectMessage,
   field: DescField & { readonly fieldKind: "list" },
 ): Work<Uint8Array[]> {
-  if (isMessage(message.message, RangeResponseSchema)) return yield* encodeEntries(message.message.kvs);
   const parts: Uint8Array[][] = [];
   const isFlat = field.message?.fields.every((each) => each.message === undefined) ?? true;
-  let slice = reflect(message.desc);
+  let [slice, bytes]: [unknown[], number] = [[], 0];
   for (const item of message.get(field)) {
-    if (isFlat) slice.get(field).add(item);
-    else if (isReflectMessage(item)) parts.push(asField(field, yield* encodeMessage(item)));
-    if (slice.get(field).size < SLICE_ENTRIES) continue;
-    parts.push([toBinary(slice.desc, slice.message)]);
-    slice = reflect(message.desc);
+    if (isFlat) {
+      const plain = isReflectMessage(item) ? item.message : item;
+      slice.push(plain);
+      bytes += valueBytes(plain);
+    } else if (isReflectMessage(item)) parts.push(asField(field, yield* piecesOf(item)));
+    if (slice.length < SLICE_ENTRIES && bytes < SLICE_BYTES) continue;
+    parts.push([encodeMessage(message.desc, { [field.localName]: slice })]);
+    [slice, bytes] = [[], 0];
     yield;
   }
-  parts.push([toBinary(slice.desc, slice.message)]);
+  parts.push([encodeMessage(message.desc, { [field.localName]: slice })]);
   yield;
   return parts.flat();
 }
 
-/** Range responses to etcd's clients are the largest and most frequent lists, so their entries have a dedicated encoder. */
-function* encodeEntries(kvs: readonly KeyValue[]): Work<Uint8Array[]> {
-  const pieces: Uint8Array[] = [];
-  let from = 0;
-  let bytes = 0;
-  for (const [at, { key, value }] of kvs.entries()) {
-    bytes += key.length + value.length;
-    if (at + 1 < kvs.length && bytes < SLICE_BYTES && at + 1 - from < 4 * SLICE_ENTRIES) continue;
-    pieces.push(encodeRangeEntries(kvs.slice(from, at + 1)));
-    from = at + 1;
-    bytes = 0;
-    yield;
-  }
-  return pieces;
+function valueBytes(entry: unknown): number {
+  return entry instanceof Object && "value" in entry && entry.value instanceof Uint8Array
+    ? entry.value.length
+    : 0;
 }
 
 function encodeField(message: ReflectMessage, field: DescField): Uint8Array {

@@ -123,12 +123,7 @@ export class KvStore implements TableFile {
 
   /** Returns a row with its checksum, without verifying it. */
   getEncoded(table: TableName, key: RowKey): Uint8Array | undefined {
-    const transient = key.length === 0 ? undefined : this.#tables.get(table)?.getBinaryFast(key);
-    if (transient === undefined) return undefined;
-    // lmdb reuses this memory, and sets `length` to the size of the row. Its own `get` allocates a buffer for each copy.
-    const copy = this.#readArena.take(transient.length);
-    copy.set(new Uint8Array(transient.buffer, transient.byteOffset, transient.length));
-    return copy;
+    return key.length === 0 ? undefined : this.#tables.get(table)?.get(key);
   }
 
   scan(table: TableName, bounds: Bounds, limit: number): Chunk<Uint8Array> {
@@ -243,9 +238,18 @@ export class KvStore implements TableFile {
   #table(name: TableName): Database<Uint8Array, RowKey> {
     const known = this.#tables.get(name);
     if (known !== undefined) return known;
-    const table = this.#root.openDB<Uint8Array, RowKey>(name, TABLE_OPTIONS);
+    const encoder = { encode: (row: Uint8Array) => row, decode: (row: Uint8Array) => this.#copyOf(row) };
+    const options = { ...TABLE_OPTIONS, encoder };
+    const table = this.#root.openDB<Uint8Array, RowKey>(name, options);
     this.#tables.set(name, table);
     return table;
+  }
+
+  /** lmdb reuses this memory, and sets `length` to the size of the row. By itself it would allocate a buffer for each copy. */
+  #copyOf(transient: Uint8Array): Uint8Array {
+    const copy = this.#readArena.take(transient.length);
+    copy.set(new Uint8Array(transient.buffer, transient.byteOffset, transient.length));
+    return copy;
   }
 
   /** Bypasses LMDB: pages that are read through its map stay resident, so the process would grow by the whole store. */

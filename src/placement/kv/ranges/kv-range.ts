@@ -3,8 +3,9 @@
 
 import { NO_BYTES } from "../../../core/messages.js";
 import type { KvRecord } from "../../../gen/records_pb.js";
+import { RecordArena } from "../disk/kv-record-codec.js";
 import type { KeySpan } from "../kv-key-range.js";
-import type { Work } from "../kv-work.js";
+import { mapInSlices, type Work } from "../kv-work.js";
 import type { KeyRecord, KvReader } from "../tables/kv-reader.js";
 import { sortInSlices } from "./sliced-sort.js";
 
@@ -54,8 +55,10 @@ function* fillByKey(
   { span, limit, filter, descending }: RangeQuery,
   page: Page,
 ): Work<void> {
+  const detach = detacher();
   for (const chunk of reader.scan(span, { reverse: descending, expected: limit + 1 })) {
-    for (const entry of chunk) if (filter?.(entry.record) !== false && !page.add(entry)) return;
+    const wanted = filter === undefined ? chunk : chunk.filter(({ record }) => filter(record)).map(detach);
+    if (!wanted.every((entry) => page.add(entry))) return;
     yield;
   }
 }
@@ -82,12 +85,23 @@ function* fillSorted(
     if (found.length <= 2 * limit + UNSORTED_ENTRIES && bytes <= 2 * maxBytes) continue;
     found = yield* sortInSlices(found, compare);
     const first = new Page(query);
-    first.addAll(found);
+    yield* mapInSlices(found, (entry) => first.add(entry));
     // One entry beyond the result shows that there are more.
-    found.length = Math.min(found.length, first.entries.length + 1);
+    found = yield* mapInSlices(found.slice(0, first.entries.length + 1), detacher());
     bytes = first.bytes;
   }
-  page.addAll(yield* sortInSlices(found, compare));
+  yield* mapInSlices(yield* sortInSlices(found, compare), (entry) => page.add(entry));
+}
+
+/** Returns a function that copies an entry. Records that are read together share memory, which a few of them must not retain. */
+function detacher(): (entry: KeyRecord) => KeyRecord {
+  let arena: RecordArena | undefined;
+  return ({ key, record }) => {
+    arena ??= new RecordArena();
+    const value = arena.take(record.value.length);
+    value.set(record.value);
+    return { key, record: { ...record, value } };
+  };
 }
 
 class Page {
@@ -105,10 +119,6 @@ class Page {
     this.entries.push(keysOnly ? { key: entry.key, record: { ...entry.record, value: NO_BYTES } } : entry);
     this.bytes += this.sizeOf(entry);
     return true;
-  }
-
-  addAll(entries: readonly KeyRecord[]): void {
-    for (const entry of entries) if (!this.add(entry)) return;
   }
 
   sizeOf({ key, record }: KeyRecord): number {

@@ -1,12 +1,12 @@
 // The keys and records of one revision.
 
 import type { KvRecord } from "../../../gen/records_pb.js";
-import { keyBytes } from "../kv-key.js";
+import { binaryKey, keyOfBinary } from "../kv-key.js";
 import type { KeySpan } from "../kv-key-range.js";
 import type { Work } from "../kv-work.js";
 import { isBefore, type LogPosition, positionAfter } from "./change-pages.js";
 import type { KvVersions } from "./kv-versions.js";
-import { type Bounds, boundsAfter } from "./rows.js";
+import { type Bounds, binaryString, boundsAfter } from "./rows.js";
 import { groupOf, isLong, keyOf, storedBounds } from "./stored-keys.js";
 
 export interface KeyRecord {
@@ -44,13 +44,19 @@ export class KvReader {
   }
 
   /** The records of a span in key order, in chunks that may be empty. The store may change between two chunks. */
-  *scan(
+  *scan(span: KeySpan, options?: ScanOptions): Generator<readonly KeyRecord[]> {
+    for (const chunk of this.scanBinary(span, options))
+      yield chunk.map(({ key, record }) => ({ key: span.key ?? keyOfBinary(key), record }));
+  }
+
+  /** Like `scan`, with the keys in the form of `binaryKey`. */
+  *scanBinary(
     span: KeySpan,
     { reverse = false, expected = CHUNK_ROWS }: ScanOptions = {},
   ): Generator<readonly KeyRecord[]> {
     if (span.key !== undefined) {
       const record = this.get(span.key);
-      if (record !== undefined) yield [{ key: span.key, record }];
+      if (record !== undefined) yield [{ key: binaryKey(span.key), record }];
       return;
     }
     const longKeys = new LongKeys(span, reverse);
@@ -58,9 +64,8 @@ export class KvReader {
     for (let rest: Bounds | undefined = storedBounds(span, reverse); rest !== undefined; ) {
       const chunk = this.#versions.scan(rest, limit, this.#revision);
       const found: KeyRecord[] = [];
-      for (const { key, value: record } of chunk.rows) {
-        if (record !== undefined) longKeys.order(key, { key: keyOf(key, record), record }, found);
-      }
+      for (const { key, value: record } of chunk.rows)
+        if (record !== undefined) longKeys.order(key, record, found);
       rest = boundsAfter(rest, chunk);
       if (rest === undefined) longKeys.flush(found);
       yield found;
@@ -94,7 +99,7 @@ export class KvReader {
 
   *#countByScan(span: KeySpan): Work<number> {
     let count = 0;
-    for (const chunk of this.scan(span)) {
+    for (const chunk of this.scanBinary(span)) {
       count += chunk.length;
       yield;
     }
@@ -105,7 +110,7 @@ export class KvReader {
 /** Holds back long keys with the same beginning until all of them are known, and sorts them. */
 class LongKeys {
   #group = "";
-  #held: (KeyRecord & { readonly bytes: Buffer })[] = [];
+  #held: KeyRecord[] = [];
 
   constructor(
     private readonly span: KeySpan,
@@ -113,18 +118,19 @@ class LongKeys {
   ) {}
 
   /** Appends the entries whose order is now certain to `found`. */
-  order(stored: string, entry: KeyRecord, found: KeyRecord[]): void {
+  order(stored: string, record: KvRecord, found: KeyRecord[]): void {
     const group = isLong(stored) ? groupOf(stored) : "";
     if (group !== this.#group) this.flush(found);
     this.#group = group;
-    if (group === "") found.push(entry);
-    else if (this.span.includes(entry.key)) this.#held.push({ ...entry, bytes: keyBytes(entry.key) });
+    if (record.longKey === undefined) found.push({ key: stored, record });
+    else if (this.span.includes(keyOf(stored, record)))
+      this.#held.push({ key: binaryString(record.longKey), record });
   }
 
   flush(found: KeyRecord[]): void {
     const direction = this.reverse ? -1 : 1;
-    this.#held.sort((a, b) => direction * Buffer.compare(a.bytes, b.bytes));
-    for (const { key, record } of this.#held) found.push({ key, record });
+    for (const entry of this.#held.sort((a, b) => (a.key < b.key ? -direction : direction)))
+      found.push(entry);
     this.#held = [];
   }
 }

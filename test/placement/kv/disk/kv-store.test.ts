@@ -45,7 +45,7 @@ test("a pin has the state, the records and the leases of its moment, until it is
   expect(before).toMatchObject({ state: stateAt(1n), page: { length: 2 }, metadata: { length: 3 } });
   await store.write([...recordRows("bc", "new"), lease(1), lease(2, "new")], stateAt(2n));
   expect(shown()).toEqual(before);
-  expect(readMetadata(store, "lease").map(String)).toEqual(["new"]);
+  expect(readMetadata(store, "lease").map((body) => Buffer.from(body).toString())).toEqual(["new"]);
   pin.release();
   expect(() => pin.page("records", undefined, 1_000)).toThrow("released");
 });
