@@ -39,7 +39,7 @@ const MISTAKES: readonly (readonly [kind: keyof typeof CHECKS, change: object, m
   ["host", { dataDir: 7 }, "dataDir must be a folder that only this node uses, as in ./data/1, got 7"],
   ["host", { clients: "2379" }, 'clients "2379" has no port'],
   ["host", { http: "h:" }, 'http "h:" has no port between'],
-  ["host", { listen: { host: "a b", port: 1 } }, 'listen "a b:1" has no proper host'],
+  ["host", { listen: { host: "a b", port: 1 } }, 'listen "a b:1" has no valid host'],
   ["host", { advertise: "h" }, 'advertise "h" has no port'],
   ["host", { shutdownGraceMs: -1 }, "shutdownGraceMs must be 0 or more, got -1"],
   ["host", { shutdownGraceMs: Number.NaN }, "shutdownGraceMs must be 0 or more, got NaN"],

@@ -168,7 +168,7 @@ describe("a configuration", () => {
   });
 
   const mistakes: readonly (readonly [string, Partial<PlacementConfig>, string])[] = [
-    ["id 0", { id: 0n }, "id must be 1 or higher, is 0"],
+    ["id 0", { id: 0n }, "id must be 1 or higher, got 0"],
     ["half an id", { id: 1.5 }, "id must be an integer, as in 1 or 1n, got 1.5"],
     [
       "an odd cluster id",
@@ -192,7 +192,7 @@ describe("a configuration", () => {
     [
       "a limit of 0",
       { limits: { maxValueBytes: 0 } },
-      "maxValueBytes must be an integer from 1 to 8388608, is 0",
+      "maxValueBytes must be an integer from 1 to 8388608, got 0",
     ],
   ];
   test.each(mistakes)("with %s is refused", (_, change, message) => {
@@ -282,7 +282,7 @@ describe("a configuration", () => {
     }
     for (const value of [least - 1, most + 1, least + 0.5, Number.NaN]) {
       expect(() => checkPlacementConfig({ ...good, ...with_(value) })).toThrow(
-        `${name} must be an integer from ${least} to ${most}, is ${value}`,
+        `${name} must be an integer from ${least} to ${most}, got ${value}`,
       );
     }
   });

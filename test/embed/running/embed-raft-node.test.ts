@@ -175,21 +175,21 @@ describe("options", () => {
 
   const mistakes: readonly (readonly [change: Readonly<Record<string, unknown>>, message: string])[] = [
     [{ id: "1" }, 'id must be an integer, as in 1 or 1n, got "1"'],
-    [{ id: 0 }, "id must be 1 or higher, is 0"],
+    [{ id: 0 }, "id must be 1 or higher, got 0"],
     [{ clusterId: undefined }, "clusterId must be a name"],
-    [{ dataDir: "" }, 'dataDir must be a folder that only this node uses, as in ./data/1, is ""'],
+    [{ dataDir: "" }, 'dataDir must be a folder that only this node uses, as in ./data/1, got ""'],
     [{ listen: "7001" }, 'listen "7001" has no port: write host:port, as in 127.0.0.1:7001'],
     [{ listen: 7001 }, "listen must be host:port, as in 127.0.0.1:7001, got 7001"],
     [{ http: { host: "127.0.0.1", port: 70_000 } }, "has no port between 0 and 65535"],
     [{ advertise: "h:0" }, 'advertise "h:0" has port 0, which cannot be dialled'],
-    [{ members: [{ id: 2, address: "h:1" }] }, "members lists 2 but not this node, 1: name it too"],
+    [{ members: [{ id: 2, address: "h:1" }] }, "members lists 2 but not this node, 1: add it"],
     [{ members: ["h:1"] }, "members must be a list of { id, address }"],
     [{ members: [{ id: 1 }] }, "members: address of node 1 must be a string"],
     [
       { stateMachine: new TextStateMachine() },
       "stateMachine must be a function that returns a state machine",
     ],
-    [{ forwarding: "never" }, 'forwarding must be forward or refuse, is "never"'],
+    [{ forwarding: "never" }, 'forwarding must be forward or refuse, got "never"'],
     [{ callBudget: { maxDeadlineMs: 0 } }, "callBudget.maxDeadlineMs must be greater than 0, got 0"],
   ];
   test.each(mistakes.map(([change, message]) => ({ change, message })))(

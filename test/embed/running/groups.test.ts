@@ -172,7 +172,7 @@ describe("operators of many groups", () => {
       'data-mode="read-only" data-groups',
     );
     expect((await pageOf({ console: "off" })).status).toBe(404);
-    await expect(pageOf({ console: "yes" })).rejects.toThrow('console must be on, read-only, off, is "yes"');
+    await expect(pageOf({ console: "yes" })).rejects.toThrow('console must be on, read-only, off, got "yes"');
   });
 
   test("see a process with group 0 alone as any other node", async () => {
@@ -317,7 +317,7 @@ describe("a group", () => {
 
   const mistakes: readonly (readonly [change: Readonly<Record<string, unknown>>, message: string])[] = [
     [{ id: "7" }, 'id must be an integer, as in 1 or 1n, got "7"'],
-    [{ id: -1 }, "id must be 0 or higher, is -1"],
+    [{ id: -1 }, "id must be 0 or higher, got -1"],
     [{ members: [{ id: 2, address: "127.0.0.1:1" }] }, "members lists 2 but not this node, 1"],
     [{ members: undefined, state: Buffer.from("state") }, "group 7 has an initial state, but no members"],
   ];

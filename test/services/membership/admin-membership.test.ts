@@ -138,7 +138,7 @@ describe("an unsafe change is refused unless it is forced", () => {
       { type: "addVoter", id: 6n, address: "127.0.0.1:6" },
     ] as const;
     const refusal = () => leader.node.changeMembership(withTwoNewVoters).then(String, String);
-    await expect.poll(refusal).toContain("only 1 respond");
+    await expect.poll(refusal).toContain("only 1 of the");
     // Without the other follower, the one that is gone would be needed.
     const members2 = [{ id: leader.node.id }, { id: gone.node.id }];
     const lost = await refusalOf(admin.changeMembership({ members: members2 }));
