@@ -38,16 +38,16 @@ export async function runTask(task: GroupTask, context: TaskContext): Promise<vo
     context,
   );
   const deleteData = (id: NodeId): Promise<void> =>
-    retry(signal, async () => {
+    retry(admin, signal, async () => {
       const { members, index } = (await admin.leader()).membership;
       if (members.every((member) => member.id !== id)) await processes.deleteReplica(id, task.group, index);
     });
   const { update } = task;
   if (update !== undefined)
-    await retry(signal, () => admin.updateAddress(update.id, update.address, update.force));
+    await retry(admin, signal, () => admin.updateAddress(update.id, update.address, update.force));
   for (const id of task.leftovers) await deleteData(id);
   for (const move of task.moves) {
-    await retry(signal, () => runMove(admin, move, context));
+    await retry(admin, signal, () => runMove(admin, move, context));
     if (move.from !== 0n && task.group !== 0n) await deleteData(move.from);
   }
 }
@@ -80,7 +80,7 @@ async function runMove(
 }
 
 /** Repeats a step whose call has failed, for example during an election or while another change is pending. */
-async function retry<T>(signal: AbortSignal, step: () => Promise<T>): Promise<T> {
+async function retry<T>(admin: GroupAdmin, signal: AbortSignal, step: () => Promise<T>): Promise<T> {
   for (let attempt = 1; ; attempt += 1) {
     signal.throwIfAborted();
     try {
@@ -89,9 +89,12 @@ async function retry<T>(signal: AbortSignal, step: () => Promise<T>): Promise<T>
       if (!(error instanceof ConnectError) || FINAL_CODES.has(error.code) || attempt === MAX_ATTEMPTS)
         throw error;
     }
+    admin.forgetLeader();
     await sleep(RETRY_MS);
   }
 }
+
+type Leader = Awaited<ReturnType<MemberAdmin["leader"]>>;
 
 /** Sends the calls of one group to its last known leader. */
 class GroupAdmin implements MemberAdmin {
@@ -101,6 +104,8 @@ class GroupAdmin implements MemberAdmin {
   #addresses: readonly string[];
   /** The index of the newest membership seen. A deposed or new leader may still report an older one. */
   #index = 0n;
+  /** Kept up to date from the responses, until a call fails. */
+  #leader: Leader | undefined;
 
   constructor(group: GroupId, addresses: readonly string[], { dialer, deadlineMs }: TaskContext) {
     this.#dialer = groupDialer(dialer, group);
@@ -108,7 +113,16 @@ class GroupAdmin implements MemberAdmin {
     this.#addresses = addresses;
   }
 
-  async leader(): Promise<{ readonly id: NodeId; readonly membership: GroupMembers }> {
+  async leader(): Promise<Leader> {
+    this.#leader ??= await this.#findLeader();
+    return this.#leader;
+  }
+
+  forgetLeader(): void {
+    this.#leader = undefined;
+  }
+
+  async #findLeader(): Promise<Leader> {
     let failure: unknown;
     // The loop also visits the leaders that the responses name.
     const candidates = new Set(this.#addresses);
@@ -154,7 +168,8 @@ class GroupAdmin implements MemberAdmin {
 
   async transfer(nodeId: NodeId): Promise<void> {
     await this.#client.transferLeader({ nodeId }, this.#call);
-    await this.leader();
+    const { membership } = await this.leader();
+    this.#adopt(nodeId, membership);
   }
 
   refusalOf(error: unknown): string | undefined {
@@ -169,8 +184,17 @@ class GroupAdmin implements MemberAdmin {
 
   async #changed(response: Promise<MembershipResponse>): Promise<GroupMembers> {
     const { membership = { members: [], index: 0n, joint: false } } = await response;
-    if (membership.index > this.#index) this.#index = membership.index;
-    this.#addresses = [...new Set([...this.#addresses, ...membership.members.map(({ address }) => address)])];
+    this.#adopt((await this.leader()).id, membership);
     return membership;
+  }
+
+  #adopt(id: NodeId, membership: GroupMembers): void {
+    const address = membership.members.find((member) => member.id === id)?.address;
+    const others = membership.members.map((member) => member.address);
+    // The addresses in use may differ from those in the membership, for example after a process has moved.
+    const first = id === this.#leader?.id || address === undefined ? [] : [address];
+    this.#addresses = [...new Set([...first, ...this.#addresses, ...others])];
+    if (membership.index > this.#index) this.#index = membership.index;
+    this.#leader = address === undefined ? undefined : { id, membership };
   }
 }

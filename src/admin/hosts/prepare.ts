@@ -65,10 +65,16 @@ export async function prepare(
     throw refused(
       `\`${last.command}\` is in progress: wait for it, or stop it; if it was killed, try again in 15 seconds`,
     );
+  if (survey.directory === undefined && ["add", "drain", "rebalance"].includes(operation.type))
+    throw refused(
+      "the nodes run an older version, which cannot remember a node without groups: upgrade them first",
+    );
   if (operation.type === "rebalance") return state;
   if (operation.type === "add")
     return withNewcomer(state, operation.id, operation.address, undefined, connection);
   const subject = state.processes.get(operation.id);
+  // Older versions forget a process as soon as it has left its last group.
+  if (subject === undefined && ownRun !== undefined) return state;
   if (subject === undefined) throw refused(`node ${operation.id} is not a member of this cluster`);
   const draining = subject.entry.state === ProcessState.REMOVED ? {} : { state: ProcessState.DRAINING };
   switch (operation.type) {

@@ -34,8 +34,9 @@ export function mountServices<M extends StateMachine>(
   const { clock, incarnation, access, network, diskProbe, version } = host;
   const { node, calls, stateMachine, metrics } = context;
   const { commandFormats } = stateMachine;
-  const recentLoad = new RecentLoad(clock, node);
-  cleanup.add(async () => recentLoad.stop());
+  // Other groups record their load only once it has been requested, because moving a replica also mounts these services.
+  let recentLoad = id === 0n ? new RecentLoad(clock, node) : undefined;
+  cleanup.add(async () => recentLoad?.stop());
   const readiness = new Readiness({ node, probeDisk: () => diskProbe.probe() });
   const mounts: ((router: ConnectRouter) => void)[] = [
     adminRoutes({ ...membershipOptions(id, host, context), node, logLevel: host.options.logLevel }),
@@ -51,7 +52,10 @@ export function mountServices<M extends StateMachine>(
       clientsAddressAt: (address) => clientsAddressAt(address, host.options),
       duplicateNodes: () => network.duplicates.members,
       usage: () => usageOf(metrics()),
-      load: () => loadMessages(recentLoad),
+      load: () => {
+        if (node.status().state === "running") recentLoad ??= new RecentLoad(clock, node);
+        return recentLoad === undefined ? [] : loadMessages(recentLoad);
+      },
     }),
     accessRoutes({ calls, identify: (caller) => access.identify(caller) }),
   ];
