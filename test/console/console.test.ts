@@ -1,4 +1,4 @@
-// What the console makes of keys, values, leases and loads, where no browser is needed to see it.
+// Tests the console's formatting of keys, values, leases and load, which needs no browser.
 
 import { create } from "@bufbuild/protobuf";
 import { describe, expect, test } from "vitest";
@@ -12,19 +12,19 @@ import { ClusterResponseSchema, LeaseInfoSchema } from "../../src/gen/service_pb
 const encode = (text: string) => new TextEncoder().encode(text);
 
 describe("keys", () => {
-  test("a range ends before the first key that does not begin so", () => {
+  test("a range ends before the first key without the prefix", () => {
     expect(endOf("a/")).toBe("a0");
     expect(endOf("")).toBe("");
     expect(endOf("a\u{10ffff}")).toBe("b");
     expect(endOf("\ud7ff")).toBe("\ue000");
   });
 
-  test("characters that nobody sees have their number in their place, and emojis stay", () => {
+  test("escapes invisible characters and keeps emojis", () => {
     expect(visible("a\u202eb\0\n")).toBe("a\\u{202e}b\\u{0}\\u{a}");
     expect(visible("👩‍🚀 ü")).toBe("👩‍🚀 ü");
   });
 
-  test("names that differ only in their blanks look different", () => {
+  test("names that differ only in whitespace look different", () => {
     expect(visibleName("a b/c d")).toBe("a b/c d");
     expect(visibleName(" ")).toBe("\\u{20}");
     expect(visibleName(" a  b ")).toBe("\\u{20}a\\u{20}\\u{20}b\\u{20}");
@@ -33,7 +33,7 @@ describe("keys", () => {
 });
 
 describe("values", () => {
-  test("are shown in the best form that fits them", () => {
+  test("offers the formats that fit a value, best first", () => {
     expect(formsOf(encode('{"a":1}'))).toEqual(["json", "text", "bytes"]);
     expect(formsOf(encode("42"))).toEqual(["text", "bytes"]);
     expect(formsOf(Uint8Array.of(0xff))).toEqual(["bytes"]);
@@ -41,7 +41,7 @@ describe("values", () => {
     expect(shown(encode("hi"), "bytes")).toMatch(/^00000000 {2}68 69 +hi$/);
   });
 
-  test("an edit changes no ends of lines, and is not offered where a text field would", () => {
+  test("editing preserves line endings, and is not offered where it cannot", () => {
     for (const whole of ["one line", "two\nlines\n", "of\r\nWindows\r\n", "\r\n"]) {
       const editable = editableOf(encode(whole));
       expect(editable?.text).not.toMatch(/\r/);
@@ -52,7 +52,7 @@ describe("values", () => {
     }
   });
 
-  test("JSON has a line for each part, and nothing else is changed", () => {
+  test("indents JSON without changing its contents", () => {
     const plain = { a: [1, [], {}, [{}, null]], "{,:": 'say "[\\"', b: { c: "é", d: { e: [true] } }, f: "" };
     for (const value of [plain, [plain], [], {}, [[]]]) {
       const tidy = JSON.stringify(value, null, 2);
@@ -72,14 +72,14 @@ describe("values", () => {
     expect([51, 52, 30_000].map((levels) => formsOf(nested(levels))[0])).toEqual(["json", "text", "text"]);
   });
 
-  test("have the number of a character in its place where nobody would see it, but keep their lines", () => {
+  test("escapes invisible characters but keeps line breaks", () => {
     const value = encode('{"a":"\u202eb"}\r\n\t\ufeff');
     expect(shown(value, "text")).toBe('{"a":"\\u{202e}b"}\r\n\t\\u{feff}');
     expect(shown(encode('{"a":"\u202eb"}'), "json")).toBe('{\n  "a": "\\u{202e}b"\n}');
   });
 });
 
-test("the oldest key has a lock, and the others wait in the order of their age", () => {
+test("the oldest key holds a lock, and the others queue by age", () => {
   const lease = (leaseId: bigint, key: string, createRevision: bigint) =>
     create(LeaseInfoSchema, { leaseId, firstKeys: [{ key, createRevision }] });
   const leases = [
@@ -93,7 +93,7 @@ test("the oldest key has a lock, and the others wait in the order of their age",
   expect(locks[0]?.waiting.map((place) => place.lease.leaseId)).toEqual([0x3cn, 0x1an]);
 });
 
-test("the load of several leaders in a row is one line", () => {
+test("merges the load of successive leaders into one series", () => {
   const interval = { lengthMs: 5_000, writes: 50n, writesMs: 100, lagEntries: 3n };
   const { nodes } = create(ClusterResponseSchema, {
     nodes: [
@@ -113,28 +113,25 @@ test("the load of several leaders in a row is one line", () => {
   expect(recentLoad({ nodes }).slice(-3)).toEqual([undefined, busy, busy]);
 });
 
-test("sizes and times are short", () => {
+test("formats sizes and durations compactly", () => {
   expect([0, 1_023, 1_536, 5 * 1024 ** 3].map(bytes)).toEqual(["0 B", "1023 B", "1.5 KiB", "5 GiB"]);
   expect([900, 61_000, 86_400_000, 200_000_000].map(duration)).toEqual(["0 s", "1 min", "1 day", "2 days"]);
 });
 
-describe("the preview of a value", () => {
-  test.each(["ü", "語", "🚀"])(
-    "of a long text of %s is its beginning, wherever a character is cut",
-    (letter) => {
-      for (const lead of ["", "a", "aa", "aaa"]) {
-        const first = lead + letter.repeat(120 - lead.length);
-        expect(preview(encode(lead + letter.repeat(500)))).toBe(`${first} …`);
-        expect(preview(encode(first))).toBe(first);
-      }
-    },
-  );
+describe("value preview", () => {
+  test.each(["ü", "語", "🚀"])("truncates a long text of %s without splitting a character", (letter) => {
+    for (const lead of ["", "a", "aa", "aaa"]) {
+      const first = lead + letter.repeat(120 - lead.length);
+      expect(preview(encode(lead + letter.repeat(500)))).toBe(`${first} …`);
+      expect(preview(encode(first))).toBe(first);
+    }
+  });
 
-  test("says that there is more, also where line ends are shown by their numbers", () => {
+  test("marks truncation when line breaks are escaped", () => {
     expect(preview(encode("a\n".repeat(61)))).toBe(`${"a\\u{a}".repeat(60)} …`);
   });
 
-  test("of other bytes says how many they are", () => {
+  test("shows the size of binary data", () => {
     expect(preview(new Uint8Array(600).fill(0x80))).toBe("600 bytes of binary data");
   });
 });

@@ -1,5 +1,3 @@
-// What the page of keys tells of one key, where it finds it, and what it asks before something is lost.
-
 import type { ConnectRouter } from "@connectrpc/connect";
 import { expect, test } from "vitest";
 import { AccessService } from "../../src/gen/service_pb.js";
@@ -7,13 +5,13 @@ import { type ConsolePage, openConsole } from "./support/console-page.js";
 import { startStore } from "./support/console-store.js";
 import { all, fire, nameOf, textOf } from "./support/dom.js";
 
-/** Presses what shows a value in another form. */
+/** Selects the format in which a value is shown. */
 async function choose(page: ConsolePage, form: string): Promise<void> {
   const label = await page.until(() => all("label").find((element) => textOf(element) === form));
   all("input", label)[0]?.click();
 }
 
-test("a value is shown in each form that fits it", async () => {
+test("shows a value as JSON, text or bytes", async () => {
   const { routes } = await startStore({ one: '{"a":1}' });
   const page = await openConsole(routes, "#/keys/one");
   const shown = (text: string) => page.until(() => all("pre").find((pre) => pre.textContent === text));
@@ -24,7 +22,7 @@ test("a value is shown in each form that fits it", async () => {
   await page.says("00000000  7b 22 61 22 3a 31 7d");
 });
 
-test("the tree is open where the key of the address is, and folders are opened and closed", async () => {
+test("expands the tree to the key in the URL, and toggles folders on click", async () => {
   const { routes } = await startStore({ "a/b/deep": "1", "a/top": "2", "c/other": "3" });
   const page = await openConsole(routes, "#/keys/a%2Fb%2Fdeep");
   const links = () => all("aside").flatMap((aside) => all("a", aside).map(nameOf));
@@ -40,7 +38,7 @@ test("the tree is open where the key of the address is, and folders are opened a
   expect(links()).toEqual(["other"]);
 });
 
-test("what a key was before is told as far as it is known, and why not further", async () => {
+test("shows the history of a key and why it ends", async () => {
   const { routes, write, others } = await startStore({ often: "0" });
   for (let time = 1; time <= 10; time += 1) await write("often", `${time}`);
   await write("again", "old");
@@ -69,7 +67,7 @@ test("what a key was before is told as far as it is known, and why not further",
   await page.says("Earlier revisions are compacted.");
 });
 
-test("the browser asks before what somebody writes is lost, and who logs out leaves none of it behind", async () => {
+test("warns before an unsaved draft is lost, and discards drafts on logout", async () => {
   const { routes } = await startStore({ one: "first" });
   const page = await openConsole(routes, "#/keys/one");
   const asks = () => !fire(window, "beforeunload");
@@ -92,7 +90,7 @@ test("the browser asks before what somebody writes is lost, and who logs out lea
   expect(all("textarea")).toEqual([]);
 });
 
-test("who may see some keys alone is shown these, and begins new ones there", async () => {
+test("a token limited to prefixes sees and creates only keys under them", async () => {
   const { routes, write } = await startStore({ "shop/a": "1", "users/b": "2" });
   const limited = (router: ConnectRouter) => {
     routes(router);

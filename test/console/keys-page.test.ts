@@ -1,4 +1,4 @@
-// The page of keys on a store in memory: what somebody writes there is neither lost nor put over what others have written.
+// Tests the keys page against an in-memory store. Edits must not be lost, and must not overwrite the writes of other clients.
 
 import { expect, test } from "vitest";
 import { AccessService, KvService } from "../../src/gen/service_pb.js";
@@ -15,7 +15,7 @@ async function openKeys(
   return { ...store, page: await openConsole(store.routes, hash) };
 }
 
-/** The next answers to this call are lost, or it is never sent. */
+/** Fails the next call of this method. With `isDone`, the call takes effect and only its response is lost. */
 function lose(page: ConsolePage, lost: string, isDone: boolean): void {
   page.intercept(async (method, answer) => {
     if (method !== lost) return answer();
@@ -25,7 +25,7 @@ function lose(page: ConsolePage, lost: string, isDone: boolean): void {
   });
 }
 
-test("a key is written, changed only as it was seen, and deleted", async () => {
+test("creates, edits and deletes a key, and detects concurrent changes", async () => {
   const { page, textOf, write } = await openKeys();
   await page.says("The store is empty.");
   await page.press("New");
@@ -34,7 +34,7 @@ test("a key is written, changed only as it was seen, and deleted", async () => {
   await page.press("Save");
   await page.says('"vat": 19');
   expect(await textOf("config/shop")).toBe('{"vat":19}');
-  // Whoever uses no pointer goes on where the editor was.
+  // Keyboard focus returns to where the editor was.
   expect(document.activeElement?.getAttribute("class")).toBe("opened");
 
   await page.press("Edit");
@@ -55,7 +55,7 @@ test("a key is written, changed only as it was seen, and deleted", async () => {
   const before = ranges();
   await page.press("Reload");
   await page.wait(100);
-  // There may be much to load: only who unfolds it wants it.
+  // The history can be large, so it is loaded only when it is expanded.
   expect(ranges()).toBe(before);
   all("summary")[0]?.click();
   await page.says(
@@ -75,7 +75,7 @@ test("a key is written, changed only as it was seen, and deleted", async () => {
   expect(await textOf("config/shop")).toBeUndefined();
 });
 
-test("a new key takes no other one's place", async () => {
+test("a new key does not overwrite an existing one", async () => {
   const { page, textOf } = await openKeys("#/keys", { one: "first" });
   await page.press("New");
   await page.enter("Key", "one");
@@ -88,7 +88,7 @@ test("a new key takes no other one's place", async () => {
   expect(all("textarea")[0]?.value).toBe("");
 });
 
-test("what somebody writes is not lost by a look at others, and keeps its lease", async () => {
+test("a draft survives viewing another key, and saving keeps the lease", async () => {
   const { routes, others, textOf } = await startStore({ two: "second" });
   await others.grantLease({ leaseId: 7n, ttlMs: 60_000 });
   await others.set({ key: "one", value: Buffer.from("first"), leaseId: 7n });
@@ -107,7 +107,7 @@ test("what somebody writes is not lost by a look at others, and keeps its lease"
 });
 
 test.each([true, false])(
-  "a change and a deletion are made by a second try when there was no answer, done or not: %s",
+  "a save or delete can be retried after no response (first attempt applied: %s)",
   async (isDone) => {
     const { page, textOf } = await openKeys("#/keys/doubt", { doubt: "old" });
     const away = "The node does not respond.";
@@ -133,7 +133,7 @@ test.each([true, false])(
   },
 );
 
-test("nothing can be typed while it is saved, and a late answer takes nobody away from where they are", async () => {
+test("the editor is read-only while saving, and a late response does not navigate", async () => {
   const { page, textOf } = await openKeys("#/keys", { one: "first" });
   const late: (() => void)[] = [];
   page.intercept(async (method, answer) => {
@@ -150,11 +150,11 @@ test("nothing can be typed while it is saved, and a late answer takes nobody awa
   await page.press("one");
   await page.says("first");
   late.pop()?.();
-  // It stands in the tree, too.
+  // The new key also appears in the tree.
   await page.until(() => all("a").find((element) => nameOf(element) === "two"));
   expect([location.hash, await textOf("two")]).toEqual(["#/keys/one", "second"]);
 
-  // Whoever comes back to it before the answer goes on from there.
+  // A user who returns to the key before the response arrives continues with the same draft.
   await page.press("Edit");
   await page.enter("Value", "better");
   await page.press("Save");
@@ -173,7 +173,7 @@ test("nothing can be typed while it is saved, and a late answer takes nobody awa
   expect(await textOf("one")).toBe("best");
 });
 
-test("what was loaded, and what somebody writes, stays to be seen while the node is away", async () => {
+test("keeps loaded values and drafts visible while the node is unreachable", async () => {
   const { page } = await openKeys("#/keys/one", { one: "first", two: "second" });
   await page.says("first");
   page.intercept(outOfReach);
@@ -193,7 +193,7 @@ test("what was loaded, and what somebody writes, stays to be seen while the node
   await page.press("Cancel");
 });
 
-test("who does not see the cluster is told, too, that nobody leads, and reads what they have written since", async () => {
+test("warns a client of stale data without a leader, and then reads its own writes", async () => {
   const { page } = await openKeys("#/keys/one", { one: "as it was" });
   const late = new Set<string>();
   page.intercept(async (method, answer) => {
@@ -211,7 +211,7 @@ test("who does not see the cluster is told, too, that nobody leads, and reads wh
   await page.says("newer");
 });
 
-test("changes are followed, each once, also after the node was away, and not while somebody reads", async () => {
+test("the change feed shows each change once, across a reconnect and a pause", async () => {
   const { page, others, write } = await openKeys("#/keys", { old: "not told" });
   let cut = () => {};
   page.intercept(async (method, answer) => {
@@ -242,7 +242,7 @@ test("changes are followed, each once, also after the node was away, and not whi
   expect(told()).toEqual(["4setbtwo", "3deleteda", "2setaone"]);
 });
 
-test("a connection that is gone without a word is noticed, and nothing is missed", async () => {
+test("the change feed detects a silent connection loss and misses nothing", async () => {
   const { page, write } = await openKeys();
   let [watches, silent] = [0, 0];
   page.intercept(async (method, answer) => {
@@ -263,7 +263,7 @@ test("a connection that is gone without a word is noticed, and nothing is missed
   await page.says("The node has sent nothing for 25 s.");
   await page.says("while nobody heard it");
   expect(watches).toBe(2);
-  // Nobody knows when the first one was written.
+  // The exact time of the first write is unknown.
   await write("b", "and now");
   await page.says("and now");
   const [now, missed] = all("ol li") ?? [];
@@ -273,7 +273,7 @@ test("a connection that is gone without a word is noticed, and nothing is missed
   ]);
 });
 
-test("changes that the node has forgotten are said to be missing", async () => {
+test("the change feed reports changes that were compacted", async () => {
   const asked: bigint[] = [];
   const nobody = { leaderId: undefined, leaderAddress: undefined };
   const page = await openConsole((router) => {
@@ -285,7 +285,7 @@ test("changes that the node has forgotten are said to be missing", async () => {
         if (fromRevision === 8n)
           throw toConnectError(new ServiceError("compacted", "too long ago"), "read", nobody);
         yield { revision: 7n };
-        // The first one ends, as when the node is stopped.
+        // The first stream ends, as it does when the node stops.
         if (asked.length > 1) await new Promise((resolve) => signal.addEventListener("abort", resolve));
       },
     });
@@ -295,7 +295,7 @@ test("changes that the node has forgotten are said to be missing", async () => {
   expect(asked).toEqual([0n, 8n, 0n]);
 });
 
-test("a key is shown as soon as a node that was away answers", async () => {
+test("shows a key as soon as the node is reachable again", async () => {
   const { page } = await openKeys("#/keys/one", { one: "there again" });
   page.intercept((method, answer) => (method === "Get" ? outOfReach() : answer()));
   await page.says("The node does not respond.");
@@ -303,7 +303,7 @@ test("a key is shown as soon as a node that was away answers", async () => {
   await page.says("there again");
 });
 
-test("many keys are shown page by page, and searched when somebody has typed", async () => {
+test("paginates keys and debounces the search", async () => {
   const { page, writeAll } = await openKeys("#/operate");
   await page.says("listening");
   await writeAll(Array.from({ length: 150 }, (_, at) => `key-${at + 100}`));
@@ -324,7 +324,7 @@ test("many keys are shown page by page, and searched when somebody has typed", a
   await page.until(() => links().length === 100 || undefined);
 });
 
-test("keys that others have written or deleted are there, or gone, when they are loaded again", async () => {
+test("reloading shows the keys that other clients have added or deleted", async () => {
   const { page, write, others } = await openKeys("#/keys", { "a/one": "1", two: "2" });
   const names = () => all("aside").flatMap((aside) => all("a", aside).map(nameOf));
   await page.press("a/");
@@ -344,7 +344,7 @@ test("keys that others have written or deleted are there, or gone, when they are
   await page.says("1 key found in 1");
 });
 
-test("a search never shows what was found before as all there is, and goes on when the node is back", async () => {
+test("a search does not present old results as complete, and resumes after an outage", async () => {
   const { page } = await openKeys("#/keys", { one: "1", two: "2", tree: "3" });
   await page.enter("Search keys", "t");
   await page.says("2 keys found in 3");
@@ -358,7 +358,7 @@ test("a search never shows what was found before as all there is, and goes on wh
   await page.says("1 key found in 3");
 });
 
-test("a long value is shown in part, whole characters, and edited up to some length", async () => {
+test("truncates a long value between characters, and allows editing up to 256 KiB", async () => {
   const { page, write } = await openKeys("#/keys/long", { long: `a${"é".repeat(40_000)}` });
   await page.says("These are the first 64 KiB of 78.1 KiB.");
   expect(all("pre")[0]?.textContent).toBe(`a${"é".repeat(32_767)}`);
@@ -371,7 +371,7 @@ test("a long value is shown in part, whole characters, and edited up to some len
     const calls = page.calls.length;
     await page.press("Reload");
     await page.until(() => page.calls.length > calls || undefined);
-    // It is not to be deleted while it is loading.
+    // The Delete button is disabled while the value is loading.
     await page.until(
       () => !all("button").some((button) => nameOf(button) === "Delete" && button.disabled) || undefined,
     );

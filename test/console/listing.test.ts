@@ -1,5 +1,3 @@
-// How the console finds keys in a store of any size: level by level, a page at a time, and by a part of their names.
-
 import { expect, test } from "vitest";
 import { openPage } from "./support/console-page.js";
 import { startStore } from "./support/console-store.js";
@@ -15,9 +13,9 @@ async function openListing(keys: readonly string[]) {
   return { ...listing, page };
 }
 
-test("every key has its place on one level, however many there are in folders before and behind it", async () => {
+test("lists every key exactly once, level by level and page by page", async () => {
   const keys = [
-    // A key that is called as a folder is, and what lies between and behind.
+    // A key with the same name as a folder, and keys that sort around that folder.
     ...["a", "a/", "a//b", "a-", "a0", "ä/ö", "\u{10ffff}/x", "z"],
     ...numbered("many/", 100),
     ...numbered("more/", 101),
@@ -32,7 +30,7 @@ test("every key has its place on one level, however many there are in folders be
       const from = page.calls.length;
       const { rows, next }: Awaited<ReturnType<typeof listLevel>> = await listLevel(prefix, start, signal);
       expect(rows.length).toBe(next === undefined ? rows.length : 100);
-      // What lies in folders is skipped, not loaded.
+      // The contents of folders are skipped, not loaded.
       expect(page.calls.length - from).toBeLessThanOrEqual(rows.length + 1);
       for (const { kind, name } of rows) found.push(...(kind === "key" ? [name] : await walk(name)));
       start = next;
@@ -44,7 +42,7 @@ test("every key has its place on one level, however many there are in folders be
   expect(new Set(found)).toEqual(new Set(keys));
 });
 
-test("a search tells how far it has come, whatever the case of letters, and ends where there are too many", async () => {
+test("a search ignores case, reports its progress and stops at 200 matches", async () => {
   const { search } = await openListing([
     ...numbered("users/Ann/", 199),
     ...numbered("users/bob/", 201),

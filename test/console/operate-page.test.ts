@@ -1,5 +1,4 @@
-// What the console does to a cluster, on stand-ins that keep the rules: a member is replaced without a vote less, whatever is cut short; a
-// backup is whole or none; and what a node refuses can be forced where that is offered.
+// Tests the console's cluster operations against fake services.
 
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -32,16 +31,16 @@ function refusal(message: string): ConnectError {
   return toConnectError(new RaftNodeError("membershipRefused", message), "write", nobody);
 }
 
-/** Keeps the rules of the real thing, and no log. */
+/** A fake group that enforces the membership rules but has no log. */
 class Group {
   members: readonly Member[] = [1n, 2n, 3n].map(voter);
   leaderId = 1n;
-  /** Before a learner has caught up, it gets no vote. */
+  /** How many more promotions are refused because the learner has not caught up. */
   lag = 1;
   readonly done: string[] = [];
-  /** The call before which, or after which, the connection breaks. */
+  /** The call before or after which the connection breaks. */
   cut: { readonly call: number; readonly isDone: boolean } | undefined;
-  /** Voters at the least, on the way. */
+  /** The lowest number of voters so far. */
   least = 3;
 
   readonly #admin: Partial<ServiceImpl<typeof RaftAdminService>> = {
@@ -110,40 +109,37 @@ test.each([
   ["a follower", 1n, "h:4", ["add 4", "promote 4", "remove 3"], 3],
   ["the leader", 3n, "h:4", ["add 4", "promote 4", "transfer 4", "remove 3"], 3],
   ["one whose machine the new one has", 1n, "h:3", ["set 1,2,4", "promote 4"], 2],
-] as const)(
-  "%s is replaced, and that is finished by doing it again, wherever it was cut off",
-  async (...given) => {
-    const [, leaderId, address, steps, least] = given;
-    const group = new Group();
-    await openPage(group.routes);
-    const { replaceMember } = await import("../../src/console/operate/replace-member.js");
-    const context = { signal: new AbortController().signal, report: () => {} };
-    const replace = async (id = 4n, to: string = address) => {
-      await replaceMember(3n, { id, address: to }, context);
-    };
-    const begin = () => {
-      Object.assign(group, { members: [1n, 2n, 3n].map(voter), leaderId, lag: 0, least: 3, cut: undefined });
-      group.done.length = 0;
-    };
-    begin();
-    await expect(replace(3n)).rejects.toThrow("cannot be replaced by itself");
-    await expect(replace(2n)).rejects.toThrow("is already a member");
-    expect(group.done).toEqual([]);
-    for (const call of steps.keys()) {
-      for (const isDone of [false, true]) {
-        begin();
-        group.cut = { call, isDone };
-        await expect(replace()).rejects.toThrow("cut off");
-        group.cut = undefined;
-        await replace();
-        expect([group.done, group.least]).toEqual([steps, least]);
-        expect(group.members).toEqual([voter(1n), voter(2n), { id: 4n, address, learner: false }]);
-      }
+] as const)("replacing %s can be interrupted at any step and run again", async (...given) => {
+  const [, leaderId, address, steps, least] = given;
+  const group = new Group();
+  await openPage(group.routes);
+  const { replaceMember } = await import("../../src/console/operate/replace-member.js");
+  const context = { signal: new AbortController().signal, report: () => {} };
+  const replace = async (id = 4n, to: string = address) => {
+    await replaceMember(3n, { id, address: to }, context);
+  };
+  const begin = () => {
+    Object.assign(group, { members: [1n, 2n, 3n].map(voter), leaderId, lag: 0, least: 3, cut: undefined });
+    group.done.length = 0;
+  };
+  begin();
+  await expect(replace(3n)).rejects.toThrow("cannot be replaced by itself");
+  await expect(replace(2n)).rejects.toThrow("is already a member");
+  expect(group.done).toEqual([]);
+  for (const call of steps.keys()) {
+    for (const isDone of [false, true]) {
+      begin();
+      group.cut = { call, isDone };
+      await expect(replace()).rejects.toThrow("cut off");
+      group.cut = undefined;
+      await replace();
+      expect([group.done, group.least]).toEqual([steps, least]);
+      expect(group.members).toEqual([voter(1n), voter(2n), { id: 4n, address, learner: false }]);
     }
-  },
-);
+  }
+});
 
-test("who replaces a member is told why that takes a while", async () => {
+test("replacing a member reports its progress", async () => {
   const group = new Group();
   const page = await openPage(group.routes);
   const { replaceMember } = await import("../../src/console/operate/replace-member.js");
@@ -160,7 +156,7 @@ test("who replaces a member is told why that takes a while", async () => {
   ]);
 });
 
-test("members are added, promoted in spite of what the node says where that is wanted, and removed", async () => {
+test("adds, force-promotes and removes members", async () => {
   const group = new Group();
   const page = await openConsole(group.routes, "#/operate");
   await page.press("Add a node");
@@ -191,11 +187,11 @@ test("members are added, promoted in spite of what the node says where that is w
   await page.says("This node logs from debug on");
   await page.enter("Log level", "error");
   await page.says("It knows no such level.");
-  // It shows what it has, not what was asked for.
+  // The field shows the current level, not the requested one.
   await page.until(() => all("select")[0]?.value === "info" || undefined);
   expect(group.done).toEqual(["add 4", "promote 4", "transfer 4"]);
 
-  // Who stops waiting gives the call up.
+  // "Stop waiting" cancels the call.
   page.intercept((method, answer) => (method === "RemoveNode" ? new Promise(() => {}) : answer()));
   await page.press("Remove");
   await page.press("Remove", "dialog");
@@ -204,7 +200,7 @@ test("members are added, promoted in spite of what the node says where that is w
   await page.until(() => all("dialog").length === 0 || undefined);
 });
 
-test("a backup is what the command would save, and none where a byte is missing or wrong", async () => {
+test("a backup matches the CLI's file, and fails if a byte is missing or wrong", async () => {
   const { folder, file } = await newBackup();
   const backup = await BackupFile.open(file);
   await backup.close();
@@ -233,7 +229,7 @@ test("a backup is what the command would save, and none where a byte is missing 
     `70 B of ${body.length} B`,
     `${body.length} B of ${body.length} B`,
   ]);
-  // The node has by then applied whatever was acknowledged.
+  // The read ensures that the node has applied every acknowledged write.
   expect(page.calls).toEqual(["Range", "DownloadSnapshot"]);
   const wrong = Buffer.from(body);
   wrong[60] = (wrong[60] ?? 0) ^ 1;
@@ -245,7 +241,7 @@ test("a backup is what the command would save, and none where a byte is missing 
 test.each([
   ["is never begun", [], 600_000, "The node is writing a copy of the store …", "10 min"],
   ["comes to a halt", [new Uint8Array(70)], 60_000, "70 B of 0 B", "1 min"],
-] as const)("a backup that %s is given up", async (_, sent, patienceMs, step, silence) => {
+] as const)("a backup that %s times out", async (_, sent, patienceMs, step, silence) => {
   const page = await openPage((router) => {
     router.service(KvService, { range: () => ({}) });
     router.service(RaftAdminService, {

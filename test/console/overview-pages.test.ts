@@ -1,5 +1,3 @@
-// What the console shows of a cluster, of leases, and of many groups: every figure in its place, and as of when.
-
 import type { MessageInitShape } from "@bufbuild/protobuf";
 import type { ConnectRouter } from "@connectrpc/connect";
 import { h } from "preact";
@@ -20,7 +18,7 @@ const DAY_MS = 86_400_000n;
 const NOW_MS = 1_000n * DAY_MS;
 const MIB = 1_024n ** 2n;
 
-/** The cells of each row by the heads of their columns, or by what they are called on a phone. */
+/** Returns the cells of each row, keyed by the column name that is also shown on small screens. */
 function rowsOf(): Record<string, string>[] {
   return all("tbody").flatMap((body) =>
     all("tr", body).map((row) => ({
@@ -78,7 +76,7 @@ function clusterWith(certificatesEndMs: bigint): MessageInitShape<typeof Cluster
   };
 }
 
-test("a cluster is shown node by node, with what is wrong, and as of when the node has answered", async () => {
+test("shows the status and problems of each node, and marks stale data", async () => {
   let answer = clusterWith(0n);
   const page = await openConsole((router) => {
     router.service(AccessService, { whoAmI: () => ({ roles: ["metrics"] }) });
@@ -123,7 +121,7 @@ test("a cluster is shown node by node, with what is wrong, and as of when the no
   await page.says("The cluster has no leader.");
 });
 
-test("a node is asked every second, and seldom while nobody looks", async () => {
+test("polls every second, and rarely while the tab is hidden", async () => {
   const page = await openConsole((router) => {
     router.service(AccessService, { whoAmI: () => ({ roles: ["metrics"] }) });
     router.service(RaftMetricsService, { cluster: () => clusterWith(0n) });
@@ -143,14 +141,14 @@ test("a node is asked every second, and seldom while nobody looks", async () => 
   await page.wait(20);
   expect(await askedIn(2_000)).toBeGreaterThanOrEqual(1);
 
-  // Whoever has left by then waits for nothing.
+  // A signal that is already aborted starts no timer.
   const { pause } = await import("../../src/console/parts/use-polled.js");
   const timers = vi.getTimerCount();
   void pause(AbortSignal.abort());
   expect(vi.getTimerCount()).toBe(timers);
 });
 
-test("leases and locks are shown as they are now, and a revoked one goes with its keys", async () => {
+test("shows current leases and locks, and revoking a lease deletes its keys", async () => {
   const { routes, others, textOf } = await startStore();
   for (const [leaseId, key] of [
     [0x1an, "jobs/1a-0123456789abcdef"],
@@ -191,7 +189,7 @@ test("leases and locks are shown as they are now, and a revoked one goes with it
   expect(page.calls.length - before).toBeLessThanOrEqual(1);
 });
 
-test("a lock is not said to be somebody's without a warning where not all keys are seen", async () => {
+test("warns that lock holders may be wrong when a lease has over 100 keys", async () => {
   const { routes, others } = await startStore();
   await others.grantLease({ leaseId: 0x1an, ttlMs: 120_000 });
   const page = await openConsole(routes, "#/leases");
@@ -205,7 +203,7 @@ test("a lock is not said to be somebody's without a warning where not all keys a
   await page.says("Some leases have more than 100 keys.");
 });
 
-test("unhealthy groups are shown a page at a time, and each by its members", async () => {
+test("paginates unhealthy groups and shows the members of a group", async () => {
   const running = { running: 11, opening: 12, failed: 13, led: 14, withoutLeader: 15, asleep: 16 };
   const failed = (id: bigint) => ({
     id,
@@ -267,7 +265,7 @@ test("unhealthy groups are shown a page at a time, and each by its members", asy
     if (button !== "") await page.press(button);
     await page.says(`Group ${group}Node 1 failed torn`);
   }
-  // Until a page is there, the one before it stays, and leads nowhere else.
+  // While the next page loads, the current page stays and its More button is disabled.
   page.intercept((method, answer) => (method === "Groups" ? new Promise(() => {}) : answer()));
   await page.press("More");
   await page.until(() => all("button").find((button) => nameOf(button) === "More" && button.disabled));
@@ -292,7 +290,7 @@ test("unhealthy groups are shown a page at a time, and each by its members", asy
     { name: "Node 2h:2", "": "no response away" },
   ]);
   const show = () => all("button").find((element) => nameOf(element) === "Show");
-  // As in an address that somebody has typed.
+  // A user can type such an ID into the URL.
   const impossible = `${2n ** 64n}`;
   location.hash = `#/groups/${impossible}`;
   await page.until(() => all("input")[0]?.value === impossible || undefined);

@@ -1,4 +1,4 @@
-// Who uses the console: how a token lets somebody in, where it is kept, and what is offered with it; and what is read while nobody leads.
+// Tests logging in to the console, token storage, permissions, and reads without a leader.
 
 import { create } from "@bufbuild/protobuf";
 import { Code, ConnectError, type ConnectRouter } from "@connectrpc/connect";
@@ -17,10 +17,10 @@ import { toConnectError } from "../../src/services/connect-errors.js";
 import { openConsole, openPage, outOfReach } from "./support/console-page.js";
 import { all } from "./support/dom.js";
 
-/** A node without others. */
+/** A single-node cluster. */
 const alone = { id: 1n, membership: { members: [{ id: 1n, address: "h:1" }], index: 1n } };
 
-/** Lets in who has this token, and nobody else. */
+/** Accepts only the token "right". */
 const guarded = (router: ConnectRouter) => {
   router.service(AccessService, {
     whoAmI: (_, { requestHeader }) => {
@@ -30,7 +30,7 @@ const guarded = (router: ConnectRouter) => {
   });
 };
 
-test("a token lets somebody in, is kept for as long as was asked for, and forgotten when it is wrong", async () => {
+test("stores a valid token for as long as requested, and discards an invalid one", async () => {
   const page = await openConsole(guarded);
   await page.says("This node wants a token.");
   const logIn = async (token: string) => {
@@ -59,7 +59,7 @@ test("a token lets somebody in, is kept for as long as was asked for, and forgot
   await page.says("Invalid token: copy the whole token and try again.");
 });
 
-test("who looked at some of it without a token can go back to that, and late answers about another token change nothing", async () => {
+test("can continue without a token, and ignores late responses for an earlier token", async () => {
   const page = await openConsole((router) => {
     router.service(AccessService, {
       whoAmI: (_, { requestHeader }) => {
@@ -92,7 +92,7 @@ test("who looked at some of it without a token can go back to that, and late ans
   expect(page.text()).toContain("Playground");
   expect(sessionStorage.getItem("placement-center-token")).toBeNull();
 
-  // As after a night, when nobody knows it any more.
+  // A stored token that is no longer valid, as on the next day.
   sessionStorage.setItem("placement-center-token", "old");
   page.show(null);
   const { App } = await import("../../src/console/app.js");
@@ -102,7 +102,7 @@ test("who looked at some of it without a token can go back to that, and late ans
   await page.says("Playground");
 });
 
-test("what a token has opened is gone as soon as somebody logs out, also when the node does not answer", async () => {
+test("logging out hides the token's data at once, even if the node does not respond", async () => {
   const page = await openConsole(guarded);
   await page.enter("Token", "right");
   await page.press("Log in");
@@ -111,12 +111,12 @@ test("what a token has opened is gone as soon as somebody logs out, also when th
   await page.press("Log out");
   await page.hides("This token has no access here");
   await page.says("The request timed out.");
-  // It is asked again by itself.
+  // The console retries automatically.
   page.intercept(undefined);
   await page.says("This node wants a token.");
 });
 
-test("whose token is withdrawn is asked for another, and who may only not see the cluster stays", async () => {
+test("a revoked token leads to the login page, but a denied request does not", async () => {
   let refusal: ConnectError | undefined;
   const page = await openConsole((router) => {
     router.service(AccessService, { whoAmI: () => ({ tokenName: "t", roles: ["metrics"] }) });
@@ -136,7 +136,7 @@ test("whose token is withdrawn is asked for another, and who may only not see th
   expect(page.text()).not.toContain("shop");
 });
 
-test("whose login ends is asked for another on every page, and goes on with what they were writing, but nobody else does", async () => {
+test("an expired login prompts on every page, and keeps drafts only for the same user", async () => {
   let tokenName = "ann";
   let isOver = false;
   let endStream = (_: unknown) => {};
@@ -185,7 +185,7 @@ test("whose login ends is asked for another on every page, and goes on with what
   }
 });
 
-test("on every page it is said that nobody leads, or that the node is away", async () => {
+test("every page warns when there is no leader or the node is unreachable", async () => {
   let role = Role.UNSPECIFIED;
   const page = await openConsole((router) => {
     router.service(AccessService, { whoAmI: () => ({ tokenName: "t", roles: ["admin"] }) });
@@ -208,7 +208,7 @@ test("on every page it is said that nobody leads, or that the node is away", asy
   await page.says("The node does not respond. This data is as of");
 });
 
-test("a browser that keeps nothing for pages knows the token and the colours until they are left", async () => {
+test("keeps the token and theme in memory when browser storage is blocked", async () => {
   const page = await openPage(guarded);
   const refuse = () => {
     throw new Error("the user has forbidden it");
@@ -231,7 +231,7 @@ test("a browser that keeps nothing for pages knows the token and the colours unt
   await page.says("This node wants a token.");
 });
 
-test("a node that does not answer at first is asked again, and its page has the colours that somebody chose", async () => {
+test("retries an unreachable node, and applies the chosen theme", async () => {
   const page = await openConsole((router) => {
     router.service(AccessService, { whoAmI: () => ({ tokenName: "t", roles: ["peer"] }) });
   });
@@ -254,7 +254,7 @@ test("a node that does not answer at first is asked again, and its page has the 
   }
 });
 
-test("what is offered is what the roles and limits of a token allow, and the console's own mode", async () => {
+test("permissions follow the token's roles and limits and the console's mode", async () => {
   await openPage(() => {});
   const { rightsOf } = await import("../../src/console/session.js");
   const offered = (roles: string[], limits: { prefixes?: string[]; readOnly?: boolean } = {}) => {
@@ -278,9 +278,9 @@ test("what is offered is what the roles and limits of a token allow, and the con
   expect(offered(["admin"])).toEqual(["seesCluster", "seesKeys", "seesLeases", "isReadOnlyConsole"]);
 });
 
-test("while nobody leads, what the node has is shown, and a leader is looked for again after a while", async () => {
+test("falls back to serializable reads without a leader, and tries again after 10 s", async () => {
   const page = await openPage(() => {});
-  // What it remembers of this is over when the next test begins.
+  // An early time makes the module's fallback period expire before the next test begins.
   vi.setSystemTime(0);
   const { leaderHasAnswered, readFresh } = await import("../../src/console/keys/read-fresh.js");
   const { LINEARIZABLE, SERIALIZABLE } = ReadConsistency;
@@ -305,7 +305,7 @@ test("while nobody leads, what the node has is shown, and a leader is looked for
     expect(await asked()).toEqual(["read", SERIALIZABLE]);
     await page.wait(200);
   }
-  // Whoever has written something then is to read that.
+  // After a successful write, the user must be able to read it.
   problem = noLeader;
   expect(await asked()).toEqual(["read", LINEARIZABLE, SERIALIZABLE]);
   leaderHasAnswered();
@@ -315,18 +315,18 @@ test("while nobody leads, what the node has is shown, and a leader is looked for
   expect(await asked()).toEqual(["read", LINEARIZABLE]);
 });
 
-test("the address of a page leads back to it, whatever a key is called", async () => {
+test("a link round-trips any key name", async () => {
   const page = await openPage(() => {});
   const { linkTo, useRoute } = await import("../../src/console/router.js");
   expect(linkTo("keys")).toBe("#/keys");
   page.show(h(() => JSON.stringify(useRoute()), {}));
-  // At once, before the page listens.
+  // Navigate at once, before the page has added its listener.
   const rest = "a/b c%20#?ü\n";
   location.hash = linkTo("keys", rest);
   await page.says(JSON.stringify({ page: "keys", rest }));
   location.hash = linkTo("cluster");
   await page.says(JSON.stringify({ page: "cluster", rest: "" }));
-  // As somebody may type it.
+  // A user can type an invalid escape.
   location.hash = "#/keys/100%";
   await page.says(JSON.stringify({ page: "keys", rest: "100%" }));
 });

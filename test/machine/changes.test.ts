@@ -20,7 +20,7 @@ const machine = defineMachine({
 
 const DONE = { done: true, value: undefined };
 
-test("the feed yields applied commands from the call on, without rejections and repetitions", async () => {
+test("the feed yields newly applied commands, except rejected and duplicate ones", async () => {
   const { commands, changes } = await standalone(machine);
   await commands.add(1);
   const feed = changes();
@@ -38,7 +38,7 @@ test("the feed yields applied commands from the call on, without rejections and 
   }
 });
 
-test("the feed resumes from a retained or future index, and reports an index that is too old", async () => {
+test("the feed resumes from a retained or future index, but not a compacted one", async () => {
   const { commands, changes } = await standalone(machine);
   const [slow, ahead] = [changes(), changes({ after: 4n }).next()];
   for (let count = 0; count < 5; count += 1) await commands.add(1);

@@ -15,7 +15,7 @@ const machine = defineMachine({
   queries: { total: (state) => state.total },
 });
 
-test("commands that are in flight when the leader crashes are applied once and return their first results", async () => {
+test("commands in flight during a leader crash are applied exactly once", async () => {
   await using cluster = await testCluster({ machine });
   const leader = await cluster.leader();
   const caller = cluster.node((leader.id % 3n) + 1n);
@@ -29,7 +29,7 @@ test("commands that are in flight when the leader crashes are applied once and r
   expect([cluster.nodes.length, await caller.queries.total()]).toEqual([2, 6]);
 });
 
-test("whileLeader starts after earlier entries are applied, and is aborted when the leader is cut off", async () => {
+test("whileLeader starts after earlier entries are applied, and aborts on a partition", async () => {
   const runs: (LeaderContext & { id: bigint; total: number })[] = [];
   await using cluster = await testCluster({
     machine,
@@ -82,7 +82,7 @@ test("a whileLeader task does not start again before its previous run has ended"
   expect(finish.length).toBe(2);
 });
 
-test("a silent session expires after a full timeout of the current leader, even if another expiry fails", async () => {
+test("a silent session expires after a full timeout under the current leader", async () => {
   const sessions = new Set(["failing", "silent", "alive"]);
   const trackers = new Map<bigint, HeartbeatTracker>();
   const expire = (name: string): void => {

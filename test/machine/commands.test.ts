@@ -113,7 +113,7 @@ describe.each<[string, Counter, () => string | undefined]>([
     expect(await follower.queries.total()).toBe(3);
   });
 
-  test("repeats the first rejection for an idempotency key, and refuses the key with other input", async () => {
+  test("an idempotency key repeats its first rejection and refuses other input", async () => {
     const { commands } = await start();
     const key = { idempotencyKey: "k" };
     await expect(commands.add(-1, key)).rejects.toMatchObject({ code: "overdrawn" });
@@ -136,7 +136,7 @@ describe.each<[string, Counter, () => string | undefined]>([
   });
 });
 
-describe("a command", () => {
+describe("commands", () => {
   const machine = defineMachine({
     initial: () => ({ items: [] as unknown[] }),
     commands: {
@@ -178,7 +178,7 @@ describe("a command", () => {
     },
   );
 
-  test("can return a protobuf message and have an async validator", async () => {
+  test("a command can return a protobuf message and have an async validator", async () => {
     const { commands } = await standalone(machine);
     expect(await commands.member({ id: 7n })).toEqual({
       $typeName: MemberAddressSchema.typeName,
@@ -188,7 +188,7 @@ describe("a command", () => {
     expect(await commands.checked("free")).toBe("free");
   });
 
-  test("sees a time that ignores clock skew but follows a corrected clock", async () => {
+  test("a command's time ignores clock skew but follows a corrected clock", async () => {
     const { commands, world } = await standalone(machine);
     const times = [];
     for (const timeMs of [900_000, 899_000, 901_000, 5_000]) {
@@ -198,7 +198,7 @@ describe("a command", () => {
     expect(times).toEqual([900_000, 900_000, 901_000, 5_000]);
   });
 
-  test("does not change the result of an earlier query", async () => {
+  test("a command does not change the result of an earlier query", async () => {
     const { commands, queries } = await standalone(machine);
     const before = await queries.items();
     await commands.anything(1);
@@ -206,7 +206,7 @@ describe("a command", () => {
     expect([before, await queries.items()]).toEqual([["local"], [1]]);
   });
 
-  test("waits until its version is enabled", async () => {
+  test("a command waits until its version is enabled", async () => {
     const { commands, stateMachine, world, log } = await standalone(machine);
     await expect(commands.newer()).rejects.toMatchObject({
       code: "proposalDropped",
@@ -219,7 +219,7 @@ describe("a command", () => {
     expect([await waiting, (await commands.context()).version]).toEqual(["ran", 2]);
   });
 
-  test("stops a node that does not know it or its version", async () => {
+  test("an unknown command or version stops the node", async () => {
     const newer = await standalone(machine);
     const { stateMachine: older } = await standalone(inMemory);
     await newer.commands.context();
@@ -232,7 +232,7 @@ describe("a command", () => {
     await expect(copyState(newer.stateMachine, older)).rejects.toThrow("upgrade this node");
   });
 
-  test("that is cut short or is not a typed command changes nothing", async () => {
+  test("a truncated or untyped entry changes nothing", async () => {
     const { commands, queries, world, log } = await standalone(machine);
     await commands.anything({ a: 1 });
     const follower = await standalone(machine);
@@ -257,14 +257,17 @@ describe("a command", () => {
       "outcomeUnknown",
       true,
     ],
-  ])("reports whether it may be applied after %s", async (_, errors, code, mayBeApplied) => {
-    const { commands, world } = await standalone(machine);
-    let attempts = 0;
-    world.write = () => Promise.reject(errors[attempts++] ?? errors.at(-1));
-    await expect(commands.context()).rejects.toMatchObject({ code, mayBeApplied });
-  });
+  ])(
+    "an error reports whether the command may be applied after %s",
+    async (_, errors, code, mayBeApplied) => {
+      const { commands, world } = await standalone(machine);
+      let attempts = 0;
+      world.write = () => Promise.reject(errors[attempts++] ?? errors.at(-1));
+      await expect(commands.context()).rejects.toMatchObject({ code, mayBeApplied });
+    },
+  );
 
-  test("is not applied again after its session was evicted, and the next command starts a new session", async () => {
+  test("a command is not applied again after its session is evicted", async () => {
     const { commands, queries, connect, world } = await standalone(machine);
     world.write = async (data) => {
       await world.apply(data);
@@ -278,7 +281,7 @@ describe("a command", () => {
     expect(await queries.items()).toEqual(["once", "next"]);
   });
 
-  test("evicts the oldest idempotency keys when their results exceed the memory limit", async () => {
+  test("the oldest idempotency keys are evicted when results exceed the memory limit", async () => {
     const { commands } = await standalone(machine);
     const first = await commands.context(undefined, { idempotencyKey: "first" });
     for (let key = 0; key < 4; key += 1) await commands.large(8 * 1024 ** 2, { idempotencyKey: `${key}` });

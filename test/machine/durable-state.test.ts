@@ -179,7 +179,7 @@ test("an invalid key fails only its command, and a query cannot write", async ()
   await commands.name("x".repeat(1_022));
 });
 
-test("after a crash, the log brings the stored state to where it was, and no command is applied twice", async () => {
+test("replaying the log after a crash restores the state and applies nothing twice", async () => {
   const [dir, crashed] = [temporaryFolder(), temporaryFolder()];
   const { commands, stateMachine, world, log } = await standalone(machine, { dir });
   await commands.fill(3, { idempotencyKey: "fill" });

@@ -78,7 +78,7 @@ const anySteps = fc.array(fc.tuple(fc.nat(EDITS.length - 1), fc.integer({ min: -
   maxLength: 8,
 });
 
-test("handlers change the state as plain code does, also after a snapshot, and rejections change nothing", async () => {
+test("handlers mutate the state as plain code does, and rejections roll back", async () => {
   await fc.assert(
     fc.asyncProperty(
       fc.array(fc.tuple(anySteps, fc.boolean()), { maxLength: 5 }),

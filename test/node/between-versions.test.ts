@@ -1,5 +1,5 @@
-// What the runtimes of a group tell each other beside Raft's own messages, byte by byte: a group is upgraded node by node, and those of
-// the version before have to understand it.
+// Pins the bytes of the signals that runtimes exchange on top of Raft's messages. A group is upgraded node by node, so the
+// previous version must understand them.
 
 import { expect, test } from "vitest";
 import { newMessage } from "../../src/core/messages.js";
@@ -20,11 +20,11 @@ import {
 
 const { MsgAppendResponse, MsgHeartbeat, MsgHeartbeatResponse } = MessageType;
 const hex = (bytes: Uint8Array) => Buffer.from(bytes).toString("hex");
-/** As it comes out of an envelope: in the middle of other bytes. */
+/** Returns a heartbeat whose context is a view into a larger buffer, as after decoding an envelope. */
 const received = (context: string) =>
   newMessage(MsgHeartbeat, 1n, { context: Buffer.from(`ffff${context}ffff`, "hex").subarray(2, -2) });
 
-test("in heartbeats and their answers: who could sleep, who is to, who does, and who is awake", () => {
+test("the encoding of sleep signals in heartbeats is stable", () => {
   const rest = { round: 0x01020304, successor: 5n };
   expect([READY, encodeSleepRequest(rest), encodeAsleep(rest.round), WAKE_UP].map(hex)).toEqual([
     ...["01", "02010203040000000000000005", "0301020304", "04"],
@@ -33,12 +33,12 @@ test("in heartbeats and their answers: who could sleep, who is to, who does, and
   expect(readAsleep(received("0301020304"))).toBe(rest.round);
   expect(says(received("04"), READY), "04 says READY").toBe(false);
   expect(says(received("04"), WAKE_UP), "04 says WAKE_UP").toBe(true);
-  // The token of a read has 8 bytes, and what a later version may say is not misread.
+  // A read token (8 bytes) and signals of a later version are not mistaken for these.
   for (const other of ["", "05", "0301020304050607", "0501020304", "05010203040000000000000005"])
     expect([readSleepRequest(received(other)), readAsleep(received(other))]).toEqual([undefined, undefined]);
 });
 
-test("in answers to a leader: that commits may be told later, and that there is no room, or no state yet", () => {
+test("the encoding of the deferrable, out-of-space and restoring marks is stable", () => {
   const answers = Object.values(MessageType).flatMap((type) => {
     if (typeof type !== "number") return [];
     const message = newMessage(type, 1n, { commit: 9n });

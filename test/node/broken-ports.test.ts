@@ -1,4 +1,4 @@
-// A transport, log, snapshot store or state machine that fails or hangs at one step: the node tells why, and leaves nothing behind.
+// When the transport, log, snapshot store or state machine fails or hangs, the node reports the cause and leaks nothing.
 
 import { expect, test, vi } from "vitest";
 import { RaftNode } from "../../src/node/raft-node.js";
@@ -23,7 +23,7 @@ test.each<readonly [string, (station: Station) => void]>([
   ["opened", ({ snapshots }) => vi.spyOn(snapshots, "openRead").mockRejectedValue(BROKEN)],
   ["restored", ({ machine }) => vi.spyOn(machine, "restore").mockRejectedValue(BROKEN)],
   ["followed by its membership", ({ log }) => vi.spyOn(log, "saveMembership").mockRejectedValue(BROKEN)],
-])("a leader's snapshot that cannot be %s ends the node, with that error", async (_, breakStep) => {
+])("the node fails with the cause when a leader's snapshot cannot be %s", async (_, breakStep) => {
   const group = await Group.led([1n]);
   const blank = await group.add(2n);
   breakStep(blank);
@@ -34,7 +34,7 @@ test.each<readonly [string, (station: Station) => void]>([
   await group.stop();
 });
 
-test("a membership that cannot be saved ends the node, and does not come into force", async () => {
+test("a membership that cannot be saved fails the node and does not take effect", async () => {
   const group = await Group.led([1n]);
   const { node, log } = group.at(1n);
   vi.spyOn(log, "saveMembership").mockRejectedValue(BROKEN);
@@ -48,7 +48,7 @@ test("a membership that cannot be saved ends the node, and does not come into fo
 test.each([
   ["an error", BROKEN],
   ["a text", BROKEN.message],
-])("a log that throws %s at once ends the node, with an error that says so", async (_, thrown) => {
+])("a log that throws %s synchronously fails the node with that message", async (_, thrown) => {
   const group = await Group.led([1n]);
   const { node, log } = group.at(1n);
   log.append = () => {
@@ -60,7 +60,7 @@ test.each([
   await group.stop();
 });
 
-test("a transport that throws at an acknowledgement, which leaves between two turns, ends the node", async () => {
+test("a transport that throws on an acknowledgement between turns fails the node", async () => {
   const { group, leader, follower } = await settledGroup();
   let acknowledgements = 0;
   const connect = group.network.connect(follower.snapshots, (event) => {
@@ -72,7 +72,7 @@ test("a transport that throws at an acknowledgement, which leaves between two tu
   await group.stop();
 });
 
-test("a state machine that hangs is named, and does not keep a node from stopping", async () => {
+test("a hanging state machine is reported and does not block stop()", async () => {
   const group = await Group.led([1n]);
   const { node, log, machine, warnings } = group.at(1n);
   machine.gate = new Promise(() => {});
@@ -93,7 +93,7 @@ test("a state machine that hangs is named, and does not keep a node from stoppin
   expect(warnings.at(-1)).toMatch(/^the calls in flight did not close/);
 });
 
-test("a node whose transport cannot be made leaves the log to its caller", async () => {
+test("a failure to create the transport leaves the log open for the caller", async () => {
   const clock = new ManualClock();
   const log = MemoryLog.bootstrap(clock, bootstrapMembership([1n]));
   const starting = RaftNode.start({

@@ -1,5 +1,4 @@
-// The events of a node as async iterables: order, what gives way when nobody reads, and every way to an end. Real
-// nodes on ports in memory.
+// Tests a node's events as async iterables, with real nodes on in-memory ports.
 
 import { getEventListeners } from "node:events";
 import fc from "fast-check";
@@ -18,7 +17,7 @@ async function all<T>(stream: AsyncIterable<T>): Promise<T[]> {
   return events;
 }
 
-test("a stream has every event since it was made, in order, and ends when the node has stopped", async () => {
+test("a stream yields all events in order, and ends when the node stops", async () => {
   const group = await Group.of(IDS);
   const { node } = group.at(1n);
   const heard: string[] = [];
@@ -38,7 +37,7 @@ test("a stream has every event since it was made, in order, and ends when the no
   expect(await all(node.events("leader"))).toEqual([]);
 });
 
-test("a reader that waits gets the event as it happens", async () => {
+test("a waiting reader receives an event immediately", async () => {
   const group = await Group.of(IDS);
   const stream = group.node(2n).events("leader");
   const first = stream.next();
@@ -47,7 +46,7 @@ test("a reader that waits gets the event as it happens", async () => {
   await group.stop();
 });
 
-test("when nobody reads, the oldest events give way and are counted", async () => {
+test("a full stream drops and counts its oldest events", async () => {
   const group = await Group.led(IDS);
   const { node } = group.at(1n);
   const stream = node.events("stall", { capacity: 2 });
@@ -57,7 +56,7 @@ test("when nobody reads, the oldest events give way and are counted", async () =
   expect((await all(stream)).map(({ stalledMs }) => Math.round((stalledMs + 100) / 1_000))).toEqual([4, 5]);
 });
 
-test("a signal ends a stream without an error, whether it waits, is read, or fired before", async () => {
+test("aborting ends a stream without an error, at any time", async () => {
   const group = await Group.led(IDS);
   const { node } = group.at(1n);
   const { signal, abort } = controller();
@@ -72,7 +71,7 @@ test("a signal ends a stream without an error, whether it waits, is read, or fir
   await group.stop();
 });
 
-test("whoever reads a stream, in whatever steps, has the newest events in order, and knows how many gave way", async () => {
+test("any sequence of reads yields the newest events in order and counts drops", async () => {
   const step = fc.constantFrom("happens", "happens", "happens", "happens", "read", "read", "read", "end");
   const capacities = fc.integer({ min: 1, max: 3 });
   const property = fc.asyncProperty(
@@ -86,7 +85,7 @@ test("whoever reads a stream, in whatever steps, has the newest events in order,
       const reads: Promise<number | undefined>[] = [];
       const expected: (number | undefined)[] = [];
       const buffer: number[] = [];
-      /** Those that wait for an event, by their place among all. */
+      /** The indexes of the reads that are waiting for an event. */
       let readers: number[] = [];
       let [count, dropped, isOver] = [0, 0, false];
       for (const what of given) {
@@ -117,7 +116,7 @@ test("whoever reads a stream, in whatever steps, has the newest events in order,
   await fc.assert(property, propertyRuns(200));
 });
 
-test("leaving the loop lets go of the stream", async () => {
+test("breaking out of the loop closes the stream", async () => {
   const group = await Group.led(IDS);
   const { node } = group.at(1n);
   const { signal } = controller();
@@ -135,7 +134,7 @@ test("leaving the loop lets go of the stream", async () => {
   await group.stop();
 });
 
-test("a stream that was left is held by nobody", async () => {
+test("a closed stream is garbage-collected", async () => {
   const group = await Group.led([1n]);
   const left = new Map<string, WeakRef<object>>();
   for (let nth = 0; nth < 20; nth += 1) {
@@ -143,12 +142,12 @@ test("a stream that was left is held by nobody", async () => {
     await stream.return?.();
     left.set(`stream ${nth}`, new WeakRef(stream));
   }
-  // The last one may still be in hand.
+  // The last stream may still be referenced.
   expect((await kept(left)).length).toBeLessThanOrEqual(1);
   await group.stop();
 });
 
-test("when the node fails, the streams tell what happened before and end", async () => {
+test("streams yield their buffered events and end when the node fails", async () => {
   const group = await Group.led([1n]);
   const { node, log } = group.at(1n);
   const fatal = all(node.events("fatal"));
@@ -162,7 +161,7 @@ test("when the node fails, the streams tell what happened before and end", async
   await group.stop();
 });
 
-test("a capacity that makes no sense and too many waiting calls are refused", async () => {
+test("rejects an invalid capacity and too many pending next() calls", async () => {
   const group = await Group.of(IDS);
   const { node } = group.at(1n);
   for (const capacity of [0, 1.5, 65_537]) {
@@ -176,7 +175,7 @@ test("a capacity that makes no sense and too many waiting calls are refused", as
   await group.stop();
 });
 
-test("a stream holds 64 events unless it is told otherwise", () => {
+test("a stream buffers 64 events by default", () => {
   const stream = new BufferedEvents<number>({}, () => {});
   for (let event = 0; event < 65; event += 1) stream.push(event);
   expect(stream.dropped).toBe(1);

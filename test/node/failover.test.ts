@@ -1,4 +1,5 @@
-// Elections that start on evidence of the leader's death. Real nodes on in-memory ports; the test decides who sees whom as down.
+// Tests elections that start on evidence that the leader is down, with real nodes on in-memory ports. Each test decides which
+// nodes see a peer as down.
 
 import { createHandlerContext, createRouterTransport } from "@connectrpc/connect";
 import { expect, test } from "vitest";
@@ -28,7 +29,7 @@ interface Scene {
   withdrawEvidence(): void;
 }
 
-/** Node 1 leads. */
+/** Starts a group that is led by node 1. */
 async function scene(size: number, options: Options = {}): Promise<Scene> {
   const ids = Array.from({ length: size }, (_, at) => BigInt(at + 1));
   const group = await Group.of([], options);
@@ -63,7 +64,7 @@ test.each([
   { size: 3, order: [3n, 2n] },
   { size: 5, order: [2n, 3n, 4n] },
   { size: 5, order: [5n, 4n, 3n, 2n] },
-])("one of $size voters takes over without a tick, in whichever order they notice: $order", async (given) => {
+])("one of $size voters takes over without a tick when they notice in order $order", async (given) => {
   const { group, campaigners, notice } = await scene(given.size);
   const { term } = group.crash(1n).node;
   await notice(1n, ...given.order);
@@ -97,7 +98,7 @@ test("votes do not split when the network is so slow that two turns overlap", as
   await group.stop();
 });
 
-test("a write that cannot be forwarded wakes its sleeping group, which then replaces the leader", async () => {
+test("a write that cannot be forwarded wakes its group, which replaces the leader", async () => {
   const { group, notice } = await scene(3, { liveness: new TestLiveness() });
   await group.clock.advance(3 * ELECTION_MS);
   group.crash(1n);
@@ -193,7 +194,7 @@ test("voters that have lost all their peers do not campaign when the network ret
   await group.stop();
 });
 
-test("with lease reads, no node is elected while the old leader still serves reads by its lease", async () => {
+test("no node is elected while the old leader still serves lease reads", async () => {
   const { group, notice } = await scene(3, { leaseReads: true });
   const old = group.node(1n);
   await group.settled(old.readIndex());
@@ -227,7 +228,7 @@ test.each<[string, Options]>([
   await group.stop();
 });
 
-test("beside a member without fast failover, the election ends within the usual timeout", async () => {
+test("an election ends within the usual timeout if a member lacks fast failover", async () => {
   const { group, notice } = await scene(3);
   group.crash(1n);
   await notice(1n, 2n);

@@ -1,5 +1,4 @@
-// How a node starts, reports, breaks and ends. Real nodes on ports in memory; the test breaks the disk, the state
-// machine and the clock.
+// Tests how a node starts, reports its status, fails and stops, with real nodes on in-memory ports.
 
 import { expect, test } from "vitest";
 import { newMessage } from "../../src/core/messages.js";
@@ -21,7 +20,7 @@ import { gateOf, holdMachine, settledGroup } from "./support.js";
 
 const IDS = [1n, 2n, 3n];
 
-test("a node reports what it knows without waiting", async () => {
+test("status() and metrics return a snapshot synchronously", async () => {
   const { group, leader, follower } = await settledGroup();
   const earlier = { metrics: leader.node.metrics, status: leader.node.status() };
   const copy = structuredClone(earlier);
@@ -52,7 +51,7 @@ test("a node reports what it knows without waiting", async () => {
   await group.stop();
 });
 
-/** What can be seen of a node from outside, by the names under which it counts the same. */
+/** Observes a node from outside. Returns a function that gives the expected value of each counter. */
 function observe(group: Group, { id, node, events, machine }: Station) {
   const seen = { leaderChanges: 0, membershipChanges: 0, messagesReceived: 0, stalls: 0, skippedTicks: 0 };
   node.on("leader", ({ leaderId }) => {
@@ -83,7 +82,7 @@ function observe(group: Group, { id, node, events, machine }: Station) {
   });
 }
 
-test("what a node counts is what has happened", async () => {
+test("the counters match the observed events", async () => {
   const group = await Group.of(IDS, { compaction: { afterEntries: 4, keepEntries: 2 } });
   const observed = group.stations.map((station) => [station, observe(group, station)] as const);
   const { id, node } = await group.elect();
@@ -108,7 +107,7 @@ test("what a node counts is what has happened", async () => {
   await group.stop();
 });
 
-test("listeners hear of leaders and roles, can be cancelled, and cannot break the node", async () => {
+test("listeners receive events, can be removed, and cannot break the node", async () => {
   const group = await Group.of(IDS);
   const heard: string[] = [];
   const { node, warnings } = group.at(1n);
@@ -143,7 +142,7 @@ test("listeners hear of leaders and roles, can be cancelled, and cannot break th
   await group.stop();
 });
 
-test("a change of leader counts once, though there is none in between", async () => {
+test("a leader change counts once, despite the leaderless gap", async () => {
   const group = await Group.led([1n, 2n, 3n]);
   const changes = () => group.stations.map(({ node }) => node.metrics.counters.leaderChanges);
   const before = changes();
@@ -155,7 +154,7 @@ test("a change of leader counts once, though there is none in between", async ()
   await group.stop();
 });
 
-test("one may wait until a leader is known", async () => {
+test("leaderKnown() resolves once there is a leader", async () => {
   const group = await Group.of(IDS);
   const early = codeOf(group.node(1n).leaderKnown({ deadlineMs: 10 }));
   const known = Promise.all([group.node(2n).leaderKnown(), group.node(2n).leaderKnown()]);
@@ -167,7 +166,7 @@ test("one may wait until a leader is known", async () => {
   await group.stop();
 });
 
-test("a leader that stops transfers leadership first, so that the others need no election timeout", async () => {
+test("a stopping leader transfers leadership first", async () => {
   const { group, leader } = await settledGroup();
   await group.propose(leader.id, "x");
   const stopped = leader.node.stop();
@@ -183,7 +182,7 @@ test("a leader that stops transfers leadership first, so that the others need no
   await group.stop();
 });
 
-test("a leader that is given no time to stop hands nothing over, and waits for nobody", async () => {
+test("stop() with handOverMs 0 neither transfers leadership nor waits", async () => {
   const { group, leader } = await settledGroup();
   group.network.filter = () => false;
   const write = codeOf(leader.node.propose(bytesOf("x"), { deadlineMs: 60_000 }));
@@ -198,7 +197,7 @@ test("a leader that is given no time to stop hands nothing over, and waits for n
   await group.stop();
 });
 
-test("a node closes its transport, its log and its state machine, in that order, and once", async () => {
+test("stop() closes the transport, log and state machine once, in that order", async () => {
   const { group, follower } = await settledGroup();
   follower.events.length = 0;
   const stopped = Promise.all([follower.node.stop(), follower.node.stop()]);
@@ -213,7 +212,7 @@ test("a node closes its transport, its log and its state machine, in that order,
 });
 
 test.each([0, TICK_MS])(
-  "a listener that stops a node which is stopping closes nothing again: handOverMs %i",
+  "a reentrant stop() from a listener closes nothing twice (handOverMs %i)",
   async (handOverMs) => {
     const group = await Group.led([1n]);
     const { node, events } = group.at(1n);
@@ -228,7 +227,7 @@ test.each([0, TICK_MS])(
   },
 );
 
-test("what is pending when a node stops ends with nodeStopped, and nothing new is taken", async () => {
+test("stop() rejects pending and new calls with nodeStopped", async () => {
   const { group, leader } = await settledGroup();
   group.network.filter = () => false;
   const write = codeOf(leader.node.propose(bytesOf("x"), { deadlineMs: 60_000 }));
@@ -245,7 +244,7 @@ test("what is pending when a node stops ends with nodeStopped, and nothing new i
   await group.stop();
 });
 
-/** A node with a command under way, and what lets that go on. */
+/** Each case returns a node with a command in flight, and a function that lets the command proceed. */
 const UNDER_WAY: Readonly<
   Record<string, () => Promise<readonly [Group, Station, Promise<unknown>, Cancel]>>
 > = {
@@ -274,7 +273,7 @@ const UNDER_WAY: Readonly<
 };
 
 test.each(Object.entries(UNDER_WAY))(
-  "a command that is applied shortly after a node was told to stop is still answered: it %s",
+  "a command applied shortly after stop() still resolves when the node %s",
   async (_, begin) => {
     const [group, { node }, answer, goOn] = await begin();
     await group.clock.settle();
@@ -288,7 +287,7 @@ test.each(Object.entries(UNDER_WAY))(
   },
 );
 
-test("a node transfers leadership without an end to it, waits for what it has under way, and takes no longer than it may", async () => {
+test("handOver() transfers leadership and drains calls within its deadline", async () => {
   const { group, leader, follower } = await settledGroup();
   await follower.node.handOver();
   expect(leader.node.isLeader).toBe(true);
@@ -309,7 +308,7 @@ test("a node transfers leadership without an end to it, waits for what it has un
   expect(await lost).toMatchObject({ code: "nodeStopped", mayBeApplied: true });
 });
 
-test("a snapshot that is being made, or waits to be, does not hold up the end", async () => {
+test("a pending or running snapshot does not delay stop()", async () => {
   for (const when of ["waits", "is written"]) {
     const { group, leader } = await settledGroup();
     const [open, gate] = gateOf();
@@ -339,7 +338,7 @@ test("a snapshot that is being made, or waits to be, does not hold up the end", 
   }
 });
 
-test("a long replay leaves the event loop its turns", async () => {
+test("a long replay yields to the event loop", async () => {
   const group = await Group.led([1n], { limits: { maxApplyBatchEntries: 1 } });
   const { node, machine, events } = group.at(1n);
   const apply = machine.apply.bind(machine);
@@ -358,12 +357,12 @@ test("a long replay leaves the event loop its turns", async () => {
   const order = events
     .filter((event) => event === "turn" || event.startsWith("applied"))
     .map((event) => event[0]);
-  // Two of 6 ms, then a turn of everybody else.
+  // Two commands of 6 ms each are applied, then other tasks get a turn.
   expect(order.join("")).toContain("aataataataa");
   await group.stop();
 });
 
-test("whatever does not close is named, and the rest is closed all the same", async () => {
+test("stop() reports each part that fails to close, and closes the rest", async () => {
   const { group, follower } = await settledGroup();
   follower.log.close = () => new Promise(() => {});
   const close = follower.machine.close.bind(follower.machine);
@@ -387,7 +386,7 @@ test("whatever does not close is named, and the rest is closed all the same", as
   await follower.node.stopped;
 });
 
-test.each([true, false])("a stopped node leaves nothing behind: everything closes %s", async (closes) => {
+test.each([true, false])("a stopped node leaves no timers or listeners (clean close: %s)", async (closes) => {
   const group = await Group.led([1n]);
   await group.propose(1n, "x");
   const { node, machine, log, warnings } = group.at(1n);
@@ -407,7 +406,7 @@ test.each([true, false])("a stopped node leaves nothing behind: everything close
   expect(warnings).toEqual(before);
 });
 
-test("a failed disk write ends the node: nothing is acknowledged after it", async () => {
+test("a failed disk write fails the node, and nothing is acknowledged afterwards", async () => {
   const { group, leader } = await settledGroup();
   const roles: string[] = [];
   leader.node.on("role", ({ role }) => roles.push(role));
@@ -438,7 +437,7 @@ test("a failed disk write ends the node: nothing is acknowledged after it", asyn
   expect(leader.node.status().state).toBe("failed");
 });
 
-test("a node that fails lives with a network that cannot be closed, and who stops it is told", async () => {
+test("a failed node tolerates a transport that cannot close, and stop() reports it", async () => {
   const group = await Group.of([]);
   const inTheWay = new Error("in the way");
   const connect = group.network.connect.bind(group.network);
@@ -455,7 +454,7 @@ test("a node that fails lives with a network that cannot be closed, and who stop
   expect(await stopped).toMatchObject({ errors: [inTheWay] });
 });
 
-test("a node fails once, for the first reason, and not at all when it has stopped before", async () => {
+test("a node fails once with the first error, and never after it has stopped", async () => {
   const group = await Group.led([1n]);
   const failed = group.node(1n);
   const [first, second] = [new Error("first"), new Error("second")];
@@ -467,13 +466,13 @@ test("a node fails once, for the first reason, and not at all when it has stoppe
   const other = await Group.led([1n]);
   const { node } = other.at(1n);
   await other.stop();
-  // As when something that was under way finds the files closed.
+  // This happens when an operation in flight finds the files closed.
   node.fail(second);
   expect(await Promise.race([node.fatal, node.stopped.then(() => "stopped")])).toBe("stopped");
   expect(node.status().state).toBe("stopped");
 });
 
-test("a commit index that does not get to the disk ends the node, although nobody waits for it", async () => {
+test("a failed lazy write of the commit index fails the node", async () => {
   const group = await Group.led([1n]);
   const { node, log } = group.at(1n);
   await group.clock.settle();
@@ -492,7 +491,7 @@ test("a commit index that does not get to the disk ends the node, although nobod
   await group.stop();
 });
 
-test("a follower that lacks what its leader counts on stops, and says why", async () => {
+test("a follower that lacks committed entries fails with DataLossDetected", async () => {
   const { group, leader, follower } = await settledGroup();
   const { term, lastIndex } = follower.node.status();
   const fields = { from: leader.id, term, commit: lastIndex + 1n };
@@ -504,7 +503,7 @@ test("a follower that lacks what its leader counts on stops, and says why", asyn
   await group.stop();
 });
 
-test("a follower whose disk fails acknowledges nothing, and the others go on without it", async () => {
+test("a follower whose disk fails acknowledges nothing, and the group continues", async () => {
   const { group, leader, follower } = await settledGroup();
   follower.log.fail(new Error("the disk is gone"));
   follower.events.length = 0;
@@ -516,7 +515,7 @@ test("a follower whose disk fails acknowledges nothing, and the others go on wit
   await group.stop();
 });
 
-test("a state machine that throws ends the node, and what it held up is in doubt", async () => {
+test("a state machine that throws fails the node, with outcomeUnknown for its batch", async () => {
   const { group, leader } = await settledGroup();
   leader.machine.poison = "poison";
   const answers = ["fine", "poison", "late"].map((text) => leader.node.propose(bytesOf(text)));
@@ -530,7 +529,7 @@ test("a state machine that throws ends the node, and what it held up is in doubt
 test.each<readonly [string, Station["machine"]["apply"], RegExp]>([
   ["answers too few commands", async () => [], /returned 0 results for 1 commands/],
   ["does not move on", async (commands) => commands.map(({ data }) => data), /is at index 2 instead of 3$/],
-])("a state machine that %s ends the node", async (_, apply, problem) => {
+])("a state machine that %s fails the node", async (_, apply, problem) => {
   const group = await Group.led([1n]);
   const { node, machine } = group.at(1n);
   await group.clock.settle();
@@ -542,7 +541,7 @@ test.each<readonly [string, Station["machine"]["apply"], RegExp]>([
   await group.stop();
 });
 
-test("a stalled event loop starts no election against a leader that is alive", async () => {
+test("a stalled event loop starts no election against a live leader", async () => {
   const { group, leader } = await settledGroup();
   const stalls: number[] = [];
   for (const { node } of group.stations) node.on("stall", ({ skippedTicks }) => stalls.push(skippedTicks));
@@ -559,7 +558,7 @@ test("a stalled event loop starts no election against a leader that is alive", a
   await group.stop();
 });
 
-test("options that make no sense are refused by name", async () => {
+test("invalid options are rejected by name", async () => {
   const start = (options: Parameters<typeof Group.led>[1]) => errorOf(Group.of([1n], options));
   expect((await start({ limits: { maxPendingReads: 0 } })).message).toContain("limits.maxPendingReads");
   expect((await start({ raft: { electionTick: 1 } })).message).toContain("electionTick");

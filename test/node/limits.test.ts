@@ -1,5 +1,4 @@
-// Limits count what is there, and nothing else: a node that has room for one call has it again after each one that ended,
-// however it ended.
+// A limit counts only pending calls: a call frees its slot however it ends.
 
 import fc from "fast-check";
 import { expect, test } from "vitest";
@@ -23,7 +22,7 @@ const ROOM_FOR_ONE: readonly (readonly [Partial<NodeLimits>, Ask])[] = [
   [{ maxPendingReads: 1 }, read],
 ];
 
-/** Each ends a call that cannot be answered at once. */
+/** The ways to end a call that cannot complete at once. */
 const ENDS: Readonly<Record<string, (group: Group, leader: Station, ask: Ask) => Promise<void>>> = {
   answered: async (group, leader, ask) => {
     const call = ask(leader, {});
@@ -45,7 +44,7 @@ const ENDS: Readonly<Record<string, (group: Group, leader: Station, ask: Ask) =>
   },
 };
 
-test.each(ROOM_FOR_ONE)("%o", async (limits, ask) => {
+test.each(ROOM_FOR_ONE)("a call frees its slot however it ends: %o", async (limits, ask) => {
   const group = await Group.led([1n, 2n, 3n], { limits });
   const [leader] = group.stations;
   if (leader === undefined) throw new Error("there is no node");
@@ -66,10 +65,10 @@ test.each(ROOM_FOR_ONE)("%o", async (limits, ask) => {
   await group.stop();
 });
 
-/** What a message weighs in the inbox beside its context. */
+/** The size that a message counts for in the inbox, excluding its context. */
 const MESSAGE_BYTES = 160;
 
-/** How many messages of this weight a node takes before its next turn. */
+/** Returns how many messages of this size a node accepts before its next turn. */
 function inboxTakes(group: Group, bytes: number): number {
   const inbox = group.network.inboxOf(1n);
   const context = new Uint8Array(bytes - MESSAGE_BYTES);
@@ -83,12 +82,12 @@ function inboxTakes(group: Group, bytes: number): number {
   }
 }
 
-/** More than any of the limits below, in one turn. */
+/** Makes more calls in one turn than any of the limits below allows. */
 function askOften(ask: () => Promise<unknown>): void {
   for (let times = 0; times < 20; times += 1) ask().catch(() => {});
 }
 
-/** The first of these times that is told of as slow. */
+/** Returns the first duration, just below the limit or at it, that is counted as slow. */
 async function firstSlow(
   group: Group,
   counter: "slowAppends" | "slowApplies",
@@ -107,7 +106,7 @@ async function firstSlow(
   return Number.NaN;
 }
 
-/** For each limit one that is not the default, and how to find out which one the only member of a group keeps. */
+/** Maps each limit to a non-default value and a function that measures the effective limit of a single-node group. */
 const KEPT: Readonly<
   Record<keyof NodeLimits, readonly [number, (group: Group, limit: number) => Promise<number>]>
 > = {
@@ -190,7 +189,7 @@ const KEPT: Readonly<
       await group.clock.advance(ELECTION_MS);
       group.network.isolate(2n);
       for (let lag = 0; lag < 100; lag += 1) {
-        // Whoever has given up already learns whether it would be done.
+        // A call with an aborted signal shows whether the promotion would be accepted, without making it.
         const outcome = await codeOf(node.promote(2n, { signal: AbortSignal.abort() }));
         if (outcome !== "aborted") return lag - 1;
         await group.propose(1n, "x");
@@ -243,14 +242,14 @@ const KEPT: Readonly<
   ],
 };
 
-test.each(Object.entries(KEPT))("a node keeps to its limits.%s, to the last one", async (name, given) => {
+test.each(Object.entries(KEPT))("a node enforces limits.%s exactly", async (name, given) => {
   const [limit, find] = given;
   const group = await Group.led([1n], { limits: { [name]: limit } });
   expect(await find(group, limit)).toBe(limit);
   await group.stop();
 });
 
-test("changes of members that wait are counted, too, and make room when they have ended", async () => {
+test("queued membership changes are limited, and free their slots when they end", async () => {
   const group = await Group.led([1n]);
   for (let time = 0; time < 2; time += 1) {
     const outcomeOf = (change: Promise<unknown>) =>
@@ -263,7 +262,7 @@ test("changes of members that wait are counted, too, and make room when they hav
     await group.settled(outcomes);
     const counts = new Map<string, number>();
     for (const outcome of await outcomes) counts.set(outcome, (counts.get(outcome) ?? 0) + 1);
-    // One at a time, and 64 that wait.
+    // One change runs at a time, and the queue holds 64.
     expect(Object.fromEntries(counts)).toEqual({ done: 1, membershipRefused: 63, inboxFull: 6 });
   }
   await group.stop();
@@ -297,13 +296,13 @@ const anyAction: fc.Arbitrary<Action> = fc.oneof(
   },
 );
 
-/** Who waits, and for how many bytes: 0 of a read. */
+/** A pending call and its size in bytes, which is 0 for a read. */
 interface Waiting {
   readonly bytes: number;
   readonly controller: AbortController;
 }
 
-test("whatever callers do, there is room for as much as the limits say beside what waits, and for no more", async () => {
+test("any sequence of calls is admitted exactly up to the limits", async () => {
   await fc.assert(
     fc.asyncProperty(fc.array(anyAction, { minLength: 20, maxLength: 60 }), async (actions) => {
       const group = await Group.led([1n, 2n, 3n], { limits: LIMITS });

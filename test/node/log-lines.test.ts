@@ -1,4 +1,4 @@
-// What an operator finds in a node's log: each line with its level and its fields, and no line more. Real nodes on ports in memory.
+// Checks the exact lines in a node's log, with their levels and fields. Uses real nodes on in-memory ports.
 
 import { toBinary } from "@bufbuild/protobuf";
 import { expect, test } from "vitest";
@@ -17,7 +17,7 @@ async function alone() {
   return { group, lines, ...group.at(1n) };
 }
 
-test("each change of the room on the disk, with the figures that it follows from", async () => {
+test("logs each change of the disk space state with its figures", async () => {
   const { group, lines, node, log } = await alone();
   const states = node.events("space");
   Object.assign(log.space, { figures: { freeBytes: 7 } });
@@ -34,7 +34,7 @@ test("each change of the room on the disk, with the figures that it follows from
   expect(told).toEqual(["full", "exhausted", "full", "ok"]);
 });
 
-test("a membership that has changed, and a change that did not fit", async () => {
+test("logs applied and refused membership changes", async () => {
   const { group, lines, node } = await alone();
   await answerOf(group, node.addLearner(2n, addressOf(2n)));
   const refused = errorOf(node.proposeConfChange(toBinary(ConfChangeV2Schema, change("r1"))));
@@ -48,7 +48,7 @@ test("a membership that has changed, and a change that did not fit", async () =>
   await group.stop();
 });
 
-test("how long the disk and the event loop have held it up", async () => {
+test("logs the duration of slow disk writes and event loop stalls", async () => {
   const { group, lines, node, log } = await alone();
   const release = holdDisk({ log });
   const written = node.propose(bytesOf("x"));
@@ -64,7 +64,7 @@ test("how long the disk and the event loop have held it up", async () => {
   await group.stop();
 });
 
-test("nothing when a node stops that has nobody to hand over to but a learner", async () => {
+test("logs nothing when a leader stops and its only peer is a learner", async () => {
   const { group, lines, node } = await alone();
   await answerOf(group, node.addLearner(2n, addressOf(2n)));
   lines.length = 0;
@@ -73,7 +73,7 @@ test("nothing when a node stops that has nobody to hand over to but a learner", 
   expect(group.clock.timerCount).toBe(0);
 });
 
-test("a logger that throws keeps no node from restoring its state at the start, or from working", async () => {
+test("a logger that throws does not stop a node from restoring or working", async () => {
   const group = await Group.led([1n]);
   await group.propose(1n, "x");
   await answerOf(group, group.node(1n).takeSnapshot());

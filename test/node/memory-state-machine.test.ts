@@ -1,5 +1,5 @@
-// A state in memory beside a plain list of what was applied to it: snapshots that are written later than they are pinned, restored
-// here and there, and bytes that the state or the node goes on using.
+// Compares an in-memory state with a plain list of its commands. Covers snapshots that are written long after they are pinned,
+// and buffers that the state or the node reuses.
 
 import fc from "fast-check";
 import { expect, test, vi } from "vitest";
@@ -10,7 +10,7 @@ import { propertyRuns } from "../support/property.js";
 
 const MIB = 1024 * 1024;
 
-/** Keeps what it is given, a byte each, and returns the same memory every time. */
+/** Keeps the buffers that it is given, of one byte each, and returns the same buffer every time. */
 class Bytes implements MemoryState {
   readonly #returned = Buffer.alloc(256);
   #kept: Buffer[] = [];
@@ -24,7 +24,7 @@ class Bytes implements MemoryState {
     return this.#returned.subarray(0, command.copy(this.#returned));
   }
 
-  /** Backwards, so that the answer to a query puts other bytes where these were. */
+  /** Reversed, so that a later query overwrites the buffer with different bytes. */
   snapshot(): Uint8Array {
     return this.query().reverse();
   }
@@ -56,7 +56,7 @@ async function* streamOf(chunks: Iterable<Uint8Array>): AsyncGenerator<Uint8Arra
   yield* chunks;
 }
 
-test("a snapshot holds what was applied when it was pinned, whenever it is written and wherever it is restored", async () => {
+test("a snapshot holds the state at the time it was pinned", async () => {
   const step = fc.oneof(
     { weight: 4, arbitrary: fc.array(fc.nat(255), { maxLength: 3 }) },
     { weight: 2, arbitrary: fc.constant("pin" as const) },
@@ -126,14 +126,14 @@ test.each([0, 1, MIB - 1, MIB, MIB + 1, 2 * MIB + 5])(
   },
 );
 
-test("a snapshot that returns nothing fails, and is not taken for an empty state", async () => {
+test("a snapshot() that returns nothing fails instead of saving an empty state", async () => {
   const state = { apply: () => undefined, snapshot: () => JSON.stringify(undefined), restore: () => {} };
   await expect(new MemoryStateMachine(state).snapshot()).rejects.toThrow(
     "snapshot must return the whole state",
   );
 });
 
-test("a restore that is async, as its type allows, is waited for, and its error is passed on", async () => {
+test("an async restore() is awaited, and its error is passed on", async () => {
   const restore = async () => {
     throw new Error("not a snapshot");
   };
@@ -142,13 +142,13 @@ test("a restore that is async, as its type allows, is waited for, and its error 
   expect(machine.appliedIndex).toBe(0n);
 });
 
-test.each(["apply", "snapshot", "restore"])("a state without a function %s is refused at once", (name) => {
+test.each(["apply", "snapshot", "restore"])("a state without the method %s is refused at once", (name) => {
   const state = { apply: () => undefined, snapshot: () => "", restore: () => {}, [name]: undefined };
   const make = () => Reflect.construct(MemoryStateMachine, [state]);
   expect(make).toThrow(`an in-memory state must have the method ${name}`);
 });
 
-test("a state is given to one node only: it is not blank afterwards", () => {
+test("a state cannot be used by two nodes", () => {
   const state = new Bytes();
   expect(new MemoryStateMachine(state).inMemory).toBe(true);
   expect(() => new MemoryStateMachine(state)).toThrow(/already used by a node/);
@@ -159,7 +159,7 @@ test.each<[string, () => unknown, string | RegExp]>([
   ["text", () => "grün", "grün"],
   ["a number", () => 7, /index 5: apply must synchronously return bytes or a string, not number/],
   ["a promise", async () => "late", /index 5: .* not a promise/],
-])("a state that answers with %s", (_, apply, expected) => {
+])("the result is converted or rejected when apply() returns %s", (_, apply, expected) => {
   const machine = new MemoryStateMachine(Object.assign(new Bytes(), { apply }));
   const answer = () => Buffer.concat(machine.apply([{ index: 5n, term: 1n, data: Uint8Array.of(1) }], 5n));
   if (typeof expected === "string") expect(answer().toString()).toBe(expected);
@@ -168,7 +168,7 @@ test.each<[string, () => unknown, string | RegExp]>([
 
 const blank = (): MemoryState => ({ apply: () => undefined, snapshot: () => "", restore: () => {} });
 
-test("what a state throws is the cause of the error that ends the node", () => {
+test("an error from the state becomes the cause of the fatal error", () => {
   const cause = new RangeError("too much");
   const apply = () => {
     throw cause;
@@ -180,7 +180,7 @@ test("what a state throws is the cause of the error that ends the node", () => {
   expect(machine.appliedIndex).toBe(0n);
 });
 
-test("nothing of it is durable, and it is queried and watched only if its state is", () => {
+test("nothing is durable, and query and isWatched follow the state", () => {
   const state = { ...blank(), isWatched: false };
   const machine = new MemoryStateMachine(state);
   machine.apply([], 7n);
@@ -196,7 +196,7 @@ test("a state is given a copy of a query", async () => {
   expect([...query]).toEqual([1, 2]);
 });
 
-test("a snapshot is written no faster than its sink takes it, and fails with it", async () => {
+test("writing a snapshot waits for its sink, and fails with it", async () => {
   const { write } = await new MemoryStateMachine({
     ...blank(),
     snapshot: () => Buffer.alloc(MIB + 1),
@@ -206,7 +206,7 @@ test("a snapshot is written no faster than its sink takes it, and fails with it"
   expect(sink).toHaveBeenCalledOnce();
 });
 
-test("the command formats of a state reach the runtime, also after the state has replaced them", () => {
+test("a state's command formats reach the runtime, even after it replaces them", () => {
   const formats = (allowed: number) => ({
     newest: 2,
     allowed,

@@ -1,11 +1,11 @@
-// What a node counts and measures is what has happened. Real nodes on ports in memory.
+// Tests a node's counters and histograms, with real nodes on in-memory ports.
 
 import { expect, test } from "vitest";
 import { Group, TICK_MS } from "../support/node-harness.js";
 import { bytesOf } from "../support/node-machine.js";
 import { holdMachine } from "./support.js";
 
-test("a write and a read that wait for the state machine are measured from their call to their answer", async () => {
+test("write and read durations include the wait for the state machine", async () => {
   const group = await Group.led([1n]);
   const { node, machine } = group.at(1n);
   const before = node.metrics;
@@ -30,7 +30,7 @@ test("a write and a read that wait for the state machine are measured from their
   await group.stop();
 });
 
-test("a group without faults drops no message, and a read without a round counts as served", async () => {
+test("a healthy group drops no messages, and a read without a round counts as served", async () => {
   const group = await Group.led([1n, 2n, 3n]);
   const { id, node } = await group.elect();
   await group.clock.advance(TICK_MS);

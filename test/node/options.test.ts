@@ -1,4 +1,4 @@
-// Options of a node that are left open, or cannot be.
+// Tests the defaults and validation of a node's options.
 
 import { expect, test } from "vitest";
 import { DEFAULT_CONFIG } from "../../src/core/config.js";
@@ -22,7 +22,7 @@ import { NotebookMachine } from "../support/node-machine.js";
 const LIMITS = Object.keys(DEFAULT_LIMITS);
 const none = (names: readonly string[]): object => Object.fromEntries(names.map((name) => [name, undefined]));
 
-test("what is undefined stands for its default", () => {
+test("an undefined option takes its default", () => {
   expect(completeLimits({ ...none(LIMITS) })).toEqual(DEFAULT_LIMITS);
   const compaction = none([...Object.keys(DEFAULT_COMPACTION), "maxRetainedEntries", "maxHeldEntries"]);
   expect(completeCompaction({ ...compaction })).toEqual(DEFAULT_COMPACTION);
@@ -34,7 +34,7 @@ test("what is undefined stands for its default", () => {
   });
 });
 
-test.each(LIMITS)("a node has limits.%s, or refuses by name what is none", (name) => {
+test.each(LIMITS)("limits.%s must be greater than 0", (name) => {
   for (const value of [0, -1, Number.NaN])
     expect(() => completeLimits({ [name]: value })).toThrow(
       `limits.${name} must be greater than 0, got ${value}`,
@@ -52,11 +52,11 @@ test.each([
   expect(() => completeCompaction(given)).toThrow(name);
 });
 
-test("the log of a state in memory is compacted up to snapshots only", () => {
+test('an in-memory state requires snapshots: "always"', () => {
   expect(() => completeCompaction({ snapshots: "onDemand" }, true)).toThrow('must be "always"');
 });
 
-test("there are no leases unless they are wanted, and followers keep to their leader", () => {
+test("leases are off unless leaseReads and checkQuorum are set and the timeout allows", () => {
   const config = raftConfig({ id: 1n }, 0n, () => 0);
   expect(leaseMs(config, 100, true)).toBe(500);
   expect(leaseMs(config, 100, undefined)).toBe(0);
@@ -64,7 +64,7 @@ test("there are no leases unless they are wanted, and followers keep to their le
   expect(leaseMs({ ...config, electionTick: 2 }, 100, true)).toBe(0);
 });
 
-test("times follow from the length and the number of ticks", () => {
+test("durations are derived from the tick interval and tick counts", () => {
   const clock = new ManualClock();
   const settings = nodeSettings({
     id: 1n,
@@ -81,7 +81,7 @@ test("times follow from the length and the number of ticks", () => {
   expect(settings).toMatchObject({ tickIntervalMs: 30, electionTimeoutMs: 600, leaseMs: 270 });
 });
 
-test("what of the core is the node's own business stays so, whatever a program says", () => {
+test("options cannot override the core settings that the runtime owns", () => {
   const own = { id: 1n, applied: 5n, randomInt: () => 0 };
   const safe = {
     disableProposalForwarding: true,
@@ -101,19 +101,19 @@ test("what of the core is the node's own business stays so, whatever a program s
   expect(config).toMatchObject({ ...own, ...safe, priority: 7n });
 });
 
-test("a tick takes 100 ms, or any time that is one", () => {
+test("the tick interval defaults to 100 ms and must be positive", () => {
   expect([undefined, 0.5].map(completeTickInterval)).toEqual([100, 0.5]);
   for (const value of [0, -1, Number.NaN])
     expect(() => completeTickInterval(value)).toThrow("tickIntervalMs");
 });
 
-test("a quarter of an election timeout at most is made up for after a stall, and always one tick", () => {
+test("catch-up after a stall is a quarter of the election timeout, at least one tick", () => {
   const atOnce = (electionTick: number) =>
     maxTicksAtOnce(raftConfig({ id: 1n, raft: { electionTick, heartbeatTick: 1 } }, 0n, () => 0));
   expect([3, 7, 8, 11, 40].map(atOnce)).toEqual([1, 1, 2, 2, 10]);
 });
 
-test("the least that compaction may be told is taken, and the new name of a limit counts before its old one", () => {
+test("accepts minimal compaction options, and prefers a limit's new name to its old", () => {
   const least = { afterEntries: 1, keepEntries: 0, maxRetainedEntries: 0, maxHeldEntries: -1 };
   expect(completeCompaction(least)).toMatchObject(least);
 });

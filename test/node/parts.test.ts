@@ -1,4 +1,4 @@
-// The small parts of the runtime by themselves: the inbox, the ticker, the calls and their deadlines, the histogram.
+// Unit tests of the runtime's small parts: the inbox, the ticker, calls and their deadlines, and the histogram.
 
 import { getEventListeners } from "node:events";
 import fc from "fast-check";
@@ -24,7 +24,7 @@ const append = (bytes: number) =>
 const LARGE = new Uint8Array(5_000);
 
 describe("the inbox", () => {
-  test("has room again for as many bytes as were taken out, of a part or of all", () => {
+  test("frees as many bytes as were taken out", () => {
     const large = () => ({ ...beat(), context: new Uint8Array(10_000) });
     const inbox = new Inbox({ capacityMessages: 100, capacityBytes: 35_000 });
     const fill = (): number => {
@@ -41,7 +41,7 @@ describe("the inbox", () => {
     }
   });
 
-  test("refuses what does not fit, all or none, and has room again when it was emptied", () => {
+  test("rejects a whole batch that does not fit, and accepts again once emptied", () => {
     const inbox = new Inbox({ capacityMessages: 3, capacityBytes: 1_000_000 });
     inbox.offer([beat(), beat()]);
     expect(() => inbox.offer([beat(), beat()])).toThrow(RaftNodeError);
@@ -52,7 +52,7 @@ describe("the inbox", () => {
     expect(inbox.size).toBe(3);
   });
 
-  test("counts bytes too, but takes any batch while it is empty", () => {
+  test("limits bytes too, but accepts any batch while it is empty", () => {
     const inbox = new Inbox({ capacityMessages: 100, capacityBytes: 1_000 });
     inbox.offer([append(5_000)]);
     expect(() => inbox.offer([beat()])).toThrow(/5208 bytes/);
@@ -72,7 +72,7 @@ describe("the inbox", () => {
     expect(() => inbox.offer([beat()])).toThrow(RaftNodeError);
   });
 
-  test("gives in order, a part at a time when that is all that is asked for, and at least one message", () => {
+  test("returns messages in order, up to a byte limit but at least one", () => {
     const inbox = new Inbox({ capacityMessages: 4, capacityBytes: 10_000 });
     const sent = [append(3_000), append(3_000), beat(), append(3_000)];
     inbox.offer(sent);
@@ -105,7 +105,7 @@ test.each([
   { given: { electionTick: 3, heartbeatTick: 1 }, range: [3, 6] },
   { given: { electionTick: 20, minElectionTick: 25 }, range: [25, 35] },
   { given: { maxElectionTick: 40 }, range: [10, 40] },
-])("random election timeouts are short of one and a half: $given", ({ given, range }) => {
+])("election timeouts range up to 1.5 times the minimum by default: $given", ({ given, range }) => {
   const config = raftConfig({ id: 1n, raft: given }, 0n, () => 0);
   expect([minElectionTick(config), maxElectionTick(config)]).toEqual(range);
 });
@@ -125,7 +125,7 @@ describe("the ticker", () => {
     return { clock, made, stalls };
   }
 
-  test("gives one tick per interval", async () => {
+  test("yields one tick per interval", async () => {
     const { clock, made, stalls } = ticker(2);
     let ticks = 0;
     for (let n = 0; n < 10; n += 1) {
@@ -135,7 +135,7 @@ describe("the ticker", () => {
     expect([ticks, stalls]).toEqual([10, []]);
   });
 
-  test("catches up after a short stall, and forgets most of a long one", async () => {
+  test("catches up after a short stall, and skips most of a long one", async () => {
     const { clock, made, stalls } = ticker(2);
     await clock.stall(200);
     expect(made.take()).toBe(2);
@@ -146,7 +146,7 @@ describe("the ticker", () => {
     expect(made.take()).toBe(1);
   });
 
-  /** `ticksAfter` has the timer fire after each of these times, and returns the ticks that are due then. */
+  /** `ticksAfter` fires the timer after each of the given delays, and returns the ticks that are due each time. */
   function firedByHand() {
     const clock = new ManualClock();
     let fire = () => {};
@@ -177,7 +177,7 @@ describe("the ticker", () => {
     ["is always late loses none", [130, 130, 130, 130], [1, 2, 1, 1]],
     ["fires twice in a row gives none the second time", [100, 30, 30], [1, 0, 1]],
     ["stood still for long counts from its end", [1_040, 120], [2, 1]],
-  ])("with a timer that %s, the first time and later", (_, waitsMs, ticks) => {
+  ])("a timer that %s", (_, waitsMs, ticks) => {
     const { made, ticksAfter } = firedByHand();
     for (let starts = 0; starts < 2; starts += 1) {
       made.start();
@@ -186,7 +186,7 @@ describe("the ticker", () => {
     }
   });
 
-  test("forgets what was due when it is stopped", async () => {
+  test("discards due ticks when it is stopped", async () => {
     const { clock, made } = ticker(2);
     await clock.advance(100);
     made.stop();
@@ -196,7 +196,7 @@ describe("the ticker", () => {
     expect(clock.timerCount).toBe(0);
   });
 
-  test("does not pile up ticks that nobody takes", async () => {
+  test("does not accumulate ticks that are not taken", async () => {
     const { clock, made } = ticker(2);
     await clock.advance(5_000);
     expect(made.take()).toBe(2);
@@ -209,7 +209,7 @@ describe("calls", () => {
     outcome: () => "nothing was done",
   };
 
-  test("end at their own deadline, whatever the order they came in", async () => {
+  test("each call ends at its own deadline, in any order of arrival", async () => {
     const clock = new ManualClock();
     const calls = new Calls(clock, 5_000, new NodeMetrics());
     const ended: string[] = [];
@@ -233,7 +233,7 @@ describe("calls", () => {
     expect(clock.timerCount).toBe(0);
   });
 
-  test("end at their deadline also when all before them were given up at once", async () => {
+  test("a deadline still fires after failAll()", async () => {
     const clock = new ManualClock();
     const calls = new Calls(clock, 5_000, new NodeMetrics());
     calls.open("wait", { deadlineMs: 100 }, hooks).promise.catch(() => {});
@@ -244,7 +244,7 @@ describe("calls", () => {
     expect(later.settled).toBe(true);
   });
 
-  test("each end at their deadline unless they were answered before, however many come and go", async () => {
+  test("every unresolved call ends at its deadline, in any sequence of calls", async () => {
     const steps = fc.array(
       fc.record({
         kind: fc.constantFrom("open", "open", "answer", "wait"),
@@ -269,7 +269,7 @@ describe("calls", () => {
         }
         for (const [call, deadlineAtMs] of open) {
           const lateMs = clock.nowMs() - deadlineAtMs;
-          // Those that are close together share a timer.
+          // Deadlines that are close together share a timer.
           if (lateMs < 0 || lateMs >= 5) expect(call.settled).toBe(lateMs > 0);
           if (call.settled) open.delete(call);
         }
@@ -282,7 +282,7 @@ describe("calls", () => {
     await fc.assert(property, propertyRuns(60));
   });
 
-  test("let go of their signal when they have ended", () => {
+  test("a settled call removes its abort listener", () => {
     const calls = new Calls(new ManualClock(), 1_000, new NodeMetrics());
     const { signal } = new AbortController();
     const call = calls.open<string>("wait", { signal }, hooks);
@@ -291,7 +291,7 @@ describe("calls", () => {
     expect(getEventListeners(signal, "abort")).toEqual([]);
   });
 
-  test("that cannot begin say that nothing was done, and why their caller gave up", () => {
+  test("an aborted signal throws with its reason and mayBeApplied false", () => {
     const calls = new Calls(new ManualClock(), 1_000, new NodeMetrics());
     const cause = new Error("the user has left");
     expect(() => calls.open("proposal", { signal: AbortSignal.abort(cause) }, hooks)).toThrow(
@@ -300,7 +300,7 @@ describe("calls", () => {
     expect(calls.isEmpty).toBe(true);
   });
 
-  test("that have an ending do not look at their signal", () => {
+  test("a call with an ending ignores its signal", () => {
     const calls = new Calls(new ManualClock(), 1_000, new NodeMetrics());
     const ending = { hasEnded: false, onEnd: () => () => {} };
     const caller = new AbortController();
@@ -311,7 +311,7 @@ describe("calls", () => {
     expect(after.settled, "settled, opened after the abort").toBe(false);
   });
 
-  test("that may take for ever need no timer", () => {
+  test("a call with an infinite deadline sets no timer", () => {
     const clock = new ManualClock();
     new Calls(clock, 1_000, new NodeMetrics()).open("wait", { deadlineMs: Number.POSITIVE_INFINITY }, hooks);
     expect(clock.timerCount).toBe(0);
@@ -323,7 +323,7 @@ describe("calls", () => {
     ["membership", []],
     ["transfer", []],
     ["wait", []],
-  ] as const)("of the kind %s that fail are counted as %j", (kind, names) => {
+  ] as const)("a failed %s call is counted as %j", (kind, names) => {
     const counted: string[] = [];
     const calls = new Calls(new ManualClock(), 1_000, { count: (name) => counted.push(name) });
     calls.open(kind, undefined, hooks).resolve("done");
@@ -332,7 +332,7 @@ describe("calls", () => {
     expect(counted).toEqual(names);
   });
 
-  test("end once", async () => {
+  test("a call settles only once", async () => {
     const calls = new Calls(new ManualClock(), 1_000, new NodeMetrics());
     let ended = 0;
     const call = calls.open<string>("wait", undefined, { ...hooks, ended: () => (ended += 1) });
@@ -344,7 +344,7 @@ describe("calls", () => {
   });
 });
 
-test("those who wait for an entry learn whether it is theirs", () => {
+test("a call that waits for an entry learns whether its own was applied", () => {
   const waits = new EntryCalls({ wake: () => {} }, "the command");
   const told: string[] = [];
   const begin = (name: string, index: bigint, term: bigint) => {
@@ -359,7 +359,7 @@ test("those who wait for an entry learn whether it is theirs", () => {
   };
   begin("old", 5n, 1n);
   const own = begin("new", 5n, 3n);
-  // Whichever of them is still on other nodes may be committed yet.
+  // Either entry may still be committed, if other nodes have it.
   expect(told).toEqual([]);
   expect(waits.takeApplied(newNormalEntry(3n, 5n))).toBe(own);
   expect(told.splice(0)).toEqual(["old: proposalDropped"]);
@@ -381,7 +381,7 @@ test("those who wait for an entry learn whether it is theirs", () => {
   expect(waits.takeApplied(newNormalEntry(3n, 8n))).toBe(next);
 });
 
-test("a histogram counts each value at its bound", () => {
+test("a histogram's bucket bounds are inclusive", () => {
   const histogram = new Histogram();
   for (const value of [0.5, 1, 100_000, 1.5]) histogram.record(value);
   const { counts, count, sumMs, maxMs, boundsMs } = histogram.view();
@@ -389,7 +389,7 @@ test("a histogram counts each value at its bound", () => {
   expect([sumMs, maxMs, boundsMs.length + 1]).toEqual([100_003, 100_000, counts.length]);
 });
 
-test("the real clock runs what it was given, and not what was cancelled", async () => {
+test("the system clock runs its timers, except cancelled ones", async () => {
   const ran: string[] = [];
   await new Promise<void>((resolve) => {
     systemClock.after(2 ** 40, () => ran.push("never"))();

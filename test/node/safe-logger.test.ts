@@ -1,4 +1,4 @@
-// Loggers of programs: whatever they do with a line, the node goes on, and the line is there if it can be.
+// Whatever a user's logger does with a line, the node continues, and the line is logged if possible.
 
 import { expect, test } from "vitest";
 import { toJson } from "../../src/core/json-view.js";
@@ -22,13 +22,13 @@ function loggerOf(write: (line: string) => void): { readonly logger: Logger; rea
   return { logger: safeLogger({ debug, info, warn, error }), lines };
 }
 
-test("a logger that knows no bigints gets them as text, once", () => {
+test("a logger that cannot serialise bigints gets them as strings, once", () => {
   const { logger, lines } = loggerOf(() => {});
   for (const level of LEVELS) logger[level]({ index: 7n, count: 1 }, "told");
   expect(lines).toEqual(LEVELS.map((level) => `${level} told {"index":"7","count":1}`));
 });
 
-test("one that always throws is left alone", () => {
+test("errors from a logger that always throws are ignored", () => {
   const { logger, lines } = loggerOf(() => {
     throw new Error("the disk is full");
   });
@@ -36,7 +36,7 @@ test("one that always throws is left alone", () => {
   expect(lines).toEqual([]);
 });
 
-test("an error says in JSON what it says, and why, and stays the error that it is", () => {
+test("an error serialises with its message and cause, and keeps its class", () => {
   const error = Object.assign(new TypeError("no state", { cause: new Error("no disk") }), { index: 7n });
   const { logger, lines } = loggerOf(() => {});
   logger.error({ error }, "told");
@@ -58,7 +58,7 @@ test("an error whose class was renamed is logged under both names", () => {
   });
 });
 
-test("a line is not lost for an error whose properties are private, as those of an abort are", () => {
+test("an error with private properties, such as an abort reason, is still logged", () => {
   const lines: unknown[] = [];
   // Reads the error's name and message, as most loggers do.
   const logger = safeLogger({ ...SILENT, error: (fields) => lines.push(toJson(fields)) });
@@ -66,7 +66,7 @@ test("a line is not lost for an error whose properties are private, as those of 
   expect(lines).toMatchObject([{ error: { name: "AbortError" } }]);
 });
 
-test("what is no error, or writes its own JSON, is given as it is, beside the other fields", () => {
+test("non-errors and errors with their own toJSON are passed through", () => {
   const own = Object.assign(new Error("a secret"), { toJSON: () => "hidden" });
   const { logger, lines } = loggerOf(() => {});
   for (const error of ["text", null, own]) logger.warn({ to: "2", error }, "told");

@@ -1,5 +1,4 @@
-// A disk and a state machine that are slow, or hang: told of while it lasts, and counted once. Real nodes on ports in
-// memory, whose disk and state machine the test holds up.
+// A slow or hanging disk or state machine is reported while it lasts, and counted once. Uses real nodes on in-memory ports.
 
 import { toBinary } from "@bufbuild/protobuf";
 import { expect, test } from "vitest";
@@ -17,7 +16,7 @@ async function alone() {
   return { group, node, log, machine, told };
 }
 
-test("a disk that hangs is told of while it hangs, and when it goes on", async () => {
+test("a hanging disk is reported while it hangs and when it recovers", async () => {
   const { group, node, log, told } = await alone();
   log.held = true;
   const answers = [node.propose(bytesOf("a"), { deadlineMs: 60_000 })];
@@ -34,7 +33,7 @@ test("a disk that hangs is told of while it hangs, and when it goes on", async (
   await group.settled(Promise.all(answers));
   const ended = told("slow disk").slice(1);
   expect(new Set(ended)).toEqual(new Set(["slow disk: a write to the log has ended"]));
-  // Both writes took that long.
+  // Both writes were slow.
   expect([ended.length, node.metrics.counters.slowAppends]).toEqual([2, 2]);
   expect(node.metrics.appendDuration.maxMs).toBeGreaterThanOrEqual(16 * TICK_MS);
 
@@ -52,9 +51,9 @@ test.each([
   ["something", 128, 1],
   ["as much as it may", 8, 8],
 ])(
-  "a leader that is writing %s when its disk hangs transfers leadership, and writes go on without it",
+  "a leader whose disk hangs while writing %s transfers leadership",
   async (_, maxReadysInFlight, readys) => {
-    // By themselves, the others would wait for longer.
+    // Without the transfer, the others would wait longer for an election.
     const raft = { minElectionTick: 15 };
     const group = await Group.led([1n, 2n, 3n], { limits: { maxReadysInFlight }, raft });
     const { id, node, log, machine } = await group.elect();
@@ -86,14 +85,14 @@ test.each([
   { voters: 3, leaving: 0, lost: 1 },
   { voters: 4, leaving: 0, lost: 1 },
   { voters: 5, leaving: 2, lost: 2 },
-])("a leader whose disk hangs goes on leading where the others could elect no leader: %o", async (given) => {
+])("a leader whose disk hangs keeps leading if the others lack a quorum: %o", async (given) => {
   const ids = Array.from({ length: given.voters }, (_, at) => BigInt(at + 1));
   const group = await Group.led(ids);
   const { id, node, log } = await group.elect();
   const others = ids.filter((other) => other !== id);
   await group.clock.advance(60_000);
   if (given.leaving > 0) {
-    // Both halves of a joint configuration elect.
+    // An election needs both halves of a joint configuration.
     const removal = others
       .slice(0, given.leaving)
       .map((other) => `r${other}`)
@@ -115,7 +114,7 @@ test.each([
   await group.stop();
 });
 
-test("a state machine that hangs is told of while it hangs, and when it goes on", async () => {
+test("a hanging state machine is reported while it hangs and when it recovers", async () => {
   const { group, node, machine, told } = await alone();
   const open = holdMachine({ machine });
   const answer = node.propose(bytesOf("a"), { deadlineMs: 60_000 });
@@ -129,7 +128,7 @@ test("a state machine that hangs is told of while it hangs, and when it goes on"
   await group.stop();
 });
 
-test("what is fast is not told of", async () => {
+test("fast operations are not reported", async () => {
   const { group, node, told } = await alone();
   for (let n = 0; n < 10; n += 1) await group.propose(1n, `c${n}`);
   await group.clock.advance(20 * TICK_MS);
@@ -139,7 +138,7 @@ test("what is fast is not told of", async () => {
   await group.stop();
 });
 
-/** Nothing else goes on while it computes, which takes so long for each command, and for each call. */
+/** Starts a node whose state machine blocks the event loop for `commandMs` per command and `callMs` per call. */
 async function computing(commandMs: number, callMs = 0) {
   const { group, node, machine } = await alone();
   const apply = machine.apply.bind(machine);
@@ -153,7 +152,7 @@ async function computing(commandMs: number, callMs = 0) {
   return { group, node, machine, propose };
 }
 
-test("a state machine that computes for long is given one command at a time, a quick one many", async () => {
+test("a CPU-bound state machine gets one command at a time, and a fast one many", async () => {
   const slow = await computing(50);
   await slow.group.settled(Promise.all(slow.propose(40)));
   expect(slow.machine.batches).toEqual([16, ...Array.from({ length: 24 }, () => 1)]);
@@ -164,7 +163,7 @@ test("a state machine that computes for long is given one command at a time, a q
   await quick.group.stop();
 });
 
-test("what would be applied after its deadline is refused at once", async () => {
+test("a command that would be applied after its deadline is refused at once", async () => {
   const { group, node, propose } = await computing(50);
   await group.settled(Promise.all(propose(40)));
   const waiting = propose(100);
@@ -177,7 +176,7 @@ test("what would be applied after its deadline is refused at once", async () => 
   await group.stop();
 });
 
-test("a burst is taken although commands that came one by one took long: together they take no longer than one", async () => {
+test("a high cost per apply call does not cause a burst to be refused", async () => {
   const { group, propose } = await computing(0, 5);
   for (let nth = 0; nth < 20; nth += 1) await group.settled(Promise.all(propose(1)));
   const burst = Promise.all(propose(1_000, 1_000));
@@ -186,7 +185,7 @@ test("a burst is taken although commands that came one by one took long: togethe
   await group.stop();
 });
 
-test("a state machine that was slow for a while is known to be quick again, although no call is as large as then", async () => {
+test("the cost estimate recovers after a slow period, even with smaller batches", async () => {
   const { group, machine, propose } = await computing(0);
   const apply = machine.apply.bind(machine);
   let commandMs = 5;

@@ -1,5 +1,5 @@
-// What a node does while there is little room for its log: it refuses what needs more, takes what makes room, cuts its
-// log, and goes on by itself as soon as there is room. Real nodes on ports in memory; the test says how much room there is.
+// When disk space is low, a node refuses commands except those that free space, compacts its log, and resumes once there is
+// space. Uses real nodes on in-memory ports, whose free space the tests set.
 
 import { expect, test } from "vitest";
 import { MessageType } from "../../src/gen/eraftpb_pb.js";
@@ -17,7 +17,7 @@ import { settledGroup } from "./support.js";
 
 const IDS = [1n, 2n, 3n];
 
-test("a full leader refuses commands, and takes those that make room", async () => {
+test("a full leader accepts only essential commands", async () => {
   const { group, leader } = await settledGroup();
   leader.log.space.found("full");
   const error = await errorOf(leader.node.propose(bytesOf("more")));
@@ -34,7 +34,7 @@ test("a full leader refuses commands, and takes those that make room", async () 
   await group.stop();
 });
 
-test("the state machine is notified when space becomes short, and when it is sufficient again", async () => {
+test("the state machine is notified when space runs low and when it recovers", async () => {
   const { group, follower } = await settledGroup();
   const states: SpaceState[] = [];
   Object.assign(follower.machine, { spaceChanged: (state: SpaceState) => states.push(state) });
@@ -43,7 +43,7 @@ test("the state machine is notified when space becomes short, and when it is suf
   await group.stop();
 });
 
-test("a full leader transfers leadership to a member with free space, and leadership does not go to and fro", async () => {
+test("a full leader transfers to a member with free space, without flapping", async () => {
   const { group, leader, follower, other } = await settledGroup();
   const room = async (station: Station, state: SpaceState) => {
     station.log.space.found(state);
@@ -63,14 +63,14 @@ test("a full leader transfers leadership to a member with free space, and leader
   await group.clock.advance(60_000);
   await room(follower, "full");
   expect(leader.node.isLeader).toBe(true);
-  // How long it led the time before does not count.
+  // Its earlier time as leader does not count.
   await room(follower, "ok");
   await room(leader, "full");
   expect(leader.node.isLeader).toBe(true);
   await group.stop();
 });
 
-test("a full leader whose transfer fails tries it again after ten seconds, not at every check", async () => {
+test("a full leader retries a failed transfer only every ten seconds", async () => {
   const { group, leader } = await settledGroup();
   await group.clock.advance(60_000);
   group.network.filter = ({ msgType }) => msgType !== MessageType.MsgTimeoutNow;
@@ -86,10 +86,10 @@ test("a full leader whose transfer fails tries it again after ten seconds, not a
   await group.stop();
 });
 
-test("a full leader transfers leadership as soon as a member can lead, and tries no sooner", async () => {
+test("a full leader waits until a member can take over, and then transfers", async () => {
   const { group, leader } = await settledGroup();
   await group.clock.advance(60_000);
-  // The others live, and take no entries.
+  // The followers are alive but receive no entries.
   group.network.filter = ({ msgType }) => msgType !== MessageType.MsgAppend;
   const written = leader.node.propose(bytesOf("a"));
   await group.clock.advance(300);
@@ -105,7 +105,7 @@ test("a full leader transfers leadership as soon as a member can lead, and tries
   await group.stop();
 });
 
-test("a full leader does not interfere with a transfer that an operator has asked for", async () => {
+test("a full leader does not interfere with a manual transfer", async () => {
   const { group, leader, follower, other } = await settledGroup();
   await group.clock.advance(60_000);
   group.network.filter = ({ msgType }) => msgType !== MessageType.MsgTimeoutNow;
@@ -121,7 +121,7 @@ test("a full leader does not interfere with a transfer that an operator has aske
   await group.stop();
 });
 
-test("while space is short, the state gives back what is free in its files, now and then", async () => {
+test("while space is low, the state's files are compacted at most once a minute", async () => {
   const { group, leader } = await settledGroup();
   let calls = 0;
   const compactFile = async () => {
@@ -161,7 +161,7 @@ test.each([
   { began: "ok", found: "exhausted", first: 2n },
   { began: "full", found: "ok", first: 1n },
 ] as const)(
-  "a node campaigns as early as others only while it has room: %o",
+  "only a node with free space campaigns without extra delay: %o",
   async ({ began, found, first }) => {
     const group = await Group.of([]);
     const options = (id: bigint) => {
@@ -181,7 +181,7 @@ test.each([
   },
 );
 
-test("a full leader goes on reading and changing the membership", async () => {
+test("a full leader still serves reads and membership changes", async () => {
   const { group, leader, follower } = await settledGroup();
   leader.log.space.found("full");
   const read = leader.node.readIndex();
@@ -193,7 +193,7 @@ test("a full leader goes on reading and changing the membership", async () => {
   await group.stop();
 });
 
-test("commands are taken again when there is room, and listeners hear of both", async () => {
+test("commands are accepted again once there is space, and listeners are notified", async () => {
   const { group, leader } = await settledGroup();
   const told: SpaceState[] = [];
   leader.node.on("space", ({ state }) => told.push(state));
@@ -207,51 +207,45 @@ test("commands are taken again when there is room, and listeners hear of both", 
 test.each([
   ["while space is short", "full", false],
   ["when it is large, and before anything is refused,", "ok", true],
-] as const)(
-  "%s the log is compacted below its usual tail, more of it at every check",
-  async (_, state, isLogLarge) => {
-    const { group, leader } = await settledGroup({ compaction: { afterEntries: 1000, keepEntries: 8 } });
-    for (let nth = 0; nth < 20; nth += 1) await group.propose(leader.id, `c${nth}`);
-    const kept: number[] = [];
-    for (let looks = 0; looks < 5; looks += 1) {
-      leader.log.space.found(state, isLogLarge);
-      await group.clock.advance(100);
-      const { firstIndex, applied } = leader.node.status();
-      kept.push(Number(applied - firstIndex) + 1);
-    }
-    expect(kept).toEqual([4, 2, 1, 0, 0]);
-    leader.log.space.found("ok");
-    for (let nth = 0; nth < 20; nth += 1) await group.propose(leader.id, `d${nth}`);
+] as const)("%s each check shortens the log's tail", async (_, state, isLogLarge) => {
+  const { group, leader } = await settledGroup({ compaction: { afterEntries: 1000, keepEntries: 8 } });
+  for (let nth = 0; nth < 20; nth += 1) await group.propose(leader.id, `c${nth}`);
+  const kept: number[] = [];
+  for (let looks = 0; looks < 5; looks += 1) {
+    leader.log.space.found(state, isLogLarge);
+    await group.clock.advance(100);
     const { firstIndex, applied } = leader.node.status();
-    expect(applied - firstIndex).toBe(19n);
-    await group.stop();
-  },
-);
+    kept.push(Number(applied - firstIndex) + 1);
+  }
+  expect(kept).toEqual([4, 2, 1, 0, 0]);
+  leader.log.space.found("ok");
+  for (let nth = 0; nth < 20; nth += 1) await group.propose(leader.id, `d${nth}`);
+  const { firstIndex, applied } = leader.node.status();
+  expect(applied - firstIndex).toBe(19n);
+  await group.stop();
+});
 
 test.each([
   { inMemory: false, snapshots: 0 },
   { inMemory: true, snapshots: 1 },
-])(
-  "while space is short, the log is compacted as soon as the state is safe without it: %o",
-  async (given) => {
-    const compaction = { afterEntries: 1000, keepEntries: 8, snapshots: "always" } as const;
-    const group = await Group.led([1n], { compaction });
-    const { log, machine, node } = group.at(1n);
-    Object.assign(machine, { inMemory: given.inMemory });
-    machine.lazy = given.inMemory;
-    for (let nth = 0; nth < 20; nth += 1) await group.propose(1n, `c${nth}`);
-    for (let looks = 0; looks < 3; looks += 1) {
-      log.space.found("full");
-      await group.clock.advance(100);
-    }
-    const { applied, firstIndex } = node.status();
-    expect(applied - firstIndex).toBeLessThan(4n);
-    expect(node.metrics.counters.snapshotsCreated).toBe(given.snapshots);
-    await group.stop();
-  },
-);
+])("while space is low, the log is compacted once the state is safe: %o", async (given) => {
+  const compaction = { afterEntries: 1000, keepEntries: 8, snapshots: "always" } as const;
+  const group = await Group.led([1n], { compaction });
+  const { log, machine, node } = group.at(1n);
+  Object.assign(machine, { inMemory: given.inMemory });
+  machine.lazy = given.inMemory;
+  for (let nth = 0; nth < 20; nth += 1) await group.propose(1n, `c${nth}`);
+  for (let looks = 0; looks < 3; looks += 1) {
+    log.space.found("full");
+    await group.clock.advance(100);
+  }
+  const { applied, firstIndex } = node.status();
+  expect(applied - firstIndex).toBeLessThan(4n);
+  expect(node.metrics.counters.snapshotsCreated).toBe(given.snapshots);
+  await group.stop();
+});
 
-test("a node that begins with little room does not cut what it has not written yet", async () => {
+test("a node that starts without space does not compact unwritten entries", async () => {
   const group = await Group.of([1n]);
   const station = group.at(1n);
   station.log.space.found("exhausted");
@@ -261,7 +255,7 @@ test("a node that begins with little room does not cut what it has not written y
   await group.stop();
 });
 
-test("a node that starts again compacts its log before anything else is applied", async () => {
+test("a restarted node can compact its log before it applies anything", async () => {
   const options = { compaction: { afterEntries: 1000, keepEntries: 8 } };
   const group = await Group.led([1n], options);
   for (let nth = 0; nth < 20; nth += 1) await group.propose(1n, `c${nth}`);
@@ -276,10 +270,10 @@ test("a node that starts again compacts its log before anything else is applied"
   await group.stop();
 });
 
-test("a full follower takes what the leader sends, an exhausted one does not until there is room", async () => {
+test("a full follower accepts entries, and an exhausted one waits for space", async () => {
   const { group, leader, follower } = await settledGroup();
   follower.log.space.found("full");
-  // There is room where the leader is.
+  // The leader has free space, so the caller is redirected there.
   expect((await errorOf(follower.node.propose(bytesOf("a")))).leaderHint).toBe(leader.id);
   await group.propose(leader.id, "a");
   await group.clock.advance(300);

@@ -1,4 +1,4 @@
-// What a node says of itself, as a whole, and when its figures all differ; and what its listeners hear. Real nodes on ports in memory.
+// Tests a node's full status and its events, with real nodes on in-memory ports.
 
 import { expect, test } from "vitest";
 import { newMessage } from "../../src/core/messages.js";
@@ -11,7 +11,7 @@ import { bytesOf } from "../support/node-machine.js";
 import { nodeStatus } from "../support/node-status.js";
 import { answerOf, holdDisk, holdMachine, settledGroup } from "./support.js";
 
-test("a node that waits for a group knows nothing", async () => {
+test("a node without a group has an empty status", async () => {
   const group = await Group.of([]);
   const { node } = await group.add(7n);
   expect(node.status()).toEqual(
@@ -31,7 +31,7 @@ test("a node that waits for a group knows nothing", async () => {
   await group.stop();
 });
 
-test("a leader under load tells how far each of its parts has got", async () => {
+test("a leader under load reports the progress of each stage", async () => {
   const { group, leader, follower } = await settledGroup();
   const { id, node, log } = leader;
   const write = async (count: number) => {
@@ -85,7 +85,7 @@ test("a leader under load tells how far each of its parts has got", async () => 
   await group.stop();
 });
 
-test("a follower names its leader's address, and a learner is a member that cannot lead", async () => {
+test("a learner reports its leader's address and is not promotable", async () => {
   const group = await Group.led([1n]);
   const { node } = await group.add(2n);
   await answerOf(group, group.node(1n).addLearner(2n, addressOf(2n)));
@@ -96,7 +96,7 @@ test("a follower names its leader's address, and a learner is a member that cann
   await group.stop();
 });
 
-/** Everything that listeners hear from now on. */
+/** Records every event from now on. */
 function heardAt({ node }: Station): readonly string[] {
   const heard: string[] = [];
   for (const name of ["leader", "role", "snapshot", "fatal"] as const)
@@ -105,7 +105,7 @@ function heardAt({ node }: Station): readonly string[] {
   return heard;
 }
 
-test("listeners hear of each change once, with its term, from a group's beginning to its end", async () => {
+test("each event is emitted once, with its term, over a group's lifetime", async () => {
   const group = await Group.of([]);
   const [first, second, third] = [await group.add(1n), await group.add(2n), await group.add(3n)];
   const heard = [first, second, third].map(heardAt);
@@ -132,7 +132,7 @@ test("listeners hear of each change once, with its term, from a group's beginnin
   ]);
 });
 
-test("an event is fit for JSON", async () => {
+test("an event can be serialised as JSON", async () => {
   const group = await Group.of([1n]);
   const roles = group.node(1n).events("role");
   await group.elect();
@@ -140,7 +140,7 @@ test("an event is fit for JSON", async () => {
   await group.stop();
 });
 
-test("a listener that another one adds hears the next event, and not this one", () => {
+test("a listener added during an event receives only later events", () => {
   const events = new EventHub(SILENT);
   const heard: string[] = [];
   const cancel = events.on("space", () => {
@@ -151,7 +151,7 @@ test("a listener that another one adds hears the next event, and not this one", 
   expect(heard).toEqual(["ok"]);
 });
 
-test("messages that wait are told, and those that the gate or the core refuses are counted as dropped", async () => {
+test("the status shows queued messages, and refused ones count as dropped", async () => {
   const { group, leader } = await settledGroup();
   const { id, node } = leader;
   const before = node.metrics.counters;

@@ -1,4 +1,4 @@
-// How long each step of a node's end may take, and that it takes no longer than it must. Real nodes on ports in memory.
+// Tests the timeout of each step of stopping a node, with real nodes on in-memory ports.
 
 import { expect, test, vi } from "vitest";
 import { MessageType } from "../../src/gen/eraftpb_pb.js";
@@ -21,7 +21,7 @@ test.each<[string, (node: RaftNode) => Promise<void>, number]>([
   ["stop with a time", (node) => node.stop({ handOverMs: 300 }), 300],
   ["handOver", (node) => node.handOver(), ELECTION_MS],
   ["handOver with a time", (node) => node.handOver({ deadlineMs: 300 }), 300],
-])("%s waits for a transfer, and then as long for what was proposed", async (_, end, eachMs) => {
+])("%s waits for the transfer, and then equally long for proposals", async (_, end, eachMs) => {
   const { group, leader } = await settledGroup();
   group.network.filter = ({ msgType }) => msgType !== MessageType.MsgAppendResponse;
   leader.node.propose(bytesOf("x")).catch(() => {});
@@ -32,7 +32,7 @@ test.each<[string, (node: RaftNode) => Promise<void>, number]>([
   await group.stop();
 });
 
-test("a node that has nobody to hand over to, or is stopping already, does not wait in handOver", async () => {
+test("handOver() returns at once without a target or while the node is stopping", async () => {
   const alone = await Group.led([1n]);
   const release = holdDisk(alone.at(1n));
   alone
@@ -50,7 +50,7 @@ test("a node that has nobody to hand over to, or is stopping already, does not w
   await group.stop();
 });
 
-test("a node that fails while it waits for what was proposed stops waiting, and stays failed", async () => {
+test("a node that fails while draining proposals stops waiting and stays failed", async () => {
   const group = await Group.led([1n]);
   const { node } = group.at(1n);
   holdDisk(group.at(1n));
@@ -62,7 +62,7 @@ test("a node that fails while it waits for what was proposed stops waiting, and 
   expect(node.status().state).toBe("failed");
 });
 
-test("each part is closed when the one before is, and has half a minute", async () => {
+test("parts are closed in sequence, with 30 seconds each", async () => {
   const group = await Group.led([1n]);
   const { node, log, machine } = group.at(1n);
   await group.clock.settle();
@@ -82,7 +82,7 @@ test("each part is closed when the one before is, and has half a minute", async 
   finish();
 });
 
-test("a node that has failed closes nothing while its state machine is busy, and its transport once", async () => {
+test("a failed node closes its transport once, and the rest after apply returns", async () => {
   const group = await Group.led([1n]);
   const { node, events } = group.at(1n);
   const release = holdMachine(group.at(1n));
@@ -98,7 +98,7 @@ test("a node that has failed closes nothing while its state machine is busy, and
   expect(closed()).toEqual(["transport.close", "log.close", "machine.close"]);
 });
 
-test("a leader that fails tells each member once that it leads no more", async () => {
+test("a failed leader notifies each member once that it has stepped down", async () => {
   const { group, leader, follower, other } = await settledGroup({ liveness: new TestLiveness() });
   leader.events.length = 0;
   leader.node.fail(new Error("its disk is gone"));

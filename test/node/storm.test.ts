@@ -1,5 +1,5 @@
-// Storms: groups of real nodes under crashes, partitions, lost messages, held disks, snapshots, transfers and
-// learners that come and go, all drawn from one seed. Afterwards every promise is checked: see node-callers.ts.
+// Runs groups of real nodes under seeded random crashes, partitions, lost messages, blocked disks, snapshots, transfers and
+// learner changes. Afterwards it checks the guarantees in node-callers.ts.
 
 import { describe, expect, test } from "vitest";
 import type { NodeId } from "../../src/core/types.js";
@@ -16,7 +16,7 @@ const LEARNER = 4n;
 class Storm {
   readonly callers = new Callers();
   readonly #down = new Map<NodeId, Station>();
-  /** Opens the gate of a state machine that is held up. */
+  /** Functions that release the blocked state machines. */
   readonly #gates = new Map<NotebookMachine, () => void>();
 
   constructor(
@@ -42,7 +42,7 @@ class Storm {
     if (this.random.chance(0.03)) await this.group.clock.stall(TICK_MS * 40);
   }
 
-  /** Everything is mended, and the group comes to rest. */
+  /** Ends all faults, and lets the group settle. */
   async calm(): Promise<Station> {
     const { group } = this;
     group.network.heal();
@@ -123,10 +123,10 @@ class Storm {
   }
 }
 
-describe("a storm", () => {
+describe("random faults", () => {
   const totals = new Map<string, number>();
 
-  test.each(SEEDS)("of seed %i violates no safety property", async (seed) => {
+  test.each(SEEDS)("seed %i violates no safety property", async (seed) => {
     const random = new Random(seed);
     const group = await Group.led(VOTERS, { compaction: { afterEntries: 8, keepEntries: 3 } });
     const storm = new Storm(group, random);
@@ -140,7 +140,7 @@ describe("a storm", () => {
     await group.stop();
   });
 
-  test("brings about all that may become of a call", () => {
+  test("the seeds together cover the expected call outcomes", () => {
     const expected = [
       "applied",
       "read",

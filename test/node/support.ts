@@ -1,4 +1,4 @@
-// What the tests of the runtime share: a group that has settled under its leader, and ways to hold up a step.
+// Shared helpers for the runtime's tests: a settled group, and ways to block a step.
 
 import type { RaftNodeError } from "../../src/node/errors.js";
 import type { Cancel, Logger } from "../../src/node/ports.js";
@@ -15,18 +15,18 @@ export async function settledGroup(options: TestOptions = {}) {
   return { group, leader, follower, other, followers };
 }
 
-/** Lets the group work until the call has ended. */
+/** Runs the group until the call has settled. */
 export async function answerOf<T>(group: Group, call: Promise<T>): Promise<T> {
   await group.settled(call);
   return call;
 }
 
-/** Lets the group work until the call has failed, and returns its error. */
+/** Runs the group until the call has failed, and returns its error. */
 export function refusalOf(group: Group, call: Promise<unknown>): Promise<RaftNodeError> {
   return answerOf(group, errorOf(call));
 }
 
-/** A promise, and what resolves it. */
+/** Returns a resolve function and its promise. */
 export function gateOf(): [Cancel, Promise<void>] {
   let open = () => {};
   const gate = new Promise<void>((resolve) => {
@@ -35,7 +35,7 @@ export function gateOf(): [Cancel, Promise<void>] {
   return [open, gate];
 }
 
-/** Nothing gets to the disk until the returned function is called. */
+/** Blocks disk writes until the returned function is called. */
 export function holdDisk({ log }: Pick<Station, "log">): Cancel {
   log.held = true;
   return () => {
@@ -44,14 +44,14 @@ export function holdDisk({ log }: Pick<Station, "log">): Cancel {
   };
 }
 
-/** Nothing is applied until the returned function is called. */
+/** Blocks the state machine until the returned function is called. */
 export function holdMachine({ machine }: Pick<Station, "machine">): Cancel {
   const [open, gate] = gateOf();
   machine.gate = gate;
   return open;
 }
 
-/** Notes each line as its level, its message and its fields. */
+/** Records each line as its level, message and fields. */
 export function loggerInto(lines: unknown[]): Logger {
   const at = (level: keyof Logger) => (fields: object, message: string) =>
     lines.push([level, message, fields]);

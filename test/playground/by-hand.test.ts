@@ -1,4 +1,4 @@
-// Whatever somebody does by hand, in whatever order: the page goes on, Raft keeps its promises, and the story can be played again.
+// After any sequence of user actions, the page still works, no safety property is violated, and the story can be replayed.
 
 import { expect, test } from "vitest";
 import { CommandRefused, Session } from "../../src/playground/session/session.js";
@@ -7,7 +7,7 @@ import { selectorOf } from "../../src/playground/story/wire.js";
 
 const STEPS = 150;
 
-/** Something that the page offers, or nearly. */
+/** Returns a random command that the page offers, or one close to it. */
 function anything(session: Session, draw: (min: number, max: number) => number): string {
   const { nodes, flights } = session.view;
   const pick = <T>(from: readonly T[]): T | undefined => from[draw(0, from.length)];
@@ -32,7 +32,7 @@ function anything(session: Session, draw: (min: number, max: number) => number):
   return `${pick(["deliver", "deliver", "drop", "duplicate", "hold", "release"])} ${selectorOf(flights, flight)}`;
 }
 
-test.each([1, 34, 84])("chance %i", (seed) => {
+test.each([1, 34, 84])("random actions are safe and replayable (seed %i)", (seed) => {
   const draw = randomIntOf(seed);
   const session = new Session();
   session.do(`cluster 1 2 3 seed=${seed} max-election-tick=30`);

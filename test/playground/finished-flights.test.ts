@@ -1,11 +1,11 @@
-// What the page shows of messages that a step takes off the wire: where they go.
+// Tests how the page shows messages that a step delivers or drops.
 
 import { expect, test } from "vitest";
 import { Playground } from "../../src/playground/page/controller.js";
 
 const BEGINNING = ["cluster 1 2 3", "automatic", "campaign 1"].map((command) => ({ command, comment: "" }));
 
-/** Who was to get them, and whether they did. */
+/** Returns the receiver of each finished message, and whether it arrived. */
 function finishedOf({ finished }: Playground): readonly string[] {
   return finished.map(({ flight, hasArrived }) => `${flight.message.to} ${hasArrived ? "arrived" : "lost"}`);
 }
@@ -23,7 +23,7 @@ test("a message that is delivered reaches its node, and one that is lost does no
   expect(finishedOf(playground)).toEqual(["1 lost"]);
 });
 
-test("a step back takes nothing, and the same step on does it again", () => {
+test("stepping back finishes no messages, and stepping forward finishes them again", () => {
   const playground = new Playground();
   playground.open([...BEGINNING, { command: "run", comment: "" }], undefined);
   playground.goTo(3);

@@ -1,5 +1,3 @@
-// Where the playground draws: everything in its frame, and nothing on top of something else.
-
 import { expect, test } from "vitest";
 import { NODE_RADIUS, onTheWay, type Point, placeNodes } from "../../src/playground/page/geometry.js";
 
@@ -9,7 +7,7 @@ test.each([
   ["a small phone", 296, 320],
   ["a phone", 366, 320],
   ["a desk", 900, 400],
-])("nodes stand apart, within the frame, on %s", (_, width, height) => {
+])("nodes stay inside the frame and do not overlap on %s", (_, width, height) => {
   for (let size = 1; size <= 7; size += 1) {
     const ids = Array.from({ length: size }, (_, at) => BigInt(at + 1));
     const places = [...placeNodes(ids, width, height).values()];
@@ -25,7 +23,7 @@ test.each([
   }
 });
 
-test("a message goes from edge to edge, those behind it follow, and answers have a side of their own", () => {
+test("messages queue from edge to edge, and responses use the other side", () => {
   const [from, to] = [
     { x: 100, y: 100 },
     { x: 400, y: 100 },
@@ -35,7 +33,7 @@ test("a message goes from edge to edge, those behind it follow, and answers have
   expect(middle?.x).toBeCloseTo(250);
   expect(end?.x).toBeLessThan(to.x - NODE_RADIUS);
   expect(onTheWay(from, to, 0.5, 1).x).toBeLessThan(250);
-  // Those that find no room wait at the sender.
+  // Messages that do not fit wait at the sender.
   expect(onTheWay(from, to, 0.5, 100)).toEqual(start);
   expect(Math.sign(onTheWay(to, from, 0.5, 0).y - 100)).toBe(-Math.sign((middle?.y ?? 0) - 100));
   expect(Object.values(onTheWay(from, from, 0.5, 0)).every(Number.isFinite)).toBe(true);

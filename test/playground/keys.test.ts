@@ -1,11 +1,11 @@
-// Keys do what docs/playground.md says, and are left to whatever has a use for them itself.
+// Keyboard shortcuts work as docs/playground.md describes, unless the focused element uses the key itself.
 
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { Playground } from "../../src/playground/page/controller.js";
 import { keysOf } from "../../src/playground/page/keys.js";
 import { readStory } from "../../src/playground/story/lines.js";
 
-/** Within one that a selector names. */
+/** An element inside one that matches `selector`. */
 class Element extends EventTarget {
   constructor(private readonly selector: string) {
     super();
@@ -30,7 +30,7 @@ afterEach(() => {
   vi.unstubAllGlobals();
 });
 
-/** Whether the page takes it. */
+/** Returns whether the page handles the key. */
 function takes(
   key: string,
   target: EventTarget | null,
@@ -61,11 +61,11 @@ test.each<[string, EventTarget | null, readonly string[]]>([
   ["a text field", new Input("text"), []],
   ["a list to choose from", new Element("select"), []],
   ["a window over the page", new Element("dialog"), []],
-])("where %s has the keyboard", (_, target, taken) => {
+])("shortcuts that apply when the focus is on %s", (_, target, taken) => {
   expect(KEYS.filter((key) => takes(key, target))).toEqual(taken);
 });
 
-test("the browser keeps its own keys, and those that mean nothing here", () => {
+test("ignores modified and unbound keys", () => {
   for (const held of ["ctrlKey", "metaKey", "altKey"] as const) {
     expect(KEYS.filter((key) => takes(key, null, held))).toEqual([]);
   }

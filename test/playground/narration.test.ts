@@ -1,4 +1,4 @@
-// What the page says of a step is what the core has just done.
+// The page's narration of a step matches what the core did.
 
 import { expect, test } from "vitest";
 import { sentenceOf } from "../../src/playground/narration/remark.js";
@@ -85,7 +85,7 @@ test.each([
   ["\u202eab", "\\u{202e}ab"],
   ["👍".repeat(20), "👍".repeat(20)],
   ["👍".repeat(21), `${"👍".repeat(20)}…`],
-])("what clients write and ask for is told as it is: %j", (text, told) => {
+])("quotes client text literally: %j", (text, told) => {
   const [write, read] = [`propose 1 ${text}`, `read 1 ${text}`].map((command) => [...led(), command]);
   for (const commands of [write, [...(write ?? []), "deliver 2"], read, [...(read ?? []), "stabilize"]])
     expect(saidOf(commands ?? []).join("\n")).toContain(`“${told}”`);
@@ -97,7 +97,7 @@ test.each([
   ["duplicate", "nothing to duplicate", "A message is duplicated.", "2 messages are duplicated."],
   ["drop", "nothing to drop", "“New entries” from node 1 to node 2 is lost.", "“New entries” from node 1 to"],
   ["deliver", "nothing to deliver", "Node 2 gets entry 3 “a”", "Nodes 2 and 3 get entry 3 “a”"],
-])("%s says how many messages it is about, and when there are none", (verb, output, one, several) => {
+])("%s describes one, several or no messages", (verb, output, one, several) => {
   const session = new Session();
   for (const command of [...led(), verb]) session.do(command);
   const step = session.steps.at(-1);
@@ -109,7 +109,7 @@ test.each([
   expect(saidOf([...led(), "propose 1 a", verb]).join("\n")).toContain(several);
 });
 
-test("a snapshot is sent to a new node though nothing was thrown away, and to whoever asks for one", () => {
+test("explains a snapshot for a new node and for a node that requested one", () => {
   expect(saidOf(WITH_LEARNER)).toContain(
     "Node 1 sends node 4 a snapshot of everything up to entry 3: its log does not go back as far as node 4 needs.",
   );
@@ -118,7 +118,7 @@ test("a snapshot is sent to a new node though nothing was thrown away, and to wh
   );
 });
 
-test("an entry that was never committed is seen to give way to the new leader's", () => {
+test("explains that an uncommitted entry is overwritten by the new leader's", () => {
   const story = [
     ...led("check-quorum=off"),
     "isolate 1",

@@ -1,4 +1,4 @@
-// The page of the playground without a browser: what its buttons and keys do, and what it says where something cannot be.
+// Tests the playground's buttons, shortcuts and error messages without a browser.
 
 import { resolveObjectURL } from "node:buffer";
 import { h } from "preact";
@@ -19,7 +19,7 @@ const STORIES = {
 
 type Resized = (entries: readonly { readonly contentRect: { readonly width: number } }[]) => void;
 
-/** Everything is as wide as a desk has room for. */
+/** A ResizeObserver that always reports a desktop width. */
 class Observer {
   static count = 0;
 
@@ -40,11 +40,11 @@ interface PlaygroundPage {
   readonly playground: Playground;
   /** The last command of the story. */
   last(): string | undefined;
-  /** Presses a key, with nothing in particular having the keyboard. */
+  /** Presses a key while no element has the focus. */
   key(key: string): void;
 }
 
-/** Nothing moves by itself there. */
+/** Opens the playground with animations turned off. */
 async function openPlayground(story = LED): Promise<PlaygroundPage> {
   const page = await openPage(() => {});
   vi.stubGlobal("ResizeObserver", Observer);
@@ -63,7 +63,7 @@ async function openPlayground(story = LED): Promise<PlaygroundPage> {
   };
 }
 
-test("a link is copied, and selected where the browser does not allow that", async () => {
+test("copies a link, or selects it if the clipboard is blocked", async () => {
   const { page, playground } = await openPlayground();
   const copied: string[] = [];
   let isAllowed = false;
@@ -75,7 +75,7 @@ test("a link is copied, and selected where the browser does not allow that", asy
   playground.run();
   await page.press("Share");
   expect(playground.isRunning).toBe(false);
-  // The page has begun with the same a moment before.
+  // The page started packing the same story a moment earlier, so its link is ready afterwards.
   const packed = await pack(LED);
   await page.press("Copy");
   await page.says("The browser does not allow that. The link is selected: copy it yourself.");
@@ -86,7 +86,7 @@ test("a link is copied, and selected where the browser does not allow that", asy
   expect(copied).toEqual([`http://node/#play=${packed}`]);
 });
 
-test("a story that is too long for a link is saved as a file, which the browser may read for a minute", async () => {
+test("a story too long for a link is saved as a file, whose URL lasts a minute", async () => {
   const { page, playground } = await openPlayground();
   playground.open([{ command: "cluster 1", comment: "x".repeat(1_000_000) }], undefined);
   await page.press("Share");
@@ -102,7 +102,7 @@ test("a story that is too long for a link is saved as a file, which the browser 
   expect(saved()).toBeUndefined();
 });
 
-test("a window over the page has the keyboard for itself", async () => {
+test("an open dialog disables the shortcuts", async () => {
   const { page, playground, key } = await openPlayground();
   await page.press("Stories");
   await page.says("Begin here");
@@ -118,7 +118,7 @@ test("a window over the page has the keyboard for itself", async () => {
   expect(playground.isRunning).toBe(false);
 });
 
-test("keys for a message say when none is chosen, and that is gone with the next thing that is done", async () => {
+test("message shortcuts show an error without a selection, until the next action", async () => {
   const { page, playground, key } = await openPlayground();
   const why = "That is not possible: no message is chosen.";
   for (const goOn of [() => key("2"), () => key("ArrowLeft"), () => playground.run()]) {
@@ -130,7 +130,7 @@ test("keys for a message say when none is chosen, and that is gone with the next
   playground.pause();
 });
 
-test("a message is chosen, let go of, and dealt with by its buttons and keys", async () => {
+test("selects a message, and acts on it with buttons and shortcuts", async () => {
   const { page, playground, last, key } = await openPlayground();
   const message = "From node 1 to node 2: New entries";
   await page.enter("What to write", " नमस्ते जग ");
@@ -167,7 +167,7 @@ test("a message is chosen, let go of, and dealt with by its buttons and keys", a
   expect(playground.choice).toBeUndefined();
 });
 
-test("what can be done to a node is one command each, and depends on how the node is", async () => {
+test("each node action runs one command, and depends on the node's state", async () => {
   const { page, playground, last, key } = await openPlayground();
   for (const things of [
     { "Cut its power": "crash 2", "Start it again": "restart 2" },
@@ -196,7 +196,7 @@ test("what can be done to a node is one command each, and depends on how the nod
   expect(last()).toBe("change 1 v4");
 });
 
-test("time is run, paused, and gone through step by step, until the page is left", async () => {
+test("runs, pauses and steps through time, and cleans up on unmount", async () => {
   const { page, playground, last } = await openPlayground();
   const places: number[] = [];
   for (const name of ["One step back", "One step on", "One step on"]) {
@@ -208,7 +208,7 @@ test("time is run, paused, and gone through step by step, until the page is left
   await page.press("Run");
   await page.until(() => playground.at === 8 || undefined);
   await page.press("Pause");
-  // A tab that nobody looks at would go on for hours.
+  // A hidden tab would otherwise run for hours.
   await page.press("Run");
   fire(document, "visibilitychange");
   expect(playground.isRunning).toBe(true);
@@ -222,7 +222,7 @@ test("time is run, paused, and gone through step by step, until the page is left
   expect(Observer.count).toBe(0);
 });
 
-test("the network is split and mended, nodes are added, and what was played is taken up again", async () => {
+test("partitions, heals, adds nodes, and reopens the user's own cluster", async () => {
   const { page, playground, last } = await openPlayground();
   await page.press("Split the network");
   await page.says("Nodes on one side");
@@ -246,7 +246,7 @@ test("the network is split and mended, nodes are added, and what was played is t
   expect([playground.view.nodes.length, location.hash]).toEqual([7, ""]);
 });
 
-test("a file that cannot be read, or is no story, is named, and what is shown stays", async () => {
+test("an unreadable or invalid file is reported, and the current story stays", async () => {
   const { page, playground } = await openPlayground();
   const choose = async (text: () => Promise<string>) => {
     await page.press("Stories");
@@ -264,7 +264,7 @@ test("a file that cannot be read, or is no story, is named, and what is shown st
   expect([playground.title, playground.at]).toEqual(["lesson.txt", 1]);
 });
 
-test("an address opens a story, what a link carries, or a new cluster, and changes nothing where it cannot", async () => {
+test("the URL opens a story, a link or a new cluster, and reports an invalid one", async () => {
   const { playground } = await openPlayground();
   const open = async (hash: string) => {
     location.hash = hash;
@@ -276,7 +276,7 @@ test("an address opens a story, what a link carries, or a new cluster, and chang
   expect(await open("#story=constructor")).toEqual(["First steps", 4, "there is no story constructor"]);
   expect(await open(`#play=${await pack("cluster 1\nrun\n")}`)).toEqual(["From a link", 2, undefined]);
   expect(await open("#play=x")).toEqual(["From a link", 2, expect.stringContaining("carries no story")]);
-  // As somebody finds who goes back to where the page began.
+  // This happens when a user navigates back to the start page.
   expect(await open("")).toEqual([undefined, 2, undefined]);
   expect(playground.view.nodes).toHaveLength(5);
 });

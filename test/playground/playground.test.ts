@@ -1,4 +1,4 @@
-// What the page does for those who play, without the page itself.
+// Tests the playground's state without its page.
 
 import { expect, onTestFinished, test, vi } from "vitest";
 import { Playground } from "../../src/playground/page/controller.js";
@@ -13,12 +13,12 @@ function commandsOf({ steps }: Playground): readonly string[] {
   return steps.map(({ command }) => command);
 }
 
-/** What can be taken up again. */
+/** Returns the stories that can be reopened. */
 function recentOf({ recent }: Playground): readonly string[] {
   return recent.map(({ title = "played", steps, at }) => `${title} ${at}/${steps.length}`);
 }
 
-test("what was done by hand is left when a story is opened, and can be taken up again", () => {
+test("a manual session can be reopened after a story is opened", () => {
   const playground = new Playground();
   playground.open(STORY, undefined);
   playground.do("restart 1");
@@ -32,7 +32,7 @@ test("what was done by hand is left when a story is opened, and can be taken up 
   expect(recentOf(playground)).toEqual(["played 6/6"]);
 });
 
-test("a story is left as it was when somebody takes another way, and not when that cannot be", () => {
+test("branching off a story keeps the original, unless the command is refused", () => {
   const playground = new Playground();
   playground.open(STORY, "a story", 4);
   playground.do("restart 9");
@@ -46,7 +46,7 @@ test("a story is left as it was when somebody takes another way, and not when th
   expect(recentOf(playground)).toEqual(["a story 5/5"]);
 });
 
-test("a story whose nodes are led by hand is not left for what cannot be", () => {
+test("a refused command does not branch off a story with manually driven nodes", () => {
   const playground = new Playground();
   playground.open(readStory("cluster 1 2 3\ncampaign 1\nstabilize\ncrash 1", "s"), "a story", 2);
   const seen = playground.view.nodes;
@@ -59,7 +59,7 @@ test("a story whose nodes are led by hand is not left for what cannot be", () =>
   expect(recentOf(playground)).toEqual(["a story 2/4"]);
 });
 
-test("one message is delivered, though its sender has another like it to send", () => {
+test("delivers only the selected message, even if its sender has a similar one", () => {
   const playground = new Playground();
   const begun = "cluster 1 2 3\ncampaign 1\nstabilize\npropose 1 a\nprocess-ready 1\npropose 1 b";
   playground.open(readStory(begun, "s"), undefined);
@@ -69,14 +69,14 @@ test("one message is delivered, though its sender has another like it to send", 
   expect(playground.finished.map(({ flight: { number } }) => number)).toEqual([flight?.number]);
 });
 
-test("time goes on by itself until it is paused: quickly where it ticks, and so that a story can be read", () => {
+test("autoplay runs until it is paused, with slower steps in a story", () => {
   vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout", "performance"] });
   onTestFinished(() => void vi.useRealTimers());
   const playground = new Playground();
   const changes = vi.fn();
   const stop = playground.onChange(changes);
   playground.open(STORY, "a story", 1);
-  /** The place after each of these times. */
+  /** Returns the step after each of these delays. */
   const placesAfter = (...times: readonly number[]) =>
     times.map((ms) => {
       vi.advanceTimersByTime(ms);
@@ -86,14 +86,14 @@ test("time goes on by itself until it is paused: quickly where it ticks, and so 
   playground.run();
   expect(vi.getTimerCount()).toBe(1);
   expect(placesAfter(1_799, 1, 1_800, 1_800, 1_800)).toEqual([1, 2, 3, 4, 5]);
-  // A story ends where its author ended it.
+  // Autoplay stops at the end of a story.
   expect([playground.isRunning, vi.getTimerCount()]).toEqual([false, 0]);
 
   playground.setSpeed(2);
   playground.run();
   expect(playground.nextStepAtMs).toBe(performance.now() + 250);
   expect(placesAfter(249, 1, 250)).toEqual([5, 6, 7]);
-  // Also while it runs, and from then on.
+  // A new speed takes effect while it runs.
   playground.setSpeed(4);
   expect([vi.getTimerCount(), ...placesAfter(124, 1)]).toEqual([1, 7, 8]);
   expect(playground.finished).toEqual([]);
@@ -116,7 +116,7 @@ test("time goes on by itself until it is paused: quickly where it ticks, and so 
   expect(changes).not.toHaveBeenCalled();
 });
 
-test("a story that was only looked at is not kept", () => {
+test("a story that was only viewed is not kept", () => {
   const playground = new Playground();
   playground.open(STORY, "a story", 1);
   playground.next();
@@ -124,7 +124,7 @@ test("a story that was only looked at is not kept", () => {
   expect(playground.recent).toEqual([]);
 });
 
-test("a node that joins waits as long for a leader as the others do, each for a time of its own", () => {
+test("a new node has the same election timeout range and its own seed", () => {
   const playground = new Playground();
   playground.open(STORY.slice(0, 4), undefined);
   playground.addNode();

@@ -1,9 +1,9 @@
-// The page notices when Raft breaks a promise, as a core with a fault would.
+// The page detects violations of Raft's safety properties, which a faulty core would cause.
 
 import { expect, test } from "vitest";
 import { Safety, type SeenNode } from "../../src/playground/session/safety.js";
 
-/** @param terms of its entries, the first of which has the index 1 */
+/** @param terms the terms of its entries, starting at index 1 */
 function node(id: number, term: number, terms: readonly number[], committed: number, role = ""): SeenNode {
   const entries = terms.map((own, at) => ({ index: BigInt(at + 1), term: BigInt(own) }));
   return {
@@ -46,10 +46,10 @@ test.each<[string, readonly (readonly SeenNode[])[], readonly string[]]>([
     [[node(1, 4, [1, 2, 4], 1), node(2, 4, [1, 3, 4], 1)]],
     ["matching: nodes 1 and 2 differ at entry 2, and agree behind it"],
   ],
-])("it tells of %s", (_, steps, told) => {
+])("reports %s", (_, steps, told) => {
   const safety = new Safety();
   const violations = steps.map((nodes) => safety.check(nodes));
   expect(violations.flat().map(({ property, what }) => `${property}: ${what}`)).toEqual(told);
-  // What has not changed is not told again.
+  // An unchanged violation is not reported again.
   expect(safety.check(steps.at(-1) ?? [])).toEqual([]);
 });

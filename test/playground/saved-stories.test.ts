@@ -1,4 +1,4 @@
-// What was played outlives the page in its tab.
+// A played story survives a reload of its tab.
 
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { Playground } from "../../src/playground/page/controller.js";
@@ -13,7 +13,7 @@ afterEach(() => {
   vi.unstubAllGlobals();
 });
 
-/** A page that is loaded, and how it ends. */
+/** Simulates loading the page, and returns the ways to leave it. */
 function load() {
   const [window, document] = [new EventTarget(), new EventTarget()];
   vi.stubGlobal("addEventListener", window.addEventListener.bind(window));
@@ -28,7 +28,7 @@ function load() {
   };
 }
 
-test.each(["leave", "hide"] as const)("it can be taken up again when the page is loaded anew: %s", (end) => {
+test.each(["leave", "hide"] as const)("a story can be reopened after a reload: %s", (end) => {
   const first = load();
   expect(first.recent).toEqual([]);
   first.playground.open(STORY, "a story", 2);
@@ -39,7 +39,7 @@ test.each(["leave", "hide"] as const)("it can be taken up again when the page is
   first[end]();
   const second = load();
   expect(second.recent).toEqual([["a story", 2, 3]]);
-  // Nothing newer was played there.
+  // A story that is only opened does not replace the saved one.
   second.playground.open(STORY, undefined);
   second[end]();
   expect(load().recent).toEqual([["a story", 2, 3]]);
@@ -48,7 +48,7 @@ test.each(["leave", "hide"] as const)("it can be taken up again when the page is
   expect(load().recent).toEqual([[undefined, 7, 7]]);
 });
 
-test("a browser that keeps nothing, or something else, is no hindrance", () => {
+test("tolerates invalid or unavailable session storage", () => {
   for (const text of ["", "{", "7", "[]", '["t","1","run"]', '["t",1,7]', '["t",1,""]', '["t",1,"run ("]']) {
     sessionStorage.setItem("playground", text);
     expect(load().recent).toEqual([]);

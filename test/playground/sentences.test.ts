@@ -1,11 +1,11 @@
-// Every sentence that the playground has, each where it belongs.
+// Checks every sentence of the playground's narration in a situation that produces it.
 
 import { describe, expect, test } from "vitest";
 import { led, saidOf } from "./support/told.js";
 
 type Told = readonly [commands: readonly string[], ...said: string[]];
 
-/** Whoever is asked votes at once, and hears from no leader that keeps it from that. */
+/** Options under which a node grants its vote at once, even if it has just heard from a leader. */
 const FREE = "pre-vote=off check-quorum=off";
 const START = ["cluster 1 2 3", "automatic"];
 const WITHOUT_PRE_VOTE = ["cluster 1 2 3 4 pre-vote=off", "automatic", "campaign 1", "campaign 2"];
@@ -22,7 +22,7 @@ function tells(...cases: readonly Told[]): void {
   );
 }
 
-describe("what is done to nodes", () => {
+describe("actions on nodes", () => {
   tells(
     [["cluster 1 2 3"], "A cluster of nodes 1, 2 and 3. There is no leader yet."],
     [[...START, "node 4"], "Node 4 is there, empty. It waits to be added."],
@@ -63,7 +63,7 @@ describe("what is done to nodes", () => {
   );
 });
 
-describe("what is shown", () => {
+describe("inspection commands", () => {
   tells(
     [[...led(), "log"], "These are the logs."],
     [[...led(), "status"], "This is the state of every node."],
@@ -159,7 +159,7 @@ describe("elections", () => {
   );
 });
 
-describe("another leader", () => {
+describe("leadership transfers", () => {
   tells(
     [
       [...led(), "transfer 1 to=2"],
@@ -182,7 +182,7 @@ describe("another leader", () => {
   );
 });
 
-describe("what clients ask for", () => {
+describe("client requests", () => {
   tells(
     [
       [...led(), "propose 1 a"],
@@ -252,7 +252,7 @@ describe("logs and snapshots", () => {
   );
 });
 
-describe("changes of members", () => {
+describe("membership changes", () => {
   tells(
     [
       [...led(), "change 1 v4 l5 r3"],
@@ -318,7 +318,7 @@ describe("changes of members", () => {
   );
 });
 
-describe("messages that change nothing", () => {
+describe("messages without effect", () => {
   tells(
     [
       [...led(), "propose 1 a", "duplicate 2", "deliver 2 nth=1", "deliver 2 nth=1"],
@@ -377,6 +377,6 @@ test.each<[string, readonly string[]]>([
   ["Forwarded read", [...led(), "read 2 r"]],
   ["You may read", [...led(), "read 2 r", "deliver 1", "deliver 3", "deliver 1"]],
   ["Forwarded transfer", [...led(), "transfer 2 to=3"]],
-])("a message says what it is for: %s", (name, commands) => {
+])("a message is labelled: %s", (name, commands) => {
   expect(saidOf([...commands, "drop"]).join(" ")).toContain(`“${name}”`);
 });

@@ -1,4 +1,4 @@
-// A visit to the stage: back and forth in time, into a link and out of it, and into a file that is a test.
+// Tests a session's timeline, and saving it as a link or as a test file.
 
 import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
@@ -26,15 +26,15 @@ const BY_HAND = [
   "run",
 ].join("\n");
 
-/** All that can be seen, as text. */
+/** Returns the whole view as text. */
 function seen(session: Session): string {
   return JSON.stringify(session.view, (_, value: unknown) =>
     typeof value === "bigint" ? `${value}` : value,
   );
 }
 
-describe("the time line", () => {
-  test("shows the same world at a step, however one gets there", () => {
+describe("the timeline", () => {
+  test("a step shows the same state however it is reached", () => {
     const session = Session.of(readStory(BY_HAND, "by hand"));
     const end = seen(session);
     session.goTo(50);
@@ -47,14 +47,14 @@ describe("the time line", () => {
     expect(seen(session)).toBe(end);
   });
 
-  test("goes on from an earlier step, and forgets what had followed", () => {
+  test("a command at an earlier step discards the later ones", () => {
     const session = Session.of(readStory(BY_HAND, "by hand"));
     session.goTo(47);
     session.do("crash 4");
     expect(session.steps.map(({ command }) => command).slice(-2)).toEqual(["run", "crash 4"]);
   });
 
-  test("is not hurt by a command that cannot be", () => {
+  test("a refused command changes nothing", () => {
     const session = Session.of(readStory(BY_HAND, "by hand"));
     const before = seen(session);
     expect(() => session.do("tick 1 2 9")).toThrow("there is no node 9");
@@ -64,7 +64,7 @@ describe("the time line", () => {
     expect(() => session.do("what is (this")).toThrow('cannot read the argument at "(this"');
   });
 
-  test("has an end", () => {
+  test("the number of steps is limited", () => {
     const runs = "run ticks=1000\n".repeat(MAX_STEPS / 1_000);
     expect(() => Session.of(readStory(`cluster 1 2 3\n${runs}`, "long"))).toThrow(
       `at most ${MAX_STEPS} steps`,
@@ -72,8 +72,8 @@ describe("the time line", () => {
   });
 });
 
-describe("a story that was made by hand", () => {
-  test("survives a link", async () => {
+describe("hand-written stories", () => {
+  test("a story round-trips through a link", async () => {
     const lines = readStory(BY_HAND, "by hand");
     const packed = await pack(writeShort(lines));
     expect(packed).toMatch(/^[\w-]+$/);
@@ -81,7 +81,7 @@ describe("a story that was made by hand", () => {
     expect(writeShort(readStory(await unpack(packed), "link"))).toBe(writeShort(lines));
   });
 
-  test("is written as a file that is a test", () => {
+  test("a story is saved as a test file", () => {
     const written = writeTranscript(readStory(BY_HAND, "by hand"));
     expect(written).toContain("# Somebody trips over a cable.\ncrash 2\n----\n");
     expect(written).toContain("leads term 2");
@@ -89,7 +89,7 @@ describe("a story that was made by hand", () => {
     expect(writeShort(readStory(written, "again"))).toBe(writeShort(readStory(BY_HAND, "by hand")));
   });
 
-  test("may indent its commands, and end its lines as Windows does", () => {
+  test("commands can be indented, and lines can end in CRLF", () => {
     const text = "cluster 1 2 3\r\n  automatic\r\n\t# Time.\r\n  run ticks=2\r\n";
     expect(readStory(text, "by hand")).toMatchObject([
       { command: "cluster 1 2 3" },
@@ -108,19 +108,19 @@ describe("a story that was made by hand", () => {
     ["cluster 1 2 3\nrun 5", 'by hand:2: run has no use for "5"'],
     ["cluster 1\n----\nok\n\nrun\ncrash 1\n----\nok\n", 'by hand:5: "run" has no ---- in the line after it'],
     ["# To be written.\n", "by hand has no commands"],
-  ])("says in which line it is wrong: %j", (text, why) => {
+  ])("an error names its line: %j", (text, why) => {
     expect(() => Session.of(readStory(text, "by hand"))).toThrow(why);
   });
 });
 
-test("a story of many thousand steps survives a link", async () => {
+test("a story with thousands of steps round-trips through a link", async () => {
   const draw = randomIntOf(1);
   const word = () => draw(0, 2 ** 32).toString(36);
   const story = Array.from({ length: 12_000 }, () => `propose 1 ${word()}${word()}${word()}\n`).join("");
   expect((await unpack(await pack(story))) === story).toBe(true);
 });
 
-test("an address that carries no story is refused, and one that unpacks to very much", async () => {
+test("rejects a link that is invalid or unpacks to more than 1 MB", async () => {
   await expect(unpack("abc")).rejects.toThrow();
   const long = "run\n".repeat(250_000);
   expect((await unpack(await pack(long))) === long).toBe(true);
@@ -129,19 +129,19 @@ test("an address that carries no story is refused, and one that unpacks to very 
   await expect(unpack(packed)).rejects.toThrow("at most 1000000 bytes");
 });
 
-/** Without comments and the empty lines between commands. */
+/** Returns the lines without comments and blank lines. */
 function happenings(transcript: string): string[] {
   return transcript.split("\n").filter((line) => line !== "" && !line.startsWith("#"));
 }
 
 const stories = readdirSync(FOLDER).filter((name) => name.endsWith(".txt"));
 
-test("every story stands in a chapter of the list", () => {
+test("every story is listed in a chapter", () => {
   const listed = Object.values(CHAPTERS).flatMap((names) => names.map((name) => `${name}.txt`));
   expect(listed.sort()).toEqual(stories.sort());
 });
 
-test.each(stories)("%s opens, breaks no promise, and is the same when it is saved", (name) => {
+test.each(stories)("%s opens, violates no safety property, and saves unchanged", (name) => {
   const text = readFileSync(join(FOLDER, name), "utf8");
   const session = Session.of(readStory(text, name));
   expect(session.steps.flatMap(({ violations }) => violations)).toEqual([]);

@@ -1,4 +1,4 @@
-// What can be done to the nodes and messages of a story, as its commands do it.
+// Tests the story commands that act on nodes and messages.
 
 import { describe, expect, test } from "vitest";
 import { parseCommand } from "../../src/playground/story/cases.js";
@@ -12,7 +12,7 @@ class Play {
     this.do("cluster 1 2 3", "automatic", "campaign 1", "stabilize", ...commands);
   }
 
-  /** What the last one shows. */
+  /** Runs the commands, and returns the output of the last one. */
   do(...commands: readonly string[]): string {
     return commands.map((command) => runVerb(this.stage, parseCommand(command))).at(-1) ?? "";
   }
@@ -23,7 +23,7 @@ class Play {
 }
 
 describe("messages", () => {
-  test("stay where they are until they are delivered, each by itself", () => {
+  test("a message stays in flight until it is delivered", () => {
     const play = new Play("propose 1 a");
     expect(play.wire).toEqual(["1→2", "1→3"]);
     expect(play.do("deliver 2")).toContain('1→2 MsgAppend term=2 after=2/2 commit=2 [3/2 "a"]');
@@ -31,14 +31,14 @@ describe("messages", () => {
     expect(play.do("status 3")).toBe("3: follower term=2 leader=1 last=2 commit=2 applied=2");
   });
 
-  test("are chosen by their order too, so that a later one can overtake", () => {
+  test("a later message can be selected by position and overtake an earlier one", () => {
     const play = new Play("propose 1 a", "propose 1 b", "deliver 2 nth=2");
     expect(play.do("deliver 1")).toContain("rejected");
     play.do("stabilize");
     expect(play.do("log 2")).toBe('2: 2/2 (empty), 3/2 "a", 4/2 "b"');
   });
 
-  test("can be lost, doubled and held up", () => {
+  test("messages can be dropped, duplicated and held", () => {
     const play = new Play("propose 1 a", "drop 3", "duplicate 2", "hold 2 nth=1");
     expect(play.wire).toEqual(["1→2", "1→2"]);
     play.do("stabilize");
@@ -50,7 +50,7 @@ describe("messages", () => {
 });
 
 describe("time", () => {
-  test("elects a leader that commits, with nobody doing anything by hand", () => {
+  test("ticks alone elect a leader that commits", () => {
     const play = new Play();
     play.stage.machines.forEach(({ id }) => void play.do(`crash ${id}`));
     const other = new Stage();
@@ -61,8 +61,8 @@ describe("time", () => {
   });
 });
 
-describe("a power cut", () => {
-  test("takes what the disk had not answered for, and nothing else", () => {
+describe("crashes", () => {
+  test("a crash loses only the writes that the disk had not confirmed", () => {
     const play = new Play("propose 1 kept", "stabilize", "disk 2 slow", "propose 1 lost", "deliver 2");
     expect(play.do("log 2")).toContain("lost");
     play.do("crash 2");
@@ -71,14 +71,14 @@ describe("a power cut", () => {
     expect(play.do("log 2")).toBe('2: 2/2 (empty), 3/2 "kept"');
   });
 
-  test("loses what comes meanwhile", () => {
+  test("messages to a crashed node are lost", () => {
     const play = new Play("crash 3", "propose 1 a");
     expect(play.do("deliver 3")).toContain("(lost)");
     play.do("stabilize");
     expect(play.do("status")).toContain("1: leader term=2 leader=1 last=3 commit=3");
   });
 
-  test("leaves a node without an answer when the disk was slow", () => {
+  test("an entry is not committed while the followers' disks are slow", () => {
     const play = new Play("disk 2 slow", "disk 3 slow", "propose 1 a", "stabilize");
     expect(play.do("status 1")).toContain("commit=2");
     expect(play.do("sync 2", "stabilize", "status 1")).toContain("commit=3");
@@ -86,14 +86,14 @@ describe("a power cut", () => {
 });
 
 describe("the network", () => {
-  test("breaks between groups, and loses what was under way when it heals", () => {
+  test("a partition blocks messages, and healing drops those in flight", () => {
     const play = new Play("partition 1", "propose 1 a", "stabilize", "status");
     expect(play.do("status 1")).toContain("last=3 commit=2");
     play.do("propose 1 b", "heal");
     expect(play.wire).toEqual([]);
   });
 
-  test("keeps both sides of a partition whole", () => {
+  test("nodes on the same side of a partition reach each other", () => {
     const stage = new Stage();
     const play = (command: string) => runVerb(stage, parseCommand(command));
     for (const command of ["cluster 1 2 3 4 5", "automatic", "partition 1 2", "campaign 3"]) play(command);
@@ -103,17 +103,17 @@ describe("the network", () => {
   });
 });
 
-test("the logs of all are shown although one is down", () => {
+test("log shows all nodes, even if one is down", () => {
   expect(new Play("crash 2").do("log")).toBe("1: 2/2 (empty)\n2: down\n3: 2/2 (empty)");
 });
 
-test("learners are named as node numbers are, or as a list", () => {
+test("learners can be given as a list", () => {
   const stage = new Stage();
   runVerb(stage, parseCommand("cluster 1 learners=(2, 3)"));
   expect(runVerb(stage, parseCommand("membership 1"))).toBe("voters=(1) learners=(2 3)");
 });
 
-test("a change of membership that leaves no voter changes nothing", () => {
+test("a membership change that leaves no voter has no effect", () => {
   const stage = new Stage();
   const play = (command: string) => runVerb(stage, parseCommand(command));
   for (const command of ["cluster 1", "automatic", "campaign 1"]) play(command);
@@ -121,7 +121,7 @@ test("a change of membership that leaves no voter changes nothing", () => {
   expect(play("membership 1")).toBe("voters=(1)");
 });
 
-describe("a command that cannot be", () => {
+describe("refused commands", () => {
   test.each([
     ["dance 1", 'there is no command "dance"'],
     ["constructor", 'there is no command "constructor"'],
@@ -146,11 +146,11 @@ describe("a command that cannot be", () => {
     expect(() => new Play(command)).toThrow(why);
   });
 
-  test("says so of a node that is down", () => {
+  test("refuses a command for a node that is down", () => {
     expect(() => new Play("crash 2", "campaign 2")).toThrow("node 2 is down: `restart 2` first");
   });
 
-  test("would fill the memory with messages or nodes", () => {
+  test("limits the number of messages and nodes", () => {
     const doubled = Array.from({ length: 20 }, () => "duplicate");
     expect(() => new Play("propose 1 a", ...doubled)).toThrow("at most 100000 messages can be in flight");
     const ids = Array.from({ length: 101 }, (_, at) => at + 4).join(" ");

@@ -1,11 +1,11 @@
-// A RawNode that looks at its invariants after every input, whoever makes it and however it is made.
+// A RawNode that checks its invariants after every input.
 
 import { RawNode } from "../../src/core/index.js";
 import { checkInvariants } from "../../src/core/raft/invariants.js";
 
 export class CheckedNode extends RawNode {}
 
-/** Changes nothing, and is asked all the time. */
+/** Members that change nothing and are called often, so they skip the check. */
 const QUESTIONS: ReadonlySet<string> = new Set(["constructor", "hasReady", "snap", "status"]);
 
 for (const [name, { value: method }] of Object.entries(Object.getOwnPropertyDescriptors(RawNode.prototype))) {

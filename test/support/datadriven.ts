@@ -1,10 +1,10 @@
-// Runs text cases in the format of cockroachdb/datadriven, whole folders of them.
+// Runs files and folders of test cases in the format of cockroachdb/datadriven.
 
 import { existsSync, readdirSync, readFileSync, statSync } from "node:fs";
 import { basename, join } from "node:path";
 import { type DatadrivenCase, DatadrivenSyntaxError, parseCases } from "../../src/playground/story/cases.js";
 
-/** Answers one case with its actual output. Made anew for every file, so that it may remember earlier cases. */
+/** Returns the actual output of one case. A new handler is created for each file, so it can keep state between cases. */
 export type DatadrivenHandler = (current: DatadrivenCase) => string;
 
 export interface DatadrivenFailure {
@@ -32,10 +32,7 @@ export function runText(text: string, file: string, handler: DatadrivenHandler):
   return { files: 1, cases: cases.length, failures };
 }
 
-/**
- * Runs one file, or every file of a folder and the folders in it, in the order of their names. Hidden files,
- * editors' backups and Markdown are not taken for cases.
- */
+/** Runs one file, or all files in a folder recursively, sorted by name. Skips hidden files, editor backups and Markdown. */
 export function runPath(path: string, newHandler: () => DatadrivenHandler): DatadrivenReport {
   const reports = caseFiles(path).map((file) => runText(readFileSync(file, "utf8"), file, newHandler()));
   return {
@@ -45,7 +42,7 @@ export function runPath(path: string, newHandler: () => DatadrivenHandler): Data
   };
 }
 
-/** A failure in words: where, and what differs line by line. */
+/** Formats a failure with its location, and the expected and actual output. */
 export function describeFailure({ file, line, command, expected, actual }: DatadrivenFailure): string {
   return `${file}:${line}: ${command}\n  expected:\n${indented(expected)}\n  actual:\n${indented(actual)}`;
 }

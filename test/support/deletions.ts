@@ -1,8 +1,6 @@
-// When a key is deleted, as somebody who watches it is told.
-
 import type { PlacementClient } from "../../src/placement/client/client.js";
 
-/** Resolves with the time, by `performance.now()`. */
+/** Resolves with the `performance.now()` at which a watch reports the deletion of the key. */
 export async function deletedMs(client: PlacementClient, key: string): Promise<number> {
   for await (const { changes } of client.watch({ key }, { fromRevision: 1n })) {
     if (changes.some(({ kind }) => kind === "delete")) return performance.now();

@@ -1,18 +1,18 @@
-// Log entries for tests: written as their terms, compared as `index/term`.
+// Builds log entries from their terms, and compares them as `index/term`.
 
 import { type Entry, newNormalEntry } from "../../src/core/index.js";
 
-/** Entries at neighbouring places from `firstIndex` on, one for each term. */
+/** Returns consecutive entries from `firstIndex` on, one for each term. */
 export function entriesAt(firstIndex: bigint, ...terms: readonly bigint[]): Entry[] {
   return terms.map((term, position) => newNormalEntry(term, firstIndex + BigInt(position)));
 }
 
-/** `index/term` of each, in order. */
+/** Returns the `index/term` of each entry. */
 export function places(entries: readonly Entry[]): string[] {
   return entries.map(({ index, term }) => `${index}/${term}`);
 }
 
-/** The code of the typed error that `input` throws; undefined if it throws none. */
+/** Returns the code of the error that `input` throws, or undefined if it does not throw. */
 export function errorCodeOf(input: () => unknown): unknown {
   try {
     input();

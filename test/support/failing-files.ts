@@ -1,5 +1,5 @@
-// Makes one file operation of a call fail: the first, the second and so on, until the call needs no more of them. Which ones there are
-// is the product's own matter, so that steps that are added later have their turn too.
+// Fails each file operation of a call in turn. The operations are discovered at run time, so that steps added later are covered
+// too.
 
 import fileSystem, { type FileHandle } from "node:fs/promises";
 import { syncBuiltinESMExports } from "node:module";
@@ -10,15 +10,15 @@ const MOST = 100;
 
 type Name = (typeof BY_PATH)[number] | (typeof BY_HANDLE)[number];
 
-/** One of a call's operations: the first `writeFile`, the second `rename`. */
+/** One file operation of a call, such as the first `writeFile` or the second `rename`. */
 interface Operation {
   readonly name: Name;
   readonly nth: number;
 }
 
 /**
- * Calls `run` with numbers from 0: once with nothing in the way, then so that each operation within what `run` passes to `failing` has
- * failed once. Resolves with the names of those that have failed.
+ * Calls `run` with attempt numbers from 0: first without a failure, then once for each file operation of the call that `run`
+ * passes to `failing`. Resolves with the names of the operations that were failed.
  */
 export async function failEachFileOperation(
   run: (attempt: number, failing: <T>(call: () => Promise<T>) => Promise<T>) => Promise<void>,
@@ -27,7 +27,7 @@ export async function failEachFileOperation(
   await run(0, (call) => failing(undefined, call, (name) => used.add(name)));
   const failed: Name[] = [];
   let attempt = 0;
-  // By name, because what goes on in the background may come before or after.
+  // Operations are counted per name, because background work can change their overall order.
   for (const name of used) {
     for (let nth = 0; ; nth += 1) {
       attempt += 1;
@@ -57,7 +57,7 @@ async function failing<T>(
   });
 }
 
-/** Runs `before` ahead of each file operation within `call`. The operation waits for what it returns, and fails with it. */
+/** Runs `before` ahead of each file operation within `call`. The operation waits for its result, and fails if that rejects. */
 export async function beforeFileOperations<T>(
   call: () => Promise<T>,
   before: (name: Name) => Promise<void> | undefined,

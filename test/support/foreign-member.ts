@@ -1,5 +1,5 @@
-// A member that runs another implementation: a RawNode with its log in memory behind an ordinary gRPC server, which serves and sends
-// SendRaftMessage and nothing else. Of the project it uses the core and the messages; docs/foreign-members.md describes it.
+// A member of another Raft implementation: a RawNode with an in-memory log behind a plain gRPC server, which serves and sends
+// only SendRaftMessage. It uses only this project's core and messages. See docs/foreign-members.md.
 
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { Client, credentials, Metadata, Server, ServerCredentials } from "@grpc/grpc-js";
@@ -27,9 +27,9 @@ export interface ForeignMemberOptions {
 }
 
 export class ForeignMember {
-  /** All commands that were applied. */
+  /** All applied commands, concatenated. */
   text = "";
-  /** How often a snapshot was taken over. */
+  /** The number of snapshots that were restored. */
   restored = 0;
   readonly node: RawNode;
   readonly #storage: MemoryStorage;
@@ -42,7 +42,7 @@ export class ForeignMember {
   private constructor(private readonly options: ForeignMemberOptions) {
     const { id, addresses, clusterId } = options;
     this.#storage = MemoryStorage.withConfState({ voters: [...addresses.keys()] });
-    // Slower to campaign than the others, so that it leads when it is told to.
+    // It campaigns later than the others, so that it leads only on request.
     const timeouts = { electionTick: 20, heartbeatTick: 2, randomInt: (_: number, max: number) => max - 1 };
     this.node = new RawNode(
       { id, applied: 1n, checkQuorum: true, preVote: true, ...timeouts },

@@ -1,15 +1,13 @@
-// What is still held by somebody after the garbage collector has been there.
-
 import { setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
 
 setFlagsFromString("--expose-gc");
 export const collectGarbage: () => void = runInNewContext("gc");
 
-/** Names of those that something still holds. */
+/** Runs the garbage collector, and returns the names of the objects that are still referenced. */
 export async function kept(all: ReadonlyMap<string, WeakRef<object>>): Promise<string[]> {
   let names: string[] = [];
-  // What the last turn of a promise had in hand goes a few turns later.
+  // Objects referenced by a promise's last reaction are released only a few turns later.
   for (let rounds = 0; rounds < 5; rounds += 1) {
     for (let turns = 0; turns < 3; turns += 1) await new Promise((resolve) => setImmediate(resolve));
     collectGarbage();

@@ -1,4 +1,4 @@
-// How much of the files in a folder this process has mapped and read. Linux tells; no other system does.
+// Returns the resident size of this process's memory mappings of files in `dir`. Works only on Linux.
 
 import { readFileSync } from "node:fs";
 

@@ -1,12 +1,12 @@
-// Callers of real nodes, and what they were promised: what was acknowledged is there once, with its own result; what was
-// refused for certain is not there; a read sees what was acknowledged before it began.
+// Makes calls to real nodes and checks their guarantees: an acknowledged command is applied once with its own result, a
+// definitely refused command is never applied, and a read sees all earlier acknowledged writes.
 
 import { RaftNodeError, type RaftNodeErrorCode } from "../../src/node/errors.js";
 import type { ReadIndexOptions } from "../../src/node/requests/reads.js";
 import type { Group, Station } from "./node-harness.js";
 import { bytesOf, textOf } from "./node-machine.js";
 
-/** After these a command is certain never to be applied; after others it may be, as the error says. */
+/** After these codes, a command is never applied. After others, `mayBeApplied` decides. */
 const CERTAIN: ReadonlySet<RaftNodeErrorCode> = new Set([
   "notLeader",
   "proposalDropped",
@@ -17,7 +17,7 @@ const CERTAIN: ReadonlySet<RaftNodeErrorCode> = new Set([
 ]);
 
 export class Callers {
-  /** How often calls ended in which way. */
+  /** The number of calls with each outcome. */
   readonly outcomes = new Map<string, number>();
   readonly #acknowledged: string[] = [];
   readonly #refused: string[] = [];
@@ -59,7 +59,7 @@ export class Callers {
     );
   }
 
-  /** A call that changes the group, and may fail. */
+  /** Tracks a call that changes the group and may fail. */
   ask(change: Promise<unknown>): void {
     change.then(
       () => this.count("changed"),
@@ -67,7 +67,7 @@ export class Callers {
     );
   }
 
-  /** @throws what is no answer to a caller */
+  /** Counts a failed call. @throws the error itself if it is not a RaftNodeError */
   failed(call: string, error: unknown): RaftNodeError {
     if (!(error instanceof RaftNodeError)) throw error;
     this.count(`${call}${error.code}`);
@@ -78,7 +78,7 @@ export class Callers {
     this.outcomes.set(what, (this.outcomes.get(what) ?? 0) + 1);
   }
 
-  /** What was promised and is not so, in a group that has come to rest. Empty: all is well. */
+  /** Returns the violated guarantees of a settled group. */
   complaints(group: Group, leader: Station): readonly string[] {
     const broken = [...this.#broken];
     const { commands } = leader.machine;

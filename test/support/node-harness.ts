@@ -1,4 +1,4 @@
-// A group of real RaftNodes on ports in memory and a clock that the test moves.
+// A group of real RaftNodes on in-memory ports, with a manual clock.
 
 import { create } from "@bufbuild/protobuf";
 import { newConfState } from "../../src/core/messages.js";
@@ -56,14 +56,14 @@ export class Group {
 
   private constructor(private readonly options: TestOptions) {}
 
-  /** A group of these voters, all started, without a leader yet. */
+  /** Starts a group of these voters, without a leader yet. */
   static async of(ids: readonly NodeId[], options: TestOptions = {}): Promise<Group> {
     const group = new Group(options);
     for (const id of ids) await group.add(id, bootstrapMembership(ids));
     return group;
   }
 
-  /** A group with a leader: the first of these ids, because it alone is given time to campaign. */
+  /** Starts a group with a leader: the first ID, because only that node is given time to campaign. */
   static async led(ids: readonly NodeId[], options: TestOptions = {}): Promise<Group> {
     const group = await Group.of(ids, options);
     await group.elect();
@@ -97,11 +97,11 @@ export class Group {
     return this.#start(id, log, snapshots, new NotebookMachine(), options);
   }
 
-  /** Kills the node: what was not durable is gone. */
+  /** Kills the node. Data that was not durable is lost. */
   crash(id: NodeId): Station {
     const station = this.at(id);
     this.network.disconnect(id);
-    // Nothing of the dead process reaches the disk any more.
+    // No write of the dead process reaches the disk.
     station.log.fail(new Error("crashed"));
     station.snapshots.readers.clear();
     this.#hasCrashed = true;
@@ -119,7 +119,7 @@ export class Group {
     );
   }
 
-  /** Lets time pass until a leader is known to all of its members that are up. Returns it. */
+  /** Advances time until all running members know the leader, and returns it. */
   async elect(): Promise<Station> {
     for (let ticks = 0; ticks < 200; ticks += 1) {
       const leader = this.leader();
@@ -134,7 +134,7 @@ export class Group {
     throw new Error(`no leader was elected\n${known.join("\n")}`);
   }
 
-  /** The members that are up, as this one knows them. */
+  /** Returns the running members, according to this node's membership. */
   membersOf({ node }: Station): readonly Station[] {
     return this.stations.filter(({ id }) => isMember(node.membership, id));
   }
@@ -147,14 +147,14 @@ export class Group {
     );
   }
 
-  /** Proposes on a node and lets the group work until the answer is there. */
+  /** Proposes on a node, and runs the group until the result is there. */
   async propose(id: NodeId, text: string): Promise<string> {
     const answer = this.node(id).propose(bytesOf(text));
     await this.settled(answer);
     return textOf((await answer).result);
   }
 
-  /** Lets the group work without time passing, then a few ticks, until the promise has ended. */
+  /** Runs the group until the promise has settled: first without time passing, then for up to `ticks` ticks. */
   async settled(promise: Promise<unknown>, ticks = 100): Promise<void> {
     let ended = false;
     promise.then(
@@ -169,7 +169,7 @@ export class Group {
     for (let tick = 0; tick < ticks && !ended; tick += 1) await this.clock.advance(TICK_MS);
   }
 
-  /** @throws when a node leaves anything behind */
+  /** Stops all nodes. @throws if a node leaks anything */
   async stop(): Promise<void> {
     for (const station of this.stations) {
       const stopped = station.node.stop({ handOverMs: 1 });
@@ -177,7 +177,7 @@ export class Group {
       await stopped;
       await requireEnded(station);
     }
-    // The timers of a process that was killed go on here.
+    // The timers of a crashed node keep running in this simulation.
     if (!this.#hasCrashed && this.clock.timerCount > 0)
       throw new Error(`all nodes have stopped, and ${this.clock.timerCount} timers go on`);
   }
@@ -204,7 +204,7 @@ export class Group {
       transport: this.network.connect(snapshots, record),
       clock: this.clock,
       logger: loggerTo(warnings),
-      // Spread evenly and never twice the same in a row: elections end, and always the same way.
+      // Evenly spread and never the same twice in a row, so that elections terminate deterministically.
       randomInt: (min, max) => min + ((this.#draw++ * 7) % (max - min)),
       tickIntervalMs: TICK_MS,
       ...given,
@@ -235,8 +235,8 @@ export function bootstrapMembership(ids: readonly NodeId[]): MembershipRecord {
 }
 
 /**
- * @throws unless everybody who called the node has been answered, whoever calls now learns that nothing is done, and the node has let go
- *   of the state, the snapshots and the disk.
+ * @throws unless all calls have settled, new calls are rejected with mayBeApplied false, and the node has released the state, the
+ *   snapshots and the disk.
  */
 async function requireEnded({ node, machine, snapshots, log }: Station): Promise<void> {
   const { pendingProposals, pendingReads } = node.status();
@@ -249,7 +249,7 @@ async function requireEnded({ node, machine, snapshots, log }: Station): Promise
   if (log.space.isWatched) throw new Error(`node ${node.id} has stopped, and watches the room on its disk`);
 }
 
-/** The error that a call ended with. */
+/** Returns the RaftNodeError that a call rejects with. */
 export async function errorOf(promise: Promise<unknown>): Promise<RaftNodeError> {
   const error: unknown = await promise.then(
     () => "nothing went wrong",

@@ -1,9 +1,9 @@
-// Which processes live, as all nodes of a test see it.
+// A fake of process liveness that all nodes of a test share.
 
 import type { NodeId } from "../../src/core/types.js";
 import type { Cancel, PeerLiveness } from "../../src/node/ports.js";
 
-/** As the process of this node knows it: of itself, a process is told nothing. */
+/** Returns the view of one node. A process gets no liveness information about itself. */
 export function seenBy(self: NodeId, liveness: PeerLiveness): PeerLiveness {
   return {
     isAlive: (id) => id !== self && liveness.isAlive(id),

@@ -1,4 +1,4 @@
-// A state machine that keeps the commands it was given, as text. A test can hold it up, break it, and crash it.
+// A state machine that records its commands as text. Tests can block it, make it throw, and crash it.
 
 import type { LogIndex } from "../../src/core/types.js";
 import type { Command, StateMachine, StateMachineSnapshot } from "../../src/node/ports.js";
@@ -14,16 +14,16 @@ interface MachineState {
 export class NotebookMachine implements StateMachine {
   commands: string[];
   closed = false;
-  /** What `apply` waits for before it does anything. */
+  /** `apply` and `restore` wait for this promise first. */
   gate: Promise<void> | undefined;
   /** A command with this text throws. */
   poison: string | undefined;
-  /** While true, what is applied would not survive a crash. */
+  /** While true, applied commands do not survive a crash. */
   lazy = false;
   /** The sizes of the batches that `apply` was called with. */
   readonly batches: number[] = [];
   readonly restoredAt: LogIndex[] = [];
-  /** Handed out and not released yet. */
+  /** Snapshots that have not been released yet. */
   readonly pinned = new Set<StateMachineSnapshot>();
   #appliedIndex: LogIndex;
   #durable: MachineState;
@@ -60,7 +60,7 @@ export class NotebookMachine implements StateMachine {
     return results;
   }
 
-  /** Makes what is applied survive a crash. */
+  /** Makes the applied state durable. */
   sync(): void {
     this.#durable = { appliedIndex: this.#appliedIndex, commands: [...this.commands] };
   }

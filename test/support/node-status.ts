@@ -1,4 +1,4 @@
-// What a node would say of itself that is well and leads a group of three, in which nothing has happened yet.
+// Builds the status of a healthy leader of a new three-node group.
 
 import { newConfState } from "../../src/core/messages.js";
 import { membershipOf } from "../../src/node/membership/membership.js";

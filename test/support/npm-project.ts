@@ -1,5 +1,5 @@
-// An empty folder outside the checkout, into which npm installs the package as any project has it. What npm has in its
-// cache since `npm ci` is enough: the network is asked only where that is gone.
+// An empty project outside the checkout, into which npm installs the package as a user would. The cache that `npm ci` filled is
+// enough: npm uses the network only for what is missing there.
 
 import { execFileSync } from "node:child_process";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
@@ -17,7 +17,7 @@ export class NpmProject {
   constructor(type: "module" | "commonjs") {
     const about = { name: "project", version: "1.0.0" };
     writeFileSync(join(this.folder, "package.json"), JSON.stringify({ ...about, private: true, type }));
-    // The versions of the lock file are those that the cache has; without it npm would ask what the newest are.
+    // The cache has the versions of the lock file. Without a lock file, npm would look up the newest ones.
     const lock: Lock = JSON.parse(readText("package-lock.json"));
     const used = Object.entries(lock.packages).filter(([path, { dev }]) => path !== "" && dev !== true);
     const packages = { "": about, ...Object.fromEntries(used) };
@@ -25,7 +25,7 @@ export class NpmProject {
     writeFileSync(join(this.folder, "package-lock.json"), text);
   }
 
-  /** `npm install SPEC` */
+  /** Runs `npm install <spec>`. */
   install(spec: string): void {
     npm(this.folder, "install", "--no-audit", "--no-fund", "--prefer-offline", spec);
   }
@@ -34,12 +34,12 @@ export class NpmProject {
     writeFileSync(join(this.folder, name), text);
   }
 
-  /** What Node.js prints there; a failure holds what it printed instead. */
+  /** Runs Node.js in the project and returns its output. On failure, the error contains the output. */
   node(...words: readonly string[]): string {
     return this.#run(process.execPath, words);
   }
 
-  /** What the installed command prints. */
+  /** Runs the installed CLI and returns its output. */
   command(...words: readonly string[]): string {
     return this.#run(join(this.folder, "node_modules", ".bin", "placement-center"), words);
   }
@@ -54,7 +54,7 @@ export class NpmProject {
   }
 }
 
-/** What npm prints. */
+/** Runs npm and returns its output. */
 export function npm(folder: string, ...words: readonly string[]): string {
   return execFileSync("npm", words, { cwd: folder, encoding: "utf8", stdio: ["ignore", "pipe", "pipe"] });
 }

@@ -1,4 +1,4 @@
-// Which files of a folder this process has open, also those that have lost their name. Linux tells; no other system does.
+// Returns the files in `dir` that this process has open, including unlinked ones. Works only on Linux.
 
 import { readdirSync, readlinkSync } from "node:fs";
 
@@ -8,7 +8,7 @@ export function openFiles(dir: string): string[] {
       const path = readlinkSync(`/proc/self/fd/${descriptor}`);
       return path.startsWith(dir) ? [path] : [];
     } catch {
-      // The one that the list was read with.
+      // The descriptor that was used to read the list is already closed.
       return [];
     }
   });

@@ -1,4 +1,4 @@
-// The stock servers that an application can mount a node into, on the loopback.
+// Starts the standard servers into which an application can mount a node, on the loopback interface.
 
 import { once } from "node:events";
 import { createSecureServer, createServer, type Http2Session, type SecureServerOptions } from "node:http2";

@@ -1,6 +1,5 @@
-// Ports for nodes that a test starts, and starts again: nobody else gets them for as long as the test's process lives. They
-// lie below those that systems hand out by themselves, and a UDP socket of the same number tells other tests that a port is
-// taken, whether or not a node listens there now.
+// Reserves ports for the lifetime of the test process, so that nodes can be restarted on them. The ports are below the ephemeral
+// range. A UDP socket with the same number marks a port as taken for other tests, whether or not a node is listening.
 
 import { createSocket, type Socket } from "node:dgram";
 import { listenProblem } from "../../src/cli/processes/ports.js";
@@ -9,7 +8,7 @@ const HOST = "127.0.0.1";
 const FIRST = 12_000;
 const END = 32_000;
 
-/** So many in a row; the first is a multiple of `step`. */
+/** Reserves `count` consecutive ports. The first is a multiple of `step`. */
 export async function freePorts(count: number, step = 1): Promise<number[]> {
   for (;;) {
     const first = Math.ceil((FIRST + Math.random() * (END - FIRST - count - step)) / step) * step;
@@ -21,7 +20,7 @@ export async function freePorts(count: number, step = 1): Promise<number[]> {
   }
 }
 
-/** Undefined: another test has it. */
+/** Resolves with undefined if another test has reserved the port. */
 function claim(port: number): Promise<Socket | undefined> {
   return new Promise((resolve) => {
     const socket = createSocket("udp4").unref();

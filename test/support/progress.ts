@@ -1,4 +1,4 @@
-// What a leader knows of a peer, for tests that are about some of it.
+// Builds a peer's progress with defaults for the fields that a test does not care about.
 
 import type { ProgressStatus } from "../../src/core/status.js";
 

@@ -1,9 +1,9 @@
-// How property tests run: always the same cases, unless PROPERTY_SEED or PROPERTY_RUNS says otherwise. With PROPERTY_FACTOR each runs
-// so many times as often (`npm run test:properties`). fast-check prints the seed and the smallest counterexample of a failure.
+// Property tests always run the same cases, unless PROPERTY_SEED or PROPERTY_RUNS is set. PROPERTY_FACTOR multiplies the number
+// of runs (`npm run test:properties`). On failure, fast-check prints the seed and the smallest counterexample.
 
 import fc from "fast-check";
 
-// Otherwise an array with at most 60 elements has some 10: too few steps for a history in which something goes wrong.
+// Without this, an array with a maximum of 60 elements gets about 10, too few steps to expose a bug.
 fc.configureGlobal({ ...fc.readConfigureGlobal(), defaultSizeToMaxWhenMaxSpecified: true });
 
 const DEFAULT_SEED = 4_321;

@@ -1,8 +1,8 @@
-// Time for tests of what takes no `Clock`, like the client: it passes only when nothing else happens.
+// Simulated time for code that takes no `Clock`, such as the client. Time advances only when the event loop is otherwise idle.
 
 import { vi } from "vitest";
 
-/** For `vi.useFakeTimers`: what needs no time goes on by itself. */
+/** Options for `vi.useFakeTimers` that leave immediates and microtasks real. */
 export const SIMULATED_TIMERS: Parameters<typeof vi.useFakeTimers>[0] = {
   toFake: ["setTimeout", "clearTimeout", "setInterval", "clearInterval", "performance", "Date"],
 };
@@ -10,7 +10,7 @@ export const SIMULATED_TIMERS: Parameters<typeof vi.useFakeTimers>[0] = {
 const TURNS_PER_STEP = 25;
 const STEP_MS = 20;
 
-/** Lets time pass, a little after every few turns of the event loop, until the answer is there. */
+/** Advances time a little after every few turns of the event loop, until the promise settles. */
 export async function inTime<T>(answer: Promise<T>): Promise<T> {
   let hasEnded = false;
   const end = () => {
@@ -24,10 +24,13 @@ export async function inTime<T>(answer: Promise<T>): Promise<T> {
   return answer;
 }
 
-/** For short time limits on real sockets whose both ends are in this process: a busy machine changes nothing. */
+/**
+ * Runs in simulated time, so that a busy machine cannot trigger short timeouts on real sockets. Both ends must be in this
+ * process.
+ */
 export function inSimulatedTime<T>(run: () => Promise<T>): Promise<T> {
   const nowMs = Math.ceil(performance.now());
-  // It would begin at 0, before the times that were noted so far.
+  // The fake `performance.now()` would start at 0, before the timestamps recorded so far.
   vi.useFakeTimers({ ...SIMULATED_TIMERS, now: Date.now() - nowMs }).advanceTimersByTime(nowMs);
   return inTime(run()).finally(() => vi.useRealTimers());
 }

@@ -1,23 +1,21 @@
-// Everything that a value holds, as text that is equal exactly when the values are: fields in order of their names,
-// numbers and bytes spelled out, and private `#fields` too, which only the debugger's view of an object shows. A field
-// that is added to the core later is in the image without anybody thinking of it.
+// Serialises a value as text that is equal exactly when the values are. Fields are sorted by name, and private `#fields` are read
+// through the inspector. Fields added to the core later are included automatically.
 
 import { Session } from "node:inspector";
 import type { RawNode } from "../../src/core/index.js";
 
 /**
- * What is worked out from the rest when it is needed: whether that has happened yet is no state.
- * `#scratch` means nothing between two calls, `#sortedIds` is filled by the first who asks.
- * `heldPreVote` is an input that has not been handled yet, like a message that is still in the network.
+ * Fields that are not state. `#scratch` has no meaning between calls, and `#sortedIds` is computed lazily. `heldPreVote` is an
+ * input that has not been handled yet, like a message that is still in the network.
  */
 const DERIVED: ReadonlySet<string> = new Set(["#scratch", "#sortedIds", "heldPreVote"]);
 
-/** A node with all that it knows: role, log, tracker, outbox, what it has handed out, and its storage. */
+/** Serialises a node's whole state: role, log, tracker, outbox, outstanding Readys and storage. */
 export function stateImage(node: RawNode): string {
   return imageOf(node);
 }
 
-/** One line for each value that is reachable, `path = text`. An object that comes up again is `see path`. */
+/** Returns one line per reachable value, as `path = text`. A repeated object is written as `see path`. */
 export function imageOf(value: unknown): string {
   const lines: string[] = [];
   const known = new Map<object, string>();
@@ -78,7 +76,7 @@ function fieldsOf(holder: object): Field[] {
 
 const hiding = new Map<object, boolean>();
 
-/** Only a class with a `#` in its source has private fields: the debugger, which takes its time, is asked about no others. */
+/** Only a class with a `#` in its source can have private fields. The inspector is slow, so it is not used for others. */
 function mayHide(holder: object): boolean {
   const prototype: unknown = Object.getPrototypeOf(holder);
   if (!isObject(prototype)) return false;
@@ -89,7 +87,7 @@ function mayHide(holder: object): boolean {
   return answer;
 }
 
-/** Where the debugger and this file hand each other values. */
+/** Passes values between the inspector and this module. */
 const exchange: { holder: object | undefined; taken: unknown } = { holder: undefined, taken: undefined };
 const EXCHANGE = "stateImageExchange";
 Object.defineProperty(globalThis, EXCHANGE, { value: exchange, configurable: true });
@@ -129,7 +127,7 @@ function plainValue(remote: Record<string, unknown>): unknown {
   return exchange.taken;
 }
 
-/** A session on its own thread answers before `post` returns. */
+/** An inspector session on the current thread responds before `post` returns. */
 function ask(method: string, parameters: object): Record<string, unknown> {
   let answer: unknown;
   session.post(method, parameters, (error, result?: object) => {

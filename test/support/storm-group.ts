@@ -1,6 +1,5 @@
-// Five RawNodes with their disks, the messages between them, and a checker: after every input the invariants of
-// the node hold, and those of the group: one leader a term, one history, no stale read. What happens, and when, is up to
-// whoever drives it: a random storm (storm.ts), or the pairs of test/core/pairs.
+// Five RawNodes with their disks and messages. After every input, it checks the node's invariants and those of the group: one
+// leader per term, one history and no stale reads. It is driven by storm.ts or by the tests in test/core/pairs.
 
 import {
   type ConfChangeV2,
@@ -20,13 +19,13 @@ import {
 import { checkInvariants } from "../../src/core/raft/invariants.js";
 import { bytes, text } from "./test-node.js";
 
-/** Something written by a node, in order: replaying a prefix gives the disk after a crash. */
+/** One write of a node. Replaying a prefix of the writes gives the disk after a crash. */
 type Write = (storage: MemoryStorage) => void;
 
 interface DiskBatch {
   readonly number: number;
   readonly persistedMessages: readonly Message[];
-  /** How many writes are durable when this batch is. */
+  /** The number of writes that are durable once this batch is. */
   readonly writes: number;
 }
 
@@ -35,7 +34,7 @@ export class StormNode {
   durableWrites = 0;
   inProgress: DiskBatch[] = [];
   toApply: Entry[] = [];
-  /** Saved atomically with what is applied, as a state machine does. */
+  /** Saved atomically with the applied state, as a state machine does. */
   applied = 1n;
   confState: ConfState;
   confIndex = 1n;
@@ -77,7 +76,7 @@ export class StormNode {
     if (this.storage !== undefined) write(this.storage);
   }
 
-  /** The node as it is after a crash. What the state machine has applied was durable with it. */
+  /** Rebuilds the node after a crash. The applied state is always durable. */
   boot(): [MemoryStorage, RawNode] {
     this.writes.length = this.durableWrites;
     const storage = new MemoryStorage();
@@ -94,17 +93,17 @@ export type NodeFactory = (config: ConfigInput, storage: MemoryStorage) => RawNo
 
 export class StormGroup {
   readonly nodes: ReadonlyMap<NodeId, StormNode>;
-  /** Under way, in the order in which they were sent. */
+  /** Messages in flight, in the order in which they were sent. */
   readonly wire: Message[] = [];
-  /** `from>to` of every direction in which nothing gets through. */
+  /** The blocked directions, as `from>to`. */
   readonly blocked = new Set<string>();
   readonly #leaders = new Map<bigint, NodeId>();
-  /** The one history: what was committed at each index, wherever it was seen first. */
+  /** The entry that was first seen committed at each index. */
   readonly #history = new Map<bigint, string>();
   #highestCommitted = 1n;
-  /** What each read must at least see. */
+  /** The minimum index that each read must see. */
   readonly #reads = new Map<string, bigint>();
-  /** Counted, so that a storm in which nothing happened does not pass for one that was survived. */
+  /** Counters that keep a run in which nothing happened from passing. */
   readonly seen = { elections: 0, commits: 0, reads: 0, crashes: 0, confChanges: 0, snapshots: 0 };
 
   /** Nodes 1 to 3 are voters; 4 and 5 wait to be added. */
@@ -119,7 +118,7 @@ export class StormGroup {
     );
   }
 
-  /** What was committed, place by place: `index/term/type/data`. */
+  /** Returns the committed entries as `index/term/type/data`. */
   history(): string[] {
     return [...this.#history].map(([index, content]) => `${index}/${content}`);
   }
@@ -129,7 +128,7 @@ export class StormGroup {
     checkInvariants(node.node.raft);
   }
 
-  /** The message arrives, unless the way is blocked. */
+  /** Delivers the message, unless its direction is blocked. */
   deliver(message: Message): void {
     const target = this.nodes.get(message.to);
     const blocked = this.blocked.has(`${message.from}>${message.to}`) || target === undefined;
@@ -161,7 +160,7 @@ export class StormGroup {
     for (const entry of ready.committedEntries) this.#record(node, entry);
   }
 
-  /** The disk has finished so many of the batches that were given to it. */
+  /** Completes this many of the pending disk batches. */
   persist(node: StormNode, batches: number): void {
     const done = node.inProgress.splice(0, batches);
     const last = done.at(-1);
@@ -177,7 +176,7 @@ export class StormGroup {
     if (hardState !== undefined) node.write((storage) => storage.setHardState(hardState));
   }
 
-  /** Synchronously durable, which an embedder may always choose. */
+  /** Persists the snapshot synchronously, which an embedder may always do. */
   #installSnapshot(node: StormNode, { snapshot, number }: Ready): void {
     const metadata = snapshot?.metadata;
     if (metadata?.confState === undefined) return;
@@ -194,7 +193,7 @@ export class StormGroup {
     this.on(node, () => node.node.advanceApplyTo(metadata.index));
   }
 
-  /** The next entry that waits for the state machine, if there is one. */
+  /** Applies the next committed entry, if there is one. */
   applyOne(node: StormNode): void {
     const entry = node.toApply.shift();
     if (entry === undefined) return;
@@ -210,7 +209,7 @@ export class StormGroup {
     }
     node.applied = entry.index;
     node.storage.setApplied(entry.index);
-    // The state machine is durable at once here, so the log must be too: nothing is applied that is not on disk.
+    // The state machine is durable immediately here, so only entries that are on disk may be applied.
     this.on(node, () => node.node.advanceApplyTo(entry.index));
   }
 
@@ -230,7 +229,7 @@ export class StormGroup {
   }
 
   read(node: StormNode, name: string): void {
-    // Of two reads under one name the answers cannot be told apart: each must satisfy the earlier one.
+    // Responses to two reads with the same name cannot be told apart, so each must satisfy the earlier read.
     if (!this.#reads.has(name)) this.#reads.set(name, this.#highestCommitted);
     this.on(node, () => node.node.readIndex(bytes(name)));
   }
@@ -246,8 +245,8 @@ export class StormGroup {
   }
 
   /**
-   * An embedder checks what it proposes against its own view: a change that cannot be applied stops every node.
-   * Without any changes: to leave a joint configuration.
+   * Validates a change before proposing it, as an embedder must: a change that cannot be applied stops every node. An empty
+   * change leaves a joint configuration.
    */
   proposeChange(leader: StormNode, change: ConfChangeV2): void {
     if (change.changes.length > 0 && this.#wouldFail(leader, change)) return;
@@ -276,7 +275,7 @@ export class StormGroup {
     if (upTo > node.storage.firstIndex()) node.write((storage) => storage.compact(upTo));
   }
 
-  /** @throws when two have led one term. */
+  /** @throws if two nodes have led the same term. */
   checkLeaders(): void {
     for (const { node } of this.nodes.values()) {
       if (node.raft.role.kind !== "leader") continue;
@@ -290,7 +289,7 @@ export class StormGroup {
     }
   }
 
-  /** All members have applied all that there is, and nothing that was committed is missing. */
+  /** Returns whether all members have applied the whole log and no committed entry is missing. */
   isInAgreement(): boolean {
     const leader = [...this.nodes.values()].find(({ isLeader }) => isLeader);
     if (leader === undefined || leader.node.raft.log.committed < this.#highestCommitted) return false;
@@ -303,13 +302,13 @@ export class StormGroup {
     });
   }
 
-  /** Where everybody stands, and what the leader knows of it. */
+  /** Describes the state of every node and the leader's view of their progress. */
   describe(): string {
     return [...this.nodes.values()]
       .flatMap(({ node }) => {
         const { role, term, log } = node.raft;
         const line = `${node.id} ${role.kind} t${term} c${log.committed} a${log.applied} [${log.firstIndex()}, ${log.lastIndex()}]`;
-        // A clone has only data, as what a test has cloned before.
+        // A clone contains only plain data.
         const { progress, confState } = structuredClone(node.status());
         if (progress === undefined) return [line];
         const plain = (_: string, value: unknown): unknown =>

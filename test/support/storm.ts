@@ -1,6 +1,5 @@
-// A whole cluster of RawNodes under one seed: messages are delayed, lost, doubled and reordered, disks take their
-// time, nodes crash and lose what was not on disk, membership, leadership and snapshots change all the while.
-// What must hold is in storm-group.ts.
+// Runs a cluster of RawNodes under seeded random faults: delayed, lost, duplicated and reordered messages, slow disks, crashes,
+// membership changes, leadership transfers and snapshots. The invariants are in storm-group.ts.
 
 import {
   ConfChangeTransition,
@@ -17,7 +16,7 @@ import { bytes } from "./test-node.js";
 export interface StormOptions {
   readonly seed: number;
   readonly events: number;
-  /** A RawNode that does something beside: the storm goes the same way as without it. */
+  /** Creates an instrumented RawNode, which must not change the course of the run. */
   readonly createNode?: NodeFactory;
 }
 
@@ -79,7 +78,7 @@ export class Storm {
     }
   }
 
-  /** Heals everything: then the group must elect, commit and agree. */
+  /** Ends all faults. The group must then elect a leader, commit and converge. */
   heal(): void {
     const group = this.#group;
     group.blocked.clear();
@@ -136,7 +135,7 @@ export class Storm {
     if (message.msgType === MessageType.MsgSnapshot) this.#group.reportSnapshot(message, "failure");
   }
 
-  /** Some of the work that waits: a Ready, a disk batch, some entries to apply. */
+  /** Does some of the pending work: a Ready, disk batches, and entries to apply. */
   #work(node: StormNode): void {
     const group = this.#group;
     if (node.node.hasReady()) group.takeReady(node);
@@ -154,7 +153,7 @@ export class Storm {
   }
 
   #read(node: StormNode): void {
-    // Now and then a context that is in use or was used: it must not confirm the wrong read.
+    // Sometimes reuse a context, which must not confirm the wrong read.
     this.#readCount += 1;
     const name = this.#random.chance(0.2)
       ? `r${this.#random.int(0, this.#readCount)}`

@@ -1,4 +1,4 @@
-// A state in memory of a few lines: adds up the numbers that it is given as text.
+// A minimal in-memory state that adds up numbers given as text.
 
 import type { MemoryState } from "../../src/node/memory-state-machine.js";
 

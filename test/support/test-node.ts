@@ -25,7 +25,7 @@ import type { Progress } from "../../src/core/tracker/progress.js";
 import { RawTestNode } from "../../src/testing/raw/raw-test-node.js";
 import { CheckedNode } from "./checked-node.js";
 
-/** What most of raft-rs's scenarios start from: no pre-vote, no check-quorum, 10 and 1 ticks, no size limits. */
+/** The defaults of most raft-rs scenarios: no pre-vote, no check-quorum, 10 election ticks, 1 heartbeat tick and no size limits. */
 export const PLAIN: Partial<ConfigInput> = {
   electionTick: 10,
   heartbeatTick: 1,
@@ -49,7 +49,7 @@ export interface TestNodeOptions {
   readonly commit?: bigint;
   readonly storage?: MemoryStorage;
   readonly config?: Partial<ConfigInput>;
-  /** Applies what is committed at once. On unless switched off; `applyCommitted` does it then. */
+  /** Applies committed entries at once. Defaults to true. If false, call `applyCommitted`. */
   readonly autoApply?: boolean;
 }
 
@@ -72,7 +72,7 @@ export class TestNode extends RawTestNode {
     checkInvariants(this.raft);
   }
 
-  /** The state inside, to be read by assertions. */
+  /** The internal state, for assertions. */
   get raft(): RaftState {
     return this.node.raft;
   }
@@ -81,7 +81,7 @@ export class TestNode extends RawTestNode {
     return this.node.status().softState.leaderId;
   }
 
-  /** Takes a message in without persisting anything that follows from it. Local messages are allowed. */
+  /** Steps a message without persisting its effects. Local messages are allowed. */
   step(message: Message): StepOutcome {
     const outcome = step(this.raft, message);
     checkInvariants(this.raft);
@@ -99,7 +99,7 @@ export class TestNode extends RawTestNode {
     return this.act((node) => node.proposeConfChange(new Uint8Array(), change));
   }
 
-  /** What this node knows of a member. @throws for a node that is not a member. */
+  /** Returns this node's progress for a member. @throws for a node that is not a member. */
   progress(id: NodeId | number): Progress {
     const progress = this.raft.tracker.get(BigInt(id));
     if (progress === undefined) throw new Error(`node ${this.id} tracks no node ${id}`);
@@ -112,7 +112,7 @@ export class TestNode extends RawTestNode {
     this.tick();
   }
 
-  /** Every entry of the log as `index/term`, compacted ones left out. */
+  /** Returns the uncompacted entries of the log as `index/term`. */
   logSummary(): string[] {
     const { log } = this.raft;
     const summary: string[] = [];
@@ -122,12 +122,12 @@ export class TestNode extends RawTestNode {
     return summary;
   }
 
-  /** The same node after a crash: what was persisted is there, nothing else. */
+  /** Returns the node after a crash, with only its persisted state. */
   restart(config: Partial<ConfigInput> = {}): TestNode {
     return new TestNode(this.id, { storage: this.storage, config });
   }
 
-  /** Makes it leader of its present term + 1 without anybody's vote; messages so far are thrown away. */
+  /** Makes the node leader of the next term with forged votes, and discards its earlier messages. */
   forceLeader(): this {
     this.forceCandidate();
     const { raft } = this;
@@ -141,7 +141,7 @@ export class TestNode extends RawTestNode {
     return this;
   }
 
-  /** Makes it candidate of the next term; messages so far are thrown away. */
+  /** Makes the node a candidate of the next term, and discards its messages. */
   forceCandidate(): this {
     const { raft } = this;
     const { preVote } = raft.settings;
@@ -153,7 +153,7 @@ export class TestNode extends RawTestNode {
   }
 }
 
-/** A storage whose log begins at index 1 (not bootstrapped by a snapshot), with the given history. */
+/** Returns a storage with the given history, whose log starts at index 1 instead of a bootstrap snapshot. */
 function storageOf(options: TestNodeOptions): MemoryStorage {
   const storage = new MemoryStorage();
   const confState = newConfState({
@@ -168,7 +168,7 @@ function storageOf(options: TestNodeOptions): MemoryStorage {
   return storage;
 }
 
-/** A snapshot of voters 1, 2, … as most scenarios want it. */
+/** Returns an empty snapshot with these members. */
 export function snapshotOf(
   index: bigint,
   term: bigint,

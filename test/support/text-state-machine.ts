@@ -1,9 +1,9 @@
-// A state machine of a few lines, to stand for an embedder's.
+// A minimal state machine that stands in for an embedder's.
 
 import { BOOTSTRAP_INDEX } from "../../src/node/membership/membership.js";
 import type { Command, StateMachine, StateMachineSnapshot } from "../../src/node/ports.js";
 
-/** Joins all commands to one text. Forgets it when it is closed: the log brings it back. */
+/** Concatenates all commands. Nothing is persisted, so the text is rebuilt from the log after a restart. */
 export class TextStateMachine implements StateMachine {
   appliedIndex = 0n;
   durableIndex = 0n;
@@ -35,7 +35,7 @@ export class TextStateMachine implements StateMachine {
   }
 }
 
-/** Applies nothing after what its group begins with, before it is let go. */
+/** Applies nothing past the bootstrap index until `unblock` is called. */
 export class BlockedTextStateMachine extends TextStateMachine {
   unblock: () => void = () => {};
   readonly #held = new Promise<void>((resolve) => {

@@ -1,9 +1,9 @@
-// The clock that embedders are given for their tests keeps the promises of a real one.
+// The manual clock for users' tests gives the same guarantees as a real one.
 
 import { expect, test } from "vitest";
 import { ManualClock } from "../../src/testing/manual-clock.js";
 
-test("time does not go back when a call takes longer than the time that was to pass", async () => {
+test("time does not go back when a timer jumps past the target of advance()", async () => {
   const clock = new ManualClock();
   const startMs = clock.nowMs();
   clock.after(10, () => clock.jump(500));

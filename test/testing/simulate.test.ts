@@ -94,7 +94,7 @@ class StoredCounter implements StateMachine {
   }
 }
 
-describe("a non-deterministic apply is reported at the first command that differs", () => {
+describe("non-deterministic apply", () => {
   let shared = 0;
   test.each([
     ["Date.now()", () => Date.now(), "called Date.now()"],
@@ -103,7 +103,7 @@ describe("a non-deterministic apply is reported at the first command that differ
     ["Math.random()", () => Math.random(), "called Math.random()"],
     ["randomUUID()", () => randomUUID(), "Check for random ids"],
     ["a variable outside the state", () => shared++, "variables outside the state"],
-  ])("%s", async (_, value, hint) => {
+  ])("reports the first command that differs because of %s", async (_, value, hint) => {
     const failure = await failureOf(run(fifthIs(value), { steps: 8 }));
     expect(failure).toMatchObject({ kind: "nondeterminism", seed: 3, history: { length: 4 } });
     expect(failure.message).toContain(`first at index ${failure.index}, command ${failure.command}`);
@@ -272,7 +272,7 @@ describe("durable machines", () => {
       invariant: ({ offsets }) => [...offsets.range()].length <= 4,
     });
 
-  test("a correct one passes", async () => {
+  test("a correct machine passes", async () => {
     expect((await offsets((now) => now)).commands).toBeGreaterThan(15);
   });
 
@@ -282,7 +282,7 @@ describe("durable machines", () => {
   });
 });
 
-describe("no false alarm for", () => {
+describe("false positives", () => {
   /** Uses clocks and randomness only for logging, emits events, and restores its map in another order. */
   class Untidy extends EventEmitter implements MemoryState {
     entries = new Map<string, { note?: undefined }>();
@@ -303,18 +303,18 @@ describe("no false alarm for", () => {
     }
   }
 
-  test("harmless differences between replicas; the globals are restored afterwards", async () => {
+  test("accepts harmless differences between replicas, and restores the globals", async () => {
     const globals = () => [Date, Date.now, Date.prototype.constructor, Math.random, performance.now];
     const before = globals();
     expect((await run(inMemory(() => new Untidy()))).commands).toBeGreaterThan(10);
     expect(globals()).toEqual(before);
   });
 
-  test("a durable, asynchronous machine whose snapshot contains its index and the time", async () => {
+  test("accepts a durable async machine whose snapshot contains its index and the time", async () => {
     expect((await run((context) => new StoredCounter(context), { size: 5 })).commands).toBeGreaterThan(10);
   });
 
-  test("a local field that `compare` excludes", async () => {
+  test("accepts a local field that `compare` excludes", async () => {
     const progress: number[] = [];
     const { commands } = await simulate({
       machine: () => new MemoryStateMachine(new Numbered()),

@@ -15,7 +15,7 @@ type ListMachine = MemoryStateMachine<List>;
 const itemsOf = (cluster: { nodes: readonly { machine: ListMachine }[] }): string[] =>
   cluster.nodes.map(({ machine }) => machine.state.items.join(""));
 
-test("a write on any node completes without ticks, takes no time, and is applied everywhere", async () => {
+test("a write on any node is applied everywhere without time passing", async () => {
   const cluster = await testCluster({ machine: list });
   const { now } = cluster;
   for (const node of cluster.nodes) expect(String(await node.propose(`${node.id}`))).toBe(`${node.id}`);
@@ -49,7 +49,7 @@ test("a minority cannot write, and catches up from a snapshot after the partitio
   expect(old.raft.status().snapshotIndex).toBe(leader.raft.applied);
 });
 
-test("a test can tick and crash while a call is in flight; writes that are not durable are lost", async () => {
+test("a crash during a call loses writes that are not durable", async () => {
   const cluster = await testCluster({ size: 1, machine: list });
   const { now } = cluster;
   cluster.node(1).log.held = true;
@@ -91,7 +91,7 @@ async function messagesOfRun(seed: number, machine: MachineFactory<ListMachine> 
   return [...lines, ...cluster.events].join("\n");
 }
 
-test("the same seed gives the same messages at the same times, even if clusters run concurrently", async () => {
+test("the same seed gives the same run, even in concurrent clusters", async () => {
   const [first, second, other] = await Promise.all([7, 7, 8].map((seed) => messagesOfRun(seed)));
   expect(second).toBe(first);
   expect(other).not.toBe(first);
@@ -173,7 +173,7 @@ const counter = defineMachine({
   queries: { total: (state) => state.total },
 });
 
-test("typed commands, rejections, queries and changes work on every node, in simulated time", async () => {
+test("typed commands, rejections, queries and changes work on every node", async () => {
   const cluster = await testCluster({ machine: counter });
   for (const { id, commands, queries, changes } of cluster.nodes) {
     const next = changes().next();

@@ -71,7 +71,7 @@ const messages = fc
   .oneof(frequent, fc.constantFrom(...schemas))
   .chain((schema) => messageOfType(schema, 3).map((init) => ({ schema, init })));
 
-test("messages are encoded and decoded as by protobuf-es, also with changed, missing or repeated bytes", () => {
+test("encodes and decodes like protobuf-es, including corrupt input", () => {
   const changes = fc.array(fc.tuple(fc.nat(), fc.nat(255)), { maxLength: 2 });
   fc.assert(
     fc.property(messages, changes, fc.nat(), ({ schema, init }, changed, cut) => {

@@ -1,11 +1,11 @@
-// As V8's own Map, for keys that rise: whatever is set and deleted, however far apart the keys lie.
+// RingMap is meant for increasing keys, but must match Map for any operations, however far apart the keys are.
 
 import fc from "fast-check";
 import { expect, it } from "vitest";
 import { RingMap } from "../../src/util/ring-map.js";
 import { propertyRuns } from "../support/property.js";
 
-it("holds what a Map holds", () => {
+it("behaves like a Map", () => {
   const step = fc.record({ key: fc.nat(80), what: fc.constantFrom("set", "set", "delete", "clear") });
   fc.assert(
     fc.property(fc.array(step, { maxLength: 60 }), fc.constantFrom(8, 50, 256), (steps, mostSlots) => {

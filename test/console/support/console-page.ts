@@ -1,5 +1,5 @@
-// The console without a browser, and a node that answers it in memory. Time passes only when nothing else happens. Whoever leaves the page
-// leaves nothing behind: no timer, no listener, no call.
+// Runs the console without a browser, against in-memory routes. Simulated time advances only when the page is idle. After each
+// test, it checks that no timer, listener or call is left.
 
 import { type ConnectRouter, createConnectRouter } from "@connectrpc/connect";
 import { createFetchHandler } from "@connectrpc/connect/protocol";
@@ -10,10 +10,10 @@ import { all, countListeners, fire, installWindow, nameOf, textOf } from "./dom.
 
 const TURNS_PER_STEP = 10;
 const STEP_MS = 20;
-/** Of the page's time. */
+/** In simulated time. */
 const PATIENCE_MS = 60_000;
 
-/** What becomes of a call by this name, as `Set`: its answer, or none. */
+/** Decides the response to a call. `method` is the name of the RPC, such as `Set`. */
 type Interceptor = (method: string, answer: () => Promise<Response>) => Promise<Response>;
 
 export interface ConsolePage {
@@ -21,30 +21,30 @@ export interface ConsolePage {
   text(): string;
   /** The names of the calls so far, in order. */
   readonly calls: readonly string[];
-  /** Asked for each call from now on. */
+  /** Passes every later call through `interceptor`. */
   intercept(interceptor: Interceptor | undefined): void;
   /** Replaces what is shown. */
   show(what: ComponentChild): void;
-  /** Resolves with the first that is there. @throws Error with what is shown instead */
+  /** Resolves with the first defined result. @throws Error with the text of the page on timeout */
   until<T>(look: () => T | undefined): Promise<T>;
-  /** Resolves when this stands somewhere. */
+  /** Resolves when the text is on the page. */
   says(text: string | RegExp): Promise<void>;
-  /** Resolves when this stands nowhere any more. */
+  /** Resolves when the text is no longer on the page. */
   hides(text: string | RegExp): Promise<void>;
-  /** Presses what is called so, as soon as it can be pressed. @param within the first element of this kind */
+  /** Clicks the button or link with this name as soon as it is enabled. @param within a selector for the element to search in */
   press(name: string, within?: string): Promise<void>;
-  /** Types into a field, by its label. */
+  /** Types into the field with this label. */
   enter(label: string, text: string): Promise<void>;
-  /** Lets time pass. */
+  /** Advances simulated time. */
   wait(ms: number): Promise<void>;
 }
 
-/** As a browser tells that there was no answer at all. */
+/** Rejects as a browser's `fetch` does on a network error. */
 export function outOfReach(): Promise<Response> {
   return Promise.reject(new TypeError("Failed to fetch"));
 }
 
-/** The whole of it. @param hash of the address, as `#/keys/a` */
+/** Renders the whole console. @param hash the URL fragment, such as `#/keys/a` */
 export async function openConsole(routes: (router: ConnectRouter) => void, hash = ""): Promise<ConsolePage> {
   const page = await openPage(routes, hash);
   const { App } = await import("../../../src/console/app.js");
@@ -52,7 +52,7 @@ export async function openConsole(routes: (router: ConnectRouter) => void, hash 
   return page;
 }
 
-/** Nothing is shown yet. Must come before anything of src/console is used, which looks at the document at once. */
+/** Opens an empty page. Call it before importing from src/console, which accesses the document on load. */
 export async function openPage(routes: (router: ConnectRouter) => void, hash = ""): Promise<ConsolePage> {
   installWindow();
   const root = document.body.appendChild(document.createElement("div"));
@@ -137,7 +137,7 @@ export async function openPage(routes: (router: ConnectRouter) => void, hash = "
 
   onTestFinished(async () => {
     render(null, root);
-    // What is given to the browser to be saved may be read for a while.
+    // A download stays readable for a while, so its timer must run out first.
     await wait(100);
     await vi.advanceTimersByTimeAsync(PATIENCE_MS);
     const left = {

@@ -1,4 +1,4 @@
-// A store in memory, as the console calls it and as somebody else does.
+// An in-memory store that the console shares with a second client.
 
 import { type Client, type ConnectRouter, createClient } from "@connectrpc/connect";
 import { expect, onTestFinished } from "vitest";
@@ -7,19 +7,19 @@ import { kvRoutes } from "../../../src/placement/kv/kv-service.js";
 import { NOTHING, startMemoryNode } from "../../placement/memory-node.js";
 
 export interface ConsoleStore {
-  /** Whoever looks is a client. */
+  /** Routes that give every caller the client role. */
   readonly routes: (router: ConnectRouter) => void;
-  /** Somebody else. */
+  /** The second client. */
   readonly others: Client<typeof KvService>;
   write(key: string, text: string): Promise<unknown>;
   writeAll(keys: readonly string[]): Promise<void>;
-  /** Undefined: there is no such key. */
+  /** Resolves with undefined if the key does not exist. */
   textOf(key: string): Promise<string | undefined>;
 }
 
 const KEYS_PER_TXN = 100;
 
-/** At the end of the test, no call is under way there any more. */
+/** Starts the store, and checks at the end of the test that no call is still in flight. */
 export async function startStore(entries: Readonly<Record<string, string>> = {}): Promise<ConsoleStore> {
   const { parts, transport, left } = await startMemoryNode(onTestFinished);
   onTestFinished(async () => expect(await left()).toEqual(NOTHING));

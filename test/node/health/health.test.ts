@@ -1,4 +1,5 @@
-// Nodes that run but cannot serve: a state machine that hangs, and a state that is lost. Real nodes on in-memory ports.
+// Tests nodes that run but cannot serve, because their state machine hangs or their state is lost. Uses real nodes on in-memory
+// ports.
 
 import { expect, test } from "vitest";
 import { MessageType } from "../../../src/gen/eraftpb_pb.js";
@@ -107,21 +108,24 @@ test("a follower whose restore hangs reports it", async () => {
   await group.stop();
 });
 
-test.each(["leader", "follower"] as const)("a %s that lost its state fetches it by itself", async (role) => {
-  const { group, ...stations } = await settledGroup(OPTIONS);
-  await writeSome(group, stations.leader);
-  const [deliver, gate] = gateOf();
-  stations[role].snapshots.gate = gate;
-  const lost = await loseState(group, stations[role]);
-  const leader = await group.elect();
-  await group.propose(leader.id, "meanwhile");
-  expect([lost.node.impairment?.kind, lost.machine.commands]).toEqual(["stateLost", []]);
-  expect(await codeOf(lost.node.takeSnapshot())).toBe("readDropped");
-  deliver();
-  await group.clock.advance(ELECTION_MS);
-  expect([lost.node.impairment, lost.machine.commands]).toEqual([undefined, leader.machine.commands]);
-  await group.stop();
-});
+test.each(["leader", "follower"] as const)(
+  "a %s that lost its state fetches it automatically",
+  async (role) => {
+    const { group, ...stations } = await settledGroup(OPTIONS);
+    await writeSome(group, stations.leader);
+    const [deliver, gate] = gateOf();
+    stations[role].snapshots.gate = gate;
+    const lost = await loseState(group, stations[role]);
+    const leader = await group.elect();
+    await group.propose(leader.id, "meanwhile");
+    expect([lost.node.impairment?.kind, lost.machine.commands]).toEqual(["stateLost", []]);
+    expect(await codeOf(lost.node.takeSnapshot())).toBe("readDropped");
+    deliver();
+    await group.clock.advance(ELECTION_MS);
+    expect([lost.node.impairment, lost.machine.commands]).toEqual([undefined, leader.machine.commands]);
+    await group.stop();
+  },
+);
 
 test("a node that lost its state asks the next leader again", async () => {
   const { group, leader, follower, other } = await settledGroup(OPTIONS);
@@ -136,7 +140,7 @@ test("a node that lost its state asks the next leader again", async () => {
   await group.stop();
 });
 
-test("a node without a state that has the longest log leads only until a peer has caught up", async () => {
+test("a node that lost its state but has the longest log leads until a peer catches up", async () => {
   const { group, leader, follower, other } = await settledGroup(OPTIONS);
   await writeSome(group, leader);
   await group.settled(follower.node.compact());

@@ -1,5 +1,5 @@
-// What is committed on its way into the state machine, step by step: each step waits for the one before, and none follows a halt. The
-// core, the log and the state machine are stand-ins that note what is done to them.
+// Tests how committed entries reach the state machine: each step waits for the previous one, and none follows a halt. The core,
+// the log and the state machine record their calls.
 
 import { describe, expect, test, vi } from "vitest";
 import { encodeConfChange } from "../../../src/core/confchange/conf-change.js";
@@ -27,7 +27,7 @@ function confChange(index: bigint, text = "l2"): Entry {
   return newEntry(entryType, 2n, index, data, new Uint8Array());
 }
 
-/** Of a group of one that has applied index 1. The step named `held` does not end before `letGo` is called. */
+/** Creates the applier of a single-node group that has applied index 1. The step named `held` blocks until `letGo` is called. */
 function applierOf(held?: string, given: Partial<ApplierParts> = {}) {
   const clock = new ManualClock();
   const metrics = new NodeMetrics();
@@ -125,7 +125,7 @@ describe.each(Object.entries(WORK))("%s", (_, work) => {
     return scene;
   }
 
-  test.each(slowSteps)("nothing goes on before '%s' has ended", async (step) => {
+  test.each(slowSteps)("later steps wait for '%s'", async (step) => {
     const { clock, metrics, steps, letGo } = await heldAt(step);
     expect(steps).toEqual(until(step));
     letGo();
@@ -146,7 +146,7 @@ describe.each(Object.entries(WORK))("%s", (_, work) => {
   });
 });
 
-test("commands that the state contains are not applied again, whether or not it holds them durably", async () => {
+test("commands in the state are not applied again, even if they are not durable", async () => {
   const { applier, clock, machine } = applierOf();
   machine.lazy = true;
   await machine.apply([command(2n)], 2n);
@@ -155,7 +155,7 @@ test("commands that the state contains are not applied again, whether or not it 
   expect(machine.commands).toEqual(["c2", "c3"]);
 });
 
-test("what is to run between two calls of the state machine keeps its place among the entries", async () => {
+test("a task passed to between() keeps its place among the entries", async () => {
   const { applier, clock, steps, step, letGo } = applierOf("apply up to 2");
   applier.apply([command(2n)]);
   applier.apply([command(3n)]);
@@ -171,7 +171,7 @@ test("what is to run between two calls of the state machine keeps its place amon
   ]);
 });
 
-test("it is abandoned when it waits at a halt, or comes after one", async () => {
+test("a between() task is abandoned if it is queued before or after a halt", async () => {
   const { applier, steps, step, letGo } = applierOf("apply up to 2");
   const between = (name: string) =>
     applier.between(
@@ -191,7 +191,7 @@ test.each([
   { inForce: 2n, snapshot: undefined, isMade: false },
   { inForce: 1n, snapshot: 2n, isMade: false },
   { inForce: 1n, snapshot: 1n, isMade: true },
-])("a membership change at 2 is made only if nothing contains it yet: %o", async (given) => {
+])("a membership change at index 2 is applied only if it is new: %o", async (given) => {
   const membership = fromRecord({ ...bootstrapMembership([1n]), index: given.inForce });
   const { applier, clock, steps, node } = applierOf(undefined, { membership: () => membership });
   if (given.snapshot !== undefined) vi.spyOn(node, "snap").mockReturnValue(snapshotAt(given.snapshot));
@@ -201,15 +201,15 @@ test.each([
   expect(steps).toContain("progressed to 2");
 });
 
-describe("a snapshot", () => {
-  test("is not touched before the log has it", async () => {
+describe("snapshot restore", () => {
+  test("waits until the log has the snapshot", async () => {
     const { applier, clock, steps } = applierOf();
     applier.restore(snapshotAt(9n), new Promise(() => {}));
     await clock.settle();
     expect(steps).toEqual([]);
   });
 
-  test("is not restored when the core has accepted a newer one", async () => {
+  test("skips a snapshot when the core has accepted a newer one", async () => {
     const { applier, clock, steps, node } = applierOf();
     vi.spyOn(node, "snap").mockReturnValue(snapshotAt(10n));
     applier.restore(snapshotAt(9n), Promise.resolve());
@@ -217,7 +217,7 @@ describe("a snapshot", () => {
     expect(steps).toEqual([]);
   });
 
-  test("whose body a newer one removes while it is opened gives way to that one", async () => {
+  test("restores the newer snapshot if it removes the body that is being opened", async () => {
     const [remove, removed] = gateOf();
     const { applier, clock, steps, body } = applierOf(undefined, {
       openBody: async ({ metadata }): Promise<SnapshotReader> =>
@@ -231,7 +231,7 @@ describe("a snapshot", () => {
     expect(steps).toEqual(["restore 10", "save membership 1", "adopt snapshot 10", ...reached(10)]);
   });
 
-  test("is read into the memory that the state machine offers", async () => {
+  test("reads into the buffer that the state machine provides", async () => {
     const memory = new Uint8Array(4);
     const sizes: number[] = [];
     const { applier, clock, body } = applierOf(undefined, {
@@ -248,8 +248,8 @@ describe("a snapshot", () => {
   });
 });
 
-describe("the time that commands take", () => {
-  /** `apply` gives so many commands at once, each of which blocks for so long. */
+describe("command duration", () => {
+  /** `apply` submits `count` commands at once, each of which blocks for `commandMs`. */
   function timed(maxBatchEntries: number) {
     const { applier, clock, machine } = applierOf(undefined, { maxBatchEntries });
     const applyAtOnce = machine.apply;
@@ -266,13 +266,13 @@ describe("the time that commands take", () => {
     return { applier, apply };
   }
 
-  test("limits a call to what fits into ten milliseconds, and calls grow again when commands are quick", async () => {
+  test("limits a batch to 10 ms, and grows it again when commands are fast", async () => {
     const { apply } = timed(24);
     expect(await apply(19, 3)).toEqual([16, 3]);
     expect(await apply(100, 0)).toEqual([6, 12, 24, 24, 24, 10]);
   });
 
-  test("limits no call where the state machine waits, and others go on meanwhile", async () => {
+  test("does not limit batches when the state machine waits without blocking", async () => {
     const { applier, clock, machine } = applierOf(undefined, { maxBatchEntries: 4 });
     const apply = machine.apply;
     machine.apply = (commands, upTo) => delay(clock, 100).then(() => apply(commands, upTo));
@@ -281,13 +281,13 @@ describe("the time that commands take", () => {
     expect(machine.batches).toEqual([4, 4]);
   });
 
-  test("is not known from small calls: they let no call grow", async () => {
+  test("small batches do not raise the batch size", async () => {
     const { apply } = timed(1_000);
     for (let calls = 0; calls < 5; calls += 1) await apply(2, 0);
     expect(await apply(20, 0)).toEqual([16, 4]);
   });
 
-  test("is that of the quickest of the last eight calls, and unknown at first", async () => {
+  test("commandMs is the minimum of the last eight calls, and 0 at first", async () => {
     const { applier, apply } = timed(1);
     const known: number[] = [];
     for (const [calls, commandMs] of [

@@ -1,5 +1,5 @@
-// Appends that only tell of a newer commit index wait for one turn, and are left out when another append says the same.
-// The rule by itself, and real nodes on ports in memory.
+// A commit notice is an append that only carries a newer commit index. It is deferred for one turn, and dropped if another append
+// carries that index. Tests the rule alone and with real nodes on in-memory ports.
 
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
@@ -22,7 +22,7 @@ const append = (to: bigint, index: bigint, commit: bigint, entries = 0, term = 2
     entries: Array.from({ length: entries }, (_, n) => newNormalEntry(term, index + BigInt(n) + 1n)),
   });
 
-/** Counts in `woken` how often the node was woken. */
+/** `woken` counts how often the node was woken. */
 function noticesOf(isUrgent = () => false) {
   const clock = new ManualClock();
   const woken = { times: 0 };
@@ -35,7 +35,7 @@ function noticesOf(isUrgent = () => false) {
 const shown = (messages: readonly Message[]) =>
   messages.map(({ to, index, commit }) => `${to}:${index}/${commit}`).join(" ");
 
-describe("a notice", () => {
+describe("commit notices", () => {
   /** Each turn is a list of Readys; the result lists what was sent at once and at the turn's end. */
   function sent(...turns: Message[][][]): string[] {
     const { notices } = noticesOf();
@@ -46,7 +46,7 @@ describe("a notice", () => {
     });
   }
 
-  test("goes out at the end of the next turn, if nothing else does", () => {
+  test("a notice is sent at the end of the next turn if nothing else is", () => {
     expect(sent([[append(2n, 5n, 5n), append(3n, 5n, 5n)]], [], [])).toEqual([
       " | ",
       " | 2:5/5 3:5/5",
@@ -54,24 +54,24 @@ describe("a notice", () => {
     ]);
   });
 
-  test("is left out when an append to the same peer goes out from the same place or further on", () => {
+  test("a notice is dropped if an append to its peer starts at the same or a later index", () => {
     const turns = sent([[append(2n, 5n, 5n), append(3n, 5n, 5n)]], [[append(2n, 5n, 5n, 2)]], []);
     expect(turns).toEqual([" | ", "2:5/5 | 3:5/5", " | "]);
     expect(sent([[append(2n, 5n, 5n)], [append(2n, 7n, 6n, 1)]], [])).toEqual(["2:7/6 | ", " | "]);
   });
 
-  test("stays when the append begins earlier, knows less, or is of an older term", () => {
+  test("a notice is kept if the append has a lower index, commit index or term", () => {
     for (const other of [append(2n, 4n, 9n, 1), append(2n, 5n, 4n, 1), append(2n, 9n, 9n, 1, 1n)]) {
       expect(sent([[append(2n, 5n, 5n)]], [[other]])[1]).toContain("| 2:5/5");
     }
   });
 
-  test("is put off once, even if there is a newer one in every turn", () => {
+  test("a notice is deferred only once, even if every turn has a newer one", () => {
     const turns = [6n, 7n, 8n, 9n].map((commit) => [[append(2n, 5n, commit)]]);
     expect(sent(...turns, [])).toEqual([" | ", " | 2:5/7", " | ", " | 2:5/9", " | "]);
   });
 
-  test("that waits wakes the node, and other messages do not wait", () => {
+  test("a deferred notice wakes the node, and other messages are not deferred", () => {
     const { notices, woken } = noticesOf();
     const beat = newMessage(MessageType.MsgHeartbeat, 2n);
     expect(notices.deferNotices([beat])).toEqual([beat]);
@@ -81,12 +81,12 @@ describe("a notice", () => {
   });
 });
 
-describe("a notice to a peer where nobody waits", () => {
+describe("commit notices to a peer without waiting callers", () => {
   const answer = newMessage(MessageType.MsgAppendResponse, 1n, { from: 2n });
   const patient = { ...answer };
   markDeferrable([patient]);
 
-  /** What leaves in the next two turns: a notice waits for one of them at least. */
+  /** Returns what is sent in the next two turns, because a notice waits for at least one. */
   function nextTurns(notices: CommitNotices): string {
     return [0, 1]
       .flatMap(() => {
@@ -97,7 +97,7 @@ describe("a notice to a peer where nobody waits", () => {
       .join(" ");
   }
 
-  test("waits for the next append, and no longer than a moment", async () => {
+  test("a notice waits for the next append, up to the delay", async () => {
     const { notices, clock, woken } = noticesOf();
     notices.onReceived(patient);
     expect(notices.deferNotices([append(2n, 5n, 5n), append(3n, 5n, 5n)])).toEqual([]);
@@ -115,7 +115,7 @@ describe("a notice to a peer where nobody waits", () => {
     expect(clock.timerCount).toBe(0);
   });
 
-  test("waits for so long by itself, whoever else waits", async () => {
+  test("each peer has its own delay", async () => {
     const { notices, clock } = noticesOf();
     for (const from of [2n, 3n]) notices.onReceived({ ...patient, from });
     notices.deferNotices([append(2n, 5n, 5n)]);
@@ -132,7 +132,7 @@ describe("a notice to a peer where nobody waits", () => {
   test.each([
     ["says that somebody does", answer],
     ["reads", newMessage(MessageType.MsgReadIndex, 1n, { from: 2n })],
-  ])("leaves at once when the peer %s", (_, message) => {
+  ])("a notice is sent at once when the peer %s", (_, message) => {
     const { notices, woken } = noticesOf();
     notices.onReceived(patient);
     notices.deferNotices([append(2n, 5n, 5n)]);
@@ -143,7 +143,7 @@ describe("a notice to a peer where nobody waits", () => {
     expect(nextTurns(notices)).toBe("2:6/6");
   });
 
-  test("is left out when a heartbeat says the same, but not while the peer has something to acknowledge", async () => {
+  test("a heartbeat replaces a notice, unless the peer has entries to acknowledge", async () => {
     const { notices, clock } = noticesOf();
     notices.onReceived(patient);
     const beat = (commit: bigint) => newMessage(MessageType.MsgHeartbeat, 2n, { commit });
@@ -157,7 +157,7 @@ describe("a notice to a peer where nobody waits", () => {
     expect(nextTurns(notices)).toBe("");
   });
 
-  test("is replaced by one that is urgent, and does not follow it", async () => {
+  test("an urgent notice replaces a deferred one", async () => {
     let isUrgent = false;
     const { notices, clock } = noticesOf(() => isUrgent);
     notices.onReceived(patient);
@@ -169,7 +169,7 @@ describe("a notice to a peer where nobody waits", () => {
     expect(nextTurns(notices)).toBe("");
   });
 
-  test("stays when an append or a heartbeat knows of less that is committed", async () => {
+  test("a notice is kept if an append or heartbeat has a lower commit index", async () => {
     const { notices, clock } = noticesOf();
     notices.onReceived(patient);
     notices.deferNotices([append(2n, 5n, 7n)]);
@@ -178,14 +178,17 @@ describe("a notice to a peer where nobody waits", () => {
     expect(nextTurns(notices)).toBe("2:5/7");
   });
 
-  test.each([[2], [1, 1]])("does not wait for a peer whose answer says something else: %j", (...context) => {
-    const { notices } = noticesOf();
-    notices.onReceived({ ...answer, context: Uint8Array.from(context) });
-    notices.deferNotices([append(2n, 5n, 5n)]);
-    expect(nextTurns(notices)).toBe("2:5/5");
-  });
+  test.each([[2], [1, 1]])(
+    "a notice is not delayed if the peer's response has the unknown context %j",
+    (...context) => {
+      const { notices } = noticesOf();
+      notices.onReceived({ ...answer, context: Uint8Array.from(context) });
+      notices.deferNotices([append(2n, 5n, 5n)]);
+      expect(nextTurns(notices)).toBe("2:5/5");
+    },
+  );
 
-  test("waits no longer when the node has ended", () => {
+  test("halt() cancels the timer", () => {
     const { notices, clock } = noticesOf();
     notices.onReceived(patient);
     notices.deferNotices([append(2n, 5n, 5n)]);
@@ -194,7 +197,7 @@ describe("a notice to a peer where nobody waits", () => {
     expect(clock.timerCount).toBe(0);
   });
 
-  test("does not wait where that is urgent: while the membership changes, or the peer is probed", () => {
+  test("an urgent notice is not delayed", () => {
     const { notices } = noticesOf(() => true);
     notices.onReceived(patient);
     notices.deferNotices([append(2n, 5n, 5n)]);
@@ -211,12 +214,12 @@ const noticeSteps = fc.array(
   { maxLength: 40 },
 );
 
-test("whatever is held back, each peer knows of every commit in the end, and at once unless it has time", async () => {
+test("every peer learns every commit index, and at once unless it allows a delay", async () => {
   const property = fc.asyncProperty(noticeSteps, async (steps) => {
     const { notices, clock, woken } = noticesOf();
     let [last, commit] = [0n, 0n];
     const peers = [2n, 3n].map((id) => ({ id, log: 0n, acknowledged: 0n, commit: 0n, hasTime: false }));
-    /** Everything arrives. */
+    /** Delivers every message. */
     const receive = (messages: readonly Message[]) => {
       for (const { to, msgType, index, entries, commit: told } of messages) {
         const peer = peers.find(({ id }) => id === to);
@@ -263,14 +266,14 @@ test("whatever is held back, each peer knows of every commit in the end, and at 
   await fc.assert(property, propertyRuns(200));
 });
 
-test("commands that follow on each other take one append each, and the last is told of without delay", async () => {
+test("back-to-back commands take one append each, and the last commit is sent at once", async () => {
   const group = await Group.led([1n, 2n, 3n]);
   await group.clock.advance(300);
   const leader = group.leader();
   if (leader === undefined) throw new Error("no leader");
   const count = () => leader.events.filter((event) => event.startsWith("send MsgAppend to")).length;
   const before = count();
-  // Each is proposed when the one before is answered; no time passes.
+  // Each command is proposed when the previous one resolves. No time passes.
   let answer = Promise.resolve();
   for (let n = 0; n < 20; n += 1) {
     answer = answer.then(async () => {
@@ -284,7 +287,7 @@ test("commands that follow on each other take one append each, and the last is t
   await group.stop();
 });
 
-test("commands that come one by one take one append each where nobody waits for them", async () => {
+test("spaced commands take one append each when no follower awaits them", async () => {
   const group = await Group.led([1n, 2n, 3n], { isAwaited: () => false });
   await group.clock.advance(300);
   const leader = group.leader();
@@ -296,21 +299,21 @@ test("commands that come one by one take one append each where nobody waits for 
     await group.clock.advance(TICK_MS / 4);
     await written;
   }
-  // The next heartbeat tells of the last one.
+  // The next heartbeat carries the last commit index.
   await group.clock.advance(TICK_MS);
   for (const { machine } of group.stations) expect(machine.commands).toHaveLength(20);
   expect(count() - before).toBe(2 * 20);
   await group.stop();
 });
 
-test("a member where nobody waits is told of its own removal at once", async () => {
+test("a member without waiting callers learns of its removal at once", async () => {
   const { group, leader, follower } = await settledGroup({ isAwaited: () => false });
   await group.settled(leader.node.removeNode(follower.id), 0);
   expect(follower.node.isMember).toBe(false);
   await group.stop();
 });
 
-test("a member where nobody waits is probed without delay", async () => {
+test("a member without waiting callers is probed without delay", async () => {
   const { group, leader, follower } = await settledGroup({ isAwaited: () => false });
   group.network.inboxOf(leader.id).reportUnreachable(follower.id);
   await group.clock.advance(TICK_MS);

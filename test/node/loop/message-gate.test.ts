@@ -1,5 +1,4 @@
-// Which messages the core gets to see. What a heartbeat that asks to commit more than there is comes to: the word of a member
-// ends a node, nobody else's does.
+// Tests which messages reach the core. A heartbeat with a commit index beyond the log fails the node only if a member sent it.
 
 import { expect, test } from "vitest";
 import { newConfState, newMessage, newNormalEntry, newSnapshot } from "../../../src/core/messages.js";
@@ -48,22 +47,22 @@ const spaceReported: boolean[] = [];
 const heartbeat = (from: bigint, commit: bigint, term = 5n) =>
   newMessage(MessageType.MsgHeartbeat, 1n, { from, term, commit });
 
-test("a member that counts on more than there is ends the node", () => {
+test("a member's commit index beyond the log throws DataLossDetected", () => {
   expect(gate.accepts(heartbeat(2n, 10n))).toBe(true);
   expect(gate.accepts(heartbeat(2n, 11n, 4n))).toBe(true);
   expect(() => gate.accepts(heartbeat(2n, 11n))).toThrow(DataLossDetected);
-  // It may have been promoted and elected since.
+  // The learner may have been promoted and elected in the meantime.
   expect(() => gate.accepts(heartbeat(3n, 11n, 6n))).toThrow(
     "node 1 has lost data that its group relies on: node 3 sent commit index 11, but this node's log ends at 10",
   );
 });
 
-test("messages of a node that is not a member are ignored", () => {
+test("a non-member's commit index beyond the log is ignored", () => {
   expect(gate.accepts(heartbeat(9n, 10n))).toBe(true);
   expect(gate.accepts(heartbeat(9n, 11n))).toBe(false);
 });
 
-test("what is ignored with every heartbeat is warned of once in ten seconds", async () => {
+test("warns about ignored heartbeats at most once in ten seconds", async () => {
   const warnedMs: number[] = [];
   const beganMs = clock.nowMs();
   const warning = gateWith({ logger: { ...SILENT, warn: () => warnedMs.push(clock.nowMs() - beganMs) } });
@@ -74,7 +73,7 @@ test("what is ignored with every heartbeat is warned of once in ten seconds", as
   expect(warnedMs).toEqual([0, 10_000, 20_000]);
 });
 
-test("a candidate that was removed while it was away is refused from then on, and no other", () => {
+test("refuses only a candidate that was removed while it was offline", () => {
   const ask = (from: bigint, index: bigint) =>
     gate.accepts(newMessage(MessageType.MsgRequestPreVote, 1n, { from, term: 6n, index }));
   const accepted = { 2: ask(2n, 3n), 3: ask(3n, 3n), 9: ask(9n, 8n), 8: ask(8n, 9n) };
@@ -82,18 +81,18 @@ test("a candidate that was removed while it was away is refused from then on, an
   expect(refusedSenders).toEqual([9n]);
 });
 
-test("whatever a node sends shows that it lives, but not what others pass on in its name", () => {
+test("a message counts as contact unless it was forwarded", () => {
   const showsLife = (type: MessageType, term: bigint) => {
     heardSenders.length = 0;
     gate.accepts(newMessage(type, 1n, { from: 2n, term }));
     return heardSenders.length > 0;
   };
   expect(TYPES.filter((type) => !showsLife(type, 5n))).toEqual([MessageType.MsgTransferLeader]);
-  // Those that are passed on have no term.
+  // Forwarded messages have no term.
   expect(showsLife(MessageType.MsgReadIndex, 0n)).toBe(false);
 });
 
-test("what answers a leader tells it whether there is room, and no other message, whatever its priority", () => {
+test("only append and heartbeat responses report the sender's free space", () => {
   const told = (type: MessageType, priority: bigint) => {
     spaceReported.length = 0;
     gate.accepts(newMessage(type, 1n, { from: 2n, term: 5n, priority }));
@@ -107,7 +106,7 @@ test("what answers a leader tells it whether there is room, and no other message
   }
 });
 
-/** Those of each type, with an entry, that do not get through. */
+/** Sends one message of each type, with an entry, and returns the refused types. */
 function refused(by: MessageGate): readonly string[] {
   const entries = [newNormalEntry(5n, 11n)];
   return TYPES.filter((type) => !by.accepts(newMessage(type, 1n, { from: 2n, term: 5n, entries }))).map(
@@ -115,7 +114,7 @@ function refused(by: MessageGate): readonly string[] {
   );
 }
 
-test("of all types of messages, only those are refused that ask for what cannot be given now", () => {
+test("refuses only early vote requests, and appends when space is exhausted", () => {
   expect(refused(gate)).toEqual([]);
   const later = clock.nowMs() + 1;
   expect(refused(gateWith({ votesFromMs: later }))).toEqual(["MsgRequestVote", "MsgRequestPreVote"]);
@@ -124,12 +123,12 @@ test("of all types of messages, only those are refused that ask for what cannot 
   expect(refused(gateWith({ space: "exhausted" }))).toEqual(["MsgAppend"]);
 });
 
-test("a node without any room still hears of commits", () => {
+test("a node that is out of space still accepts commit notices", () => {
   const notice = newMessage(MessageType.MsgAppend, 1n, { from: 2n, term: 5n, commit: 10n });
   expect(gateWith({ space: "exhausted" }).accepts(notice)).toBe(true);
 });
 
-test("a snapshot that names no members is ignored, and warned of whatever else was a moment ago", () => {
+test("a snapshot without a descriptor is ignored, with its own warning", () => {
   const warnings: string[] = [];
   const warning = gateWith({ logger: { ...SILENT, warn: (_, message) => warnings.push(message) } });
   const snapshot = newSnapshot(20n, 5n, newConfState({ voters: [1n, 2n] }));

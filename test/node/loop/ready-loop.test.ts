@@ -1,5 +1,5 @@
-// The order of a node's effects, as its ports see them: nothing is promised before it is durable, and nothing waits
-// for the disk that need not. Real nodes on recording ports; disk and state machine are held up by the test.
+// Tests the order of a node's effects: nothing is acknowledged before it is durable, and nothing waits for the disk needlessly.
+// Uses real nodes on recording ports, whose disk and state machine the tests block.
 
 import { expect, test, vi } from "vitest";
 import { newMessage } from "../../../src/core/messages.js";
@@ -19,7 +19,7 @@ const at = (events: readonly string[], pattern: RegExp): number =>
   events.findIndex((event) => pattern.test(event));
 const count = (events: readonly string[], pattern: RegExp): number =>
   events.filter((event) => pattern.test(event)).length;
-/** Up to where a node has acknowledged entries, each index once. */
+/** Returns the distinct indexes that a node has acknowledged. */
 const acknowledged = ({ events }: Station): readonly bigint[] => [
   ...new Set(
     events
@@ -52,7 +52,7 @@ test("a leader sends its entries before its own disk has them", async () => {
   await group.stop();
 });
 
-test("a leader does not apply what only the others' disks have", async () => {
+test("a leader does not apply entries that only its followers have persisted", async () => {
   const { group, leader, follower } = await ledGroup();
   leader.log.held = true;
   const answer = leader.node.propose(bytesOf("x"));
@@ -76,7 +76,7 @@ test("a follower acknowledges entries only when they are durable", async () => {
   await group.stop();
 });
 
-test("the term that a node would know after a crash is the one on its disk", async () => {
+test("durableTerm is the term on disk", async () => {
   const { group, leader, follower, other } = await ledGroup();
   const { term } = leader.node;
   follower.log.held = true;
@@ -92,7 +92,7 @@ test("the term that a node would know after a crash is the one on its disk", asy
   await group.stop();
 });
 
-test("the next Ready goes to the disk while the one before is still on its way, and its acknowledgement waits for both", async () => {
+test("Readys are written concurrently and acknowledged in order", async () => {
   const { group, leader, follower } = await ledGroup();
   follower.log.held = true;
   const { index: x } = await proposed(group, leader, "x");
@@ -111,7 +111,7 @@ test("the next Ready goes to the disk while the one before is still on its way, 
   await group.stop();
 });
 
-test("heartbeats are answered although the disk stands still", async () => {
+test("a follower responds to heartbeats while its disk hangs", async () => {
   const { group, follower } = await ledGroup();
   follower.log.held = true;
   const leader = group.leader();
@@ -125,7 +125,7 @@ test("heartbeats are answered although the disk stands still", async () => {
   await group.stop();
 });
 
-test("a slow state machine holds up neither the disk nor the others", async () => {
+test("a slow state machine blocks neither the disk nor replication", async () => {
   const { group, leader } = await ledGroup();
   const open = holdMachine(leader);
   const answers = ["a", "b", "c"].map((text) => leader.node.propose(bytesOf(text)));
@@ -143,7 +143,7 @@ test("a slow state machine holds up neither the disk nor the others", async () =
   await group.stop();
 });
 
-test("what was committed while the state machine was busy is applied in one batch", async () => {
+test("entries committed while the state machine is busy are applied in one batch", async () => {
   const { group, leader } = await ledGroup();
   const open = holdMachine(leader);
   const first = leader.node.propose(bytesOf("first"));
@@ -161,7 +161,7 @@ test("what was committed while the state machine was busy is applied in one batc
   await group.stop();
 });
 
-test("a membership is durable, then in force, before its entry counts as applied", async () => {
+test("a membership is persisted, then takes effect, then counts as applied", async () => {
   const { group, leader } = await ledGroup();
   const change = leader.node.addLearner(4n, "node-4:7000");
   await group.settled(change);
@@ -175,7 +175,7 @@ test("a membership is durable, then in force, before its entry counts as applied
   await group.stop();
 });
 
-test("commands after a membership change are not applied before it is in force", async () => {
+test("commands after a membership change wait until it takes effect", async () => {
   const { group, leader } = await ledGroup();
   const before = leader.node.propose(bytesOf("before"));
   const change = leader.node.addLearner(4n, "node-4:7000");
@@ -190,7 +190,7 @@ test("commands after a membership change are not applied before it is in force",
   await group.stop();
 });
 
-test("a node takes no more than its limit of Readys while the disk stands still, and goes on when it moves", async () => {
+test("a node stops at maxReadysInFlight while its disk hangs, and then resumes", async () => {
   const group = await Group.led([1n], { limits: { maxReadysInFlight: 3 } });
   const { node, log } = group.at(1n);
   log.held = true;
@@ -203,7 +203,7 @@ test("a node takes no more than its limit of Readys while the disk stands still,
   expect(log.waiting).toHaveLength(3);
   log.held = false;
   log.release();
-  // Without time passing: what waited is taken up at once.
+  // The waiting commands are processed at once, without time passing.
   await group.clock.settle();
   await Promise.all(answers);
   expect(group.at(1n).machine.commands).toEqual(["0", "1", "2", "3", "4", "5"]);
@@ -214,7 +214,7 @@ test("an acknowledgement does not wait for a commit index that may be written la
   const { group, leader, follower } = await ledGroup();
   follower.log.held = true;
   await group.propose(leader.id, "x");
-  // The entry, and then the commit index of it alone.
+  // One write for the entry, and one for its commit index alone.
   expect(follower.log.waiting).toHaveLength(2);
   follower.log.release(1);
   await group.clock.settle();
@@ -226,7 +226,7 @@ test("an acknowledgement does not wait for a commit index that may be written la
   await group.stop();
 });
 
-test("a node whose disk stands still turns messages away instead of piling them up, and catches up later", async () => {
+test("a node whose disk hangs rejects excess messages, and catches up later", async () => {
   const { group, leader, follower } = await settledGroup({
     limits: { maxReadysInFlight: 2, inboxCapacityMessages: 5 },
   });
@@ -244,7 +244,7 @@ test("a node whose disk stands still turns messages away instead of piling them 
   await group.stop();
 });
 
-test("a leader whose disk hangs takes twice its limit of Readys while it hands over, and no more", async () => {
+test("a leader whose disk hangs takes at most twice maxReadysInFlight in a transfer", async () => {
   const { group, leader, follower } = await settledGroup({ limits: { maxReadysInFlight: 2 } });
   group.network.filter = ({ msgType }) => msgType !== MessageType.MsgTimeoutNow;
   const release = holdDisk(leader);
@@ -259,7 +259,7 @@ test("a leader whose disk hangs takes twice its limit of Readys while it hands o
   await group.stop();
 });
 
-test("the log is told to sync votes and entries, and not a commit index", async () => {
+test("mustSync is set for votes and entries, but not for a commit index", async () => {
   const group = await Group.of([1n]);
   const append = vi.spyOn(group.at(1n).log, "append");
   await group.elect();
@@ -276,7 +276,7 @@ test("the log is told to sync votes and entries, and not a commit index", async 
   await group.stop();
 });
 
-test("the log is told which entries are read to be applied, so that it need not keep them in memory", async () => {
+test("reads for applying are marked, so that the log need not cache their entries", async () => {
   const group = await Group.led([1n]);
   const { node, log } = group.at(1n);
   const entries = vi.spyOn(log.storage, "entries");
@@ -289,14 +289,14 @@ test("the log is told which entries are read to be applied, so that it need not 
   await group.stop();
 });
 
-test("a follower's wish for a snapshot leaves without waiting for a tick", async () => {
+test("a follower's snapshot request is sent without waiting for a tick", async () => {
   const { group, follower } = await ledGroup();
   await answerOf(group, follower.node.requestSnapshot());
   expect(count(follower.events, /^send MsgAppendResponse/)).toBe(1);
   await group.stop();
 });
 
-test("a node that has failed does not acknowledge what gets to its disk afterwards", async () => {
+test("a failed node does not acknowledge writes that complete afterwards", async () => {
   const { group, leader, follower } = await ledGroup();
   const release = holdDisk(follower);
   await group.propose(leader.id, "x");
@@ -308,7 +308,7 @@ test("a node that has failed does not acknowledge what gets to its disk afterwar
   await group.stop();
 });
 
-test("what follows from an applied entry is done at once: a joint configuration is left without a tick", async () => {
+test("a joint configuration is left without waiting for a tick", async () => {
   const group = await Group.led([1n]);
   const { node } = group.at(1n);
   const steps = [8n, 9n].map((id) => ({ type: "addLearner", id, address: addressOf(id) }) as const);
@@ -320,7 +320,7 @@ test("what follows from an applied entry is done at once: a joint configuration 
   await group.stop();
 });
 
-test("a follower that catches up is sent no more at once than a message may hold", async () => {
+test("appends to a lagging follower respect maxSizePerMsg", async () => {
   const { group, leader, follower } = await settledGroup({ raft: { maxSizePerMsg: 250 } });
   group.network.isolate(follower.id);
   for (let nth = 0; nth < 6; nth += 1) await answerOf(group, leader.node.propose(new Uint8Array(100)));
@@ -333,7 +333,7 @@ test("a follower that catches up is sent no more at once than a message may hold
 });
 
 test.each([true, false])(
-  "a leader learns at once whether its snapshot was delivered: %s",
+  "a leader reacts to a snapshot report at once (delivered: %s)",
   async (delivered) => {
     const group = await Group.led([1n]);
     const { node, snapshots } = group.at(1n);
@@ -349,7 +349,7 @@ test.each([true, false])(
   },
 );
 
-test("a leader probes a peer as soon as it is told that a message was not delivered", async () => {
+test("a leader probes a peer as soon as it is reported unreachable", async () => {
   const { group, leader, follower } = await ledGroup();
   group.network.inboxOf(leader.id).reportUnreachable(follower.id);
   await group.clock.settle();

@@ -1,10 +1,10 @@
-// The real clock, with delays that the timers of Node.js would take for none.
+// Tests the real clock, including delays for which the timers of Node.js would fire at once.
 
 import { expect, onTestFinished, test, vi } from "vitest";
 import { systemClock } from "../../../src/node/loop/system-clock.js";
 
 test.each([0, Number.POSITIVE_INFINITY, 30 * 24 * 3_600_000])(
-  "what is due every %d ms never is",
+  "every() with a period of %d ms sets no timer",
   (periodMs) => {
     vi.useFakeTimers();
     onTestFinished(() => void vi.useRealTimers());
@@ -13,7 +13,7 @@ test.each([0, Number.POSITIVE_INFINITY, 30 * 24 * 3_600_000])(
   },
 );
 
-test("what is due in months does not happen at once", () => {
+test("after() with a delay of months does not fire at once", () => {
   vi.useFakeTimers();
   onTestFinished(() => void vi.useRealTimers());
   let times = 0;
@@ -24,7 +24,7 @@ test("what is due in months does not happen at once", () => {
   expect(times).toBe(0);
 });
 
-test("setting the date does not move it", () => {
+test("changing the system time does not affect nowMs()", () => {
   vi.useFakeTimers();
   onTestFinished(() => void vi.useRealTimers());
   const beforeMs = systemClock.nowMs();
@@ -32,7 +32,7 @@ test("setting the date does not move it", () => {
   expect(systemClock.nowMs()).toBe(beforeMs);
 });
 
-test("what is to run soon comes after the events that wait, and before those that come later", async () => {
+test("soon() runs after pending immediates and before later ones", async () => {
   const order: string[] = [];
   setImmediate(() => order.push("waiting"));
   systemClock.soon(() => order.push("soon"));

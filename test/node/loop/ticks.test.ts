@@ -1,11 +1,11 @@
-// What a node does first when messages and the passing of time come in the same turn. Real nodes on ports in memory.
+// Tests the order in which a node handles messages and ticks of the same turn, with real nodes on in-memory ports.
 
 import { expect, test } from "vitest";
 import { newMessage, newNormalEntry } from "../../../src/core/messages.js";
 import { MessageType } from "../../../src/gen/eraftpb_pb.js";
 import { Group, type Station, TICK_MS } from "../../support/node-harness.js";
 
-test("a heartbeat counts before the ticks that are due, however much waits before it", async () => {
+test("a heartbeat is handled before due ticks, even behind a large backlog", async () => {
   const campaigns = ({ events }: Station) =>
     events.filter((event) => event.includes("MsgRequestPreVote")).length;
   const parted = async () => {
@@ -28,7 +28,7 @@ test("a heartbeat counts before the ticks that are due, however much waits befor
   expect(campaigns(follower)).toBe(before);
 });
 
-test("time passes for a leader to which more comes all the time than it takes in one turn", async () => {
+test("an overloaded leader still ticks", async () => {
   const group = await Group.led([1n, 2n]);
   const { id, events, node } = await group.elect();
   const from = id === 1n ? 2n : 1n;
@@ -52,7 +52,7 @@ test("time passes for a leader to which more comes all the time than it takes in
   await group.stop();
 });
 
-test("a node that is sent more than it takes in one turn goes on with the rest at once", async () => {
+test("a node continues at once with messages that exceed one turn", async () => {
   const group = await Group.led([1n, 2n]);
   const { id, node } = await group.elect();
   const fields = { from: id === 1n ? 2n : 1n, term: node.term, context: new Uint8Array(300_000) };
@@ -67,7 +67,7 @@ test("a node that is sent more than it takes in one turn goes on with the rest a
 test.each([
   { stalledTicks: 2, ticks: 2, skippedTicks: 0, warnings: 0 },
   { stalledTicks: 3, ticks: 2, skippedTicks: 1, warnings: 1 },
-])("a node makes up for a short stall, and warns only of one that costs ticks: %o", async (given) => {
+])("a node catches up after a stall, and warns only if it skips ticks: %o", async (given) => {
   const group = await Group.led([1n]);
   const { node, warnings } = group.at(1n);
   const stalls = node.events("stall");
@@ -80,7 +80,7 @@ test.each([
   expect((await stalls.next()).value).toEqual({ stalledMs, skippedTicks: given.skippedTicks });
 });
 
-test("others have their turn between two large messages", async () => {
+test("a node yields to the event loop between two large messages", async () => {
   const group = await Group.led([1n]);
   const large = newMessage(MessageType.MsgHeartbeatResponse, 1n, {
     from: 2n,
@@ -95,7 +95,7 @@ test("others have their turn between two large messages", async () => {
   await group.stop();
 });
 
-test("a node that starts again applies what is committed without waiting for a tick", async () => {
+test("a restarted node applies committed entries without waiting for a tick", async () => {
   const group = await Group.led([1n]);
   group.at(1n).machine.lazy = true;
   await group.propose(1n, "x");

@@ -1,4 +1,4 @@
-// Replicas that were bootstrapped with different members or states never mix their logs. Real nodes on ports in memory.
+// Replicas that were bootstrapped with different members or states never mix their logs. Uses real nodes on in-memory ports.
 
 import { create } from "@bufbuild/protobuf";
 import { describe, expect, test } from "vitest";
@@ -15,7 +15,7 @@ const ALL = [1n, 2n, 3n];
 interface Bootstrap {
   readonly voters?: readonly bigint[];
   readonly state?: string;
-  /** False: as an older version has left it. */
+  /** False omits the bootstrap ID, as older versions did. */
   readonly isRecorded?: boolean;
 }
 
@@ -85,7 +85,7 @@ describe("a replica that has acknowledged nothing", () => {
     await group.stop();
   });
 
-  test("forms no second group beside a member that already leads one, and can be added to that", async () => {
+  test("forms no second group beside an existing one, and can be added to it", async () => {
     const group = await Group.of([]);
     await start(group, 1n, { voters: [1n] });
     await group.propose((await group.elect()).id, "first");
@@ -158,7 +158,7 @@ describe("a replica with data of its own", () => {
     await group.stop();
   });
 
-  test("is neither stopped nor overwritten by a group that names it without being its majority", async () => {
+  test("is neither stopped nor overwritten by another group that lists it", async () => {
     const group = await Group.of([]);
     await start(group, 3n, { voters: [3n] });
     await group.propose((await group.elect()).id, "alone");
@@ -174,7 +174,7 @@ describe("a replica with data of its own", () => {
   });
 });
 
-test("members that join later, and changes of membership, keep the bootstrap id", async () => {
+test("the bootstrap ID survives membership changes and reaches new members", async () => {
   const group = await majority({ state: "split" });
   const leader = await group.elect();
   const { bootstrapId } = leader.node.membership;

@@ -1,5 +1,4 @@
-// Every kind of step, for every kind of node, with every kind of address: none goes unchecked. And what a wanted membership is
-// refused for.
+// Validates every step type against every kind of node and address, and tests why a target membership is refused.
 
 import { expect, test } from "vitest";
 import { newConfState } from "../../../src/core/messages.js";
@@ -30,7 +29,7 @@ const FACTS: MembershipFacts = {
   force: true,
 };
 
-/** For each kind of node, why the step is refused; undefined: it is not. */
+/** The reason for refusing each step, by kind of node. A kind that is not listed is accepted. */
 const STEPS: Readonly<Record<MembershipStep["type"], Partial<Record<keyof typeof NODES, string>>>> = {
   addVoter: { voter: "is already a member", learner: "is already a member" },
   addLearner: { voter: "is already a member", learner: "is already a member" },
@@ -46,7 +45,7 @@ const ADDRESS_PROBLEMS = {
   "": "invalidArgument: .*needs an address",
 };
 
-/** What it throws, with its code. */
+/** Returns the code and message of the error that `work` throws, if any. */
 function refusalOf(work: () => unknown): string | undefined {
   try {
     work();
@@ -59,7 +58,7 @@ function refusalOf(work: () => unknown): string | undefined {
 
 const keysOf = <K extends string>(table: Readonly<Record<K, unknown>>) => Object.keys(table) as K[];
 
-test.each(keysOf(STEPS))("%s is checked against the node that it names, and against its address", (type) => {
+test.each(keysOf(STEPS))("%s is validated against its node and its address", (type) => {
   for (const kind of keysOf(NODES)) {
     for (const address of keysOf(ADDRESS_PROBLEMS)) {
       const id = NODES[kind];
@@ -86,11 +85,11 @@ test.each<[string, readonly MembershipStep[], string]>([
     "invalidArgument",
   ],
   ["no voter left", [1n, 2n].map((id) => ({ type: "demote", id })), "membershipRefused"],
-])("the code of a change with %s says whether it could ever be made", (_, change, code) => {
+])("the error code of a change with %s says whether it could ever succeed", (_, change, code) => {
   expect(() => checkMembershipChange(change, FACTS)).toThrow(expect.objectContaining({ code }));
 });
 
-test("new addresses alone, or beside one other step, need no joint configuration", () => {
+test("address updates with at most one other step need no joint configuration", () => {
   const moves: MembershipStep[] = [1n, 2n].map((id) => ({
     type: "updateAddress",
     id,
@@ -115,7 +114,7 @@ test.each<[string, readonly TargetMember[], RegExp]>([
     [{ id: 1n }, { id: 4n, address: "free:1" }],
     /^membershipRefused: node 4 would become a voter/,
   ],
-])("a wanted membership with %s is refused", async (_, target, refusal) => {
+])("a target membership with %s is refused", async (_, target, refusal) => {
   expect(refusalOf(() => stepsTo(target, MEMBERSHIP, false))).toMatch(refusal);
   const group = await Group.led([1n]);
   const { code, message } = await errorOf(group.node(1n).changeMembershipTo(target));
@@ -132,19 +131,14 @@ test.each<[string, TargetMember, MembershipStep["type"] | undefined, string | un
   ["a learner as a voter", { id: 3n, address: "node-3:1" }, "promote", undefined],
   ["a learner as a voter elsewhere", { id: 3n, address: "free:1" }, "promote", "free:1"],
   ["a stranger as a learner", { id: 4n, address: "free:1", learner: true }, "addLearner", "free:1"],
-])(
-  "a wanted membership with %s needs no force, and no more steps than it must",
-  (_, member, type, address) => {
-    const unchanged = [{ id: 1n }, { id: 2n }, { id: 3n, learner: true }].filter(
-      ({ id }) => id !== member.id,
-    );
-    expect(stepsTo([...unchanged, member], MEMBERSHIP, false)).toEqual(
-      type === undefined ? [] : [{ type, id: member.id, address }],
-    );
-  },
-);
+])("a target membership with %s takes the fewest steps, unforced", (_, member, type, address) => {
+  const unchanged = [{ id: 1n }, { id: 2n }, { id: 3n, learner: true }].filter(({ id }) => id !== member.id);
+  expect(stepsTo([...unchanged, member], MEMBERSHIP, false)).toEqual(
+    type === undefined ? [] : [{ type, id: member.id, address }],
+  );
+});
 
-test("a learner that has nothing is not promoted, however short the log is", () => {
+test("a learner with an empty log is not promoted, however short the leader's log is", () => {
   const facts = {
     ...FACTS,
     force: false,
@@ -156,14 +150,14 @@ test("a learner that has nothing is not promoted, however short the log is", () 
   );
 });
 
-test("a wanted membership is refused during a joint configuration, even the one that it leads to", () => {
+test("any target membership is refused during a joint configuration", () => {
   const joint = membershipOf(newConfState({ voters: [1n, 2n], votersOutgoing: [1n] }), 7n, ADDRESSES);
   expect(refusalOf(() => stepsTo([{ id: 1n }, { id: 2n }], joint, true))).toMatch(
     /another change is pending/,
   );
 });
 
-test("ids end at the largest uint64, wherever they are given", async () => {
+test("node IDs are limited to uint64 in every API", async () => {
   const largest = 2n ** 64n - 1n;
   expect(readNodeId(largest)).toBe(largest);
   const group = await Group.led([largest]);
@@ -195,7 +189,7 @@ test.each([
     ],
     /have the same address/,
   ],
-])("a group does not begin with members %s", async (_, members, message) => {
+])("initialize() rejects members %s", async (_, members, message) => {
   const group = await Group.of([]);
   const { node } = await group.add(1n);
   expect(await errorOf(node.initialize(members))).toMatchObject({

@@ -1,5 +1,4 @@
-// A group begins while its nodes run: a crash at any moment leaves the old or the new, an answer means the new; a node
-// that has heard of a group waits for it. Real nodes on ports in memory.
+// Tests initializing a group whose nodes are already running, with real nodes on in-memory ports.
 
 import { expect, onTestFinished, test, vi } from "vitest";
 import { RawNode } from "../../../src/core/raw-node.js";
@@ -14,12 +13,12 @@ async function waiting(...ids: bigint[]): Promise<Group> {
   return group;
 }
 
-/** Lets what is due happen, one event at a time. */
+/** Yields to the event loop `count` times. */
 async function events(count: number): Promise<void> {
   for (let event = 0; event < count; event += 1) await new Promise((resolve) => setImmediate(resolve));
 }
 
-test("a crash at any moment leaves the old or the new, and after an answer the new", async () => {
+test("initialize() is atomic across a crash, and durable once it has resolved", async () => {
   const seen = new Set<string>();
   for (let moment = 0; moment < 24; moment += 1) {
     const group = await waiting(1n);
@@ -55,7 +54,7 @@ test("a crash at any moment leaves the old or the new, and after an answer the n
   expect([...seen].sort()).toContain("true true");
 });
 
-test("asked twice before it has answered, a node answers both", async () => {
+test("two concurrent identical calls both resolve", async () => {
   const group = await waiting(1n);
   const both = Promise.all([
     group.node(1n).initialize(membersOf(1n)),
@@ -67,7 +66,7 @@ test("asked twice before it has answered, a node answers both", async () => {
   await group.stop();
 });
 
-test("when something is in the way, whoever asked is told, and nobody else", async () => {
+test("an internal error rejects the call without an unhandled rejection", async () => {
   const group = await waiting(1n);
   const inTheWay = new Error("in the way");
   const restore = vi.spyOn(RawNode.prototype, "restore").mockImplementationOnce(() => {
@@ -75,12 +74,12 @@ test("when something is in the way, whoever asked is told, and nobody else", asy
   });
   onTestFinished(() => restore.mockRestore());
   await expect(group.node(1n).initialize(membersOf(1n), { deadlineMs: 50 })).rejects.toBe(inTheWay);
-  // A rejection that nobody hears would end the process.
+  // An unhandled rejection would end the process.
   await group.clock.advance(60);
   await group.stop();
 });
 
-test("asked for other members before it has answered, a node keeps to the first", async () => {
+test("a concurrent call with other members is refused", async () => {
   const group = await waiting(1n);
   const first = group.node(1n).initialize(membersOf(1n));
   const second = errorOf(group.node(1n).initialize(membersOf(1n, 2n)));
@@ -90,7 +89,7 @@ test("asked for other members before it has answered, a node keeps to the first"
   await group.stop();
 });
 
-test("a node whose disk is too slow for the deadline does not advise to empty its data folder", async () => {
+test("a timeout caused by a slow disk does not advise emptying the data folder", async () => {
   const group = await waiting(1n);
   const { node, log } = group.at(1n);
   log.held = true;
@@ -103,12 +102,12 @@ test("a node whose disk is too slow for the deadline does not advise to empty it
   await group.stop();
 });
 
-test("a node that voted for a group waits to be brought in by it, and says so when that does not come", async () => {
+test("a node that has voted in a group waits for its leader, and says so on timeout", async () => {
   const group = await waiting(1n, 2n);
   const began = group.node(1n).initialize(membersOf(1n, 2n));
   await group.settled(began, 0);
   await began;
-  // It votes, and the one it voted for is gone.
+  // Node 2 votes, and then the node that it voted for crashes.
   for (let tick = 0; tick < 40 && group.node(2n).status().term === 0n; tick += 1) {
     await group.clock.advance(TICK_MS);
   }
@@ -129,7 +128,7 @@ test("a node that voted for a group waits to be brought in by it, and says so wh
   await group.stop();
 });
 
-test("the same nodes at other addresses, or in other parts, are another group", async () => {
+test("the same nodes with other addresses or roles count as another group", async () => {
   const group = await waiting(1n);
   const { node } = group.at(1n);
   const learner = { id: 2n, address: addressOf(2n), learner: true };
@@ -151,7 +150,7 @@ test("the same nodes at other addresses, or in other parts, are another group", 
   await group.stop();
 });
 
-test("a group that began at an address which is refused by now can be asked for again", async () => {
+test("repeating initialize() succeeds even if the address is no longer valid", async () => {
   const group = await waiting(1n, 2n);
   const began = group.node(1n).initialize(membersOf(1n));
   await group.settled(began);
@@ -167,7 +166,7 @@ test("a group that began at an address which is refused by now can be asked for 
   await group.stop();
 });
 
-test("a node that waits for a group has no state yet, and says so to who wants a snapshot", async () => {
+test("a node that waits for a group rejects snapshot calls", async () => {
   const group = await waiting(1n);
   const { node } = group.at(1n);
   for (const call of [node.takeSnapshot(), node.openSnapshot()])
@@ -175,7 +174,7 @@ test("a node that waits for a group has no state yet, and says so to who wants a
   await group.stop();
 });
 
-test("a group may begin with a hundred members", async () => {
+test("a group can start with a hundred members", async () => {
   const group = await waiting(1n);
   const began = group
     .node(1n)
@@ -191,7 +190,7 @@ test.each([
   [[{ id: 2n, address: addressOf(1n) }], `nodes 1 and 2 have the same address ${addressOf(1n)}`],
   [[{ id: 2n, address: addressOf(1n).replace(":", ":0") }], "nodes 1 and 2 have the same address"],
   [membersOf(...Array.from({ length: 100 }, (_, at) => BigInt(at + 2))), "101 members, at most 100 are"],
-])("a group is not begun with members that make no sense: %#", async (others, message) => {
+])("initialize() rejects invalid members (case %#)", async (others, message) => {
   const group = await waiting(1n);
   const error = await errorOf(group.node(1n).initialize([...membersOf(1n), ...others]));
   expect([error.code, error.message]).toEqual(["invalidArgument", expect.stringContaining(message)]);

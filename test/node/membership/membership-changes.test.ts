@@ -1,5 +1,4 @@
-// Changes of membership beside a plain list of who is a member, as what, and where: what is refused, what follows from the rest, and
-// who is told of it.
+// Compares membership changes with a model: a plain map of members with their roles and addresses.
 
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import fc from "fast-check";
@@ -50,7 +49,7 @@ const fits: Readonly<Record<MembershipStep["type"], (member: Member | undefined)
   updateAddress: (member) => member !== undefined,
 };
 
-/** Undefined: the change makes no sense. */
+/** Applies a change to the model. Returns undefined if the change is invalid. */
 function after(change: MembershipChange, members: Members): Members | undefined {
   const next = new Map(members);
   for (const step of change) {
@@ -78,7 +77,7 @@ function membershipFrom(members: Members): Membership {
   return membershipOf(newConfState({ voters, learners }), 7n, addresses);
 }
 
-/** As it is written in tests' output: `1 voter at a`. */
+/** Formats the members for test output, as in `1 voter at a`. */
 function listOf(members: Members | Membership | undefined): readonly string[] | undefined {
   if (members === undefined) return undefined;
   const { voters, learners, addresses } = "voters" in members ? members : membershipFrom(members);
@@ -97,7 +96,7 @@ const anyMembers = fc
   })
   .map((list) => new Map(list.map(({ id, ...member }) => [id, member])))
   .filter((members) => after([], members) !== undefined);
-/** Mostly one that fits by itself, so that what is wrong with several together is found as well. */
+/** Generates mostly steps that are valid on their own, so that conflicts between steps are found too. */
 function stepFor(id: NodeId, member: Member | undefined): fc.Arbitrary<MembershipStep> {
   const change = member?.isVoter === true ? ("demote" as const) : ("promote" as const);
   const address = fc.option(addresses, { nil: undefined, freq: 1 });
@@ -135,7 +134,7 @@ const anyChange = anyMembers.chain((members) =>
   }),
 );
 
-/** What the core makes of it, and the addresses that come with it. */
+/** Returns the membership that results when the core applies the change, including addresses. */
 function carriedOut(change: MembershipChange, before: Membership): Membership {
   const storage = MemoryStorage.withConfState({
     voters: [...before.voters],
@@ -149,7 +148,7 @@ function carriedOut(change: MembershipChange, before: Membership): Membership {
   return isJoint(first) ? membershipOf(core.applyConfChange(leaveJoint()), 9n, known) : first;
 }
 
-test("a change is refused when it makes no sense or is dangerous, and does just what it says when not", () => {
+test("an invalid or unsafe change is refused, and any other matches the model", () => {
   const maxLagEntries = 5;
   const lastIndex = 100n;
   const facts = fc.record({
@@ -169,7 +168,7 @@ test("a change is refused when it makes no sense or is dangerous, and does just 
       const isDangerous = !force && (lags || isStuck);
       const progress = [1n, 2n, 3n, 4n, 5n].map((id) => progressOf({ id, matched }));
       const isActive = (id: NodeId) => active.includes(id);
-      // Where a member has been all along, nobody asks whether it can be reached there.
+      // An unchanged address is not validated again.
       const isMisaddressed = change.some(
         (step) => "address" in step && step.address === nowhere && members.get(step.id)?.address !== nowhere,
       );
@@ -214,7 +213,7 @@ test.each<[string, MembershipChange, string | undefined]>([
     ],
     "have the same address",
   ],
-])("a member's address, spelled differently, is no other place: for %s", (_, change, problem) => {
+])("a respelled address counts as the same address: %s", (_, change, problem) => {
   const addresses = new Map([
     [1n, "Host:07001"],
     [2n, "host:70010"],
@@ -232,7 +231,7 @@ test.each<[string, MembershipChange, string | undefined]>([
   else expect(check).toThrow(problem);
 });
 
-test("a change has 64 steps at the most", () => {
+test("a change has at most 64 steps", () => {
   const membership = membershipOf(newConfState({ voters: [1n] }), 7n, new Map([[1n, "a"]]));
   const facts = {
     membership,
@@ -256,7 +255,7 @@ test("a change has 64 steps at the most", () => {
   expect(check(65)).toThrow("a membership change may have at most 64 steps");
 });
 
-test("whatever a group is changed to, each member knows it, and whoever is gone is told and turned away", async () => {
+test("members learn of every change, and removed nodes are notified and refused", async () => {
   await fc.assert(
     fc.asyncProperty(fc.array(anyMembers, { minLength: 3, maxLength: 3 }), async (wishes) => {
       const group = await Group.led([1n, 2n, 3n]);
@@ -265,7 +264,7 @@ test("whatever a group is changed to, each member knows it, and whoever is gone 
         node.on("membership", (event) => event.removed && removed.add(id));
       for (const id of [4n, 5n]) await group.add(id);
       group.stations.forEach(watch);
-      // The id of a removed node is never used again: a new node takes its place.
+      // The ID of a removed node is never reused: a new node takes its place.
       const retired = new Set<NodeId>();
       const unused = (id: NodeId): NodeId => (retired.has(id) ? unused(id + 10n) : id);
       for (const places of wishes) {
@@ -286,7 +285,7 @@ test("whatever a group is changed to, each member knows it, and whoever is gone 
         expect(removed).toEqual(new Set(gone));
         for (const id of gone) {
           expect(group.node(id).isMember).toBe(false);
-          // A leader that has joined by this very change may never have heard of it.
+          // A leader that joined in this change may never have heard of the removed node.
           if (before.includes(next.id)) expect(group.network.inboxOf(next.id).admits(id)).toBe(false);
         }
         for (const [id] of wish) {
@@ -303,7 +302,7 @@ test("whatever a group is changed to, each member knows it, and whoever is gone 
   );
 });
 
-/** Of what the leader before has begun, and nobody knows to be committed. */
+/** Changes that the previous leader proposed and that are not known to be committed. */
 const BEGUN: readonly MembershipStep[] = [
   { type: "promote", id: 4n },
   { type: "remove", id: 4n },
@@ -316,24 +315,21 @@ const ASKED: readonly MembershipStep[] = [
   { type: "addLearner", id: 6n, address: "x" },
 ];
 
-test.each(BEGUN)(
-  "a new leader checks changes against those that the former leader has begun: $type $id",
-  async (begun) => {
-    for (const asked of ASKED) {
-      const { group, members, outcome } = await askNextLeader(begun, (node) =>
-        node.changeMembership([asked], { force: true, deadlineMs: 60_000 }),
-      );
-      const then = after([begun], members) ?? members;
-      const expected = after([asked], members) && after([asked], then);
-      if (expected === undefined) expect(outcome).toMatchObject({ code: "membershipRefused" });
-      else expect(outcome).toEqual(listOf(expected));
-      await group.stop();
-    }
-  },
-);
+test.each(BEGUN)("a new leader validates changes against an inherited one: $type $id", async (begun) => {
+  for (const asked of ASKED) {
+    const { group, members, outcome } = await askNextLeader(begun, (node) =>
+      node.changeMembership([asked], { force: true, deadlineMs: 60_000 }),
+    );
+    const then = after([begun], members) ?? members;
+    const expected = after([asked], members) && after([asked], then);
+    if (expected === undefined) expect(outcome).toMatchObject({ code: "membershipRefused" });
+    else expect(outcome).toEqual(listOf(expected));
+    await group.stop();
+  }
+});
 
 test.each(BEGUN)(
-  "what a new leader is changed to holds, whatever the one before has begun: $type $id",
+  "a new leader reaches a target membership despite an inherited change: $type $id",
   async (begun) => {
     for (const asked of [[], ...ASKED.map((step) => [step])]) {
       let wish: Members = new Map();
@@ -348,7 +344,7 @@ test.each(BEGUN)(
   },
 );
 
-/** The leader dies with a change that nobody knows to be committed, and the next one is asked as soon as it leads. */
+/** Crashes the leader while a change is not known to be committed, and calls `ask` on the next leader as soon as it is elected. */
 async function askNextLeader(
   begun: MembershipStep,
   ask: (node: RaftNode, members: Members) => Promise<Membership>,
@@ -384,7 +380,7 @@ function membersOf({ node: { membership } }: Station): Members {
   return new Map([...addresses].map(([id, address]) => [id, { isVoter: voters.includes(id), address }]));
 }
 
-test("a leader that could not hand over checks its own removal again: its successor may be gone", async () => {
+test("a leader validates its own removal again after a failed transfer", async () => {
   const group = await Group.led([1n, 2n, 3n]);
   const leader = await group.elect();
   const others = group.stations.filter((station) => station !== leader);
@@ -399,7 +395,7 @@ test("a leader that could not hand over checks its own removal again: its succes
   await group.stop();
 });
 
-test("a voter that a joint configuration is about to demote is not said to be promoted", async () => {
+test("promote() is refused for a voter that a joint configuration is demoting", async () => {
   const group = await Group.led([1n, 2n, 3n]);
   const { id, node } = await group.elect();
   const demoted = id === 3n ? 2n : 3n;

@@ -1,4 +1,5 @@
-// What a leader knows when it is asked for a change, and what it answers where there is nothing to change. Real nodes on ports in memory.
+// Tests what a leader knows when it validates a change, and its response when there is nothing to change. Uses real nodes on
+// in-memory ports.
 
 import { fromBinary, toBinary } from "@bufbuild/protobuf";
 import { expect, test } from "vitest";
@@ -13,7 +14,7 @@ import { answerOf, holdDisk, holdMachine, settledGroup } from "../support.js";
 
 const VOTERS = [1n, 2n, 3n];
 
-/** None changes anything in a group of three voters and learner 4. */
+/** Calls that change nothing in a group of three voters and learner 4. */
 const REPEATED = Object.entries<(node: RaftNode) => Promise<unknown>>({
   addLearner: (node) => node.addLearner(4n, addressOf(4n).toUpperCase()),
   promote: (node) => node.promote(2n),
@@ -21,7 +22,7 @@ const REPEATED = Object.entries<(node: RaftNode) => Promise<unknown>>({
     node.changeMembershipTo([...VOTERS.map((id) => ({ id })), { id: 4n, learner: true }]),
 });
 
-test.each(REPEATED)("that %s has nothing to change, only the leader can say", async (_, ask) => {
+test.each(REPEATED)("a no-op %s succeeds only on the leader", async (_, ask) => {
   const { group, leader, follower, other } = await settledGroup();
   const membership = await answerOf(group, leader.node.addLearner(4n, addressOf(4n)));
   expect(await ask(leader.node)).toBe(membership);
@@ -44,7 +45,7 @@ test("a follower refuses an encoded change at once, and names the leader", async
   await group.stop();
 });
 
-test("a change that comes while leadership is transferred may be sent again", async () => {
+test("a change during a leadership transfer is dropped and can be retried", async () => {
   const { group, leader, follower } = await settledGroup();
   group.network.filter = () => false;
   leader.node.transferLeadership(follower.id).catch(() => {});
@@ -54,7 +55,7 @@ test("a change that comes while leadership is transferred may be sent again", as
   await group.stop();
 });
 
-test("while a new leader finds out what was begun before it, callers can give up, and nonsense is refused", async () => {
+test("a new leader that is still applying honours aborts and refuses invalid changes", async () => {
   const { group, leader, follower } = await settledGroup();
   const release = holdMachine(follower);
   await answerOf(group, leader.node.transferLeadership(follower.id));
@@ -87,17 +88,17 @@ test.each([
     code: "membershipRefused",
   },
   { member: "has just lost its process", silentMs: 0, isLost: true, code: "membershipRefused" },
-])("a change that relies on a member which $member ends as $code", async ({ silentMs, isLost, code }) => {
+])("a change that needs a member that $member ends with $code", async ({ silentMs, isLost, code }) => {
   const liveness = new TestLiveness();
   const { group, leader, follower, other } = await settledGroup({ liveness });
   group.clock.jump(silentMs);
   if (isLost) liveness.lose(other.id);
-  // Whoever has given up already learns whether it would be done.
+  // A call with an aborted signal shows whether the change would be accepted, without making it.
   expect(await codeOf(leader.node.removeNode(follower.id, { signal: AbortSignal.abort() }))).toBe(code);
   await group.stop();
 });
 
-test("the same change, asked for twice, is proposed with two different ids", async () => {
+test("the same change is proposed with a new request ID each time", async () => {
   const group = await Group.led([1n]);
   const { node, log } = group.at(1n);
   for (let times = 0; times < 2; times += 1) await answerOf(group, node.updateAddress(1n, "elsewhere:1"));
@@ -110,7 +111,7 @@ test("the same change, asked for twice, is proposed with two different ids", asy
   await group.stop();
 });
 
-test("a change that is late when its joint configuration is in force has been applied, and does not deny it", async () => {
+test("a change that times out in its joint configuration reports mayBeApplied", async () => {
   const { group, leader } = await settledGroup();
   leader.node.on("membership", () => group.network.isolate(leader.id));
   const steps = [8n, 9n].map((id) => ({ type: "addLearner", id, address: addressOf(id) }) as const);
@@ -119,7 +120,7 @@ test("a change that is late when its joint configuration is in force has been ap
   await group.stop();
 });
 
-test("a learner lags by all that it lacks, committed or not", async () => {
+test("a learner's lag includes uncommitted entries", async () => {
   const group = await Group.led([1n], { limits: { maxPromoteLagEntries: 1 } });
   const { node } = group.at(1n);
   await group.add(2n);
@@ -142,29 +143,26 @@ test.each([
     code: "membershipRefused",
     afterMs: 1.5 * ELECTION_MS,
   },
-])(
-  "a new leader that is to hand over waits first, and goes by what is left then: $meanwhile",
-  async (given) => {
-    const { group, leader, follower, other } = await settledGroup();
-    const release = holdMachine(follower);
-    await answerOf(group, leader.node.transferLeadership(follower.id));
-    group.network.filter = ({ msgType, from }) =>
-      msgType !== MessageType.MsgTimeoutNow && !(given.isSilent && from === other.id);
-    const begunMs = group.clock.nowMs();
-    const removed = follower.node.removeNode(follower.id, { handOver: true, deadlineMs: 2 * ELECTION_MS });
-    const ended = codeOf(removed).then((code) => ({ code, afterMs: group.clock.nowMs() - begunMs }));
-    await group.clock.advance(1.5 * ELECTION_MS);
-    release();
-    expect(await answerOf(group, ended)).toEqual({ code: given.code, afterMs: given.afterMs });
-    await group.stop();
-  },
-);
+])("a new leader applies its log before it hands over and leaves: $meanwhile", async (given) => {
+  const { group, leader, follower, other } = await settledGroup();
+  const release = holdMachine(follower);
+  await answerOf(group, leader.node.transferLeadership(follower.id));
+  group.network.filter = ({ msgType, from }) =>
+    msgType !== MessageType.MsgTimeoutNow && !(given.isSilent && from === other.id);
+  const begunMs = group.clock.nowMs();
+  const removed = follower.node.removeNode(follower.id, { handOver: true, deadlineMs: 2 * ELECTION_MS });
+  const ended = codeOf(removed).then((code) => ({ code, afterMs: group.clock.nowMs() - begunMs }));
+  await group.clock.advance(1.5 * ELECTION_MS);
+  release();
+  expect(await answerOf(group, ended)).toEqual({ code: given.code, afterMs: given.afterMs });
+  await group.stop();
+});
 
 test.each<[string, (node: RaftNode, options: MembershipOptions) => Promise<unknown>]>([
   ["removeNode", (node, options) => node.removeNode(2n, options)],
   ["changeMembership", (node, options) => node.changeMembership([{ type: "demote", id: 2n }], options)],
   ["changeMembershipTo", (node, options) => node.changeMembershipTo([{ id: 1n }, { id: 3n }], options)],
-])("%s leaves too few voters that answer only by force", async (_, ask) => {
+])("%s needs force to leave too few responsive voters", async (_, ask) => {
   const { group, leader } = await settledGroup();
   group.network.isolate(3n);
   await group.clock.advance(2 * ELECTION_MS);

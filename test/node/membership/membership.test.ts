@@ -1,5 +1,4 @@
-// Membership changes as an operator meets them: a node joins as a learner, is promoted, is removed; what would be
-// dangerous is refused with a reason. Real nodes on ports in memory.
+// Tests membership changes as an operator makes them, with real nodes on in-memory ports.
 
 import { create, fromBinary, type MessageInitShape, toBinary } from "@bufbuild/protobuf";
 import { expect, test } from "vitest";
@@ -20,7 +19,7 @@ import { answerOf, holdMachine, refusalOf, settledGroup } from "../support.js";
 
 const IDS = [1n, 2n, 3n];
 
-test("a blank node is added as a learner, catches up by a snapshot, is promoted and leads", async () => {
+test("a blank node joins as a learner, catches up by snapshot, is promoted and leads", async () => {
   const { group, leader } = await settledGroup();
   for (const text of ["a", "b", "c"]) await group.propose(leader.id, text);
   const blank = await group.add(4n);
@@ -49,14 +48,14 @@ test("a blank node is added as a learner, catches up by a snapshot, is promoted 
   await group.stop();
 });
 
-test("a leader that has just been elected does not refuse a change, but waits until it may take one", async () => {
+test("a newly elected leader queues a change instead of refusing it", async () => {
   const { group, leader, follower } = await settledGroup();
   const next = follower;
   let change: Promise<Membership> | undefined;
   next.node.on("role", ({ role }) => {
     if (role === "leader") change = next.node.addLearner(9n, addressOf(9n), { deadlineMs: 5_000 });
   });
-  // What the next leader has in its log when it is elected, and does not know to be committed.
+  // The next leader has this entry when it is elected, but does not know that it is committed.
   const write = leader.node.propose(bytesOf("x"));
   const transfer = leader.node.transferLeadership(next.id);
   await group.settled(Promise.all([write, transfer]));
@@ -65,7 +64,7 @@ test("a leader that has just been elected does not refuse a change, but waits un
   await group.stop();
 });
 
-test("what is wrong with a change is said at once, also by a leader that may not take one yet", async () => {
+test("a newly elected leader refuses an invalid change at once", async () => {
   const group = await Group.of(IDS);
   let refusal: Promise<RaftNodeError> | undefined;
   for (const { node } of group.stations) {
@@ -78,7 +77,7 @@ test("what is wrong with a change is said at once, also by a leader that may not
   await group.stop();
 });
 
-test("a removed node learns of it, stays up and disturbs nobody", async () => {
+test("a removed node learns of its removal, stays up and does not disrupt the group", async () => {
   const { group, leader, follower } = await settledGroup();
   const gone = follower;
   const told: boolean[] = [];
@@ -96,7 +95,7 @@ test("a removed node learns of it, stays up and disturbs nobody", async () => {
   await group.stop();
 });
 
-test("a leader that removes itself steps down and the others go on", async () => {
+test("a leader that removes itself steps down, and the group continues", async () => {
   const { group, leader, followers } = await settledGroup();
   await answerOf(group, leader.node.removeNode(leader.id));
   await group.clock.advance(4 * ELECTION_MS);
@@ -120,7 +119,7 @@ const CHANGES: Readonly<Record<string, (node: RaftNode, options: MembershipOptio
   };
 
 test.each(Object.entries(CHANGES))(
-  "%s ends at its deadline, or the one of calls without any, whatever takes the time",
+  "one deadline, given or default, covers all phases of %s",
   async (_, change) => {
     for (const [options, defaultDeadlineMs] of [
       [{ deadlineMs: ELECTION_MS }, 60_000],
@@ -133,7 +132,7 @@ test.each(Object.entries(CHANGES))(
       await group.settled(group.node(1n).transferLeadership(2n));
       const begunMs = group.clock.nowMs();
       const ended = errorOf(change(node, options)).then(({ code }) => [code, group.clock.nowMs() - begunMs]);
-      // First it has to apply what came before, and then nobody hears of the change.
+      // The leader first has to apply earlier entries, and then the change reaches no follower.
       await group.clock.advance(0.6 * ELECTION_MS);
       group.network.filter = () => false;
       open();
@@ -145,7 +144,7 @@ test.each(Object.entries(CHANGES))(
   },
 );
 
-test("several steps at once go through joint consensus, and the answer comes when it has been left", async () => {
+test("a multi-step change uses joint consensus and resolves after leaving it", async () => {
   const { group, leader, follower } = await settledGroup();
   const gone = follower;
   await group.add(4n);
@@ -168,7 +167,7 @@ test("several steps at once go through joint consensus, and the answer comes whe
   await group.stop();
 });
 
-test("several steps at once are answered also when their end comes in a snapshot", async () => {
+test("a multi-step change resolves when its result arrives in a snapshot", async () => {
   const group = await Group.led(IDS, { compaction: { afterEntries: 4, keepEntries: 2 } });
   const { id, node, machine } = await group.elect();
   node.on("membership", ({ membership }) => {
@@ -188,7 +187,7 @@ test("several steps at once are answered also when their end comes in a snapshot
   await group.stop();
 });
 
-test("a change in the log of a node that is then brought up by a snapshot is in doubt", async () => {
+test("a change whose entry is skipped by a snapshot ends with outcomeUnknown", async () => {
   const group = await Group.led(IDS, { compaction: { afterEntries: 1, keepEntries: 0 } });
   const { id, node, machine } = await group.elect();
   group.network.isolate(id);
@@ -211,12 +210,12 @@ test("a second change while one is pending is refused and changes nothing", asyn
   expect((await two).code).toBe("membershipRefused");
   expect((await two).message).toContain("another change is pending");
   expect((await one).learners).toEqual([4n]);
-  // When the answer is there, the next one is welcome.
+  // The next change is accepted as soon as the first has resolved.
   expect((await answerOf(group, leader.node.addLearner(5n, addressOf(5n)))).learners).toEqual([4n, 5n]);
   await group.stop();
 });
 
-test("a change is refused when another one is applied between its check and its proposal", async () => {
+test("a change is refused if another is applied between its validation and proposal", async () => {
   const group = await Group.led([1n]);
   const leader = group.at(1n);
   const { node, log } = leader;
@@ -238,7 +237,7 @@ test("a change is refused when another one is applied between its check and its 
   await group.stop();
 });
 
-test("a listener that hears of a membership may change it at once", async () => {
+test("a membership listener can start the next change at once", async () => {
   const group = await Group.led([1n]);
   const leader = group.at(1n);
   const { node } = leader;
@@ -253,7 +252,7 @@ test("a listener that hears of a membership may change it at once", async () => 
   await group.stop();
 });
 
-test("changes that make no sense are refused before they reach the log", async () => {
+test("invalid changes are refused before they reach the log", async () => {
   const { group, leader, follower } = await settledGroup();
   const { node } = leader;
   const lastIndex = node.status().lastIndex;
@@ -304,7 +303,7 @@ test("changes that make no sense are refused before they reach the log", async (
   await group.stop();
 });
 
-test("adding and promoting a node again, as after an answer that was lost, changes nothing", async () => {
+test("addLearner() and promote() are idempotent", async () => {
   const { group, leader } = await settledGroup();
   const { node } = leader;
   const added = await answerOf(group, node.addLearner(4n, addressOf(4n)));
@@ -319,7 +318,7 @@ test("adding and promoting a node again, as after an answer that was lost, chang
   await group.stop();
 });
 
-test("ids may be numbers", async () => {
+test("node IDs can be numbers", async () => {
   const { group, leader, follower } = await settledGroup();
   const { node } = leader;
   await group.add(4n);
@@ -348,7 +347,7 @@ test("a learner that lags is promoted only by force", async () => {
   await group.stop();
 });
 
-test("a removal that leaves too few answering voters needs force", async () => {
+test("a removal that leaves too few responsive voters needs force", async () => {
   const { group, leader, followers } = await settledGroup();
   const [up, down] = followers;
   if (up === undefined || down === undefined) throw new Error("too few");
@@ -360,7 +359,7 @@ test("a removal that leaves too few answering voters needs force", async () => {
   await group.stop();
 });
 
-test("a voter that nobody has heard of is not added to a group of one without force", async () => {
+test("adding an unknown voter to a single-node group needs force", async () => {
   const group = await Group.led([1n]);
   const leader = group.at(1n);
   const add = { type: "addVoter", id: 2n, address: addressOf(2n) } as const;
@@ -372,7 +371,7 @@ test("a voter that nobody has heard of is not added to a group of one without fo
   await group.stop();
 });
 
-test("a member's new address reaches everybody", async () => {
+test("a member's new address reaches every node", async () => {
   const { group, leader, follower } = await settledGroup();
   const moved = follower;
   await answerOf(group, leader.node.updateAddress(moved.id, "elsewhere:1"));
@@ -385,7 +384,7 @@ test("a member's new address reaches everybody", async () => {
   await group.stop();
 });
 
-test("an encoded change is proposed as it is and answered with the membership after it", async () => {
+test("proposeConfChange() proposes an encoded change and returns the new ConfState", async () => {
   const { group, leader } = await settledGroup();
   const change = create(ConfChangeV2Schema, {
     transition: ConfChangeTransition.Auto,
@@ -400,9 +399,9 @@ test("an encoded change is proposed as it is and answered with the membership af
   await group.stop();
 });
 
-test("a change that does not fit when it is applied is refused, and the group goes on", async () => {
+test("a change that is invalid when applied is refused, and the group continues", async () => {
   const { group, leader } = await settledGroup();
-  // Two voters at once in one simple step: the core cannot carry that out.
+  // The core cannot remove the only voter.
   const change = create(ConfChangeV2Schema, {
     transition: ConfChangeTransition.Auto,
     changes: [{ type: ConfChangeType.RemoveNode, nodeId: 1n }],
@@ -420,7 +419,7 @@ test("a change that does not fit when it is applied is refused, and the group go
   expect(leader.node.status().state).toBe("stopped");
 });
 
-test("while a joint configuration is to be left by hand, other changes are refused", async () => {
+test("other changes are refused during an explicit joint configuration", async () => {
   const { group, leader } = await settledGroup();
   const propose = async (change: MessageInitShape<typeof ConfChangeV2Schema>) => {
     const answer = leader.node.proposeConfChange(
@@ -444,7 +443,7 @@ test("while a joint configuration is to be left by hand, other changes are refus
   await group.stop();
 });
 
-test("a removed node is rejected, until it is added again; strangers are not", async () => {
+test("the inbox rejects a removed node until it is added again, but admits strangers", async () => {
   const { group, leader, follower } = await settledGroup();
   const gone = follower;
   const door = group.network.inboxOf(leader.id);
@@ -460,7 +459,7 @@ test("a removed node is rejected, until it is added again; strangers are not", a
   expect(door.admits(9n)).toBe(false);
 });
 
-test("a removed node that still runs refuses calls and says why, until it is added again", async () => {
+test("a removed node rejects calls with notMember until it is added again", async () => {
   const { group, leader, follower } = await settledGroup();
   const gone = follower;
   await answerOf(group, leader.node.removeNode(gone.id));
@@ -483,7 +482,7 @@ test("a removed node that still runs refuses calls and says why, until it is add
   await group.stop();
 });
 
-test("what waits on a node when it is removed ends at once, and its own removal is answered", async () => {
+test("removal ends a node's pending calls at once, and the removal itself resolves", async () => {
   const { group, leader, follower } = await settledGroup();
   const gone = follower;
   group.network.filter = ({ msgType }) => msgType !== MessageType.MsgReadIndex;
@@ -511,7 +510,7 @@ test("what waits on a node when it is removed ends at once, and its own removal 
   await group.stop();
 });
 
-test("a node that was removed while it was away, and is added again, is a member also while nobody leads", async () => {
+test("a node removed while offline and added again stays a member without a leader", async () => {
   const { group, leader, follower } = await settledGroup();
   const gone = group.crash(follower.id);
   await answerOf(group, leader.node.removeNode(gone.id));
@@ -527,7 +526,7 @@ test("a node that was removed while it was away, and is added again, is a member
   await group.stop();
 });
 
-test("a removed node remembers it over a restart and a crash, and refuses to start with a sentence", async () => {
+test("a removed node refuses to restart, with NodeRemoved", async () => {
   const { group, leader, follower } = await settledGroup();
   const gone = follower;
   await answerOf(group, leader.node.removeNode(gone.id));
@@ -542,7 +541,7 @@ test("a removed node remembers it over a restart and a crash, and refuses to sta
   await group.stop();
 });
 
-test("a node that waits to be added, and one that crashes while it joins, are not taken for removed", async () => {
+test("a node that crashes before or while joining is not treated as removed", async () => {
   const { group, leader } = await settledGroup();
   await group.add(4n);
   await group.restart(group.crash(4n));

@@ -1,4 +1,4 @@
-// Who belongs to a group and as what, and what a node remembers of the others: by themselves, without a node.
+// Unit tests of membership roles and of what a node tracks about its peers.
 
 import { expect, test } from "vitest";
 import { newConfState } from "../../../src/core/messages.js";
@@ -22,14 +22,14 @@ test.each([
   { as: "a voter that leaves", confState: newConfState({ votersOutgoing: [4n] }), votes: true },
   { as: "a learner", confState: newConfState({ learners: [4n] }), votes: false },
   { as: "a learner to be", confState: newConfState({ learnersNext: [4n] }), votes: false },
-])("who is $as is a member", ({ confState, votes }) => {
+])("$as is a member", ({ confState, votes }) => {
   const membership = membershipOf(confState, 9n, new Map([[4n, "n4:1"]]));
   const is = [isMember, isVoter, isLearner].map((isOne) => isOne(membership, 4n));
   expect(is).toEqual([true, votes, !votes]);
   expect([memberIds(membership), membership.addresses.get(4n)]).toEqual([[4n], "n4:1"]);
 });
 
-test("a membership has its lists in order and the addresses of its members only, and is the same after it was saved", () => {
+test("a membership is sorted, holds only its members' addresses, and round-trips", () => {
   const lists = {
     voters: [10n, 9n],
     votersOutgoing: [9n, 4n, 3n],
@@ -52,7 +52,7 @@ test("a membership has its lists in order and the addresses of its members only,
   expect(fromRecord(toRecord(membership))).toEqual(membership);
 });
 
-test("a node was removed by any membership without it but the one that a group begins with", () => {
+test("a node counts as removed by any membership without it, except the initial one", () => {
   const at = (index: bigint) =>
     membershipOf(newConfState({ voters: [1n], learners: [2n] }), index, new Map());
   expect([0n, 1n, 2n].filter((index) => wasRemoved(at(index), 3n))).toEqual([2n]);
@@ -65,14 +65,14 @@ test.each([
   ["host:70010", "host:7001", false],
   ["host-01:7001", "host-1:7001", false],
   ["host:7001", undefined, false],
-])("%s and %s are one place: %s", (one, other, isSame) => {
+])("%s and %s are the same address: %s", (one, other, isSame) => {
   expect([isSameAddress(one, other), isSameAddress(other, one)]).toEqual([isSame, isSame]);
 });
 
 const named = (ids: readonly bigint[], index: bigint) =>
   membershipOf(newConfState({ voters: [...ids] }), index, new Map(ids.map((id) => [id, `n${id}:1`])));
 
-/** Of node 1, in a group of three; `announced` is what its transport was told. */
+/** Creates the peers of node 1 in a group of three. `announced` records the members given to its transport. */
 function peersOf(liveness?: TestLiveness) {
   const clock = new ManualClock();
   const membership = named([1n, 2n, 3n], 1n);
@@ -86,7 +86,7 @@ function peersOf(liveness?: TestLiveness) {
   return { clock, peers, announced };
 }
 
-test("peers are announced without oneself, and a removed one is sent to for a while longer", async () => {
+test("the transport gets all other members, and keeps a removed one for a while", async () => {
   const { clock, peers, announced } = peersOf();
   peers.recordContact(3n);
   expect(
@@ -102,7 +102,7 @@ test("peers are announced without oneself, and a removed one is sent to for a wh
   expect(clock.timerCount).toBe(0);
 });
 
-test("a peer is as active as it was when the group fell asleep, however often it does, and for how long", async () => {
+test("time asleep does not count against a peer's activity", async () => {
   const { clock, peers } = peersOf();
   for (const asleepMs of [10_000, 1_000, 5_000]) {
     peers.recordContact(2n);
@@ -120,7 +120,7 @@ test("a peer is as active as it was when the group fell asleep, however often it
   peers.close();
 });
 
-test("a peer that was added again in between is sent to as long when it is removed once more", async () => {
+test("a peer that is removed a second time gets the full grace period", async () => {
   const { clock, peers, announced } = peersOf();
   peers.adopt(named([1n, 2n], 2n));
   await clock.advance(30);
@@ -141,20 +141,20 @@ test("a peer that is added again at once is reached at its new address, and no l
   expect([announced.at(-1), peers.hasRemoved(3n)]).toEqual(["3=elsewhere:1", false]);
 });
 
-test("a removed peer is refused also if its address was never known", () => {
+test("a removed peer is refused even if its address was never known", () => {
   const { peers } = peersOf();
   peers.adopt({ ...named([1n, 2n, 3n], 2n), addresses: new Map() });
   peers.adopt(named([1n, 2n], 3n));
   expect(peers.admits(3n)).toBe(false);
 });
 
-test("of those that were removed, a thousand are remembered and refused", () => {
+test("the last thousand removed nodes are remembered", () => {
   const { peers } = peersOf();
   for (let id = 10n; id < 10n + 2_000n; id += 1n) peers.refuse(id);
   expect([10n, 1_010n, 2_009n].filter((id) => peers.hasRemoved(id))).toEqual([1_010n, 2_009n]);
 });
 
-test("what was heard of a node before it became a member, or became one again, counts for nothing", () => {
+test("reports from a node before it joins or rejoins are ignored", () => {
   const { peers } = peersOf();
   const hear = () => {
     for (const id of [3n, 9n]) {
@@ -180,7 +180,7 @@ test("what was heard of a node before it became a member, or became one again, c
   peers.close();
 });
 
-test("a peer whose process is lost is not active, also while the group sleeps", () => {
+test("a peer whose process is lost is inactive, even while the group sleeps", () => {
   const liveness = new TestLiveness();
   const { peers } = peersOf(liveness);
   const active = () => [2n, 3n].filter((id) => peers.isActive(id));

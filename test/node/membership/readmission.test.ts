@@ -1,4 +1,4 @@
-// A replica that returns to its process is never mistaken for the deleted one. Real nodes on ports in memory.
+// A replica that returns to its process is never mistaken for the deleted one. Uses real nodes on in-memory ports.
 
 import { create } from "@bufbuild/protobuf";
 import { expect, test } from "vitest";
@@ -63,7 +63,7 @@ async function readmit(
   });
 }
 
-/** Voters 1 and 2, of which one leads. Node 3 was a voter, was deleted, and has been added again as a learner. */
+/** Returns a group of voters 1 and 2, one of which leads. Node 3 was a voter, was deleted, and has been added again as a learner. */
 async function invited(options: Parameters<typeof Group.of>[1] = {}) {
   const group = await Group.led([1n, 2n, 3n], options);
   await group.propose((await group.elect()).id, "before");
@@ -82,7 +82,7 @@ async function invited(options: Parameters<typeof Group.of>[1] = {}) {
   return { group, old, leader: node, asVoter, invitation: invitations[0] };
 }
 
-test("only a learner is invited, and it skips the snapshot in which the old replica was a voter", async () => {
+test("only a learner is invited, and it skips a snapshot that lists it as a voter", async () => {
   const { group, old, leader, asVoter, invitation } = await invited();
   expect(asVoter).toEqual([]);
   const { node, machine } = await readmit(group, old, invitation);
@@ -95,7 +95,7 @@ test("only a learner is invited, and it skips the snapshot in which the old repl
   await group.stop();
 });
 
-test("a returning replica that has inherited a higher term catches up, also without pre-votes", async () => {
+test("a returning replica with a higher term catches up, even without pre-votes", async () => {
   const { group, old, invitation } = await invited({ raft: { preVote: false, checkQuorum: false } });
   const { machine } = await readmit(group, old, invitation, 40n);
   await group.clock.advance(6 * ELECTION_MS);
@@ -115,7 +115,7 @@ test("a leader keeps inviting a learner whose process does not count as alive", 
   await group.stop();
 });
 
-test("a returning replica does not elect a member that takes it for the old voter", async () => {
+test("a returning replica does not vote for a member that mistakes it for the old one", async () => {
   const group = await Group.led([1n, 2n, 3n]);
   const { id, node } = await group.elect();
   const [staleId = 0n, returningId = 0n] = [1n, 2n, 3n].filter((other) => other !== id);

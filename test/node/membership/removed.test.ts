@@ -1,4 +1,4 @@
-// A node that its group has gone on without: how it learns of that, and what becomes of its callers. Real nodes on ports in memory.
+// Tests how a node learns of its removal, and what happens to its calls. Uses real nodes on in-memory ports.
 
 import { expect, test } from "vitest";
 import { newMessage } from "../../../src/core/messages.js";
@@ -7,7 +7,7 @@ import { addressOf, ELECTION_MS, errorOf, Group, TICK_MS } from "../../support/n
 import { bytesOf } from "../../support/node-machine.js";
 import { answerOf, holdMachine, settledGroup } from "../support.js";
 
-test("a node that is told of its removal warns once, and ends each call with what is certain about it", async () => {
+test("a node notified of its removal warns once and rejects its pending calls", async () => {
   const { group, leader } = await settledGroup();
   const { id, node, warnings } = leader;
   const inbox = group.network.inboxOf(id);
@@ -29,7 +29,7 @@ test("a node that is told of its removal warns once, and ends each call with wha
   await group.stop();
 });
 
-test("a command that was not proposed yet when its node's removal is applied never will be", async () => {
+test("a command still queued when its node is removed is never proposed", async () => {
   const { group, leader } = await settledGroup();
   const { id, node } = leader;
   const release = holdMachine(leader);
@@ -37,7 +37,7 @@ test("a command that was not proposed yet when its node's removal is applied nev
   const removed = node.removeNode(id);
   await group.clock.settle();
   const queued = errorOf(node.propose(bytesOf("x")));
-  // Then the removal is applied before the node's next turn.
+  // An instant save lets the removal be applied before the node's next turn.
   leader.log.saveMembership = async () => {};
   release();
   expect(await queued).toMatchObject({ code: "notMember", mayBeApplied: false });
@@ -45,7 +45,7 @@ test("a command that was not proposed yet when its node's removal is applied nev
   await group.stop();
 });
 
-test("a node that follows a leader stays a member, whatever another one says, until it loses that leader", async () => {
+test("a follower ignores a removal report until it loses its leader", async () => {
   const { group, follower } = await settledGroup();
   const read = follower.node.readIndex();
   group.network.inboxOf(follower.id).reportRemoved?.();
@@ -57,7 +57,7 @@ test("a node that follows a leader stays a member, whatever another one says, un
   await group.stop();
 });
 
-test("a node that waits for a group, or has stopped, is not removed by what it is told", async () => {
+test("a blank or stopped node ignores a removal report", async () => {
   const group = await Group.of([1n, 2n]);
   const [blank, stopped] = [await group.add(3n), group.at(1n)];
   const inboxes = [blank, stopped].map(({ id }) => group.network.inboxOf(id));
@@ -71,7 +71,7 @@ test("a node that waits for a group, or has stopped, is not removed by what it i
   await group.stop();
 });
 
-test("a candidate whose addition is committed, and not applied here yet, is not taken for removed", async () => {
+test("a candidate whose addition is committed but not applied is not seen as removed", async () => {
   const { group, leader, follower } = await settledGroup();
   const release = holdMachine(follower);
   await group.propose(leader.id, "holds the follower up");
@@ -86,7 +86,7 @@ test("a candidate whose addition is committed, and not applied here yet, is not 
   await group.stop();
 });
 
-test("a removed member is sent to for an election timeout, or until the node stops", async () => {
+test("a removed member stays a peer for an election timeout, or until the node stops", async () => {
   const { group, leader, follower, other } = await settledGroup();
   await answerOf(group, leader.node.removeNode(follower.id));
   await group.clock.advance(ELECTION_MS - TICK_MS);

@@ -1,9 +1,9 @@
-// What can happen to a group of nodes at any time, whatever is under way.
+// Events that can happen to a group at any time, whichever features are in progress.
 
 import { addressOf, TICK_MS } from "../../support/node-harness.js";
 import type { Play } from "./play.js";
 
-/** The others elect a leader, which works; then the old one is back. */
+/** The other nodes elect a leader and write, and then the old leader reconnects. */
 async function depose(play: Play): Promise<void> {
   const old = play.leader;
   play.isolate(old);
@@ -15,7 +15,7 @@ async function depose(play: Play): Promise<void> {
   play.reconnect();
 }
 
-/** Answers that were long on their way reach a leader that hears nothing else any more, and reads by its lease. */
+/** Delayed responses reach a partitioned leader, which then serves a lease read. */
 async function trustLateAnswers(play: Play): Promise<void> {
   const { leader } = play;
   play.isolate(leader);
@@ -29,7 +29,7 @@ async function trustLateAnswers(play: Play): Promise<void> {
   play.reconnect();
 }
 
-/** As for an upgrade. What hangs is given up, and then the process is ended. */
+/** Restarts the leader gracefully, as for an upgrade. Parts that hang time out, and then the process ends. */
 async function restartInOrder(play: Play): Promise<void> {
   const { leader } = play;
   await play.write();
@@ -40,7 +40,7 @@ async function restartInOrder(play: Play): Promise<void> {
   await play.restart();
 }
 
-/** Nothing that a start has not looked at yet may be taken for granted by who comes first. */
+/** Compacts right after a restart, which must not rely on state that the node has not loaded yet. */
 async function compactAtStart(play: Play): Promise<void> {
   for (let round = 0; round < 2; round += 1) {
     for (const station of play.group.stations) play.crash(station);

@@ -1,5 +1,5 @@
-// What can be under way in a group of nodes while something else happens. A new feature of the runtime gets a line here, and
-// meets all others by itself.
+// Operations that can be in progress in a group while an event happens. A new runtime feature that is added here is automatically
+// tested with all others.
 
 import { MessageType } from "../../../src/gen/eraftpb_pb.js";
 import { addressOf } from "../../support/node-harness.js";
@@ -7,7 +7,7 @@ import type { Play } from "./play.js";
 
 export interface Feature {
   begin(play: Play): Promise<void>;
-  /** Whether it is under way, when it alone was begun. */
+  /** Returns whether the feature is in progress after it alone was started. */
   isUnderWay(play: Play): boolean;
 }
 

@@ -1,12 +1,11 @@
-// Every feature of the runtime meets every other one while something happens, each event in turn: whatever they are, callers
-// get what they were promised, and the group recovers.
+// Runs every pair of runtime features together with an event. The guarantees to callers must hold, and the group must recover.
 
 import { describe, expect, test } from "vitest";
 import { EVENTS } from "./events.js";
 import { FEATURES } from "./features.js";
 import { Play } from "./play.js";
 
-test.each(Object.entries(FEATURES))("%s can be brought about", async (name, { begin, isUnderWay }) => {
+test.each(Object.entries(FEATURES))("sets up %s", async (name, { begin, isUnderWay }) => {
   const play = await Play.begin(1);
   await begin(play);
   expect(isUnderWay(play), `${name}\n${play.describe()}`).toBe(true);
@@ -17,11 +16,11 @@ test.each(Object.entries(FEATURES))("%s can be brought about", async (name, { be
 const features = Object.entries(FEATURES);
 const events = Object.entries(EVENTS);
 
-describe.each(features)("while there is %s", (one, first) => {
+describe.each(features)("pairs with %s", (one, first) => {
   test("no other feature and no event violates a safety property", async () => {
     const row = features.findIndex(([name]) => name === one);
     for (const [column, [other, second]] of features.entries()) {
-      // In every row and every column another event comes first.
+      // Each row and each column starts with a different event.
       const seed = row * 5 + column;
       const [event, happen] = events[seed % events.length] ?? ["nothing", async () => {}];
       const play = await Play.begin(seed);

@@ -1,5 +1,5 @@
-// A group of real nodes in which a feature can be held up half way: messages that come late, disks and state machines that
-// wait. Callers work all the while, and remember what they were promised.
+// A group of real nodes in which a feature can be paused halfway by delaying messages, disks or state machines. Callers keep
+// working and record their results.
 
 import type { NodeId } from "../../../src/core/types.js";
 import { type Message, MessageType } from "../../../src/gen/eraftpb_pb.js";
@@ -12,17 +12,17 @@ const MAX_HEALING_ROUNDS = 20;
 
 export class Play {
   readonly callers = new Callers();
-  /** Held back until `release`. */
+  /** Messages that are held back until `release`. */
   readonly late: Message[] = [];
   #holds: ((message: Message) => boolean)[] = [];
   readonly #blocked = new Set<string>();
   readonly #down: Station[] = [];
-  /** Opens the gates of state machines that are held up. */
+  /** Functions that release the blocked state machines. */
   readonly #gates = new Map<NotebookMachine, () => void>();
 
   private constructor(readonly group: Group) {}
 
-  /** Three voters with a leader; `leaseReads` for every other seed. */
+  /** Starts three voters with a leader. Even seeds enable `leaseReads`. */
   static async begin(seed: number): Promise<Play> {
     const group = await Group.led(VOTERS, {
       leaseReads: seed % 2 === 0,
@@ -32,7 +32,7 @@ export class Play {
         snapshots: seed % 4 === 0 ? "always" : "onDemand",
       },
       limits: seed % 5 === 0 ? { maxReadysInFlight: 1, maxApplyBatchEntries: 1 } : {},
-      // Where nobody waits for what is applied, followers hear of commits later.
+      // Followers without waiting callers learn of commits later.
       isAwaited: () => seed % 3 > 0,
     });
     const play = new Play(group);
@@ -48,14 +48,14 @@ export class Play {
     return false;
   }
 
-  /** Who leads the newest term; while nobody does: somebody. */
+  /** The leader of the newest term, or any node if there is no leader. */
   get leader(): Station {
     const leader = this.group.leader() ?? this.group.stations[0];
     if (leader === undefined) throw new Error("no node is up");
     return leader;
   }
 
-  /** Two others that are up, if there are so many. */
+  /** Two other running voters, if there are that many. */
   get followers(): readonly [Station, Station] {
     const { leader } = this;
     const [first = leader, second = first] = this.group.stations.filter(
@@ -64,13 +64,13 @@ export class Play {
     return [first, second];
   }
 
-  /** Some commands, and whatever can be done without time passing. */
+  /** Proposes commands, and runs everything that needs no time to pass. */
   async write(count = 1, station = this.leader): Promise<void> {
     for (let each = 0; each < count; each += 1) this.callers.propose(station, 3 * ELECTION_MS);
     await this.group.clock.settle();
   }
 
-  /** Everybody writes and reads, whatever it takes itself for. */
+  /** Writes and reads on every node, whatever its role. */
   async useAll(): Promise<void> {
     for (const station of this.group.stations) {
       this.callers.read(station, { deadlineMs: 4 * ELECTION_MS });
@@ -106,7 +106,7 @@ export class Play {
     this.#blocked.clear();
   }
 
-  /** The others elect a leader, if they can. */
+  /** Lets the other nodes elect a leader, if they can. */
   async electAnother(): Promise<void> {
     const { leader } = this;
     for (let rounds = 0; rounds < 8 && this.leader.id === leader.id; rounds += 1) await this.pass(5);
@@ -128,21 +128,21 @@ export class Play {
     for (const station of this.#down.splice(0)) await this.group.restart(station);
   }
 
-  /** What was held back arrives, at those who are up. */
+  /** Delivers the held messages to the nodes that are running. */
   async release(isReversed: boolean): Promise<void> {
     this.#holds = [];
     const late = this.late.splice(0);
     for (const message of isReversed ? late.reverse() : late) {
       const isUp = this.group.stations.some(({ id }) => id === message.to);
       const inbox = isUp ? this.group.network.inboxOf(message.to) : undefined;
-      // A snapshot's body travels by itself, and its transfer was reported as failed.
+      // A snapshot's body travels separately, and its transfer was reported as failed.
       if (inbox?.admits(message.from) !== true || message.msgType === MessageType.MsgSnapshot) continue;
       inbox.step([message]);
       await this.group.clock.settle();
     }
   }
 
-  /** Disks and state machines go on. */
+  /** Unblocks all disks and state machines. */
   async hurry(): Promise<void> {
     for (const { log } of this.group.stations) {
       log.held = false;

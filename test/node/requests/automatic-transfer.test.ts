@@ -1,4 +1,4 @@
-// When a leader gives up leading by itself, and to whom. Real nodes on ports in memory.
+// Tests when a leader transfers leadership automatically, and to which node. Uses real nodes on in-memory ports.
 
 import { toBinary } from "@bufbuild/protobuf";
 import { expect, test } from "vitest";
@@ -13,13 +13,13 @@ const MIN_LEADERSHIP_MS = 60_000;
 const tries = ({ warnings }: Station) =>
   warnings.filter((warning) => warning.startsWith("transferring leadership")).length;
 
-/** The leader has led for long enough. */
+/** Advances the clock until the leader has led for long enough to transfer. */
 async function longLed(group: Group): Promise<void> {
   await group.clock.stall(MIN_LEADERSHIP_MS);
   await group.clock.advance(TICK_MS);
 }
 
-test("a full leader leads for a minute first", async () => {
+test("a leader with a full disk transfers only after leading for a minute", async () => {
   const group = await Group.led([1n, 2n, 3n]);
   const leader = await group.elect();
   await group.clock.stall(MIN_LEADERSHIP_MS - 2 * TICK_MS);
@@ -32,7 +32,7 @@ test("a full leader leads for a minute first", async () => {
 });
 
 test.each(["full", "exhausted"] as const)(
-  "a leader that is %s hands over also where its own vote is needed: that still gets to the disk",
+  "a leader whose disk is %s transfers even if its own vote is needed",
   async (state) => {
     const group = await Group.led([1n, 2n]);
     const leader = await group.elect();
@@ -44,7 +44,7 @@ test.each(["full", "exhausted"] as const)(
   },
 );
 
-test("a full leader hands nothing to a member that is silent, or whose reserve is used up", async () => {
+test("a full leader does not transfer to a silent or exhausted member", async () => {
   const { group, leader, follower, other } = await settledGroup();
   await longLed(group);
   group.network.filter = ({ from }) => from !== follower.id;
@@ -55,7 +55,7 @@ test("a full leader hands nothing to a member that is silent, or whose reserve i
   await group.stop();
 });
 
-test("a transfer that does not happen is given up after an election timeout, and warned of", async () => {
+test("a transfer that stalls is abandoned with a warning after an election timeout", async () => {
   const { group, leader } = await settledGroup();
   await longLed(group);
   group.network.filter = ({ msgType }) => msgType !== MessageType.MsgTimeoutNow;
@@ -70,7 +70,7 @@ test("a transfer that does not happen is given up after an election timeout, and
 test.each([
   { what: "disk, for less than an election timeout", hold: holdDisk, forMs: ELECTION_MS - TICK_MS },
   { what: "state machine", hold: holdMachine, forMs: 2 * ELECTION_MS },
-])("a leader that is held up by its $what goes on leading", async ({ hold, forMs }) => {
+])("a leader keeps leading when blocked by its $what", async ({ hold, forMs }) => {
   const { group, leader } = await settledGroup();
   await longLed(group);
   const release = hold(leader);
@@ -82,7 +82,7 @@ test.each([
   await group.stop();
 });
 
-test("a leader whose disk hangs goes on leading where the new voters could elect nobody without it", async () => {
+test("a leader whose disk hangs keeps leading if the new voters need it for a quorum", async () => {
   const { group, leader } = await settledGroup();
   await longLed(group);
   const joint = change("v8 v9", ConfChangeTransition.Explicit);

@@ -1,5 +1,4 @@
-// Whatever a caller asks of a node, and however that ends: nothing of it is left, neither a listener at the caller's signal nor a place
-// that others wait for. Real nodes on ports in memory.
+// However a call ends, it leaves no listener on the caller's signal and holds no slot. Uses real nodes on in-memory ports.
 
 import { getEventListeners } from "node:events";
 import { create, toBinary } from "@bufbuild/protobuf";
@@ -18,7 +17,7 @@ import { bytesOf } from "../../support/node-machine.js";
 import { gateOf } from "../support.js";
 
 const VOTERS = [1n, 2n, 3n];
-/** Members in name only, so that there is somebody to add, promote and remove. */
+/** Members that do not run, so that there are nodes to add, promote and remove. */
 const LEARNERS = [10n, 11n, 12n, 13n, 14n, 15n];
 const NEW_NODES = 20n;
 const COMMAND = bytesOf("four");
@@ -44,7 +43,7 @@ async function sceneOf(): Promise<Scene> {
   return { group, leader, follower, blank: await group.add(30n) };
 }
 
-/** What keeps a call waiting; returns how it is let go. */
+/** Keeps a call waiting. Resolves with a function that removes the obstacle. */
 type Obstacle = (scene: Scene) => Promise<Cancel>;
 
 const noNetwork: Obstacle = async ({ group }) => {
@@ -79,14 +78,14 @@ function noDisk(of: "leader" | "blank"): Obstacle {
 interface Kind {
   readonly at: "leader" | "follower" | "blank";
   readonly obstacle: Obstacle;
-  /** `attempt` counts from 0: what was given up may have happened all the same. */
+  /** `attempt` counts from 0. Attempts differ because a cancelled call may still have taken effect. */
   begin(node: RaftNode, options: CallOptions, attempt: number, scene: Scene): Promise<unknown>;
 }
 
 type Asynchronous<K extends keyof RaftNode> = RaftNode[K] extends (...args: never[]) => Promise<unknown>
   ? K
   : never;
-/** Takes `CallOptions`; the others do not wait, or end the node. */
+/** The methods that take `CallOptions`. The excluded ones do not wait, or they stop the node. */
 type CallName = Exclude<
   { [K in keyof RaftNode]: Asynchronous<K> }[keyof RaftNode],
   "extendApply" | "handOver" | "requestSnapshot" | "stop" | "close" | typeof Symbol.asyncDispose
@@ -96,7 +95,7 @@ const change = (begin: Kind["begin"]): Kind => ({ at: "leader", obstacle: noNetw
 const learnerAt = (attempt: number) => LEARNERS[attempt] ?? 0n;
 const newNodeAt = (attempt: number) => NEW_NODES + BigInt(attempt);
 
-/** In an order in which they can all wait at once. */
+/** Ordered so that all of them can be pending at once. */
 const KINDS: Readonly<Record<CallName, Kind>> = {
   leaderKnown: { at: "follower", obstacle: noLeader, begin: (node, options) => node.leaderKnown(options) },
   propose: {
@@ -144,7 +143,7 @@ const KINDS: Readonly<Record<CallName, Kind>> = {
   transferLeadership: {
     at: "leader",
     obstacle: noNetwork,
-    // To each in turn: one that was given up must not keep another from it.
+    // Alternates the target: a cancelled transfer must not block one to another node.
     begin: (node, options, attempt, { leader }) => {
       const others = VOTERS.filter((id) => id !== leader.id);
       return node.transferLeadership(others[attempt % others.length], options);
@@ -152,7 +151,7 @@ const KINDS: Readonly<Record<CallName, Kind>> = {
   },
 };
 
-/** What servers use in the place of a signal. */
+/** The alternative to a signal that servers use. */
 class CountedEnding implements CallEnding {
   readonly listeners = new Set<() => void>();
   hasEnded = false;
@@ -169,12 +168,13 @@ class CountedEnding implements CallEnding {
 }
 
 test.each(Object.entries(KINDS))(
-  "%s leaves nothing behind when it is refused, late or given up, and is answered the next time",
+  "%s leaks nothing when it is rejected, times out or is cancelled",
   async (name, { at, obstacle, begin }) => {
     const scene = await sceneOf();
     const { group } = scene;
     const { node } = scene[at];
-    // With nothing in its way a refused call could do its work. A leader that is known is told in any case.
+    // Without an obstacle, a rejected call could still take effect. leaderKnown needs one, because it always returns a known
+    // leader.
     let release = name === "leaderKnown" ? await obstacle(scene) : undefined;
     let attempt = 0;
     const ask = (options: CallOptions) => begin(node, options, attempt++, scene);
@@ -217,7 +217,7 @@ test.each(Object.entries(KINDS))(
     await group.settled(answered);
     await answered;
     expect(getEventListeners(signal, "abort")).toEqual([]);
-    // A group sleeps only when nobody waits for anything, and its leader has stopped waiting for the dead learners.
+    // A group sleeps only when no call is pending and its leader has stopped waiting for the dead learners.
     await group.clock.advance((SILENT_LEARNER_TIMEOUTS + 10) * ELECTION_MS);
     expect(group.stations.map((station) => station.node.isAsleep)).toEqual(group.stations.map(() => true));
     expect(group.clock.timerCount).toBe(0);
@@ -228,7 +228,7 @@ test.each(Object.entries(KINDS))(
 );
 
 test.each(["fails", "stops"])(
-  "whatever waits when a node %s ends, and lets go of its caller",
+  "all pending calls are rejected and release their signals when a node %s",
   async (how) => {
     const scene = await sceneOf();
     const { group, leader, follower, blank } = scene;
@@ -259,11 +259,11 @@ test.each(["fails", "stops"])(
   },
 );
 
-test("a call that has ended is held by nobody, whether it was answered or late", async () => {
+test("a call is garbage-collected after it resolves or times out", async () => {
   const scene = await sceneOf();
   const { clock } = scene.group;
   const { changeMembershipTo, transferLeadership, ...others } = KINDS;
-  // One removes those whom the others change, and behind the last somebody else leads.
+  // These come last: the first removes the nodes that the others change, and the second changes the leader.
   const kinds = Object.entries({ ...others, changeMembershipTo, transferLeadership });
   const callers = new Map<string, WeakRef<object>>();
   const ask = ({ at, begin }: Kind, attempt: number, how: string, deadlineMs?: number): Promise<unknown> => {
@@ -286,7 +286,7 @@ test("a call that has ended is held by nobody, whether it was answered or late",
   await scene.group.stop();
 });
 
-test("a signal that an application has for everything has one listener, and ends all of it", async () => {
+test("a shared signal gets a single listener and aborts every call", async () => {
   const group = await Group.led(VOTERS);
   const { node } = await group.elect();
   const controller = new AbortController();
@@ -295,7 +295,7 @@ test("a signal that an application has for everything has one listener, and ends
   const calls = Array.from({ length: 20 }, () => codeOf(node.readIndex({ signal })));
   const events = Array.from({ length: 20 }, () => node.events("stall", { signal }).next());
   const waits = Array.from({ length: 20 }, () => delay(group.clock, 60_000, signal));
-  // From the eleventh on, Node.js warns of a leak.
+  // Node.js warns of a leak from the eleventh listener on.
   expect(getEventListeners(signal, "abort")).toHaveLength(1);
   controller.abort();
   expect(new Set(await Promise.all(calls))).toEqual(new Set(["aborted"]));
@@ -306,7 +306,7 @@ test("a signal that an application has for everything has one listener, and ends
   expect(group.clock.timerCount).toBe(0);
 });
 
-/** How a node comes to take no calls any more. */
+/** The ways in which a node stops accepting calls. */
 const ENDS: Readonly<Record<string, (scene: Scene, node: RaftNode) => Promise<unknown>>> = {
   "has failed": async (_, node) => node.fail(new Error("its disk is gone")),
   "is stopping": async ({ group }, node) => {
@@ -318,7 +318,7 @@ const ENDS: Readonly<Record<string, (scene: Scene, node: RaftNode) => Promise<un
 };
 
 test.each(Object.entries(ENDS))(
-  "whoever asks a node that %s learns that nothing was done, whatever was asked",
+  "a node that %s rejects every call with mayBeApplied false",
   async (how, end) => {
     const scene = await sceneOf();
     const { group, leader, follower, blank } = scene;

@@ -1,5 +1,5 @@
-// Calls that wait for an entry of the log, beside a plain list of who waits for which; and those that wait for the node's next turn, which
-// does not come while its disk stands still.
+// Compares the calls that wait for a log entry with a plain list. Also covers calls queued for the node's next turn, which does
+// not come while its disk hangs.
 
 import fc from "fast-check";
 import { expect, test } from "vitest";
@@ -14,7 +14,7 @@ import { propertyRuns } from "../../support/property.js";
 interface Caller extends EntryCall {
   readonly id: number;
   readonly call: { settled: boolean; reject(error: Error): void };
-  /** Where its entry was put; undefined: it was not proposed yet. */
+  /** The position of its entry, or undefined if it has not been proposed yet. */
   at: EntryId | undefined;
 }
 
@@ -29,7 +29,7 @@ const steps = fc.array(
   { maxLength: 50 },
 );
 
-test("whatever becomes of the log, each caller is told once, and only what became of its own entry", () => {
+test("each caller is notified once, of the outcome of its own entry", () => {
   const property = fc.property(steps, (given) => {
     const calls = new EntryCalls<Caller>({ wake: () => {} }, "the command");
     const told: string[] = [];
@@ -68,13 +68,13 @@ test("whatever becomes of the log, each caller is told once, and only what becam
           calls.appended(caller, caller.at);
         }
       } else if (kind === "lead again") {
-        // What was not committed may be lost meanwhile.
+        // Uncommitted entries may be lost in the meantime.
         term += 1n;
         last = applied + (BigInt(which) % (last - applied + 1n));
       } else if (kind === "apply") {
         applied += 1n;
         const here = callers.filter(({ at }) => at?.index === applied);
-        // Or an entry of another leader.
+        // If undefined, the entry is another leader's.
         const own = here[which];
         expected = here.flatMap((caller) => (caller === own ? [] : `${caller.id} proposalDropped`));
         expect(calls.takeApplied(newNormalEntry(own?.at?.term ?? 1_000n, applied))?.id).toBe(own?.id);
@@ -93,7 +93,7 @@ test("whatever becomes of the log, each caller is told once, and only what becam
   fc.assert(property, propertyRuns(200));
 });
 
-test("however many come and go meanwhile, no more are held than twice those that still wait", async () => {
+test("the queue retains at most twice as many calls as are still waiting", async () => {
   const calls = new EntryCalls({ wake: () => {} }, "the command");
   const left = new Map<string, WeakRef<object>>();
   const come = () => {

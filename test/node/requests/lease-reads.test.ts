@@ -1,5 +1,5 @@
-// Reads that ask nobody: by the leader's lease, and by what this node was vouched for a bounded time ago. Real nodes on
-// ports in memory; the clock is moved by hand, and at every step nobody may be served what another leader made stale.
+// Tests reads without a ReadIndex round: lease reads and reads with bounded staleness. Uses real nodes on in-memory ports and a
+// manual clock. No lease read may be served once another leader exists.
 
 import { expect, test } from "vitest";
 import { newMessage } from "../../../src/core/messages.js";
@@ -14,7 +14,7 @@ import { holdMachine, settledGroup } from "../support.js";
 const IDS = [1n, 2n, 3n];
 const LEASE_MS = 5 * TICK_MS;
 
-/** Whether a read by lease is served without any time passing and without a message. */
+/** Returns whether a lease read is served without a message and without time passing. */
 async function servedAtOnce(group: Group, node: RaftNode): Promise<boolean> {
   const before = node.metrics.counters.readsWithoutRound;
   node.readIndex({ lease: true, deadlineMs: 1 }).catch(() => undefined);
@@ -28,7 +28,7 @@ async function read(group: Group, node: RaftNode): Promise<void> {
   await answer;
 }
 
-test("after one round the leader answers by its lease, for as long as that lasts", async () => {
+test("after one round, the leader serves lease reads until the lease expires", async () => {
   const { group, leader } = await settledGroup({ leaseReads: true });
   expect(await servedAtOnce(group, leader.node)).toBe(false);
   await read(group, leader.node);
@@ -40,7 +40,7 @@ test("after one round the leader answers by its lease, for as long as that lasts
   await group.stop();
 });
 
-test("a lease counts from when its round was asked, not from when that was answered", async () => {
+test("a lease starts when its round is sent, not when it is confirmed", async () => {
   const { group, leader } = await settledGroup({ leaseReads: true });
   const late: Message[] = [];
   group.network.filter = (message) => {
@@ -60,7 +60,7 @@ test("a lease counts from when its round was asked, not from when that was answe
   await group.stop();
 });
 
-test("without leases enabled, on a follower, and for reads that do not ask for it, a round is asked", async () => {
+test("a read needs a round if leases are off, on a follower, or by default", async () => {
   const plain = await settledGroup();
   await read(plain.group, plain.leader.node);
   expect(await servedAtOnce(plain.group, plain.leader.node)).toBe(false);
@@ -76,7 +76,7 @@ test("without leases enabled, on a follower, and for reads that do not ask for i
   await group.stop();
 });
 
-test("a leader that is cut off stops answering before anybody else can lead", async () => {
+test("a partitioned leader stops serving lease reads before another is elected", async () => {
   for (let offset = 0; offset < TICK_MS; offset += 20) {
     const { group, leader } = await settledGroup({ leaseReads: true });
     await group.clock.advance(offset);
@@ -101,7 +101,7 @@ test("a leader that is cut off stops answering before anybody else can lead", as
   }
 });
 
-/** The lease of a leader whose follower is restarted while a rival campaigns `ticks` after it was cut off. */
+/** Checks a leader's lease while one follower restarts and a rival, partitioned for `ticks` past an election timeout, campaigns. */
 async function restartUnderLease(ticks: number): Promise<{ readonly withheld: number }> {
   const { group, leader, follower } = await settledGroup({ leaseReads: true });
   // A second term, so that the restart is not the first start of a group.
@@ -114,7 +114,7 @@ async function restartUnderLease(ticks: number): Promise<{ readonly withheld: nu
   await group.clock.advance(ELECTION_MS + ticks * TICK_MS);
   await read(group, now.node);
   const restarted = await group.restart(group.crash(helper.id));
-  // From here on only the rival and the restarted node hear each other.
+  // From here on, only the rival and the restarted node can reach each other.
   group.network.filter = ({ from, to }) => from !== now.id && to !== now.id;
   for (let step = 0; step < ELECTION_MS / TICK_MS; step += 1) {
     if (await servedAtOnce(group, now.node)) expect(rival.node.isLeader, `${ticks} ticks`).toBe(false);
@@ -128,14 +128,14 @@ async function restartUnderLease(ticks: number): Promise<{ readonly withheld: nu
   return { withheld };
 }
 
-test("a follower that was restarted in between does not help to break a lease that it granted", async () => {
+test("a restarted follower does not vote against a lease that it granted", async () => {
   let withheld = 0;
   for (let ticks = 0; ticks < 20; ticks += 1) withheld += (await restartUnderLease(ticks)).withheld;
   expect(withheld).toBeGreaterThan(0);
 });
 
 test.each(["leader", "follower"] as const)(
-  "a leader that transfers leadership has no lease any more, even if the transfer fails: the %s was asked for it",
+  "a transfer requested on the %s ends the lease, even if it fails",
   async (asked) => {
     const { group, other, ...stations } = await settledGroup({ leaseReads: true });
     const { leader } = stations;
@@ -154,7 +154,7 @@ test.each(["leader", "follower"] as const)(
   },
 );
 
-test("a leader that is elected again has no lease of the time before, and another after its next round", async () => {
+test("a re-elected leader has no lease until its next round", async () => {
   const { group, leader, follower } = await settledGroup({ leaseReads: true });
   await read(group, leader.node);
   expect(await servedAtOnce(group, leader.node)).toBe(true);
@@ -171,7 +171,7 @@ test("a leader that is elected again has no lease of the time before, and anothe
   await group.stop();
 });
 
-test("a change of members ends a lease; the next round begins another", async () => {
+test("a membership change ends the lease, and the next round starts another", async () => {
   const { group, leader } = await settledGroup({ leaseReads: true });
   await read(group, leader.node);
   const adding = leader.node.addLearner(4n, "node-4:7000");
@@ -183,7 +183,7 @@ test("a change of members ends a lease; the next round begins another", async ()
   await group.stop();
 });
 
-test("a bounded staleness is kept on any node: vouched for recently enough, or asked, or refused", async () => {
+test("maxStalenessMs is served locally if recent enough, and needs a round otherwise", async () => {
   const { group, leader, follower } = await settledGroup();
   await read(group, follower.node);
   group.network.filter = ({ from, to }) => from !== follower.id && to !== follower.id;
@@ -205,7 +205,7 @@ test("a bounded staleness is kept on any node: vouched for recently enough, or a
   await group.stop();
 });
 
-test("a bounded staleness is kept on a node that is slow to apply, whatever the leader vouches for meanwhile", async () => {
+test("maxStalenessMs holds on a node that is slow to apply", async () => {
   const { group, leader, follower } = await settledGroup();
   const open = holdMachine(follower);
   await group.propose(leader.id, "x");
@@ -222,7 +222,7 @@ test("a bounded staleness is kept on a node that is slow to apply, whatever the 
   await group.stop();
 });
 
-test("a lease is over after a standstill that is longer, whatever the ticks say that were counted", async () => {
+test("a lease expires during a stall, regardless of the ticks counted", async () => {
   const { group, leader } = await settledGroup({ leaseReads: true });
   await read(group, leader.node);
   await group.clock.stall(LEASE_MS - TICK_MS);
@@ -231,14 +231,14 @@ test("a lease is over after a standstill that is longer, whatever the ticks say 
   await group.clock.stall(TICK_MS);
   expect(await servedAtOnce(group, leader.node)).toBe(false);
   await read(group, leader.node);
-  // Nothing was counted yet: the read comes before the timers that are overdue.
+  // No tick has been counted yet, because the read comes before the overdue timers.
   group.clock.jump(LEASE_MS);
   expect(await servedAtOnce(group, leader.node)).toBe(false);
   expect(leader.node.metrics.counters.ticks - ticks).toBeLessThan(LEASE_MS / TICK_MS);
   await group.stop();
 });
 
-test("a follower that stood still twice does not vote before the lease that it granted is over", async () => {
+test("a follower that stalls twice does not vote before its granted lease expires", async () => {
   const clock = new ManualClock();
   const maxTicksAtOnce = 2;
   const ticker = new Ticker({
@@ -249,7 +249,7 @@ test("a follower that stood still twice does not vote before the lease that it g
     stalled: () => {},
   });
   ticker.start();
-  // Ticks are due when the heartbeat is taken in, and the timer is overdue again.
+  // Ticks are due when the heartbeat is received, and the timer is overdue again.
   await clock.stall(10 * TICK_MS);
   clock.jump(10 * TICK_MS);
   const takenInMs = clock.nowMs();
@@ -263,13 +263,13 @@ test("a follower that stood still twice does not vote before the lease that it g
   ticker.stop();
 });
 
-test("a read by lease sees what a follower has acknowledged or shown already", async () => {
+test("a lease read sees writes that a follower has already served", async () => {
   const { group, leader, follower } = await settledGroup({ leaseReads: true });
   await read(group, leader.node);
   const open = holdMachine(leader);
   const write = leader.node.propose(bytesOf("x"), { deadlineMs: 60_000 });
   await group.clock.advance(TICK_MS);
-  // Committed, applied by the follower, and not yet by the leader.
+  // The write is committed and applied by the follower, but not yet by the leader.
   await read(group, follower.node);
   expect(follower.machine.commands).toEqual(["x"]);
   let served = false;
@@ -287,7 +287,7 @@ test("a read by lease sees what a follower has acknowledged or shown already", a
   await group.stop();
 });
 
-test("a lease is had also where the state machine never gets as far as the last round", async () => {
+test("a round grants a lease even if the state machine lags behind the latest round", async () => {
   const group = await Group.led(IDS, { leaseReads: true, limits: { maxApplyBatchEntries: 1 } });
   const { machine, node } = await group.elect();
   const held: (() => void)[] = [];
@@ -313,7 +313,7 @@ test("a lease is had also where the state machine never gets as far as the last 
   await group.stop();
 });
 
-test("a read that does not ask for the lease costs a round, whatever else it says", async () => {
+test("a read without the lease option needs a round", async () => {
   const { group, leader } = await settledGroup({ leaseReads: true });
   await read(group, leader.node);
   await group.settled(leader.node.readIndex({ deadlineMs: 1_000 }));
@@ -321,7 +321,7 @@ test("a read that does not ask for the lease costs a round, whatever else it say
   await group.stop();
 });
 
-test("a read by lease that waits for the state machine needs no round either", async () => {
+test("a lease read that waits for the state machine needs no round", async () => {
   const { group, leader } = await settledGroup({ leaseReads: true });
   await read(group, leader.node);
   const open = holdMachine(leader);
@@ -336,7 +336,7 @@ test("a read by lease that waits for the state machine needs no round either", a
   await group.stop();
 });
 
-test("without leases, a follower that was restarted votes at once", async () => {
+test("without leases, a restarted follower votes at once", async () => {
   const { group, leader, follower, other } = await settledGroup();
   await group.restart(group.crash(follower.id));
   await group.clock.advance(TICK_MS);
@@ -354,7 +354,7 @@ test.each([
   { start: "its first start", afterMs: 0, votes: true },
   { start: "a restart", afterMs: ELECTION_MS - 1, votes: false },
   { start: "a restart", afterMs: ELECTION_MS, votes: true },
-])("with leases, a node that is asked $afterMs ms after $start votes: $votes", async (given) => {
+])("with leases, a vote requested $afterMs ms after $start is granted: $votes", async (given) => {
   const group = await Group.of(IDS, { leaseReads: true });
   if (given.start === "a restart") {
     await group.elect();

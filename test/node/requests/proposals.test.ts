@@ -1,5 +1,5 @@
-// What becomes of a proposal: batched with others of its turn, and ended exactly once, with what is certain about
-// it. Real nodes on ports in memory; the test moves time, the network and the disk.
+// A proposal is batched with the others of its turn and settles exactly once, with an accurate outcome. Uses real nodes on
+// in-memory ports.
 
 import { expect, test } from "vitest";
 import { newMessage } from "../../../src/core/messages.js";
@@ -45,7 +45,7 @@ test("a batch holds no more bytes than its limit", async () => {
   await group.stop();
 });
 
-test("a command that is larger than a batch goes alone, and those around it keep their order", async () => {
+test("an oversized command gets its own batch, and order is preserved", async () => {
   const group = await Group.led([1n], { limits: { proposalBatchBytes: 4 } });
   const { node, machine } = group.at(1n);
   const texts = ["large", "a", "b", "larger", "c"];
@@ -57,7 +57,7 @@ test("a command that is larger than a batch goes alone, and those around it keep
 test.each([
   { by: "the next leader", msgType: MessageType.MsgHeartbeat, isKnown: true },
   { by: "a member's later term", msgType: MessageType.MsgAppendResponse, isKnown: false },
-])("what waits for the turn in which $by deposes a leader is not sent back to that one", async (given) => {
+])("queued calls get no stale leader hint when $by deposes the leader", async (given) => {
   const { group, leader, follower } = await settledGroup();
   const { id, node } = leader;
   const calls = [node.propose(bytesOf("a")), node.propose(bytesOf("b")), node.addLearner(4n, addressOf(4n))];
@@ -71,7 +71,7 @@ test.each([
   await group.stop();
 });
 
-test("a command is in doubt at its deadline also when its node leads again, in another term", async () => {
+test("a command times out with outcomeUnknown even if its node is re-elected", async () => {
   const { group, leader, follower } = await settledGroup();
   const release = holdMachine(leader);
   const code = codeOf(leader.node.propose(bytesOf("x"), { deadlineMs: ELECTION_MS }));
@@ -100,7 +100,7 @@ test("a node that knows no leader refuses a command without a hint", async () =>
 });
 
 test.each<Partial<NodeLimits>>([{ maxProposalBytes: 4 }, { maxPendingProposalBytes: 4 }])(
-  "commands that are empty or too large are refused: %o",
+  "empty or oversized commands are refused: %o",
   async (limits) => {
     const group = await Group.led([1n], { limits });
     const { node } = group.at(1n);
@@ -112,7 +112,7 @@ test.each<Partial<NodeLimits>>([{ maxProposalBytes: 4 }, { maxPendingProposalByt
   },
 );
 
-test("a command that fits into no message is refused as soon as there is anybody to send it to", async () => {
+test("a command too large for the transport is refused once there is a peer", async () => {
   const group = await Group.of([]);
   const connect = group.network.connect.bind(group.network);
   group.network.connect = (...given) => {
@@ -128,7 +128,7 @@ test("a command that fits into no message is refused as soon as there is anybody
   await group.stop();
 });
 
-test("a transport that carries more does not raise the limit of a command", async () => {
+test("a larger transport limit does not raise maxProposalBytes", async () => {
   const group = await Group.of([], { limits: { maxProposalBytes: 4 } });
   const transport = () => ({
     send: () => {},
@@ -141,7 +141,7 @@ test("a transport that carries more does not raise the limit of a command", asyn
   await group.stop();
 });
 
-test("what is no bytes is refused, before it can hold up or spoil what others propose", async () => {
+test("a command that is not a Uint8Array is refused without affecting others", async () => {
   const group = await Group.led([1n], { limits: { maxPendingProposalBytes: 8 } });
   const { node } = group.at(1n);
   const taken = node.propose(bytesOf("12"));
@@ -162,7 +162,7 @@ test("what is no bytes is refused, before it can hold up or spoil what others pr
   await group.stop();
 });
 
-test("more commands than the limit are refused, and room comes back with the answers", async () => {
+test("commands beyond maxPendingProposals are refused until earlier ones resolve", async () => {
   const group = await Group.led([1n], { limits: { maxPendingProposals: 2 } });
   const { node } = group.at(1n);
   const taken = [node.propose(bytesOf("a")), node.propose(bytesOf("b"))];
@@ -173,7 +173,7 @@ test("more commands than the limit are refused, and room comes back with the ans
   await group.stop();
 });
 
-test("more bytes of commands than the limit are refused", async () => {
+test("commands beyond maxPendingProposalBytes are refused", async () => {
   const group = await Group.led([1n], { limits: { maxPendingProposalBytes: 5 } });
   const { node } = group.at(1n);
   const taken = node.propose(bytesOf("1234"));
@@ -182,7 +182,7 @@ test("more bytes of commands than the limit are refused", async () => {
   await group.stop();
 });
 
-test("a command whose deadline passes ends so, and frees its place", async () => {
+test("a command times out at its deadline and frees its slot", async () => {
   const group = await Group.led(IDS);
   const leader = group.leader()?.node;
   group.network.filter = () => false;
@@ -198,7 +198,7 @@ test("a command whose deadline passes ends so, and frees its place", async () =>
   await group.stop();
 });
 
-test("a caller's signal ends a command, before and after it is in the log", async () => {
+test("a signal aborts a command before or after it is appended", async () => {
   const group = await Group.led([1n]);
   const { node, log, machine } = group.at(1n);
   const fired = AbortSignal.abort();
@@ -225,13 +225,13 @@ test("a caller's signal ends a command, before and after it is in the log", asyn
 test.each<readonly [string, (node: RaftNode, options: CallOptions) => Promise<unknown>]>([
   ["a command", (node, options) => node.propose(bytesOf("x"), options)],
   ["a membership change", (node, options) => node.addLearner(4n, addressOf(4n), options)],
-])("%s that was given up may be applied if it is in the log, and never if it is not", async (_, ask) => {
+])("cancelling %s reports mayBeApplied only if it was appended", async (_, ask) => {
   const group = await Group.led([1n], { limits: { maxReadysInFlight: 1 } });
   const { node, log } = group.at(1n);
   await group.clock.settle();
   log.held = true;
   const before = node.status().lastIndex;
-  // The disk takes what comes first, and the rest waits for it.
+  // The first calls are appended, and the later ones wait for the disk.
   for (const mayBeApplied of [true, false]) {
     const caller = new AbortController();
     const given = [ask(node, { signal: caller.signal }), ask(node, { deadlineMs: TICK_MS })].map(errorOf);
@@ -250,36 +250,33 @@ test.each<readonly [string, (node: RaftNode, options: CallOptions) => Promise<un
   await group.stop();
 });
 
-test.each(["fails", "stops"])(
-  "when its node %s, a command in the log may be applied, and one that was not proposed yet never is",
-  async (how) => {
-    const group = await Group.led([1n], { limits: { maxReadysInFlight: 1 } });
-    const { node, log } = group.at(1n);
+test.each(["fails", "stops"])("when a node %s, only appended commands report mayBeApplied", async (how) => {
+  const group = await Group.led([1n], { limits: { maxReadysInFlight: 1 } });
+  const { node, log } = group.at(1n);
+  await group.clock.settle();
+  log.held = true;
+  const given: Promise<RaftNodeError>[] = [];
+  for (const command of ["appended", "queued"]) {
+    given.push(errorOf(node.propose(bytesOf(command), { deadlineMs: 60_000 })));
     await group.clock.settle();
-    log.held = true;
-    const given: Promise<RaftNodeError>[] = [];
-    for (const command of ["appended", "queued"]) {
-      given.push(errorOf(node.propose(bytesOf(command), { deadlineMs: 60_000 })));
-      await group.clock.settle();
-    }
-    if (how === "fails") node.fail(new Error("its disk is gone"));
-    const stopped = node.stop({ handOverMs: 0 });
-    log.held = false;
-    log.release();
-    await group.settled(stopped);
-    expect((await Promise.all(given)).map(({ code, mayBeApplied }) => [code, mayBeApplied])).toEqual([
-      [how === "fails" ? "outcomeUnknown" : "nodeStopped", true],
-      ["nodeStopped", false],
-    ]);
-    await group.stop();
-  },
-);
+  }
+  if (how === "fails") node.fail(new Error("its disk is gone"));
+  const stopped = node.stop({ handOverMs: 0 });
+  log.held = false;
+  log.release();
+  await group.settled(stopped);
+  expect((await Promise.all(given)).map(({ code, mayBeApplied }) => [code, mayBeApplied])).toEqual([
+    [how === "fails" ? "outcomeUnknown" : "nodeStopped", true],
+    ["nodeStopped", false],
+  ]);
+  await group.stop();
+});
 
-test("a command that outlives its leader's leadership is still answered when it is committed", async () => {
+test("a command still resolves if it is committed after its leader steps down", async () => {
   const group = await Group.led(IDS);
   const old = group.leader();
   if (old === undefined) throw new Error("no leader");
-  // Its entries get out, but no answer comes back: it must step down without knowing.
+  // The leader's entries get out but no response comes back, so it steps down without knowing the outcome.
   group.network.filter = (message) => message.to !== old.id;
   const answer = old.node.propose(bytesOf("x"), { deadlineMs: 60_000 });
   await group.clock.advance(3 * ELECTION_MS);
@@ -291,7 +288,7 @@ test("a command that outlives its leader's leadership is still answered when it 
   await group.stop();
 });
 
-test("a command whose place another leader's entry took is certain not to be applied", async () => {
+test("a command overwritten by another leader's entry ends with proposalDropped", async () => {
   const group = await Group.led(IDS);
   const old = group.leader();
   if (old === undefined) throw new Error("no leader");
@@ -308,7 +305,7 @@ test("a command whose place another leader's entry took is certain not to be app
   await group.stop();
 });
 
-test("the outcome of a command whose leader was deposed is unknown when its deadline comes", async () => {
+test("a command on a deposed leader times out with outcomeUnknown", async () => {
   const group = await Group.led(IDS);
   const old = group.leader();
   if (old === undefined) throw new Error("no leader");
@@ -320,7 +317,7 @@ test("the outcome of a command whose leader was deposed is unknown when its dead
   await group.stop();
 });
 
-test("a command in the log of a node that is then brought up by a snapshot is in doubt", async () => {
+test("a command whose entry is skipped by a snapshot ends with outcomeUnknown", async () => {
   const group = await Group.led(IDS, { compaction: { afterEntries: 1, keepEntries: 0 } });
   const old = group.leader();
   if (old === undefined) throw new Error("no leader");
@@ -338,7 +335,7 @@ test("a command in the log of a node that is then brought up by a snapshot is in
   await group.stop();
 });
 
-test("so is one whose place is the last of that snapshot", async () => {
+test("a command at a snapshot's last index ends with outcomeUnknown", async () => {
   const { group, leader } = await settledGroup();
   group.network.isolate(leader.id);
   const answer = codeOf(leader.node.propose(bytesOf("doubtful"), { deadlineMs: 600_000 }));
@@ -352,7 +349,7 @@ test("so is one whose place is the last of that snapshot", async () => {
   await group.stop();
 });
 
-test("commands are refused with their reason while too much is uncommitted", async () => {
+test("commands beyond maxUncommittedSize are dropped with uncommittedLimit", async () => {
   const group = await Group.led(IDS, { raft: { maxUncommittedSize: 1_000, maxSizePerMsg: 100 } });
   const leader = group.leader()?.node;
   group.network.filter = () => false;
@@ -370,7 +367,7 @@ test("commands are refused with their reason while too much is uncommitted", asy
   await group.stop();
 });
 
-test("commands that are refused while leadership is transferred may be sent again", async () => {
+test("commands during a leadership transfer are dropped and can be retried", async () => {
   const { group, leader, follower } = await settledGroup();
   group.network.filter = () => false;
   const transfer = codeOf(leader.node.transferLeadership(follower.id, { deadlineMs: 300 }));

@@ -1,4 +1,4 @@
-// The rounds that reads share, and what one vouches for afterwards: by themselves. The test answers for the core, and says what is applied.
+// Unit tests of the ReadIndex rounds that reads share. The tests respond in place of the core and set the applied index.
 
 import { expect, test, vi } from "vitest";
 import { NodeMetrics } from "../../../src/node/metrics.js";
@@ -10,7 +10,7 @@ import { TestNode } from "../../support/test-node.js";
 
 const RETRY_MS = 1_000;
 
-/** Of a leader that has committed and applied index 5, and has room for two reads. */
+/** Creates the reads of a leader that has committed and applied index 5, with a limit of two pending reads. */
 function readsOf(id = 1n) {
   const clock = new ManualClock();
   const metrics = new NodeMetrics();
@@ -54,7 +54,7 @@ function readsOf(id = 1n) {
         (index) => outcomes.push(index),
         ({ code }) => outcomes.push(code),
       ),
-    /** The last round, unless another is named. */
+    /** Confirms the last round, unless `nth` selects another. */
     confirm: (index: bigint, nth = -1) =>
       reads.confirmed([{ index, requestCtx: rounds().at(nth) ?? new Uint8Array() }]),
   };
@@ -62,7 +62,7 @@ function readsOf(id = 1n) {
 
 type Scene = ReturnType<typeof readsOf>;
 
-test("a round serves the reads that were there when it was asked, and not those that came since", async () => {
+test("a round serves only the reads that arrived before it was sent", async () => {
   const { clock, read, turn, confirm, outcomes } = readsOf();
   read();
   turn();
@@ -77,7 +77,7 @@ test("a round serves the reads that were there when it was asked, and not those 
 });
 
 test.each(["is not answered", "is not taken by the core"])(
-  "a round that %s is asked again after an election timeout, and no sooner",
+  "a round that %s is retried after an election timeout",
   async (how) => {
     const { clock, read, turn, confirm, readIndex, rounds, outcomes } = readsOf();
     if (how !== "is not answered") readIndex.mockReturnValueOnce({ accepted: false, reason: "readLimit" });
@@ -95,7 +95,7 @@ test.each(["is not answered", "is not taken by the core"])(
   },
 );
 
-test("no round is asked for a read that was given up", () => {
+test("a cancelled read starts no round", () => {
   const { read, turn, confirm, rounds, state } = readsOf();
   read();
   turn();
@@ -107,7 +107,7 @@ test("no round is asked for a read that was given up", () => {
   expect(rounds()).toHaveLength(1);
 });
 
-test("a read that is given up before its index is applied does not count as served", () => {
+test("a read cancelled before its index is applied does not count as served", () => {
   const { context, reads, state, read, turn, confirm } = readsOf();
   const caller = new AbortController();
   read({ signal: caller.signal });
@@ -119,7 +119,7 @@ test("a read that is given up before its index is applied does not count as serv
   expect(context.metrics.counters).toMatchObject({ readsServed: 0, readsFailed: 1 });
 });
 
-test("two nodes never ask the same, even if chance has given both the same", () => {
+test("two nodes use different read contexts, even with the same random numbers", () => {
   const [one, other] = [1n, 2n].map((id) => {
     const { read, turn, rounds } = readsOf(id);
     read();
@@ -129,7 +129,7 @@ test("two nodes never ask the same, even if chance has given both the same", () 
   expect(one).not.toEqual(other);
 });
 
-test("a read that was confirmed outlives its leader, and is served when its index is applied", async () => {
+test("a confirmed read survives a leader change and is served once applied", async () => {
   const { clock, reads, state, read, turn, confirm, outcomes } = readsOf();
   read();
   turn();
@@ -155,7 +155,7 @@ const END_OF_LEASE = Object.entries<(scene: Scene) => void>({
   "the node is deposed": ({ context }) => Object.assign(context, { isLeader: false }),
 });
 
-test.each(END_OF_LEASE)("a round grants no lease if %s before or after its answer", (_, happen) => {
+test.each(END_OF_LEASE)("a round grants no lease if %s before or after its response", (_, happen) => {
   for (const when of ["never", "before", "after"]) {
     const scene = readsOf();
     scene.read();
@@ -168,7 +168,7 @@ test.each(END_OF_LEASE)("a round grants no lease if %s before or after its answe
   }
 });
 
-test("a read that may be stale is served at once from what is applied, however many others wait", async () => {
+test("a read that allows staleness is served at once, even at the pending limit", async () => {
   const { clock, state, read, turn, confirm, outcomes } = readsOf();
   state.applied = 3n;
   read();

@@ -1,5 +1,5 @@
-// Linearizable reads: shared rounds, asked again when an answer may be lost, and never answered before what they
-// must show is applied. Real nodes on ports in memory.
+// Linearizable reads share rounds, are retried when a response may be lost, and never resolve before their index is applied. Uses
+// real nodes on in-memory ports.
 
 import { expect, test } from "vitest";
 import { type Message, MessageType } from "../../../src/gen/eraftpb_pb.js";
@@ -17,7 +17,7 @@ async function read(group: Group, { node }: Station): Promise<bigint> {
   return answer;
 }
 
-test("a read on the leader and on a follower shows what was acknowledged before", async () => {
+test("reads on the leader and on a follower see all acknowledged writes", async () => {
   const { group, leader, follower } = await settledGroup();
   const answer = leader.node.propose(bytesOf("x"));
   await group.settled(answer);
@@ -28,7 +28,7 @@ test("a read on the leader and on a follower shows what was acknowledged before"
   await group.stop();
 });
 
-test("a read waits until the state machine here has applied its index", async () => {
+test("a read waits until the local state machine has applied its index", async () => {
   const { group, leader, follower } = await settledGroup();
   const open = holdMachine(follower);
   await group.propose(leader.id, "x");
@@ -45,7 +45,7 @@ test("a read waits until the state machine here has applied its index", async ()
   await group.stop();
 });
 
-test("a read does not wait until what is applied is durable", async () => {
+test("a read does not wait for the applied state to be durable", async () => {
   const { group, leader } = await settledGroup();
   leader.machine.lazy = true;
   await group.propose(leader.id, "x");
@@ -53,7 +53,7 @@ test("a read does not wait until what is applied is durable", async () => {
   await group.stop();
 });
 
-test("reads that come together, and while a round is under way, share rounds", async () => {
+test("concurrent reads share rounds", async () => {
   const { group, leader } = await settledGroup();
   const first = Array.from({ length: 50 }, () => leader.node.readIndex());
   await Promise.resolve();
@@ -70,12 +70,12 @@ test("reads that come together, and while a round is under way, share rounds", a
   }
   group.network.heal();
   await group.settled(Promise.all(second));
-  // One under way, and one for all that came meanwhile; the lost one may have been asked again.
+  // One round is in flight, and one serves all later reads. The lost round may have been retried.
   expect(leader.node.metrics.counters.readRounds).toBeLessThanOrEqual(4);
   await group.stop();
 });
 
-test("reads that wait for the round of others to end are asked for as soon as it has", async () => {
+test("queued reads start their round as soon as the previous one ends", async () => {
   const { group, leader } = await settledGroup();
   const late: Message[] = [];
   group.network.filter = (message) => {
@@ -96,7 +96,7 @@ test("reads that wait for the round of others to end are asked for as soon as it
   await group.stop();
 });
 
-test("rapid reads are confirmed by one follower, and by the other when that one falls silent", async () => {
+test("rapid reads are confirmed by one follower, and by the other if it goes silent", async () => {
   const { group, leader } = await settledGroup();
   let receivers: bigint[] = [];
   let silent: bigint | undefined;
@@ -123,7 +123,7 @@ test("rapid reads are confirmed by one follower, and by the other when that one 
   await group.stop();
 });
 
-test("a read whose answer was lost on the network is asked again", async () => {
+test("a read whose response is lost is retried", async () => {
   const { group, follower } = await settledGroup();
   let lost = 0;
   group.network.filter = (message) => {
@@ -139,7 +139,7 @@ test("a read whose answer was lost on the network is asked again", async () => {
   await group.stop();
 });
 
-test("a late answer to the first asking does not vouch for reads that came after it", async () => {
+test("each retry of a read round uses a new context", async () => {
   const { group, leader, follower } = await settledGroup();
   const contexts = new Set<string>();
   group.network.filter = (message) => {
@@ -157,7 +157,7 @@ test("a late answer to the first asking does not vouch for reads that came after
   await group.stop();
 });
 
-test("a late answer to a read of before a restart does not vouch for one after it", async () => {
+test("a late response from before a restart does not confirm a new read", async () => {
   const { group, leader, follower } = await settledGroup();
   const late: Message[] = [];
   group.network.filter = (message) => {
@@ -182,7 +182,7 @@ test("a late answer to a read of before a restart does not vouch for one after i
   await group.stop();
 });
 
-test("reads that wait when the leader dies are served by the next one, in whichever round they are", async () => {
+test("reads pending when the leader dies are served by the next leader", async () => {
   const { group, leader, follower } = await settledGroup();
   group.network.isolate(leader.id);
   const answers: Promise<unknown>[] = [];
@@ -197,11 +197,11 @@ test("reads that wait when the leader dies are served by the next one, in whiche
   await group.stop();
 });
 
-test("a leader that is cut off serves no read, and ends those that wait as soon as it knows", async () => {
+test("a partitioned leader serves no reads, and fails them when it steps down", async () => {
   const { group, leader, other } = await settledGroup();
   group.network.isolate(leader.id);
   const stale: Promise<RaftNodeError>[] = [];
-  // Some of them wait for the round of others to end.
+  // Some of these reads are queued behind an earlier round.
   while (leader.node.isLeader) {
     stale.push(errorOf(leader.node.readIndex({ deadlineMs: 60 * ELECTION_MS })));
     await group.clock.advance(TICK_MS);
@@ -221,7 +221,7 @@ test("a leader that is cut off serves no read, and ends those that wait as soon 
   await group.stop();
 });
 
-test("a leader's own read under way when it transfers leadership is served by its successor", async () => {
+test("a leader's read in flight during a transfer is served by its successor", async () => {
   const { group, leader, other } = await settledGroup();
   group.network.filter = ({ msgType }) => msgType !== MessageType.MsgHeartbeatResponse;
   const answer = leader.node.readIndex({ deadlineMs: 20 * ELECTION_MS });
@@ -248,7 +248,7 @@ test("a read without any leader ends with noLeader at its deadline", async () =>
   await group.stop();
 });
 
-test("a read that is confirmed and not applied in time says so", async () => {
+test("a confirmed read that is not applied in time ends with deadlineExceeded", async () => {
   const { group, leader, follower } = await settledGroup();
   const open = holdMachine(follower);
   await group.propose(leader.id, "x");
@@ -260,7 +260,7 @@ test("a read that is confirmed and not applied in time says so", async () => {
   await group.stop();
 });
 
-test("more reads than the limit are refused", async () => {
+test("reads beyond maxPendingReads are refused", async () => {
   const group = await Group.led(IDS, { limits: { maxPendingReads: 2 } });
   const { node } = group.at(1n);
   const served = [node.readIndex(), node.readIndex()];
@@ -269,7 +269,7 @@ test("more reads than the limit are refused", async () => {
   await group.stop();
 });
 
-test("reads that wait for the state machine count in the limit", async () => {
+test("reads that wait for the state machine count towards the limit", async () => {
   const group = await Group.led(IDS, { limits: { maxPendingReads: 2 } });
   const leader = group.leader();
   if (leader === undefined) throw new Error("somebody was elected");
@@ -287,7 +287,7 @@ test("reads that wait for the state machine count in the limit", async () => {
   await group.stop();
 });
 
-test("reads that come and go while the disk stands still are not kept", async () => {
+test("reads cancelled while the disk hangs are garbage-collected", async () => {
   const group = await Group.led(IDS, { limits: { maxReadysInFlight: 1 } });
   const { node, log } = await group.elect();
   log.held = true;
@@ -300,7 +300,7 @@ test("reads that come and go while the disk stands still are not kept", async ()
     caller.abort();
     left.set(`read ${nth}`, new WeakRef(await error));
   }
-  // The last one may still be in hand.
+  // The last one may still be referenced.
   expect((await kept(left)).length).toBeLessThanOrEqual(1);
   const patient = node.readIndex();
   log.held = false;
@@ -309,7 +309,7 @@ test("reads that come and go while the disk stands still are not kept", async ()
   await group.stop();
 });
 
-test("a caller's signal ends a read", async () => {
+test("a signal aborts a read", async () => {
   const { group, follower } = await settledGroup();
   const caller = new AbortController();
   const error = errorOf(follower.node.readIndex({ signal: caller.signal }));
@@ -319,7 +319,7 @@ test("a caller's signal ends a read", async () => {
   await group.stop();
 });
 
-test("a new leader serves reads only with what its predecessor acknowledged", async () => {
+test("reads under a new leader see its predecessor's acknowledged writes", async () => {
   const { group, leader, follower } = await settledGroup();
   await group.propose(leader.id, "acknowledged");
   group.network.isolate(leader.id);
@@ -331,7 +331,7 @@ test("a new leader serves reads only with what its predecessor acknowledged", as
   await group.stop();
 });
 
-test("a read that waits without a leader is asked as soon as there is one", async () => {
+test("a read without a leader is sent as soon as there is one", async () => {
   const { group, leader, follower } = await settledGroup();
   group.network.isolate(leader.id);
   await group.clock.advance(100);
@@ -340,7 +340,7 @@ test("a read that waits without a leader is asked as soon as there is one", asyn
   follower.node.on("leader", ({ leaderId }) => {
     if (leaderId !== undefined) knownMs = group.clock.nowMs();
   });
-  // Late enough that its own second asking would come long after the election.
+  // Start the read so late that its own retry would come long after the election.
   while (follower.node.leaderId === leader.id) await group.clock.advance(10);
   const answer = follower.node.readIndex({ deadlineMs: 20 * ELECTION_MS }).then(() => {
     servedMs = group.clock.nowMs();
@@ -351,7 +351,7 @@ test("a read that waits without a leader is asked as soon as there is one", asyn
   await group.stop();
 });
 
-test("a read under way when leadership moves is asked again at once", async () => {
+test("a read in flight is retried at once when the leader changes", async () => {
   const { group, leader, follower, other } = await settledGroup();
   group.network.filter = ({ msgType }) => msgType !== MessageType.MsgReadIndexResp;
   const answer = follower.node.readIndex({ deadlineMs: 20 * ELECTION_MS });
@@ -365,7 +365,7 @@ test("a read under way when leadership moves is asked again at once", async () =
   await group.stop();
 });
 
-test("a read that no leader confirms says which leader that was", async () => {
+test("an unconfirmed read names the leader in its error", async () => {
   const { group, leader, follower } = await settledGroup();
   group.network.filter = ({ msgType }) => msgType !== MessageType.MsgReadIndex;
   const failed = errorOf(follower.node.readIndex({ deadlineMs: TICK_MS }));
@@ -374,7 +374,7 @@ test("a read that no leader confirms says which leader that was", async () => {
   await group.stop();
 });
 
-test("a read that is given up takes none with it that wait for the same round", async () => {
+test("cancelling a read does not affect others in the same round", async () => {
   const { group, leader } = await settledGroup();
   const leaving = new AbortController();
   const given = Array.from({ length: 5 }, () => errorOf(leader.node.readIndex({ signal: leaving.signal })));

@@ -1,4 +1,4 @@
-// What a caller may conclude from an error: for every code, and for every reason that the core has to drop a request.
+// Tests what a caller can conclude from each error code, and from each reason for which the core drops a request.
 
 import { expect, test } from "vitest";
 import type { DropReason } from "../../../src/core/types.js";
@@ -23,7 +23,7 @@ const MAY_BE_APPLIED: Readonly<Record<RaftNodeErrorCode, boolean>> = {
 };
 
 test.each(Object.keys(MAY_BE_APPLIED) as RaftNodeErrorCode[])(
-  "%s says whether a write may be applied, unless more is known",
+  "%s has a default for mayBeApplied that can be overridden",
   (code) => {
     const usually = MAY_BE_APPLIED[code];
     expect(new RaftNodeError(code, "").mayBeApplied).toBe(usually);
@@ -47,7 +47,7 @@ const DROPPED: Readonly<Record<DropReason, readonly [RaftNodeErrorCode, string]>
 };
 
 test.each(Object.keys(DROPPED) as DropReason[])(
-  "what the core drops for %s is not applied, and its caller learns why or where to go",
+  "the drop reason %s maps to an error with mayBeApplied false",
   (reason) => {
     const [code, words] = DROPPED[reason];
     expect(proposalDropped(reason, 3n)).toMatchObject({
@@ -60,7 +60,7 @@ test.each(Object.keys(DROPPED) as DropReason[])(
   },
 );
 
-test("a refusal for want of space says whether deletes would still be taken", () => {
+test("a noSpace error says whether deletes are still accepted", () => {
   expect(noSpace("full").message).toContain("new commands are refused");
   expect(noSpace("exhausted").message).toContain("even deletes are refused");
 });

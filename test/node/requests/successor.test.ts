@@ -1,4 +1,4 @@
-// To whom a leader transfers leadership if no node was named.
+// Tests which node a leader transfers leadership to if no target is given.
 
 import { expect, test } from "vitest";
 import type { ProgressStatus } from "../../../src/core/status.js";
@@ -12,7 +12,7 @@ interface Candidate extends Partial<ProgressStatus> {
 
 const GOOD = { matched: 20n, committedIndex: 20n };
 
-/** The best first. Each has what those before it have, but for one thing. */
+/** Ordered from best to worst. Each differs from the best in one respect. */
 const RANKS: Readonly<Record<string, Candidate>> = {
   "has everything": GOOD,
   "lacks some of the log": { ...GOOD, matched: 10n },
@@ -34,21 +34,18 @@ function chosen(...candidates: readonly Candidate[]): bigint | undefined {
 
 const ranked = Object.entries(RANKS);
 
-test.each(ranked)(
-  "a voter that %s comes before all that are worse, in whatever order they are",
-  (name, better) => {
-    const rank = ranked.findIndex(([other]) => other === name);
-    for (const [other, worse] of ranked.slice(rank + 1))
-      expect([chosen(better, worse), chosen(worse, better)], other).toEqual([2n, 3n]);
-    expect(chosen(better)).toBe(2n);
-  },
-);
+test.each(ranked)("a voter that %s is preferred to every worse one", (name, better) => {
+  const rank = ranked.findIndex(([other]) => other === name);
+  for (const [other, worse] of ranked.slice(rank + 1))
+    expect([chosen(better, worse), chosen(worse, better)], other).toEqual([2n, 3n]);
+  expect(chosen(better)).toBe(2n);
+});
 
-test("learners do not lead", () => {
+test("a learner is never chosen", () => {
   expect(chosen()).toBeUndefined();
 });
 
-test("a voter can take over when it follows the log, and has applied all that the leader's lacks", () => {
+test("a voter can take over if it replicates and has applied all compacted entries", () => {
   const able = (["Replicate", "Probe", "Snapshot"] as const).flatMap((state) =>
     [3n, 4n].map((committedIndex) => ({ state, committedIndex })).filter((peer) => canTakeOver(peer, 5n)),
   );

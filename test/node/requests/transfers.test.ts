@@ -1,4 +1,4 @@
-// Transfers of leadership: to whom, when, and what becomes of calls that wait for them. Real nodes on ports in memory.
+// Tests leadership transfers and the calls that wait for them, with real nodes on in-memory ports.
 
 import { expect, test } from "vitest";
 import { MessageType } from "../../../src/gen/eraftpb_pb.js";
@@ -8,10 +8,10 @@ import { answerOf, refusalOf, settledGroup } from "../support.js";
 
 const IDS = [1n, 2n, 3n];
 
-test("a leader that is to be removed transfers leadership first if asked to, and the next one removes it without an election timeout", async () => {
+test("with handOver, a leader transfers before its removal and avoids an election", async () => {
   const { group, leader } = await settledGroup();
   const begunMs = group.clock.nowMs();
-  // What would be refused does not change who leads.
+  // An invalid change does not move leadership.
   const nonsense = leader.node.changeMembership([], { handOver: true });
   expect((await refusalOf(group, nonsense)).code).toBe("invalidArgument");
   expect(leader.node.isLeader).toBe(true);
@@ -43,7 +43,7 @@ test.each<readonly [string, (self: bigint, other: bigint) => readonly Membership
   await group.stop();
 });
 
-test("a leader that is to be removed tries to transfer leadership for no longer than its caller waits, and then stays", async () => {
+test("a leader stays if the transfer before its removal times out", async () => {
   const { group, leader } = await settledGroup();
   group.network.filter = ({ msgType }) => msgType !== MessageType.MsgTimeoutNow;
   const removed = errorOf(leader.node.removeNode(leader.id, { handOver: true, deadlineMs: 2 * TICK_MS }));
@@ -54,18 +54,18 @@ test("a leader that is to be removed tries to transfer leadership for no longer 
   await group.stop();
 });
 
-test("leadership is not transferred to a node that is still starting, and writes go on while it does", async () => {
+test("a transfer waits for a target that is restarting, while writes continue", async () => {
   const { group, leader, followers } = await settledGroup();
   const [starting, other] = followers;
   if (starting === undefined || other === undefined) throw new Error("there are two followers");
   await group.propose(leader.id, "before");
   const crashed = group.crash(starting.id);
-  // Long enough for the leader to notice, much too short to count it as gone.
+  // Long enough for the leader to notice, but much too short to count the node as gone.
   await group.clock.advance(2 * TICK_MS);
   const named = leader.node.transferLeadership(starting.id, { deadlineMs: 60_000 });
   expect(await group.propose(leader.id, "meanwhile")).toMatch(/^meanwhile@/);
   await group.restart(crashed);
-  // As soon as it follows: that it was asked for in vain before does not count.
+  // The transfer happens as soon as the target follows, without any backoff from earlier attempts.
   await group.settled(named, 3);
   expect(group.node(starting.id).isLeader).toBe(true);
   expect(await named).toBe(starting.id);
@@ -79,7 +79,7 @@ test("leadership is not transferred to a node that is still starting, and writes
   await group.stop();
 });
 
-test("leadership moves to the named voter, or to the one with most of the log", async () => {
+test("leadership moves to the given voter, or else to the most up-to-date one", async () => {
   const { group, leader, followers } = await settledGroup();
   const [near, far] = followers;
   if (near === undefined || far === undefined) throw new Error("too few");
@@ -117,7 +117,7 @@ test("leadership is not transferred to non-members, nor to two nodes at once", a
   await group.stop();
 });
 
-test("a transfer that raft gave up is asked for again until the deadline", async () => {
+test("a transfer that the core abandons is retried until the deadline", async () => {
   const { group, leader, follower } = await settledGroup();
   const target = follower;
   group.network.filter = ({ msgType }) => msgType !== MessageType.MsgTimeoutNow;
@@ -130,7 +130,7 @@ test("a transfer that raft gave up is asked for again until the deadline", async
   await group.stop();
 });
 
-test("a transfer that several wait for goes on when one of them gives it up", async () => {
+test("a transfer with several callers continues when one of them cancels", async () => {
   const { group, leader, follower } = await settledGroup();
   const { id } = follower;
   group.network.filter = ({ msgType }) => msgType !== MessageType.MsgTimeoutNow;
@@ -148,7 +148,7 @@ test("a transfer that several wait for goes on when one of them gives it up", as
   await group.stop();
 });
 
-test("a transfer that was given up does not happen when its target comes back", async () => {
+test("a transfer that timed out does not happen when its target returns", async () => {
   const { group, leader, follower } = await settledGroup();
   const target = follower;
   group.network.isolate(target.id);
@@ -161,45 +161,39 @@ test("a transfer that was given up does not happen when its target comes back", 
   await group.stop();
 });
 
-test.each([0, 1])(
-  "a leader that is stopped while it hands over does so to whom was named: %i",
-  async (nth) => {
-    const { group, leader, followers } = await settledGroup();
-    const id = followers[nth]?.id ?? 0n;
-    const named = leader.node.transferLeadership(id);
-    const stopped = leader.node.stop();
-    await group.settled(stopped);
-    expect([await named, group.leader()?.id]).toEqual([id, id]);
-    await stopped;
-    await group.stop();
-  },
-);
+test.each([0, 1])("a leader stopped during a transfer keeps its target (follower %i)", async (nth) => {
+  const { group, leader, followers } = await settledGroup();
+  const id = followers[nth]?.id ?? 0n;
+  const named = leader.node.transferLeadership(id);
+  const stopped = leader.node.stop();
+  await group.settled(stopped);
+  expect([await named, group.leader()?.id]).toEqual([id, id]);
+  await stopped;
+  await group.stop();
+});
 
 test.each<readonly [string, (group: Group, id: bigint) => unknown, number]>([
   ["is starting", (group, id) => group.crash(id), 2 * TICK_MS],
   ["answers no more", (group, id) => (group.network.filter = ({ from }) => from !== id), 2 * ELECTION_MS],
-])(
-  "a leader that is stopped does not wait for one that %s, while another can lead",
-  async (_, lose, forMs) => {
-    const group = await Group.led([...IDS, 4n, 5n]);
-    const leader = await group.elect();
-    const id = (leader.id % 3n) + 1n;
-    lose(group, id);
-    await group.clock.advance(forMs);
-    const ask = () => errorOf(leader.node.transferLeadership(id, { deadlineMs: 60_000 }));
-    const named = Promise.all([ask(), ask()]);
-    const stopped = leader.node.stop();
-    await group.clock.advance(ELECTION_MS / 2);
-    expect(group.leader()).toBeDefined();
-    expect(group.leader()).not.toBe(leader);
-    for (const error of await named)
-      expect(error).toMatchObject({ code: "proposalDropped", reason: "transferInProgress" });
-    await stopped;
-    await group.stop();
-  },
-);
+])("a stopping leader picks another target if the given one %s", async (_, lose, forMs) => {
+  const group = await Group.led([...IDS, 4n, 5n]);
+  const leader = await group.elect();
+  const id = (leader.id % 3n) + 1n;
+  lose(group, id);
+  await group.clock.advance(forMs);
+  const ask = () => errorOf(leader.node.transferLeadership(id, { deadlineMs: 60_000 }));
+  const named = Promise.all([ask(), ask()]);
+  const stopped = leader.node.stop();
+  await group.clock.advance(ELECTION_MS / 2);
+  expect(group.leader()).toBeDefined();
+  expect(group.leader()).not.toBe(leader);
+  for (const error of await named)
+    expect(error).toMatchObject({ code: "proposalDropped", reason: "transferInProgress" });
+  await stopped;
+  await group.stop();
+});
 
-test("a leader that is stopped has nobody but whom was named: who waits for that goes on waiting", async () => {
+test("a stopping leader waits for the given target if there is no other", async () => {
   const group = await Group.led([1n, 2n]);
   const leader = await group.elect();
   const id = (leader.id % 3n) + 1n;
@@ -214,7 +208,7 @@ test("a leader that is stopped has nobody but whom was named: who waits for that
   await group.stop();
 });
 
-test("who is about to go is not handed leadership, and is again when it leads after all", async () => {
+test("a node that has handed over is not a transfer target until it leads again", async () => {
   const { group, leader, followers } = await settledGroup();
   const [near, far] = followers;
   if (near === undefined || far === undefined) throw new Error("too few");
@@ -236,7 +230,7 @@ test("who is about to go is not handed leadership, and is again when it leads af
   await group.stop();
 });
 
-test("a learner is not made leader, and a follower that is to choose names who could", async () => {
+test("a learner is no valid target, and a follower without a target names the leader", async () => {
   const { group, leader, follower } = await settledGroup();
   await answerOf(group, leader.node.addLearner(4n, addressOf(4n)));
   expect((await refusalOf(group, leader.node.transferLeadership(4n))).code).toBe("invalidArgument");
@@ -244,7 +238,7 @@ test("a learner is not made leader, and a follower that is to choose names who c
   await group.stop();
 });
 
-test("a transfer is not answered when another node than its target comes to lead", async () => {
+test("a transfer does not resolve when a different node becomes leader", async () => {
   const { group, leader, follower, other } = await settledGroup();
   group.network.filter = ({ msgType }) => msgType !== MessageType.MsgTransferLeader;
   const asked = errorOf(follower.node.transferLeadership(follower.id, { deadlineMs: ELECTION_MS }));
@@ -255,7 +249,7 @@ test("a transfer is not answered when another node than its target comes to lead
   await group.stop();
 });
 
-test("a follower passes its wish on once, and again only when the leader has given it up", async () => {
+test("a follower repeats a transfer request only after the leader has abandoned it", async () => {
   const { group, follower } = await settledGroup();
   const begunMs = group.clock.nowMs();
   const askedMs: number[] = [];
@@ -266,7 +260,7 @@ test("a follower passes its wish on once, and again only when the leader has giv
   await group.stop();
 });
 
-test("a leader that cannot hand over before its removal removes itself after an election timeout", async () => {
+test("a leader that cannot hand over removes itself after an election timeout", async () => {
   const { group, leader } = await settledGroup();
   group.network.filter = ({ msgType }) => msgType !== MessageType.MsgTimeoutNow;
   const { voters } = await answerOf(group, leader.node.removeNode(leader.id, { handOver: true }));
@@ -275,7 +269,7 @@ test("a leader that cannot hand over before its removal removes itself after an 
   await group.stop();
 });
 
-test("a leader does not try to hand over to one that is silent before a removal that is forced", async () => {
+test("a forced removal does not try to hand over to a silent node", async () => {
   const { group, leader, follower, other } = await settledGroup();
   group.network.filter = ({ from }) => from !== follower.id;
   await group.clock.advance(ELECTION_MS + TICK_MS);
@@ -287,7 +281,7 @@ test("a leader does not try to hand over to one that is silent before a removal 
   await group.stop();
 });
 
-test("a caller who gives up while the leader hands over is answered at once, and nothing is changed", async () => {
+test("aborting a removal during its handover rejects at once and changes nothing", async () => {
   const { group, leader } = await settledGroup();
   group.network.filter = ({ msgType }) => msgType !== MessageType.MsgTimeoutNow;
   const caller = new AbortController();

@@ -1,4 +1,4 @@
-// One member's part in its group's sleep, rule by rule: a real core, and peers that the test plays.
+// Tests the sleep rules of a single member, with a real core and simulated peers.
 
 import { describe, expect, test, vi } from "vitest";
 import type { ConfigInput } from "../../../src/core/index.js";
@@ -30,9 +30,9 @@ class Member {
   readonly clock = new ManualClock();
   readonly liveness = new TestLiveness();
   readonly calls = new Calls(this.clock, 5_000, new NodeMetrics());
-  /** What was done to the ticker and to the peers' times. */
+  /** The calls made to the ticker and to the peers' activity tracking. */
   readonly steps: string[] = [];
-  /** What was sent past the core. */
+  /** The messages that were sent without going through the core. */
   readonly sent: Message[] = [];
   readonly failover: Failover;
   readonly sleep: Sleep;
@@ -82,7 +82,7 @@ class Member {
     }
   }
 
-  /** The context of a heartbeat, or of an answer to one, that leaves now. */
+  /** Returns the context that an outgoing heartbeat or heartbeat response would carry now. */
   says(msgType: MessageType): Uint8Array {
     const message = newMessage(msgType, 9n);
     this.sleep.mark([message]);
@@ -93,13 +93,13 @@ class Member {
     this.calls.open("wait", undefined, { outcome: () => "" });
   }
 
-  /** How often it has asked for votes since this was called last. */
+  /** Returns how many campaigns it has started since the last call. */
   campaigns(): number {
     return ofType(this.core.takeMessages(), MsgRequestPreVote).length / (VOTERS.length - 1);
   }
 }
 
-/** Node 1 leads term 2, and this one has its whole log. */
+/** Creates a follower that has the whole log of node 1, which leads term 2. */
 function follower(id = 2n, config: Partial<ConfigInput> = {}): Member {
   const given = { voters: VOTERS, logTerms: [1n, 2n], commit: 2n, config: { preVote: true, ...config } };
   const member = new Member(new TestNode(id, given));
@@ -117,7 +117,7 @@ function asleep(member: Member, successor?: bigint): Member {
 }
 
 describe("a follower", () => {
-  test("says that it could sleep, falls asleep once, and answers each request with its round", () => {
+  test("offers to sleep, falls asleep once, and acknowledges each round", () => {
     const member = follower();
     expect(member.says(MsgHeartbeatResponse)).toEqual(READY);
     for (const round of [7, 8]) {
@@ -136,7 +136,7 @@ describe("a follower", () => {
     ],
     ["has asked for a snapshot", ({ core }) => core.node.requestSnapshot()],
     ["has a caller", (member) => member.openCall()],
-  ])("that %s neither offers to sleep nor does", (_, hinder) => {
+  ])("neither offers to sleep nor sleeps if it %s", (_, hinder) => {
     const member = follower();
     hinder(member);
     member.hear(toSleep(member));
@@ -160,7 +160,7 @@ describe("a follower", () => {
     ["a member that wakes everybody", 3n, MsgHeartbeatResponse, { context: WAKE_UP }, false],
     ["a candidate", 3n, MsgRequestPreVote, { term: 3n }, true],
     ["its leader of an earlier term", 1n, MsgHeartbeat, { term: 1n }, true],
-  ])("that is woken by %s wakes the others unless they are awake", (_, from, type, fields, wakesOthers) => {
+  ])("when woken by %s, wakes the others only if needed", (_, from, type, fields, wakesOthers) => {
     const member = asleep(follower());
     member.hear({ ...fromPeer(member.core, from, type), ...fields });
     expect(member.steps).toEqual(["stop", "pause", "start", "resume"]);
@@ -170,7 +170,7 @@ describe("a follower", () => {
   test.each<[string, (member: Member) => void]>([
     ["is answered at once", ({ sleep }) => sleep.interrupt()],
     ["waits", (member) => member.openCall()],
-  ])("is woken by a call that %s, and tells the others how far it is", (_, call) => {
+  ])("is woken by a call that %s, and sends its commit index to the others", (_, call) => {
     const member = asleep(follower());
     call(member);
     member.sleep.beginTurn();
@@ -178,7 +178,7 @@ describe("a follower", () => {
     expect(member.sent).toEqual([1n, 3n, 4n, 5n].map((to) => newMessage(MsgHeartbeatResponse, to, fields)));
   });
 
-  test("sleeps on when a process is lost that does not lead, or when one comes back", () => {
+  test("stays asleep when another follower's process is lost or a process returns", () => {
     const member = asleep(follower());
     member.liveness.lose(3n);
     for (const id of [3n, 1n]) member.liveness.revive(id);
@@ -189,7 +189,7 @@ describe("a follower", () => {
   test.each([
     { heartbeatTick: 1, at: [10] },
     { heartbeatTick: 7, at: [14] },
-  ])("wakes the others after half an election timeout, or two heartbeats, without one: %o", (given) => {
+  ])("wakes the others when heartbeats are overdue: %o", (given) => {
     const member = follower(2n, { electionTick: 20, heartbeatTick: given.heartbeatTick });
     const ticks = Array.from({ length: 19 }, (_, at) => at + 1).filter(() => {
       member.tick();
@@ -198,13 +198,13 @@ describe("a follower", () => {
     expect(ticks).toEqual(given.at);
   });
 
-  test("wakes nobody when it ends", () => {
+  test("wakes no other member when it stops", () => {
     const member = asleep(follower());
     member.sleep.resign();
     expect(member.sent).toEqual([]);
   });
 
-  test("that was removed sleeps, and its answers are no part of any round", () => {
+  test("sleeps after its removal, and takes part in no round", () => {
     const member = asleep(follower());
     member.hear(fromPeer(member.core, 1, MsgHeartbeat));
     member.isRemoved = true;
@@ -214,14 +214,14 @@ describe("a follower", () => {
   });
 });
 
-test("a node that waits for a group stays awake while a caller waits there", () => {
+test("a node without a group stays awake while a call is pending", () => {
   const member = new Member(new TestNode(1n));
   member.openCall();
   member.tick();
   expect(member.sleep.isAsleep).toBe(false);
 });
 
-describe("when the leader's process is lost", () => {
+describe("loss of the leader's process", () => {
   function loseLeader({ clock, liveness, sleep, failover }: Member): void {
     clock.jump(ELECTION_MS);
     liveness.lose(1n);
@@ -235,7 +235,7 @@ describe("when the leader's process is lost", () => {
     { named: 5n, lost: [5n], next: 2n },
     { named: 4n, lost: [4n, 5n], next: 2n },
     { named: 9n, lost: [], next: 2n },
-  ])("all forget it, and the first from the named one on that lives campaigns: %o", (given) => {
+  ])("the first live voter from the named successor on campaigns: %o", (given) => {
     const members = [2n, 3n, 4n, 5n]
       .filter((id) => !given.lost.some((lost) => lost === id))
       .map((id) => asleep(follower(id), given.named));
@@ -249,7 +249,7 @@ describe("when the leader's process is lost", () => {
     ]);
   });
 
-  test("only the leader itself can say that it leads no more", () => {
+  test("only the leader's own wake-up signal counts as its resignation", () => {
     const member = asleep(follower(), 2n);
     const campaignsAfter = (from: bigint, fields: Partial<Message>) => {
       member.hear({ ...heartbeatResponse(member.core, from), ...fields });
@@ -271,7 +271,7 @@ describe("a leader", () => {
       member.hear(heartbeatResponse(core, id, { context, commit: core.raft.log.committed }));
   }
 
-  /** Everybody has its log, and could sleep. */
+  /** Creates a leader whose followers all have its log and are ready to sleep. */
   function leader(): Member {
     const member = new Member(new TestNode(1n, { voters: VOTERS }).forceLeader());
     for (const id of PEERS) member.hear(ack(member.core, id, 1n));
@@ -279,11 +279,11 @@ describe("a leader", () => {
     return member;
   }
 
-  /** In which its heartbeats ask the others to sleep; undefined: they do not. */
+  /** Returns the round in which its heartbeats ask the others to sleep, or undefined if they do not. */
   const roundOf = (member: Member) =>
     readSleepRequest(newMessage(MsgHeartbeat, 2n, { context: member.says(MsgHeartbeat) }))?.round;
 
-  test("asks the others to sleep after an election timeout, in one round however long they take, and sleeps last", () => {
+  test("asks the others to sleep after an election timeout, and sleeps last", () => {
     const member = leader();
     member.tick(ELECTION_TICKS - 1);
     expect(roundOf(member)).toBeUndefined();
@@ -297,7 +297,7 @@ describe("a leader", () => {
     expect(member.steps, "an answer that comes twice").toEqual(["stop", "pause"]);
   });
 
-  test("gives back the memory of its appends when it falls asleep", () => {
+  test("frees its inflight buffers when it falls asleep", () => {
     const member = leader();
     const free = vi.spyOn(member.core.node, "maybeFreeInflightBuffers");
     member.tick(ELECTION_TICKS);
@@ -317,15 +317,15 @@ describe("a leader", () => {
     },
   });
 
-  test.each(OBSTACLES)("that %s asks nobody to sleep", (_, hinder) => {
+  test.each(OBSTACLES)("does not request sleep if it %s", (_, hinder) => {
     const member = leader();
     hinder(member);
-    // Not the core's ticks, with which a transfer would end.
+    // Only the sleep logic ticks, because the core's ticks would end a transfer.
     for (let tick = 0; tick < 2 * ELECTION_TICKS; tick += 1) member.sleep.ticked();
     expect(roundOf(member)).toBeUndefined();
   });
 
-  test.each(OBSTACLES)("that %s when the last answer comes stays awake", (_, hinder) => {
+  test.each(OBSTACLES)("stays awake if it %s at the last response", (_, hinder) => {
     const member = leader();
     member.tick(ELECTION_TICKS);
     answer(member, encodeAsleep(1), [2n, 3n, 4n]);
@@ -337,7 +337,7 @@ describe("a leader", () => {
   test.each([
     { what: "lacks the last entry", acknowledged: 1n, commit: 2n },
     { what: "does not know of the last commit", acknowledged: 2n, commit: 1n },
-  ])("asks nobody to sleep while a member $what", ({ acknowledged, commit }) => {
+  ])("does not request sleep while a member $what", ({ acknowledged, commit }) => {
     const member = leader();
     const { core } = member;
     core.propose("x");
@@ -357,7 +357,7 @@ describe("a leader", () => {
       (member) => answer(member, WAKE_UP),
       false,
     ],
-  ])("begins to count anew, or not, when %s", (_, happen, countsAnew) => {
+  ])("restarts its idle count only if needed when %s", (_, happen, countsAnew) => {
     const member = leader();
     member.tick(ELECTION_TICKS - 1);
     happen(member);

@@ -1,4 +1,4 @@
-// Groups that sleep and wake while messages are late, doubled or lost, and processes come and go: what their users see of it.
+// Tests sleeping groups from a user's view while messages are delayed, duplicated or lost, and processes crash and restart.
 
 import { clone } from "@bufbuild/protobuf";
 import fc from "fast-check";
@@ -11,7 +11,7 @@ import { TestLiveness } from "../../support/node-liveness.js";
 import { propertyRuns } from "../../support/property.js";
 
 const IDS: readonly NodeId[] = [1n, 2n, 3n];
-/** An election, and then as long as a group has to be quiet before it sleeps, in which a rest may have to be asked for twice. */
+/** Covers an election and the idle time before sleep, allowing for the sleep request to be sent twice. */
 const SLEEPS_WITHIN_MS = 6 * ELECTION_MS;
 
 type Fate = "arrives" | "is lost" | "is late" | "comes twice";
@@ -19,7 +19,7 @@ type Fate = "arrives" | "is lost" | "is late" | "comes twice";
 class SleepStorm {
   readonly callers = new Callers();
   readonly #liveness: TestLiveness;
-  /** What becomes of the next messages, over and over. */
+  /** The fates of the next messages, repeated in a cycle. */
   fates: readonly Fate[] = ["arrives"];
   #messages = 0;
   #down: Station | undefined;
@@ -37,7 +37,7 @@ class SleepStorm {
     return new SleepStorm(await Group.led(IDS, { liveness }), liveness);
   }
 
-  /** Behind the network, which tells a sender what it knows to be lost. */
+  /** Injects faults behind the network, which would report a known loss to the sender. */
   #disturb(id: NodeId): void {
     const { clock, network } = this.group;
     const inbox = network.inboxOf(id);
@@ -59,7 +59,7 @@ class SleepStorm {
     return this.group.stations.find((station) => station.id === id);
   }
 
-  /** One process at a time: the others are a majority. */
+  /** Only one process is down at a time, so the others form a majority. */
   async crashOrRestart(id: NodeId, isNoticed: boolean): Promise<void> {
     if (this.#down === undefined) {
       this.#down = this.group.crash(id);
@@ -70,7 +70,7 @@ class SleepStorm {
     this.#down = undefined;
     await this.group.restart(station);
     this.#disturb(station.id);
-    // Whoever missed that it was gone hears of it now.
+    // Nodes that missed the crash learn of it now.
     if (this.#liveness.isAlive(station.id)) this.#liveness.lose(station.id);
     this.#liveness.revive(station.id);
   }
@@ -87,7 +87,7 @@ class SleepStorm {
     await this.group.clock.advance(SLEEPS_WITHIN_MS);
   }
 
-  /** Everybody sleeps under one leader, and nothing is sent. */
+  /** Asserts that all nodes sleep under one leader and send nothing. */
   async requireRest(): Promise<Station> {
     const { clock, stations } = this.group;
     const [first] = stations;
@@ -139,7 +139,7 @@ const anyStep: fc.Arbitrary<Step> = fc.oneof(
 );
 const anyPause = fc.constantFrom(0, TICK_MS / 2, 2 * TICK_MS, ELECTION_MS, 2 * ELECTION_MS, SLEEPS_WITHIN_MS);
 
-test("whatever gets lost, a group answers afterwards, has one leader, and sends nothing when nobody wants anything", async () => {
+test("after any faults, a group serves calls, has one leader and sleeps when idle", async () => {
   await fc.assert(
     fc.asyncProperty(
       fc.array(fc.tuple(anyStep, anyPause), { minLength: 8, maxLength: 16 }),
@@ -155,7 +155,7 @@ test("whatever gets lost, a group answers afterwards, has one leader, and sends 
         const leader = await storm.requireRest();
         expect(await group.propose(leader.id, "woken")).toMatch(/^woken@/);
         await group.clock.advance(awakeMs);
-        // Whoever follows a leader that is lost, awake or asleep, answers soon, and rests again.
+        // Whether awake or asleep, the followers of a lost leader soon serve calls, and then sleep again.
         await storm.crashOrRestart(leader.id, true);
         await group.clock.advance(2 * ELECTION_MS);
         const next = await group.elect();

@@ -1,4 +1,4 @@
-// Groups without work: when they sleep, what that costs, and what wakes them. Real nodes on ports in memory.
+// Tests when idle groups sleep and what wakes them, with real nodes on in-memory ports.
 
 import { expect, test } from "vitest";
 import type { Message } from "../../../src/gen/eraftpb_pb.js";
@@ -16,7 +16,7 @@ import { TestLiveness } from "../../support/node-liveness.js";
 import { bytesOf } from "../../support/node-machine.js";
 
 const IDS = [1n, 2n, 3n];
-/** Quiet for so long, a group sleeps. */
+/** A group sleeps after it has been idle for this long. */
 const QUIET_MS = 2 * ELECTION_MS;
 
 const isAsleep = ({ node }: Station): boolean => node.status().asleep;
@@ -39,7 +39,7 @@ function messagesSent(group: Group): number {
   );
 }
 
-test("a group in which nothing happens sends nothing and has no timers", async () => {
+test("an idle group sends nothing and has no timers", async () => {
   const { group, liveness, leader } = await sleepingGroup();
   expect(group.clock.timerCount).toBe(0);
   const before = messagesSent(group);
@@ -50,7 +50,7 @@ test("a group in which nothing happens sends nothing and has no timers", async (
   expect(liveness.isWatched).toBe(false);
 });
 
-test("a write wakes it at once, and it sleeps again", async () => {
+test("a write wakes a group at once, and it sleeps again afterwards", async () => {
   const { group, leader } = await sleepingGroup();
   const answer = leader.node.propose(bytesOf("x"));
   await group.clock.settle();
@@ -63,7 +63,7 @@ test("a write wakes it at once, and it sleeps again", async () => {
   await group.stop();
 });
 
-test("a read on a follower wakes it at once", async () => {
+test("a read on a follower wakes a group at once", async () => {
   const { group, follower } = await sleepingGroup();
   const answer = follower.node.readIndex();
   await group.clock.settle();
@@ -71,7 +71,7 @@ test("a read on a follower wakes it at once", async () => {
   await group.stop();
 });
 
-test("the others have a new leader as soon as they learn that the leader's process is lost, every time", async () => {
+test("a new leader is elected as soon as the leader's process is lost, every time", async () => {
   const { group, liveness, ...first } = await sleepingGroup();
   let { leader } = first;
   for (let times = 0; times < 3; times += 1) {
@@ -102,7 +102,7 @@ test.each([
   { preVote: true, later: 1 },
   { preVote: false, later: 0 },
   { preVote: false, later: 1 },
-])("the successor asks again those who learn of the loss later: %o", async ({ preVote, later }) => {
+])("the successor retries with voters that learn of the loss later: %o", async ({ preVote, later }) => {
   const group = await Group.of([], { raft: { preVote } });
   const views = new Map(IDS.map((id) => [id, new TestLiveness()]));
   for (const [id, liveness] of views) await group.add(id, bootstrapMembership(IDS), { liveness });
@@ -119,7 +119,7 @@ test.each([
   await group.stop();
 });
 
-test("a full leader does not wake its group to transfer leadership, and does so when it is called", async () => {
+test("a sleeping leader with a full disk transfers leadership only after a call", async () => {
   const { group, leader } = await sleepingGroup();
   await group.clock.advance(60_000);
   leader.log.space.found("full");
@@ -135,13 +135,13 @@ test("a full leader does not wake its group to transfer leadership, and does so 
   await group.stop();
 });
 
-test("a successor that was named in the last sleep takes over from a leader that is lost while awake", async () => {
+test("the last named successor takes over from a leader that is lost while awake", async () => {
   const { group, liveness, leader } = await sleepingGroup();
   await group.propose(leader.id, "x");
   await group.clock.advance(TICK_MS);
   expect(group.stations.some(isAsleep)).toBe(false);
   group.crash(leader.id);
-  // A little later than the last heartbeat, and earlier than any follower gives up by itself.
+  // After the last heartbeat, but before any follower's election timeout.
   await group.clock.advance(ELECTION_MS - TICK_MS);
   expect(group.leader()).toBeUndefined();
   await group.clock.advance(TICK_MS - 1);
@@ -152,13 +152,13 @@ test("a successor that was named in the last sleep takes over from a leader that
   await group.stop();
 });
 
-test("no vote is given while the lost leader may hold a lease", async () => {
+test("no vote is granted while the lost leader may hold a lease", async () => {
   const { group, liveness, leader, follower } = await sleepingGroup({ leaseReads: true });
   const answer = leader.node.readIndex();
   await group.settled(answer);
   await group.clock.advance(QUIET_MS);
   const { term } = leader.node.status();
-  // As it is when a process restarts at once.
+  // This happens when a process restarts immediately.
   liveness.lose(leader.id);
   liveness.revive(leader.id);
   await group.clock.settle();
@@ -179,7 +179,7 @@ test("a leader that fails while its process lives is replaced at once", async ()
   await group.stop();
 });
 
-test("a leader that vanished is noticed with the next call to any member", async () => {
+test("a vanished leader is detected on the next call to any member", async () => {
   const { group, leader, follower } = await sleepingGroup();
   group.crash(leader.id);
   await group.clock.advance(10 * ELECTION_MS);
@@ -190,7 +190,7 @@ test("a leader that vanished is noticed with the next call to any member", async
   await group.stop();
 });
 
-test("a group sleeps without a member whose process is lost, and brings it up when it returns", async () => {
+test("a group sleeps without a lost member, and catches it up when it returns", async () => {
   const { group, liveness, leader, follower } = await sleepingGroup();
   const crashed = group.crash(follower.id);
   liveness.lose(follower.id);
@@ -205,7 +205,7 @@ test("a group sleeps without a member whose process is lost, and brings it up wh
   await group.stop();
 });
 
-test("a leader without a living majority wakes, and finds out that it leads nobody", async () => {
+test("a leader without a live majority wakes and steps down", async () => {
   const { group, liveness, leader, follower, other } = await sleepingGroup();
   group.crash(follower.id);
   liveness.lose(follower.id);
@@ -229,7 +229,7 @@ test("a group does not sleep if a member does not support it", async () => {
   await group.stop();
 });
 
-test("whatever is lost while a group falls asleep, it does so in the end, under the same leader", async () => {
+test("a group falls asleep under the same leader despite lost sleep messages", async () => {
   const liveness = new TestLiveness();
   const group = await Group.led(IDS, { liveness });
   const leader = group.leader();
@@ -245,7 +245,7 @@ test("whatever is lost while a group falls asleep, it does so in the end, under 
   await group.stop();
 });
 
-test("a follower that wakes alone wakes its leader, and changes nothing", async () => {
+test("a follower that wakes alone wakes its leader without causing an election", async () => {
   const { group, leader, follower } = await sleepingGroup();
   const { term } = leader.node.status();
   await follower.node.leaderKnown();
@@ -258,7 +258,7 @@ test("a follower that wakes alone wakes its leader, and changes nothing", async 
   await group.stop();
 });
 
-test("one that waits to be added to a group sleeps until it is", async () => {
+test("a node sleeps while it waits to be added to a group", async () => {
   const liveness = new TestLiveness();
   const group = await Group.led(IDS, { liveness });
   const newNode = await group.add(4n);
@@ -276,7 +276,7 @@ test.each([
   { wasAway: false, restarted: true },
   { wasAway: true, restarted: false },
   { wasAway: true, restarted: true },
-])("a member that was removed sleeps, and lets the others: %o", async ({ wasAway, restarted }) => {
+])("a removed member sleeps and lets the others sleep: %o", async ({ wasAway, restarted }) => {
   const { group, liveness, leader, follower } = await sleepingGroup();
   if (wasAway) {
     group.crash(follower.id);
@@ -284,7 +284,7 @@ test.each([
   }
   await group.settled(leader.node.removeNode(follower.id));
   await group.clock.advance(QUIET_MS);
-  // Then nobody remembers whom the group has removed.
+  // After a restart, no node remembers which members were removed.
   if (restarted) for (const { id } of group.membersOf(leader)) await group.restart(group.crash(id));
   if (wasAway) {
     await group.restart(follower);
@@ -313,7 +313,7 @@ test("a removed member that is added again wakes", async () => {
   await group.stop();
 });
 
-test("one voter alone sleeps, too", async () => {
+test("a single voter sleeps too", async () => {
   const group = await Group.led([1n], { liveness: new TestLiveness() });
   await group.clock.advance(QUIET_MS);
   expect(group.clock.timerCount).toBe(0);
@@ -321,7 +321,7 @@ test("one voter alone sleeps, too", async () => {
   await group.stop();
 });
 
-test("a membership change is checked against the members that are alive, however long the group has slept", async () => {
+test("members still count as active for a membership change after a long sleep", async () => {
   const { group, leader, follower } = await sleepingGroup();
   await group.clock.advance(100 * ELECTION_MS);
   const removed = leader.node.removeNode(follower.id);
@@ -330,7 +330,7 @@ test("a membership change is checked against the members that are alive, however
   await group.stop();
 });
 
-test("who has been silent since the group woke is not counted on, although its process lives", async () => {
+test("a member silent since the group woke is inactive, even if its process lives", async () => {
   const { group, leader, follower, other } = await sleepingGroup();
   await group.propose(leader.id, "x");
   group.network.isolate(follower.id);
@@ -342,10 +342,10 @@ test("who has been silent since the group woke is not counted on, although its p
 });
 
 test.each([1n, 2n])(
-  "a leader that seemed lost for a moment goes on leading when node %s wakes the group",
+  "a leader that briefly seemed lost keeps leading when node %s wakes the group",
   async (id) => {
     const { group, liveness, leader } = await sleepingGroup();
-    // Its answers are the last to arrive.
+    // The responses of node 3 are the last to arrive.
     await group.settled(leader.node.transferLeadership(3n));
     await group.propose(3n, "x");
     const { term } = group.node(3n);
@@ -361,7 +361,7 @@ test.each([1n, 2n])(
   },
 );
 
-test("an answer to an earlier rest does not count: the leader sleeps last", async () => {
+test("a response from an earlier sleep round does not put the leader to sleep", async () => {
   const { group, leader, follower } = await sleepingGroup();
   const isToSleep = ({ msgType, context }: Message) =>
     msgType === MessageType.MsgHeartbeat && context.length > 1;
@@ -377,7 +377,7 @@ test("an answer to an earlier rest does not count: the leader sleeps last", asyn
   const [answer] = late;
   if (answer === undefined) throw new Error("it never slept");
   await group.propose(leader.id, "y");
-  // Gone without a trace: what the network knows to be lost, the leader is told of.
+  // Drop the message silently, because the network would report a known loss to the leader.
   const inbox = group.network.inboxOf(follower.id);
   const step = inbox.step.bind(inbox);
   let lost = 0;

@@ -1,4 +1,4 @@
-// What keeps a group from sleeping: every kind of unfinished work, on every kind of member. Real nodes on ports in memory.
+// Any unfinished work on any member keeps a group awake. Uses real nodes on in-memory ports.
 
 import { create, toBinary } from "@bufbuild/protobuf";
 import { expect, test } from "vitest";
@@ -31,7 +31,7 @@ async function sleepingGroup() {
   return { group, liveness, members: { leader, follower, learner } };
 }
 
-/** Each holds a member up, and returns what lets it go on. */
+/** Each blocks a member and returns a function that releases it. */
 const OBSTACLES: Readonly<Record<string, (station: Station, group: Group) => () => void>> = {
   "has not written an entry": ({ log }) => {
     log.held = true;
@@ -95,7 +95,7 @@ test("no member sleeps in a joint configuration", async () => {
   await group.stop();
 });
 
-test("a follower whose call to wake up is lost repeats it, and no election follows", async () => {
+test("a follower repeats a lost wake-up signal, and no election follows", async () => {
   const { group, members } = await sleepingGroup();
   const { leader, follower } = members;
   const { term } = leader.node;
@@ -114,7 +114,7 @@ test("a follower whose call to wake up is lost repeats it, and no election follo
   await group.stop();
 });
 
-test("a process that is no member wakes nobody by coming or going", async () => {
+test("losing or regaining a non-member's process wakes no member", async () => {
   const { group, liveness } = await sleepingGroup();
   liveness.lose(9n);
   liveness.revive(9n);
@@ -123,7 +123,7 @@ test("a process that is no member wakes nobody by coming or going", async () => 
   await group.stop();
 });
 
-test("members that the leader wakes do not wake each other, and none calls a process that is lost", async () => {
+test("wake-up signals go neither to members woken by the leader nor to lost ones", async () => {
   const { group, liveness, members } = await sleepingGroup();
   const { leader, follower, learner } = members;
   const sent: Message[] = [];

@@ -1,4 +1,5 @@
-// Who leads after the process of a sleeping group's leader is lost, and from when on. Real nodes on ports in memory.
+// Tests which node takes over, and when, after the process of a sleeping group's leader is lost. Uses real nodes on in-memory
+// ports.
 
 import { expect, test } from "vitest";
 import type { NodeId } from "../../../src/core/types.js";
@@ -29,7 +30,7 @@ async function untilAsleep(group: Group): Promise<void> {
 }
 
 test.each([0, 300, 600, 900])(
-  "no vote is asked for until an election timeout after the leader was heard last, and then at once: lost after %d ms",
+  "the campaign starts an election timeout after last contact (lost after %d ms)",
   async (lostAfterMs) => {
     const { group, leader, lose } = await ledGroup([1n, 2n, 3n]);
     let heardMs = 0;
@@ -54,7 +55,7 @@ test.each([0, 300, 600, 900])(
 );
 
 test.each([0, 1, 2, 3])(
-  "one voter takes over at once, whichever other one is lost with the leader: %d",
+  "one voter takes over at once when follower %d is lost with the leader",
   async (nth) => {
     const { group, leader, lose } = await ledGroup([1n, 2n, 3n, 4n, 5n]);
     await untilAsleep(group);
@@ -72,7 +73,7 @@ test.each([0, 1, 2, 3])(
   },
 );
 
-test("each of the other voters is named as successor in its turn, so that the groups of a lost process spread", async () => {
+test("the successor rotates, so that a lost process's groups are spread out", async () => {
   const successors = new Set<NodeId | undefined>();
   for (let sleeps = 0; sleeps < 3; sleeps += 1) {
     const { group, leader, lose } = await ledGroup([1n, 2n, 3n, 4n]);
@@ -110,7 +111,7 @@ test("a successor that was named in an earlier term waits like any other followe
   await group.stop();
 });
 
-test("a successor that gets no answer takes turns with the other voter for one election timeout", async () => {
+test("a successor without responses alternates with the other voter for one timeout", async () => {
   const { group, leader, lose } = await ledGroup([1n, 2n, 3n]);
   await untilAsleep(group);
   await group.clock.advance(ELECTION_MS);

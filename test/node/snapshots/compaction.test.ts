@@ -1,5 +1,5 @@
-// When the log may be compacted: with `snapshots: "always"` only behind a snapshot that is on the disk, so that a lost state
-// can be rebuilt, and at a bounded cost. Real nodes on ports in memory.
+// Tests when the log is compacted. With `snapshots: "always"`, it is compacted only up to a snapshot on disk, so that a lost
+// state can be rebuilt, and at a bounded cost. Uses real nodes on in-memory ports.
 
 import { expect, test, vi } from "vitest";
 import {
@@ -24,7 +24,7 @@ const ON_DEMAND: TestOptions = { compaction: { afterEntries: 4, keepEntries: 2 }
 const firstIndexOf = ({ node }: Station) => node.status().firstIndex;
 const snapshotsOf = ({ node }: Station) => node.metrics.counters.snapshotsCreated;
 
-test("the log is compacted only up to a snapshot, which is made when it is time to compact", async () => {
+test("the log is compacted only up to a snapshot, which is created for that purpose", async () => {
   const group = await Group.led([1n], ALWAYS);
   const only = group.at(1n);
   const [open, gate] = gateOf();
@@ -37,7 +37,7 @@ test("the log is compacted only up to a snapshot, which is made when it is time 
   const { snapshotIndex, firstIndex } = only.node.status();
   expect(firstIndex).toBeGreaterThan(40n);
   expect(snapshotIndex - firstIndex).toBeGreaterThanOrEqual(1n);
-  // One for every six entries at most.
+  // At most one snapshot for every six entries.
   expect(snapshotsOf(only)).toBeLessThanOrEqual(10);
   await group.stop();
 });
@@ -76,7 +76,7 @@ test("the log of a state machine without a disk is compacted too", async () => {
   await group.stop();
 });
 
-test("a state machine that says that it is in memory needs no option for that", async () => {
+test("an in-memory state machine gets snapshots without any option", async () => {
   const group = await Group.of([1n]);
   const crashed = group.crash(1n);
   Object.assign(crashed.machine, { inMemory: true, lazy: true, afterCrash: () => crashed.machine });
@@ -87,7 +87,7 @@ test("a state machine that says that it is in memory needs no option for that", 
   await group.stop();
 });
 
-test("making snapshots takes a tenth of the time at most", async () => {
+test("creating snapshots takes at most a tenth of the time", async () => {
   const group = await Group.led([1n], ALWAYS);
   const only = group.at(1n);
   const { machine } = only;
@@ -110,7 +110,7 @@ test("making snapshots takes a tenth of the time at most", async () => {
 test.each([
   ["a tenth of the time", 10_000, 90_000],
   ["less, but lets no peer wait for more than five minutes", 100_000, 300_000],
-])("making snapshots that fail takes %s", async (_, workMs, restMs) => {
+])("retrying failed snapshots takes %s", async (_, workMs, restMs) => {
   const group = await Group.led([1n], ON_DEMAND);
   await proposeMany(group, 10);
   const only = group.at(1n);
@@ -131,7 +131,7 @@ test.each([
   await group.stop();
 });
 
-test("a snapshot by hand that fails is told to who asked for it, and the next one is made anew", async () => {
+test("a failed takeSnapshot() rejects, and the next call tries again", async () => {
   const group = await Group.led([1n]);
   const { node, snapshots } = group.at(1n);
   const create = snapshots.create.bind(snapshots);
@@ -151,12 +151,12 @@ test("a snapshot by hand that fails is told to who asked for it, and the next on
   await group.stop();
 });
 
-test("a snapshot goes when the log begins behind it, at the latest when the node starts again", async () => {
+test("a snapshot older than the log is removed, at the latest on restart", async () => {
   const group = await Group.led([1n], ON_DEMAND);
   const only = group.at(1n);
   await only.node.takeSnapshot();
   expect(only.node.status().snapshotIndex).toBeGreaterThan(0n);
-  // As an earlier version left it.
+  // Earlier versions left such snapshots behind.
   const removeBefore = only.snapshots.removeBefore.bind(only.snapshots);
   only.snapshots.removeBefore = async () => {};
   await proposeMany(group, 20);
@@ -171,7 +171,7 @@ test("a snapshot goes when the log begins behind it, at the latest when the node
   await group.stop();
 });
 
-test("whoever opens a snapshot gets the newest that there is, or a new one", async () => {
+test("openSnapshot() returns the newest snapshot, or takes a new one", async () => {
   const group = await Group.led([1n]);
   const { node } = group.at(1n);
   const openedAt = async (options = {}) => {
@@ -190,7 +190,7 @@ test("whoever opens a snapshot gets the newest that there is, or a new one", asy
   await group.stop();
 });
 
-test("the files of the state give back their free space although the log's file stays as it is", async () => {
+test("the state's files are compacted even if the log's file is kept", async () => {
   const group = await Group.led([1n]);
   const { node, machine, log } = group.at(1n);
   const compactFile = vi.fn(async () => {});
@@ -203,7 +203,7 @@ test("the files of the state give back their free space although the log's file 
   await group.stop();
 });
 
-test("that the files of the state cannot be written anew is an error only where space is short", async () => {
+test("failing to compact the state's files is an error only when space is low", async () => {
   const group = await Group.led([1n]);
   const { node, machine, log, warnings } = group.at(1n);
   const compactFile = () => Promise.reject(new Error("no room for a copy"));
@@ -221,7 +221,7 @@ test("that the files of the state cannot be written anew is an error only where 
   await group.stop();
 });
 
-test("a wish that is none is refused by name", async () => {
+test("an invalid compaction.snapshots is rejected by name", async () => {
   const compaction = JSON.parse('{ "snapshots": "sometimes" }');
   const error = await errorOf(Group.of([1n], { compaction }));
   expect([error.code, error.message]).toEqual([

@@ -1,4 +1,4 @@
-// How much of the log stays for peers that are brought up by a snapshot: what they need next, until they follow the log.
+// The log retains the entries that a peer needs after a snapshot, until that peer has caught up.
 
 import { expect, test } from "vitest";
 import type { ProgressStatus } from "../../../src/core/status.js";
@@ -11,7 +11,7 @@ const LOG = { firstIndex: 101n, applied: 500n, snapshotIndex: 300n, pinnedIndex:
 const retentionOf = (progress: () => readonly ProgressStatus[]) =>
   new LogRetention({ progress, isActive: () => true, keepEntries: KEPT, maxRetainedEntries: 1_000 });
 
-/** After a snapshot was wanted for node 2, which stands there. */
+/** Returns the limit, read twice, after a snapshot was requested for node 2 with this progress. */
 function limitFor(peer: Partial<ProgressStatus>, { isActive = true, maxRetainedEntries = 1_000 } = {}) {
   const progress = progressOf({ state: "Probe", ...peer });
   const options = { progress: () => [progress], isActive: () => isActive };
@@ -28,16 +28,16 @@ test.each([
   ["also if it seems to be there, but its answer is awaited", { state: "Probe", matched: 495n }, 495n],
   ["for one whose place is cut off, what follows the newest snapshot", { matched: 99n }, 300n],
   ["for one that just fits, its place", { matched: 100n }, 100n],
-] as const)("%s", (_, peer, expected) => {
+] as const)("retention for a peer: %s", (_, peer, expected) => {
   expect(limitFor(peer)).toEqual([expected, expected]);
 });
 
-test("nothing stays for one that is gone, and never more than the limit", () => {
+test("retains nothing for an inactive peer, and never more than maxRetainedEntries", () => {
   expect(limitFor({ matched: 200n }, { isActive: false })).toEqual([undefined, undefined]);
   expect(limitFor({ matched: 200n }, { maxRetainedEntries: 50 })).toEqual([450n, 450n]);
 });
 
-test("what any of them needs stays, whatever the others need", () => {
+test("retains the entries of the peer that lags most", () => {
   const matched = new Map([
     [2n, 300n],
     [3n, 200n],
@@ -48,7 +48,7 @@ test("what any of them needs stays, whatever the others need", () => {
   expect(retention.limit(LOG)).toBe(200n);
   matched.set(3n, 500n);
   expect(retention.limit(LOG)).toBe(300n);
-  // It had caught up, and is no reason to keep anything for it when it lags again.
+  // A peer that has caught up is no longer tracked when it lags again.
   matched.set(3n, 250n);
   expect(retention.limit(LOG)).toBe(300n);
   retention.begin(3n);
@@ -59,13 +59,13 @@ test.each([
   { snapshotIndex: 100n, pinnedIndex: 450n, expected: 100n },
   { snapshotIndex: 99n, pinnedIndex: 450n, expected: 450n },
   { snapshotIndex: 99n, pinnedIndex: undefined, expected: undefined },
-])("where the newest snapshot is too old, what follows the one that is being made stays: %o", (given) => {
+])("retains from the pending snapshot if the newest is too old: %o", (given) => {
   const retention = retentionOf(() => [progressOf({ state: "Probe", matched: 5n })]);
   retention.begin(2n);
   expect(retention.limit({ ...LOG, ...given })).toBe(given.expected);
 });
 
-test("a peer that was seen to get a snapshot is kept for until it has caught up, or this node leads no more", () => {
+test("tracks a snapshot's receiver until it catches up or this node stops leading", () => {
   let peers: ProgressStatus[] = [];
   const retention = retentionOf(() => peers);
   const limitWith = (...given: Partial<ProgressStatus>[]) => {

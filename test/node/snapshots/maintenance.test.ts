@@ -1,4 +1,4 @@
-// Snapshots and compactions that a caller asks for, when the disk is slow or fails, and when the node stops meanwhile.
+// Tests manual snapshots and compactions while the disk is slow or failing, or the node is stopping.
 
 import { expect, test, vi } from "vitest";
 import { errorOf, Group, type Station, TICK_MS } from "../../support/node-harness.js";
@@ -15,7 +15,7 @@ async function writtenTo() {
   return { group, run, ...group.at(1n) };
 }
 
-test("the log is compacted as far as asked, never backwards, and never beyond what is applied", async () => {
+test("compacts up to the given index, never backwards or past the applied index", async () => {
   const { group, run, node } = await writtenTo();
   const { applied } = node;
   const cuts = [
@@ -31,7 +31,7 @@ test("the log is compacted as far as asked, never backwards, and never beyond wh
   await group.stop();
 });
 
-test("files are only compacted when that is asked for", async () => {
+test("files are compacted only on request", async () => {
   const { group, run, node, log, machine } = await writtenTo();
   await run(node.compact({ file: true }));
   const compacted: string[] = [];
@@ -44,7 +44,7 @@ test("files are only compacted when that is asked for", async () => {
   await group.stop();
 });
 
-test("a snapshot stays for as long as the log goes on where it ends", async () => {
+test("a snapshot is kept while the log continues from it", async () => {
   const { group, run, node, snapshots } = await writtenTo();
   const created: unknown[] = [];
   node.on("snapshot", (event) => created.push({ ...event }));
@@ -59,7 +59,7 @@ test("a snapshot stays for as long as the log goes on where it ends", async () =
   await group.stop();
 });
 
-/** The next snapshots, so many, are gone as soon as they are made: as when the log is compacted beyond them just then. */
+/** Removes the next `count` snapshots right after they are created, as if the log had just been compacted past them. */
 function outdate({ snapshots }: Pick<Station, "snapshots">, count: number): void {
   const create = snapshots.create.bind(snapshots);
   let left = count;
@@ -71,7 +71,7 @@ function outdate({ snapshots }: Pick<Station, "snapshots">, count: number): void
   };
 }
 
-test("a snapshot that is gone before it could be opened is made again, but not for ever", async () => {
+test("a snapshot removed before it is opened is recreated a limited number of times", async () => {
   const { group, run, node, snapshots } = await writtenTo();
   outdate({ snapshots }, 1);
   const { snapshot, body } = await run(node.openSnapshot({ take: true }));
@@ -82,7 +82,7 @@ test("a snapshot that is gone before it could be opened is made again, but not f
   await group.stop();
 });
 
-test("one that is there and cannot be opened says why", async () => {
+test("openSnapshot() rejects with the error of a snapshot that cannot be opened", async () => {
   const { group, run, node, snapshots } = await writtenTo();
   snapshots.openRead = () => Promise.reject(new Error("too many open files"));
   await expect(run(node.openSnapshot())).rejects.toThrow("too many open files");
@@ -90,7 +90,7 @@ test("one that is there and cannot be opened says why", async () => {
   await group.stop();
 });
 
-test("a compaction that the disk fails ends the node", async () => {
+test("a disk error during compaction fails the node", async () => {
   const { group, run, node, log } = await writtenTo();
   log.fail(new Error("the disk is gone"));
   expect((await errorOf(run(node.compact()))).message).toMatch(/the disk is gone/);
@@ -98,7 +98,7 @@ test("a compaction that the disk fails ends the node", async () => {
   await group.stop();
 });
 
-test("a node that stops closes nothing while a snapshot is being written, and begins no other", async () => {
+test("stop() waits for a snapshot that is being written, and starts no other", async () => {
   const { group, node, log, machine, snapshots } = await writtenTo();
   const [open, gate] = gateOf();
   snapshots.gate = gate;
@@ -116,7 +116,7 @@ test("a node that stops closes nothing while a snapshot is being written, and be
   await group.stop();
 });
 
-test("nor while the log is being compacted", async () => {
+test("stop() waits for a log compaction in progress", async () => {
   const { group, node, log } = await writtenTo();
   log.held = true;
   const compacted = errorOf(node.compact());
@@ -130,7 +130,7 @@ test("nor while the log is being compacted", async () => {
   await group.stop();
 });
 
-test("a node that has stopped while the log's file was compacted leaves the closed state alone", async () => {
+test("a compaction does not touch the state after the node has stopped", async () => {
   const { group, node, log, machine } = await writtenTo();
   let finish = () => {};
   const compacting = new Promise<boolean>((resolve) => {
@@ -148,7 +148,7 @@ test("a node that has stopped while the log's file was compacted leaves the clos
   expect(compactFile).not.toHaveBeenCalled();
 });
 
-test("files of the state that cannot be compacted while space is short are warned of, and the node goes on", async () => {
+test("failing to compact the state's files on a full disk only logs a warning", async () => {
   const { group, node, log, machine, warnings } = await writtenTo();
   Object.assign(machine, { compactFile: () => Promise.reject(new Error("no room for a copy")) });
   log.space.found("full");
@@ -158,7 +158,7 @@ test("files of the state that cannot be compacted while space is short are warne
   await group.stop();
 });
 
-test("a compaction tells the sizes that the log's file has afterwards", async () => {
+test("a compaction returns the new sizes of the log's file", async () => {
   const { group, run, node, log } = await writtenTo();
   let sizes = { fileBytes: 900, freeBytes: 800 };
   const compactFile = async () => {
@@ -176,7 +176,7 @@ test("a compaction tells the sizes that the log's file has afterwards", async ()
   await group.stop();
 });
 
-test("a node that is told to stop while entries are dropped leaves the log's file alone", async () => {
+test("a stop during compaction skips compacting the log's file", async () => {
   const { group, node, log } = await writtenTo();
   const compactFile = vi.fn(async () => true);
   const release = holdDisk({ log: Object.assign(log, { compactFile }) });
@@ -189,7 +189,7 @@ test("a node that is told to stop while entries are dropped leaves the log's fil
   expect(compactFile).not.toHaveBeenCalled();
 });
 
-test("of a snapshot that is replaced while it is opened, the newer one is opened, and none is made", async () => {
+test("a snapshot replaced while it is opened is not recreated: the newer one opens", async () => {
   const { group, run, node, snapshots } = await writtenTo();
   await run(node.takeSnapshot());
   await group.propose(1n, "e");
@@ -203,7 +203,7 @@ test("of a snapshot that is replaced while it is opened, the newer one is opened
   await group.stop();
 });
 
-test("a state of which nothing is durable has snapshots all the same", async () => {
+test("a state without durable data can still be snapshotted", async () => {
   const { group, run, node, machine } = await writtenTo();
   vi.spyOn(machine, "durableIndex", "get").mockReturnValue(0n);
   expect((await run(node.takeSnapshot())).metadata?.index).toBe(node.applied);

@@ -1,5 +1,3 @@
-// How often a peer that does not take a snapshot is offered one.
-
 import { expect, test } from "vitest";
 import { OfferBackoff } from "../../../src/node/snapshots/offer-backoff.js";
 import { ManualClock } from "../../../src/testing/manual-clock.js";
@@ -7,7 +5,7 @@ import { ManualClock } from "../../../src/testing/manual-clock.js";
 function offersOf() {
   const clock = new ManualClock();
   const offers = new OfferBackoff(clock);
-  /** How long each of the next offers waits, if it is tried all the time. */
+  /** Returns how long each of the next offers is delayed when it is tried continuously. */
   const waitsMs = (to: bigint, count: number) =>
     Array.from({ length: count }, () => {
       const begunMs = clock.nowMs();
@@ -17,11 +15,11 @@ function offersOf() {
   return { clock, waitsMs };
 }
 
-test("each offer in a row waits twice as long as the one before, up to five seconds", () => {
+test("the delay between offers doubles, up to five seconds", () => {
   expect(offersOf().waitsMs(2n, 11)).toEqual([0, 50, 100, 200, 400, 800, 1_600, 3_200, 5_000, 5_000, 5_000]);
 });
 
-test("one peer does not wait for another, nor end its row", () => {
+test("each peer has its own backoff", () => {
   const { waitsMs } = offersOf();
   waitsMs(2n, 5);
   expect(waitsMs(3n, 2)).toEqual([0, 50]);
@@ -31,7 +29,7 @@ test("one peer does not wait for another, nor end its row", () => {
 test.each([
   { afterMs: 9_999, nextMs: 1_600 },
   { afterMs: 10_000, nextMs: 50 },
-])("a row ends after ten seconds without an offer: %o", ({ afterMs, nextMs }) => {
+])("the backoff resets after ten seconds without an offer: %o", ({ afterMs, nextMs }) => {
   const { clock, waitsMs } = offersOf();
   waitsMs(2n, 5);
   clock.jump(afterMs);

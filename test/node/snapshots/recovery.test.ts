@@ -1,5 +1,5 @@
-// What a node remembers of its term, its vote and its membership when log, state and snapshot are not at the same place at its start.
-// And that a state which the log has left behind makes room for the new one.
+// Tests which term, vote, membership and state a node recovers when its log, state and snapshot are at different indexes on
+// startup.
 
 import { setImmediate } from "node:timers/promises";
 import { expect, test, vi } from "vitest";
@@ -24,7 +24,7 @@ interface Disk {
   readonly snapshot: Snapshot;
 }
 
-/** The log of a group that has just begun, and a snapshot at 50, of term 3. */
+/** Returns the log of a new group, and a snapshot at index 50 and term 3. */
 async function diskWithSnapshot(membership = bootstrapMembership(IDS)): Promise<Disk> {
   const clock = new ManualClock();
   const snapshots = new MemorySnapshots();
@@ -34,7 +34,7 @@ async function diskWithSnapshot(membership = bootstrapMembership(IDS)): Promise<
   return { clock, log: MemoryLog.bootstrap(clock, bootstrapMembership(IDS)), snapshots, snapshot };
 }
 
-/** What was not written yet gets to the disk first. */
+/** Runs recovery, and lets the pending disk writes complete. */
 async function recovered({ clock, ...parts }: Disk, stateMachine: NotebookMachine): Promise<Membership> {
   const recovering = recover({ id: 1n, ...parts, stateMachine, logger: SILENT });
   recovering.catch(() => {});
@@ -46,7 +46,7 @@ test.each([
   ["an older term, whose vote is over", { term: 1n, vote: 2n }, { term: 3n, vote: 0n }],
   ["the same term, and has voted in it", { term: 3n, vote: 2n }, { term: 3n, vote: 2n }],
   ["a newer term, and has voted in it", { term: 5n, vote: 2n }, { term: 5n, vote: 2n }],
-])("the snapshot is of term 3, the log was in %s", async (_, before, after) => {
+])("a term 3 snapshot over a log in %s", async (_, before, after) => {
   const disk = await diskWithSnapshot();
   const hardState = newHardState(before.term, before.vote, 1n);
   void disk.log.append({ snapshot: undefined, entries: [], hardState, mustSync: true });
@@ -54,7 +54,7 @@ test.each([
   expect(disk.log.storage.initialState().hardState).toMatchObject({ ...after, commit: 50n });
 });
 
-test("a state that is ahead of the log, but not as far as the newest snapshot, is taken along", async () => {
+test("a state ahead of the log but behind the newest snapshot is restored", async () => {
   const disk = await diskWithSnapshot();
   const stateMachine = new NotebookMachine({ appliedIndex: 40n, commands: ["old"] });
   await recovered(disk, stateMachine);
@@ -65,7 +65,7 @@ test("a state that is ahead of the log, but not as far as the newest snapshot, i
 test.each([
   { how: "changed after the snapshot", index: 60n },
   { how: "rewritten by hand, at the same index", index: 1n },
-])("a lost state is restored, and the membership stays as it was $how", async ({ index }) => {
+])("restoring a lost state keeps a membership that was $how", async ({ index }) => {
   const disk = await diskWithSnapshot();
   const { log, snapshot } = disk;
   void log.append({ snapshot, entries: [], hardState: newHardState(3n, 0n, 50n), mustSync: true });
@@ -76,7 +76,7 @@ test.each([
   expect(stateMachine.commands).toEqual(["new"]);
 });
 
-test("a node of a new group does not start before its state has moved to where the log begins", async () => {
+test("a new group's node advances its state to the start of the log first", async () => {
   const stateMachine = new NotebookMachine();
   stateMachine.gate = setImmediate();
   const log = MemoryLog.bootstrap(new ManualClock(), bootstrapMembership(IDS));
@@ -84,7 +84,7 @@ test("a node of a new group does not start before its state has moved to where t
   expect([stateMachine.appliedIndex, stateMachine.restoredAt]).toEqual([1n, []]);
 });
 
-test("a state that ends before the log begins is gone before the snapshot takes its place", async () => {
+test("a state that ends before the log begins is cleared before the restore", async () => {
   const disk = await diskWithSnapshot();
   const { log, snapshots, snapshot } = disk;
   const steps: string[] = [];
@@ -107,29 +107,26 @@ test("a state that ends before the log begins is gone before the snapshot takes 
 test.each([
   ["does not move on", async () => {}, "the state machine is at index 0 after a snapshot at 50 was restored"],
   ["throws", () => Promise.reject(new Error("no room")), "no room"],
-])(
-  "a state machine that %s when it is restored lets no node start, nor keeps the snapshot open",
-  async (_, restore, why) => {
-    const disk = await diskWithSnapshot();
-    const { log, snapshots, snapshot } = disk;
-    void log.append({ snapshot, entries: [], hardState: newHardState(3n, 0n, 50n), mustSync: true });
-    let open = 0;
-    const openRead = snapshots.openRead.bind(snapshots);
-    snapshots.openRead = async (snapshotId) => {
-      const body = await openRead(snapshotId);
-      open += 1;
-      return Object.assign(body, {
-        async close() {
-          open -= 1;
-        },
-      });
-    };
-    await expect(recovered(disk, Object.assign(new NotebookMachine(), { restore }))).rejects.toThrow(why);
-    expect(open).toBe(0);
-  },
-);
+])("a restore that %s fails the start and closes the snapshot", async (_, restore, why) => {
+  const disk = await diskWithSnapshot();
+  const { log, snapshots, snapshot } = disk;
+  void log.append({ snapshot, entries: [], hardState: newHardState(3n, 0n, 50n), mustSync: true });
+  let open = 0;
+  const openRead = snapshots.openRead.bind(snapshots);
+  snapshots.openRead = async (snapshotId) => {
+    const body = await openRead(snapshotId);
+    open += 1;
+    return Object.assign(body, {
+      async close() {
+        open -= 1;
+      },
+    });
+  };
+  await expect(recovered(disk, Object.assign(new NotebookMachine(), { restore }))).rejects.toThrow(why);
+  expect(open).toBe(0);
+});
 
-test("a state that cannot be cleared lets no node start, nor keeps the snapshot open", async () => {
+test("a state that cannot be cleared fails the start and closes the snapshot", async () => {
   const disk = await diskWithSnapshot();
   const { log, snapshots, snapshot } = disk;
   void log.append({ snapshot, entries: [], hardState: newHardState(3n, 0n, 50n), mustSync: true });
@@ -140,7 +137,7 @@ test("a state that cannot be cleared lets no node start, nor keeps the snapshot 
   expect(snapshots.readers.size, "open snapshots").toBe(0);
 });
 
-/** The snapshot is at 50. A log that is left out has just begun: it ends at 1. */
+/** The snapshot is at index 50. Without `logAfter`, the log is new and ends at index 1. */
 test.each([
   { state: 7n, logAfter: 60n, problem: /the entries in between are lost/ },
   { state: 0n, logAfter: 51n, problem: /the entries in between are lost/ },
@@ -168,7 +165,7 @@ test.each([
   },
 );
 
-test("a snapshot that is newer than the log's membership brings its own, and stays for the next loss", async () => {
+test("a snapshot's newer membership is adopted, and the snapshot is kept", async () => {
   const disk = await diskWithSnapshot();
   const { log, snapshots, snapshot } = disk;
   void log.append({ snapshot, entries: [], hardState: newHardState(3n, 0n, 50n), mustSync: true });
@@ -182,7 +179,7 @@ test("a snapshot that is newer than the log's membership brings its own, and sta
 test.each([
   { what: "the log that was moved up", state: 50n, write: "append snapshot=50 term=3 commit=50" },
   { what: "the membership of the snapshot", state: 0n, write: "membership=45" },
-])("a node does not start before $what is on the disk", async ({ state, write }) => {
+])("a node does not start before $what is durable", async ({ state, write }) => {
   const disk = await diskWithSnapshot({ ...bootstrapMembership([1n, 2n]), index: 45n });
   const { clock, log, snapshots } = disk;
   const snapshot = newSnapshot(50n, 3n, newConfState({ voters: IDS }));
@@ -206,29 +203,26 @@ test.each([
   { state: 0n, steps: ["restored 50"] },
   { state: 49n, steps: ["cleared", "restored 50"] },
   { state: 50n, steps: [] },
-])(
-  "of a state at $state beside a log that begins after 50, no more is replaced than must be",
-  async (given) => {
-    const disk = await diskWithSnapshot();
-    const steps: string[] = [];
-    const machine = new NotebookMachine({ appliedIndex: given.state, commands: [] }, (step) =>
-      steps.push(step),
-    );
-    const clear = () => setImmediate().then(() => void steps.push("cleared"));
-    await Promise.all([
-      disk.log.append({ snapshot: disk.snapshot, entries: [], hardState: undefined, mustSync: true }),
-      disk.clock.settle(),
-    ]);
-    await recovered(disk, Object.assign(machine, { clear }));
-    expect(steps).toEqual(given.steps);
-  },
-);
+])("a state at index $state is replaced only as needed for a log after index 50", async (given) => {
+  const disk = await diskWithSnapshot();
+  const steps: string[] = [];
+  const machine = new NotebookMachine({ appliedIndex: given.state, commands: [] }, (step) =>
+    steps.push(step),
+  );
+  const clear = () => setImmediate().then(() => void steps.push("cleared"));
+  await Promise.all([
+    disk.log.append({ snapshot: disk.snapshot, entries: [], hardState: undefined, mustSync: true }),
+    disk.clock.settle(),
+  ]);
+  await recovered(disk, Object.assign(machine, { clear }));
+  expect(steps).toEqual(given.steps);
+});
 
 test.each([
   { made: "before members were left out by hand", isOneLost: true, port: 7000, anew: 1 },
   { made: "before addresses were changed by hand", isOneLost: false, port: 8000, anew: 1 },
   { made: "before a mere restart", isOneLost: false, port: 7000, anew: 0 },
-])("a snapshot made $made brings no outdated membership to a peer", async ({ isOneLost, port, anew }) => {
+])("a snapshot made $made sends no outdated membership", async ({ isOneLost, port, anew }) => {
   const group = await Group.led(IDS, { compaction: { afterEntries: 4, keepEntries: 2 } });
   const [leader, follower, other] = [group.at(1n), group.at(2n), group.at(3n)];
   group.network.isolate(follower.id);
@@ -236,7 +230,7 @@ test.each([
   await group.settled(leader.node.takeSnapshot());
   const stopped = [leader, follower, other].map(({ id }) => group.crash(id));
   group.network.heal();
-  // As `placement-center recover` does it: in the logs alone.
+  // Change only the logs, as `placement-center recover` does.
   const survivors = stopped.filter(({ id }) => !isOneLost || id !== other.id);
   const membership = bootstrapMembership(survivors.map(({ id }) => id));
   for (const member of membership.addresses) member.address = `node-${member.id}:${port}`;

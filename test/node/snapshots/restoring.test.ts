@@ -1,4 +1,5 @@
-// A node that has taken over a snapshot's log and not its state yet: it follows like any other, but could answer nobody as a leader.
+// Tests a node whose log has accepted a snapshot that its state has not restored yet. It follows normally, but could not serve
+// calls as leader.
 
 import { expect, test } from "vitest";
 import type { Clock, SnapshotReader } from "../../../src/node/ports.js";
@@ -12,7 +13,10 @@ import {
 } from "../../support/node-harness.js";
 import { gateOf } from "../support.js";
 
-/** Node 1 leads. Node 2, the first to miss it, restores a snapshot until `finish` is called; its log has everything. */
+/**
+ * Node 1 leads. Node 2 has the whole log and the shortest election timeout of the followers, and restores a snapshot until
+ * `finish` is called.
+ */
 async function groupWithRestoring() {
   const group = await Group.of([]);
   for (const id of [1n, 2n, 3n]) {
@@ -35,7 +39,7 @@ async function groupWithRestoring() {
   return { group, leader, restoring, other, finish };
 }
 
-/** Until the returned function is called, snapshots are read here at a byte a second. */
+/** Slows snapshot reads to one byte per second, until the returned function is called. */
 function slowDown({ snapshots }: Station, clock: Clock): () => void {
   let isSlow = true;
   const openRead = snapshots.openRead.bind(snapshots);
@@ -72,7 +76,7 @@ test("a leader that stops or leaves transfers leadership to a node that has its 
   }
 });
 
-test("a node that is named as the next leader takes over when it has its state, and writes go on until then", async () => {
+test("a transfer waits for its target's restore, while writes continue", async () => {
   const { group, leader, restoring, finish } = await groupWithRestoring();
   const named = leader.node.transferLeadership(restoring.id, { deadlineMs: 60_000 });
   await group.clock.advance(2 * ELECTION_MS);
@@ -92,7 +96,7 @@ test("when the leader is lost, a node that has its state takes its place", async
   await group.stop();
 });
 
-test("a node without its state leads where nobody else can, and changes the membership when it has it", async () => {
+test("a restoring node leads if no other can, and defers membership changes", async () => {
   const { group, leader, restoring, other, finish } = await groupWithRestoring();
   group.network.isolate(other.id);
   await group.propose(leader.id, "only the restoring node has it, too");
@@ -110,7 +114,7 @@ test("a node without its state leads where nobody else can, and changes the memb
   await group.stop();
 });
 
-test("a node that stops does not wait until it has its state, and gets it at the next start", async () => {
+test("stop() does not wait for a restore, which is repeated on the next start", async () => {
   const { group, leader, restoring, finish } = await groupWithRestoring();
   const begunMs = group.clock.nowMs();
   const stopped = restoring.node.stop();
@@ -125,10 +129,10 @@ test("a node that stops does not wait until it has its state, and gets it at the
   await group.stop();
 });
 
-test("a node that crashes when a newer snapshot is restored has the membership of its state", async () => {
+test("after a crash during a second restore, the membership matches the state", async () => {
   const { group, leader, restoring, finish } = await groupWithRestoring();
   group.network.isolate(restoring.id);
-  // Nothing is kept for a peer that is not heard.
+  // No entries are retained for an inactive peer.
   await group.clock.advance(1.5 * ELECTION_MS);
   await group.settled(leader.node.addLearner(4n, addressOf(4n)));
   for (let n = 0; n < 20; n += 1) await group.propose(leader.id, `d${n}`);
@@ -137,7 +141,7 @@ test("a node that crashes when a newer snapshot is restored has the membership o
   const restore = restoring.machine.restore.bind(restoring.machine);
   restoring.machine.restore = async (index, body) => {
     await restore(index, body);
-    // The state is on the disk, and nothing that comes after it.
+    // The state reaches the disk, but no later write does.
     restoring.log.held = true;
   };
   finish();
@@ -170,7 +174,7 @@ test("a node that stops while it opens a snapshot closes it again", async () => 
   await group.stop();
 });
 
-test("a node that stops first restores a snapshot that it asked for itself: the next start would not miss it", async () => {
+test("stop() finishes a requested restore, which a restart would not repeat", async () => {
   const group = await Group.led([1n, 2n]);
   const leader = await group.elect();
   const [follower] = group.stations.filter(({ id }) => id !== leader.id);

@@ -1,5 +1,5 @@
-// Whose body restores a snapshot: a node that has just received one may finish one of its own for the same position, and
-// the store keeps one of them. In what memory it comes. And what becomes of a peer when the leader's cannot be read. Real snapshot files.
+// Tests how snapshot bodies are chosen, buffered and replaced when damaged, with real snapshot files. A node that has just
+// received a snapshot may finish its own at the same position, and the store keeps only one of them.
 
 import { readdirSync, readFileSync, rmSync, truncateSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -38,7 +38,7 @@ async function make(files: SnapshotFiles, index: bigint, body = BODY): Promise<S
   return files.create(metadata, MEMBERS, (sink) => sink(body));
 }
 
-/** Without a body. */
+/** Returns a snapshot with this ID and no body. */
 function named(snapshotId: string, index: bigint, term = 1n): Snapshot {
   const descriptor = create(SnapshotDescriptorSchema, { snapshotId, membership: bootstrapMembership(IDS) });
   const data = toBinary(SnapshotDescriptorSchema, descriptor);
@@ -57,7 +57,7 @@ async function received(
   return { files, snapshot };
 }
 
-test("a node's own snapshot of the same position stands in for the one that it took the place of", async () => {
+test("a local snapshot substitutes for a received one at the same position", async () => {
   const { files, snapshot } = await received(66n);
   await make(files, 66n);
   const body = await openBody(snapshot, files);
@@ -65,7 +65,7 @@ test("a node's own snapshot of the same position stands in for the one that it t
   await body.close();
 });
 
-test("a snapshot of another position does not", async () => {
+test("a snapshot at another position is no substitute", async () => {
   const { files, snapshot } = await received(66n);
   await make(files, 67n);
   await expect(openBody(snapshot, files)).rejects.toThrow();
@@ -76,7 +76,7 @@ test.each([
   { options: { reuseRestoreBuffer: true }, buffers: 1 },
   { options: { restoreKeepsNoChunks: true }, buffers: 1 },
   { options: { reuseRestoreBuffer: false, restoreKeepsNoChunks: true }, buffers: 3 },
-])("a machine with $options gets it in $buffers buffers", async (given) => {
+])("a machine with $options is restored from $buffers buffers", async (given) => {
   const body = Buffer.alloc(2 * CHUNK_BYTES + 1, "the state as of 66; ");
   const files = await SnapshotFiles.open(await temporaryFolder());
   const snapshot = await make(files, 66n, body);
@@ -102,7 +102,7 @@ test.each([
   ["has a wrong last byte", (file: string, size: number) => flip(file, size - 1)],
   ["was cut", (file: string, size: number) => truncateSync(file, size - 1)],
   ["is gone", (file: string) => rmSync(file)],
-])("a follower comes back by another snapshot when the leader's %s", async (_, damage) => {
+])("a follower catches up from a new snapshot when the leader's %s", async (_, damage) => {
   const group = await Group.led(IDS, SMALL_LOG);
   const [leader, follower] = [group.at(1n), group.at(2n)];
   const dir = await temporaryFolder();
@@ -119,7 +119,7 @@ test.each([
   damage(join(dir, `${snapshotId}.snap`), Number(sizeBytes));
   group.network.heal();
 
-  // The files take real time: what counts is how often the leader tries.
+  // File I/O takes real time, so the test counts the leader's attempts instead of ticks.
   const attempts = () => leader.events.filter((event) => event.startsWith("send MsgSnapshot to 2")).length;
   const isOver = () => follower.machine.restoredAt.length > 0 || attempts() > 9;
   for (let tick = 0; tick < 20_000 && !isOver(); tick += 1) await group.clock.advance(TICK_MS);
@@ -129,7 +129,7 @@ test.each([
   await group.stop();
 });
 
-test("the store is told whose body will not be installed: that of a snapshot that came too late", async () => {
+test("the body of a snapshot that arrives too late is released", async () => {
   const group = await Group.led(IDS, SMALL_LOG);
   const [leader, follower] = [group.at(1n), group.at(2n)];
   const released: string[] = [];
@@ -149,7 +149,7 @@ test("the store is told whose body will not be installed: that of a snapshot tha
   await group.stop();
 });
 
-test("and that of one which came beside the one that is installed, even for the same position", () => {
+test("the body of a snapshot that is not accepted is released, even at the same index", () => {
   const released: string[] = [];
   const store = Object.assign(new MemorySnapshots(), { release: (id: string) => released.push(id) });
   for (const snapshotId of ["accepted", "other"]) {
@@ -166,7 +166,7 @@ test("an empty body is complete on the disk before it is installed", async () =>
   expect(files.latest()).toEqual(snapshot);
 });
 
-test("a restore has ended when a slow state machine has moved on, and the body is closed", async () => {
+test("a restore waits for a slow state machine, and then closes the body", async () => {
   const steps: string[] = [];
   const machine = new NotebookMachine(undefined, (step) => steps.push(step));
   machine.gate = setImmediate().then(() => setImmediate());
@@ -175,13 +175,13 @@ test("a restore has ended when a slow state machine has moved on, and the body i
   expect(steps).toEqual(["applied 1", "closed"]);
 });
 
-test("a position is an index and a term, and only what begins a group has no body at index 1", () => {
+test("a position is an index and a term, and a bootstrap has no body at index 1", () => {
   const others = [named("other", 1n), named("", 2n), named("", 1n, 2n)];
   expect(others.filter((other) => isSamePosition(other, named("", 1n)))).toEqual([named("other", 1n)]);
   expect(others.filter(isBootstrap)).toEqual([named("", 1n, 2n)]);
 });
 
-test("a follower that refuses a snapshot is offered it ever more seldom, and has it soon after it takes one", async () => {
+test("offers to a follower that refuses snapshots back off, and resume soon", async () => {
   const group = await Group.led(IDS, SMALL_LOG);
   const [leader, follower] = [group.at(1n), group.at(2n)];
   group.network.isolate(follower.id);
@@ -204,7 +204,7 @@ test("a follower that refuses a snapshot is offered it ever more seldom, and has
   await group.stop();
 });
 
-test("a snapshot that names no body is ignored", async () => {
+test("a snapshot without a descriptor is ignored", async () => {
   const group = await Group.led(IDS);
   await group.clock.advance(3 * TICK_MS);
   const [leader, follower] = [group.at(1n), group.at(2n)];

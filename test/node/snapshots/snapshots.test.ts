@@ -1,5 +1,5 @@
-// Snapshots, restarts and crashes: a node that lags is brought up by a snapshot, a node that restarts goes on from what its disk
-// kept, and nothing acknowledged is lost. Real nodes on ports in memory; a crash leaves only what was durable.
+// A lagging node catches up from a snapshot, a restarted node continues from its disk, and nothing acknowledged is lost. Uses
+// real nodes on in-memory ports, where a crash keeps only durable data.
 
 import { expect, test } from "vitest";
 import { RaftNode } from "../../../src/node/raft-node.js";
@@ -24,7 +24,7 @@ async function proposeMany(group: Group, leader: Station, count: number, prefix 
   return texts;
 }
 
-test("the log is compacted behind what the state machine holds durably, and keeps its tail", async () => {
+test("the log is compacted up to the durable state, and keeps its tail", async () => {
   const { group, leader } = await settledGroup(SMALL_LOG);
   await proposeMany(group, leader, 20);
   await group.clock.advance(300);
@@ -36,7 +36,7 @@ test("the log is compacted behind what the state machine holds durably, and keep
   await group.stop();
 });
 
-test("the log is not compacted beyond what the state machine would keep in a crash", async () => {
+test("the log is not compacted past the state's durable index", async () => {
   const { group, leader } = await settledGroup(SMALL_LOG);
   leader.machine.lazy = true;
   const kept = leader.machine.durableIndex;
@@ -45,7 +45,7 @@ test("the log is not compacted beyond what the state machine would keep in a cra
   await group.stop();
 });
 
-test("a node that fell behind the leader's log is brought up by a snapshot and goes on with the log", async () => {
+test("a node behind the leader's log catches up from a snapshot, then from the log", async () => {
   const { group, leader, follower } = await settledGroup(SMALL_LOG);
   const installed: bigint[] = [];
   follower.node.on("snapshot", ({ kind, index }) => {
@@ -65,7 +65,7 @@ test("a node that fell behind the leader's log is brought up by a snapshot and g
   await group.stop();
 });
 
-test("a snapshot's body is in place before the log is replaced, and the state is replaced after it", async () => {
+test("installs a snapshot's body first, then replaces the log, then the state", async () => {
   const { group, leader, follower } = await settledGroup(SMALL_LOG);
   group.network.isolate(follower.id);
   await proposeMany(group, leader, 20);
@@ -86,7 +86,7 @@ test("a snapshot's body is in place before the log is replaced, and the state is
   await group.stop();
 });
 
-test("a snapshot for a node that joins names it as a member", async () => {
+test("the snapshot for a joining node lists it as a member", async () => {
   const { group, leader } = await settledGroup(SMALL_LOG);
   await proposeMany(group, leader, 10);
   const created: bigint[] = [];
@@ -97,7 +97,7 @@ test("a snapshot for a node that joins names it as a member", async () => {
   await addOne;
   await group.clock.advance(ELECTION_MS);
   expect(one.machine.commands).toEqual(leader.machine.commands);
-  // The snapshot made for the first does not know the second.
+  // The snapshot made for the first learner does not list the second.
   const two = await group.add(5n);
   const addTwo = leader.node.addLearner(5n, addressOf(5n));
   await group.settled(addTwo);
@@ -109,7 +109,7 @@ test("a snapshot for a node that joins names it as a member", async () => {
   await group.stop();
 });
 
-test("a snapshot that cannot be made is tried again, and the node lives on", async () => {
+test("a failed snapshot is retried, and the node keeps running", async () => {
   const { group, leader } = await settledGroup(SMALL_LOG);
   await proposeMany(group, leader, 10);
   const snapshot = leader.machine.snapshot.bind(leader.machine);
@@ -130,7 +130,7 @@ test("a snapshot that cannot be made is tried again, and the node lives on", asy
   await group.stop();
 });
 
-test("a follower may ask for a snapshot in place of the log, again and again", async () => {
+test("a follower can request a snapshot repeatedly", async () => {
   const { group, leader, follower } = await settledGroup();
   for (const [before, commands] of [3, 0, 2].entries()) {
     await proposeMany(group, leader, commands);
@@ -138,7 +138,7 @@ test("a follower may ask for a snapshot in place of the log, again and again", a
     await follower.node.requestSnapshot();
     await group.clock.advance(2 * ELECTION_MS);
     expect(follower.machine.restoredAt).toHaveLength(before + 1);
-    // What it would begin with after a crash.
+    // The snapshot that it would start from after a crash.
     expect(follower.node.status().snapshotIndex).toBe(follower.machine.restoredAt.at(-1));
   }
   expect(await group.propose(leader.id, "x")).toMatch(/^x@/);
@@ -148,7 +148,7 @@ test("a follower may ask for a snapshot in place of the log, again and again", a
   await group.stop();
 });
 
-test("a node that crashed goes on from what was durable and applies the rest again", async () => {
+test("a crashed node resumes from its durable state and replays the rest", async () => {
   const { group, leader, follower } = await settledGroup();
   const texts = await proposeMany(group, leader, 3);
   await group.clock.advance(300);
@@ -178,7 +178,7 @@ test("every acknowledged command survives the crash of the whole group", async (
   await group.stop();
 });
 
-test("membership changes that were in force before a crash are not applied a second time", async () => {
+test("membership changes in effect before a crash are not applied again", async () => {
   const { group, leader } = await settledGroup();
   await group.add(4n);
   for (const { machine } of group.stations) machine.lazy = true;
@@ -203,14 +203,14 @@ test("membership changes that were in force before a crash are not applied a sec
   await group.stop();
 });
 
-test("a crash while a snapshot is taken over leaves a node that takes it over when it starts", async () => {
+test("a restore interrupted by a crash is completed on restart", async () => {
   const { group, leader, follower } = await settledGroup(SMALL_LOG);
   const texts = await proposeMany(group, leader, 20);
   const behind = group.crash(follower.id);
   texts.push(...(await proposeMany(group, leader, 20, "d")));
   group.network.heal();
   const again = await group.restart(behind);
-  // The log and the body arrive; the state machine does not get to take them over.
+  // The log and the body are stored, but the state machine never restores them.
   again.machine.restore = () => new Promise(() => {});
   await group.clock.advance(3 * ELECTION_MS);
   expect(again.log.storage.firstIndex() - 1n).toBeGreaterThan(again.machine.appliedIndex);
@@ -221,7 +221,7 @@ test("a crash while a snapshot is taken over leaves a node that takes it over wh
   await group.stop();
 });
 
-test("a state that a snapshot brought ahead of the log takes the log along", async () => {
+test("the log is advanced to a snapshot that the state already has", async () => {
   const { group, leader, follower } = await settledGroup(SMALL_LOG);
   await proposeMany(group, leader, 20);
   await group.clock.advance(300);
@@ -231,7 +231,7 @@ test("a state that a snapshot brought ahead of the log takes the log along", asy
   await group.clock.advance(ELECTION_MS);
   const snapshot = blank.snapshots.latest();
   if (snapshot?.metadata === undefined) throw new Error("no snapshot came");
-  // The state holds the snapshot, the log begins and ends before it.
+  // The state holds the snapshot, and the whole log lies before it.
   const log = MemoryLog.bootstrap(group.clock, bootstrapMembership(IDS));
   const machine = new NotebookMachine({ appliedIndex: snapshot.metadata.index, commands: ["kept"] });
   const starting = RaftNode.start({
@@ -258,7 +258,7 @@ test("a state that a snapshot brought ahead of the log takes the log along", asy
   await group.stop();
 });
 
-test("a node whose entries are lost refuses to start and says what is missing", async () => {
+test("a node with lost entries refuses to start and says what is missing", async () => {
   const group = await Group.of([]);
   const snapshots = new MemorySnapshots();
   const start = (log: MemoryLog, machine: NotebookMachine) => {
@@ -306,52 +306,49 @@ test("a node whose entries are lost refuses to start and says what is missing", 
 test.each([
   ["", () => {}],
   [" that is being installed", ({ snapshots }: Station, gate: Promise<void>) => (snapshots.gate = gate)],
-])(
-  "a membership change behind a busy state machine is not put on top of a newer snapshot's%s",
-  async (_, hold) => {
-    const { group, leader, follower } = await settledGroup(SMALL_LOG);
-    const [open, gate] = gateOf();
-    const [install, installed] = gateOf();
-    follower.machine.gate = gate;
-    await group.propose(leader.id, "holds the follower up");
-    const added = leader.node.addLearner(4n, addressOf(4n));
-    await group.settled(added);
-    await group.clock.advance(300);
-    group.network.isolate(follower.id);
-    const removed = leader.node.removeNode(4n);
-    await group.settled(removed);
-    await removed;
-    await proposeMany(group, leader, 20);
-    hold(follower, installed);
-    group.network.heal();
-    await group.clock.advance(3 * ELECTION_MS);
-    follower.machine.gate = undefined;
-    open();
-    await group.clock.settle();
-    install();
-    await group.clock.advance(ELECTION_MS);
-    expect(follower.machine.restoredAt).toHaveLength(1);
-    expect(follower.machine.commands).toEqual(leader.machine.commands);
-    const moved = (group.leader() ?? leader).node.transferLeadership(follower.id);
-    await group.settled(moved);
-    expect(follower.node.status().progress.map(({ id }) => id)).toEqual(IDS);
-    await group.stop();
-  },
-);
+])("a queued membership change is not applied over a newer snapshot%s", async (_, hold) => {
+  const { group, leader, follower } = await settledGroup(SMALL_LOG);
+  const [open, gate] = gateOf();
+  const [install, installed] = gateOf();
+  follower.machine.gate = gate;
+  await group.propose(leader.id, "holds the follower up");
+  const added = leader.node.addLearner(4n, addressOf(4n));
+  await group.settled(added);
+  await group.clock.advance(300);
+  group.network.isolate(follower.id);
+  const removed = leader.node.removeNode(4n);
+  await group.settled(removed);
+  await removed;
+  await proposeMany(group, leader, 20);
+  hold(follower, installed);
+  group.network.heal();
+  await group.clock.advance(3 * ELECTION_MS);
+  follower.machine.gate = undefined;
+  open();
+  await group.clock.settle();
+  install();
+  await group.clock.advance(ELECTION_MS);
+  expect(follower.machine.restoredAt).toHaveLength(1);
+  expect(follower.machine.commands).toEqual(leader.machine.commands);
+  const moved = (group.leader() ?? leader).node.transferLeadership(follower.id);
+  await group.settled(moved);
+  expect(follower.node.status().progress.map(({ id }) => id)).toEqual(IDS);
+  await group.stop();
+});
 
-test("a snapshot that waits behind a busy state machine gives way to a newer one, whose coming removes its body", async () => {
+test("a snapshot queued behind a busy state machine is replaced by a newer one", async () => {
   const { group, leader, follower } = await settledGroup(SMALL_LOG);
   const [open, gate] = gateOf();
   follower.machine.gate = gate;
   await group.propose(leader.id, "holds the follower up");
   for (const times of [1, 2]) {
     group.network.isolate(follower.id);
-    // Nothing is kept for a peer that is not heard.
+    // No entries are retained for an inactive peer.
     await group.clock.advance(1.5 * ELECTION_MS);
     await proposeMany(group, group.leader() ?? leader, 20, `${times}-`);
     group.network.heal();
     await group.clock.advance(3 * ELECTION_MS);
-    // What comes with the log after the first snapshot waits behind it.
+    // Entries that follow the first snapshot are queued behind it.
     await group.propose((group.leader() ?? leader).id, `after ${times}`);
     await group.clock.advance(300);
   }
@@ -368,7 +365,7 @@ test("a snapshot that waits behind a busy state machine gives way to a newer one
   await group.stop();
 });
 
-test("a snapshot whose body is empty is taken over like any other", async () => {
+test("a snapshot with an empty body is restored like any other", async () => {
   const { group, leader } = await settledGroup();
   for (const { machine } of group.stations) {
     machine.snapshot = async () => ({
@@ -392,7 +389,7 @@ test("a snapshot whose body is empty is taken over like any other", async () => 
   await group.stop();
 });
 
-test("a state that is ahead of the commit index that survived a crash sees no command twice", async () => {
+test("a state ahead of the recovered commit index gets no command twice", async () => {
   const { group, leader, follower } = await settledGroup();
   follower.log.held = true;
   await group.propose(leader.id, "x");
@@ -404,7 +401,7 @@ test("a state that is ahead of the commit index that survived a crash sees no co
   const back = await group.restart(group.crash(follower.id));
   expect(back.node.status().commit).toBeLessThan(applied);
   expect(back.node.status().applied).toBe(applied);
-  // Nor is the log cut behind that commit index, or the next start would find no log that fits it.
+  // The log is not compacted past that commit index either, or the next start would find no matching log.
   await group.settled(back.node.compact());
   expect(back.log.storage.firstIndex()).toBeLessThanOrEqual(back.node.status().commit + 1n);
   await group.clock.advance(ELECTION_MS);
@@ -414,7 +411,7 @@ test("a state that is ahead of the commit index that survived a crash sees no co
   await group.stop();
 });
 
-test("one snapshot is made at a time, however often it is asked for", async () => {
+test("only one snapshot is created at a time", async () => {
   const { group, leader } = await settledGroup(SMALL_LOG);
   await proposeMany(group, leader, 10);
   let made = 0;
@@ -436,7 +433,7 @@ test("one snapshot is made at a time, however often it is asked for", async () =
   await group.stop();
 });
 
-test("a snapshot that is asked for holds all that was written before, also when another is being written", async () => {
+test("takeSnapshot() includes all earlier writes, even while another is being written", async () => {
   const { group, leader } = await settledGroup(SMALL_LOG);
   await proposeMany(group, leader, 10);
   const [open, gate] = gateOf();
@@ -461,7 +458,7 @@ test("a snapshot that is asked for holds all that was written before, also when 
   await group.stop();
 });
 
-test("a snapshot that waits behind a busy state machine until the log has moved on is given up, and lets go of the state", async () => {
+test("a queued snapshot fails and releases the state if the log has moved past it", async () => {
   const { group, leader, follower } = await settledGroup(SMALL_LOG);
   const [open, gate] = gateOf();
   follower.machine.gate = gate;
@@ -484,7 +481,7 @@ test("a snapshot that waits behind a busy state machine until the log has moved 
 test.each([
   { survives: "the first of two commands", lastDurable: "x", batch: 1_000 },
   { survives: "both commands, handed out one by one", lastDurable: "y", batch: 1 },
-])("a replay skips what the state contains: $survives", async ({ lastDurable, batch }) => {
+])("a replay skips commands that the state contains: $survives", async ({ lastDurable, batch }) => {
   const group = await Group.led([1n], { limits: { maxApplyBatchEntries: 1 } });
   const { node, log, machine } = group.at(1n);
   machine.lazy = true;
@@ -499,7 +496,7 @@ test.each([
   await group.clock.settle();
   log.release(1);
   await group.settled(Promise.all(answers));
-  // The commit index of the two does not reach the disk.
+  // The commit index of the two commands does not reach the disk.
   expect(log.waiting).toHaveLength(1);
   const back = await group.restart(group.crash(1n), { limits: { maxApplyBatchEntries: batch } });
   expect(back.node.status().commit).toBeLessThan(back.machine.durableIndex);
@@ -510,7 +507,7 @@ test.each([
   await group.stop();
 });
 
-test("a peer that is brought up while commands pour in needs one snapshot: the log behind it is kept", async () => {
+test("a peer that catches up under load needs only one snapshot", async () => {
   const { group, leader, follower } = await settledGroup(SMALL_LOG);
   group.network.isolate(follower.id);
   await proposeMany(group, leader, 20);
@@ -520,7 +517,7 @@ test("a peer that is brought up while commands pour in needs one snapshot: the l
   group.network.heal();
   await group.clock.advance(ELECTION_MS);
 
-  // While it is being made, then while it is on its way.
+  // Write while the snapshot is being created, and then while it is in flight.
   const made = await proposeMany(group, leader, 20, "made");
   expect(made).toHaveLength(20);
   open();
@@ -537,7 +534,7 @@ test("a peer that is brought up while commands pour in needs one snapshot: the l
   expect(leader.node.metrics.counters.snapshotsCreated).toBe(1);
   expect(leader.node.snapshotReceivers).toEqual([]);
 
-  // It has caught up, and the log is compacted again.
+  // The peer has caught up, so the log is compacted again.
   await proposeMany(group, leader, 10, "after");
   const { applied, firstIndex } = leader.node.status();
   expect(applied - firstIndex).toBeLessThanOrEqual(5n);
@@ -550,7 +547,7 @@ test.each([
   ["that takes too long for the room that there is", {}, fillLog],
   ["that takes too long", { maxRetainedEntries: 10 }, () => {}],
   ["that takes too long by the limit's old name", { maxHeldEntries: 10 }, () => {}],
-])("the log is not kept for a peer %s", async (_, limit, happen) => {
+])("the log is not retained for a peer %s", async (_, limit, happen) => {
   const { group, leader, follower } = await settledGroup({
     compaction: { ...SMALL_LOG.compaction, ...limit },
   });
@@ -568,7 +565,7 @@ test.each([
   await group.stop();
 });
 
-/** Snapshots of this node are on their way until the returned function is called. */
+/** Keeps this node's snapshots in flight until the returned function is called. */
 function holdDelivery({ snapshots }: Station): () => void {
   const [open, gate] = gateOf();
   const openRead = snapshots.openRead.bind(snapshots);

@@ -1,5 +1,5 @@
-// When snapshots are made and offered, and how far the log is compacted: by themselves, on a log, a store and a state machine in memory.
-// The test says what is applied, and where the peers are.
+// Unit tests of when snapshots are created and offered, and how far the log is compacted. The log, store and state machine are in
+// memory, and the tests set the applied index and the peers' progress.
 
 import { describe, expect, test, vi } from "vitest";
 import { StorageError } from "../../../src/core/errors.js";
@@ -19,7 +19,7 @@ import { gateOf, holdDisk, loggerInto } from "../support.js";
 const LAST_INDEX = 200;
 const PEER = 2n;
 
-/** The log holds entries 2 to 200, of which those from 100 on are of term 3. It is compacted beyond 20 entries, down to 4. */
+/** The log holds entries 2 to 200, which are of term 3 from 100 on. Above 20 entries, it is compacted down to 4. */
 function sceneOf(compaction: Partial<CompactionOptions> = {}, snapshots = new MemorySnapshots()) {
   const clock = new ManualClock();
   const metrics = new NodeMetrics();
@@ -55,7 +55,7 @@ function sceneOf(compaction: Partial<CompactionOptions> = {}, snapshots = new Me
     await clock.settle();
     return log.storage.firstIndex();
   };
-  /** Returns the index of the snapshot that the peer is offered; undefined: none. */
+  /** Returns the index of the snapshot that is offered to the peer, or undefined if there is none. */
   const offered = async (requestIndex = 0n) => {
     try {
       return snapshotting.provide(requestIndex, PEER).metadata?.index;
@@ -69,15 +69,15 @@ function sceneOf(compaction: Partial<CompactionOptions> = {}, snapshots = new Me
   return { snapshotting, clock, counters, fail, lines, log, snapshots, machine, group, applyTo, offered };
 }
 
-/** Snapshots are not finished until the returned function is called. */
+/** Keeps snapshots from finishing until the returned function is called. */
 function holdSnapshots(snapshots: MemorySnapshots): () => void {
   const [open, gate] = gateOf();
   snapshots.gate = gate;
   return open;
 }
 
-describe("a snapshot for a peer", () => {
-  test("is made when as much is applied as anybody has asked for, and only once", async () => {
+describe("snapshots for peers", () => {
+  test("one snapshot is created, once the highest requested index is applied", async () => {
     const { counters, snapshots, applyTo, offered } = sceneOf();
     await applyTo(5n);
     for (const requestIndex of [9n, 7n]) expect(await offered(requestIndex)).toBeUndefined();
@@ -88,7 +88,7 @@ describe("a snapshot for a peer", () => {
     expect([await offered(9n), counters.snapshotsCreated]).toEqual([9n, 1]);
   });
 
-  test("is not made again because the peer has to wait for its next offer, or asked while it was made", async () => {
+  test("a repeated request or a backoff does not create a second snapshot", async () => {
     const { counters, snapshots, applyTo, offered } = sceneOf();
     await applyTo(5n);
     const finish = holdSnapshots(snapshots);
@@ -100,7 +100,7 @@ describe("a snapshot for a peer", () => {
     expect([await offered(), await offered(), counters.snapshotsCreated]).toEqual([5n, undefined, 1]);
   });
 
-  test("is made anew when the one that there is ends before what the peer asks for", async () => {
+  test("a new snapshot is created if the current one is older than requested", async () => {
     const { snapshotting, applyTo, offered } = sceneOf();
     await applyTo(5n);
     await snapshotting.take();
@@ -108,7 +108,7 @@ describe("a snapshot for a peer", () => {
     expect([await offered(6n), await offered(6n)]).toEqual([undefined, 6n]);
   });
 
-  test("that fails at once is not tried again for a second, and ends no node", async () => {
+  test("a failure is retried after a second and does not fail the node", async () => {
     const { clock, counters, fail, snapshots, applyTo, offered } = sceneOf();
     await applyTo(5n);
     snapshots.create = () => Promise.reject(new Error("no room"));
@@ -122,7 +122,7 @@ describe("a snapshot for a peer", () => {
     expect(fail).not.toHaveBeenCalled();
   });
 
-  test("does not wait for the pause after one that no peer asked for", async () => {
+  test("a peer does not wait for the pause after a manual snapshot", async () => {
     const { snapshotting, clock, applyTo, offered } = sceneOf();
     await applyTo(5n);
     const taken = snapshotting.take();
@@ -133,7 +133,7 @@ describe("a snapshot for a peer", () => {
     expect([await offered(6n), await offered(6n)]).toEqual([undefined, 6n]);
   });
 
-  test("that was made since the start is offered also after the membership has changed: the log tells of that", async () => {
+  test("a snapshot made since startup is still offered after a membership change", async () => {
     const before = sceneOf();
     await before.applyTo(5n);
     await before.snapshotting.take();
@@ -144,7 +144,7 @@ describe("a snapshot for a peer", () => {
     expect(await offered()).toBe(6n);
   });
 
-  test("stays although the log is compacted beyond it just when it is finished", async () => {
+  test("a snapshot is kept even if the log is compacted past it as it finishes", async () => {
     const { snapshotting, clock, snapshots, applyTo, offered } = sceneOf();
     await applyTo(5n);
     const [finish, finished] = gateOf();
@@ -158,22 +158,22 @@ describe("a snapshot for a peer", () => {
   });
 });
 
-test("a snapshot has the index and the term of the state's last entry, and the members of that moment", async () => {
+test("a snapshot has the state's last index and term, and the current membership", async () => {
   const { snapshotting, machine } = sceneOf();
-  // As after a restart, where the core knows of less.
+  // This happens after a restart, when the core is behind the state.
   await machine.apply([], 99n);
   const { metadata } = await snapshotting.take();
   expect(metadata).toMatchObject({ index: 99n, term: 2n, confState: { voters: [1n, PEER] } });
 });
 
-test("those who ask for a snapshot before it is begun get the same one", async () => {
+test("requests made before a snapshot starts share it", async () => {
   const { snapshotting, counters, applyTo } = sceneOf();
   await applyTo(5n);
   await Promise.all([snapshotting.take(), snapshotting.take(), snapshotting.take()]);
   expect(counters.snapshotsCreated).toBe(1);
 });
 
-test("the state is let go of after a snapshot that could not be written", async () => {
+test("the state is released after a snapshot fails to be written", async () => {
   const { snapshotting, snapshots, machine, applyTo } = sceneOf();
   await applyTo(5n);
   snapshots.create = () => Promise.reject(new Error("no room"));
@@ -181,15 +181,15 @@ test("the state is let go of after a snapshot that could not be written", async 
   expect(machine.pinned.size).toBe(0);
 });
 
-describe("the log", () => {
-  test("is compacted as soon as it is longer than it may be, down to its tail", async () => {
+describe("log compaction", () => {
+  test("compacts down to keepEntries once the log exceeds afterEntries", async () => {
     const { applyTo } = sceneOf();
     expect([await applyTo(22n), await applyTo(23n), await applyTo(40n), await applyTo(41n)]).toEqual([
       ...[2n, 20n, 20n, 38n],
     ]);
   });
 
-  test("is compacted once at a time, also by hand", async () => {
+  test("runs one compaction at a time, including manual ones", async () => {
     const { snapshotting, clock, log, applyTo } = sceneOf();
     await clock.settle();
     const release = holdDisk({ log });
@@ -205,12 +205,12 @@ describe("the log", () => {
     await Promise.all(byHand);
   });
 
-  test("is compacted as soon as the snapshot is there that it has waited for", async () => {
+  test("compacts as soon as the awaited snapshot exists", async () => {
     const { applyTo } = sceneOf({ snapshots: "always" });
     expect(await applyTo(30n)).toBe(27n);
   });
 
-  test("that grows while its snapshot is written gets no second one for that", async () => {
+  test("takes no second snapshot for entries applied while the first is written", async () => {
     const { counters, snapshots, applyTo } = sceneOf({ snapshots: "always" });
     const finish = holdSnapshots(snapshots);
     for (const index of [30n, 31n]) await applyTo(index);
@@ -219,7 +219,7 @@ describe("the log", () => {
     expect(counters.snapshotsCreated).toBe(1);
   });
 
-  test("is not compacted by hand beyond the newest snapshot, where snapshots are always made", async () => {
+  test('a manual compaction stops at the newest snapshot with snapshots: "always"', async () => {
     const { snapshotting, clock, log, applyTo } = sceneOf({ snapshots: "always" });
     await applyTo(5n);
     await snapshotting.take();
@@ -228,7 +228,7 @@ describe("the log", () => {
     expect(log.storage.firstIndex()).toBe(6n);
   });
 
-  test("gets no snapshot that nobody has asked for, however far the state's disk is behind", async () => {
+  test("takes no snapshot on its own, however far the durable state lags", async () => {
     const { counters, machine, applyTo } = sceneOf();
     machine.lazy = true;
     expect([await applyTo(50n), counters.snapshotsCreated]).toEqual([2n, 0]);
@@ -239,7 +239,7 @@ describe("the log", () => {
     { state: "ok", size: { isLogLarge: true, isLogNearLimit: true }, firstIndex: 49n },
     { state: "full", size: {}, firstIndex: 49n },
     { state: "exhausted", size: {}, firstIndex: 49n },
-  ] as const)("is kept for a peer that gets a snapshot unless writes depend on it: %o", async (given) => {
+  ] as const)("retains entries for a snapshot's receiver unless space runs out: %o", async (given) => {
     const { snapshotting, group, applyTo } = sceneOf();
     group.peers = [progressOf({ id: PEER, state: "Snapshot", pendingSnapshot: 10n })];
     await applyTo(40n);
@@ -248,34 +248,34 @@ describe("the log", () => {
     expect(await applyTo(50n)).toBe(given.firstIndex);
   });
 
-  test("is kept for a peer up to the limit of the new name, where the old one is given too", async () => {
+  test("maxRetainedEntries takes precedence over maxHeldEntries", async () => {
     const { group, applyTo } = sceneOf({ maxRetainedEntries: 10, maxHeldEntries: 99 });
     group.peers = [progressOf({ id: PEER, state: "Snapshot", pendingSnapshot: 10n })];
     expect(await applyTo(40n)).toBe(31n);
   });
 
-  test("that is shorter than its usual tail loses half of what it has when space is short", async () => {
+  test("halves a log shorter than keepEntries when space is low", async () => {
     const { snapshotting, log, applyTo } = sceneOf({ afterEntries: 1_000, keepEntries: 100 });
     await applyTo(11n);
     snapshotting.spaceChecked("full");
     expect(log.storage.firstIndex()).toBe(7n);
   });
 
-  test("that began behind what was applied when space ran short is never cut beyond what is applied", async () => {
+  test("never compacts past the applied index, even if the log started after it", async () => {
     const { snapshotting, log, applyTo } = sceneOf();
     void log.compact(50n);
     snapshotting.spaceChecked("full");
     expect(await applyTo(60n)).toBe(61n);
   });
 
-  test("is not cut beyond what the core knows to be applied, although the state is further", async () => {
+  test("stops at the core's applied index, even if the state is ahead", async () => {
     const { snapshotting, log, machine } = sceneOf();
     await machine.apply([], 90n);
     snapshotting.progressed(30n);
     expect(log.storage.firstIndex()).toBe(27n);
   });
 
-  test("whose outdated snapshots cannot be removed ends the node", async () => {
+  test("fails the node if outdated snapshots cannot be removed", async () => {
     const { snapshots, fail, applyTo } = sceneOf();
     const error = new Error("the disk is gone");
     snapshots.removeBefore = () => Promise.reject(error);
@@ -283,7 +283,7 @@ describe("the log", () => {
     expect(fail).toHaveBeenCalledExactlyOnceWith(error);
   });
 
-  test("is kept for peers again when there is room", async () => {
+  test("retains entries for peers again once there is free space", async () => {
     const { snapshotting, group, applyTo } = sceneOf();
     snapshotting.spaceChecked("full", { isLogLarge: true, isLogNearLimit: true });
     snapshotting.spaceChecked("ok");
@@ -291,13 +291,13 @@ describe("the log", () => {
     expect(await applyTo(40n)).toBe(11n);
   });
 
-  test("keeps its tail also for a peer that needs less", async () => {
+  test("keeps its tail even if a peer needs less", async () => {
     const { group, applyTo } = sceneOf();
     group.peers = [progressOf({ id: PEER, state: "Snapshot", pendingSnapshot: 39n })];
     expect(await applyTo(40n)).toBe(37n);
   });
 
-  test("that a peer holds is looked at again after an eighth of the usual entries", async () => {
+  test("rechecks entries retained for a peer after an eighth of afterEntries", async () => {
     const { group, applyTo } = sceneOf();
     group.peers = [progressOf({ id: PEER, state: "Snapshot", pendingSnapshot: 10n })];
     await applyTo(40n);
@@ -305,7 +305,7 @@ describe("the log", () => {
     expect([await applyTo(41n), await applyTo(42n)]).toEqual([11n, 39n]);
   });
 
-  test("is not kept for a peer behind a snapshot that could not be made", async () => {
+  test("retains nothing for a peer whose snapshot failed", async () => {
     const { snapshots, group, applyTo, offered } = sceneOf();
     await applyTo(30n);
     group.peers = [progressOf({ id: PEER, state: "Probe", matched: 5n })];
@@ -315,7 +315,7 @@ describe("the log", () => {
   });
 });
 
-test("after a halt no snapshot is made, and the log is not compacted", async () => {
+test("nothing is snapshotted or compacted after a halt", async () => {
   const { snapshotting, counters, machine, applyTo, offered } = sceneOf();
   const pin = vi.spyOn(machine, "snapshot");
   await snapshotting.halt();
@@ -327,7 +327,7 @@ test("after a halt no snapshot is made, and the log is not compacted", async () 
   expect(counters.compactions).toBe(0);
 });
 
-test("a snapshot for a peer that a halt gives up is no failure", async () => {
+test("a snapshot cancelled by a halt does not count as a failure", async () => {
   const { snapshotting, counters, lines, snapshots, machine, applyTo, offered } = sceneOf();
   await applyTo(5n);
   await Promise.all([offered(), snapshotting.halt()]);

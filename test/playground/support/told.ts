@@ -1,9 +1,9 @@
-// What the page tells of the last command of a story.
+// Helpers to get the page's narration of a story's last command.
 
 import { sentenceOf } from "../../../src/playground/narration/remark.js";
 import { Session } from "../../../src/playground/session/session.js";
 
-/** Node 1 leads term 2, and all is quiet. */
+/** Returns the commands after which node 1 leads term 2 and the cluster is idle. */
 export function led(options = ""): readonly string[] {
   return [`cluster 1 2 3 ${options}`, "automatic", "campaign 1", "stabilize"];
 }
